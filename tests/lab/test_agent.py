@@ -192,7 +192,7 @@ async def test_existing_interface_is_attached_and_released(lab: Lab):
 
             await eventually(refused, within_s=10)
             assert "attached to port vm3" in (await status(client, "vm2"))["detail"]
-            assert "no interface 'no-such'" in (await status(client, "vm1"))["detail"]
+            assert "interface 'no-such' does not exist" in (await status(client, "vm1"))["detail"]
             up = ["ovn-nbctl", "--timeout=5", "wait-until", "Logical_Switch_Port", "vm3", "up=true"]
             assert lab.node("c1").run(up).status == 0
         listed = ["ovs-vsctl", "list-ports", "br-int"]
@@ -298,7 +298,7 @@ async def test_recreated_database_does_not_detach_workloads(lab: Lab):
         await client.transact(txn)
         lab.up()
         failed = await eventually(lambda: events(lab, "n1", "part.failed"), within_s=10)
-        assert "do not have these workloads attached here: vm1" in failed[-1]["error"]
+        assert "no attachments for these workloads on this host: vm1" in failed[-1]["error"]
         await eventually(lambda: ping(lab, "n1", "vm1", "192.168.1.1"), within_s=10)
         record.write_text(json.dumps(known))
         await eventually(lambda: not leftovers(lab), within_s=15)

@@ -287,7 +287,7 @@ def test_host_with_an_expired_certificate_rejoins_with_its_state(pair: Lab) -> N
     uuid, word = compute.run(system).checked(subject="n1").stdout, token(pair, "n1")
     certify(pair, compute, -5)
     ended = eventually_sync(lambda: reasons(pair).get("certificate.ended"), within_s=20, every_s=0.5)
-    assert "the certificate of n1 ended less than a day ago" in ended["message"]
+    assert "the certificate of n1 expired less than a day ago" in ended["message"]
     assert "`ovenbird host add n1`" in ended["hint"]
     checked = json.loads(ovenbird(first, "check", "-o", "json").stdout)["findings"]
     assert [one["subject"] for one in checked if one["rule"] == "certificate.ended"] == ["n1"]
@@ -300,7 +300,7 @@ def test_host_with_an_expired_certificate_rejoins_with_its_state(pair: Lab) -> N
     a_day_off = ["env", f"LD_PRELOAD={FAKETIME}", "FAKETIME=+1d", OVENBIRD, "join", word]
     assert re.search(r"clock is 8640\d s ahead", compute.run(a_day_off, timeout_s=60).stderr)
     output = ovenbird(compute, "join", word).checked(subject="join")
-    assert "n1 has a new certificate of cluster blue" in output.stderr
+    assert "n1 has a new certificate from cluster blue" in output.stderr
     eventually_sync(lambda: is_connected(compute) and is_healthy(pair, 2), within_s=30, every_s=0.5)
     assert compute.run(system).stdout == uuid
     assert "already" in ovenbird(compute, "join", word).stderr
@@ -316,8 +316,8 @@ def test_certificate_is_not_issued_for_another_host_name(pair: Lab) -> None:
         output = compute.run([*words, f"https://{ADDRESS['c1']}:6660/v1/certificate"]).checked(subject="curl").stdout
         return str(json.loads(output)["error"]["message"])
 
-    assert refused("c1", *own) == "c1 has shown the certificate of n1"
-    assert refused("n1") == "n1 has shown no certificate of this cluster"
+    assert refused("c1", *own) == "c1 presented the certificate of n1"
+    assert refused("n1") == "n1 presented no certificate of this cluster"
     log = pair.node("c1").path("/var/log/ovenbird/agent.log").read_text()
     assert "host.not_certified" in log
     assert "PRIVATE KEY" not in log
@@ -372,7 +372,7 @@ def test_ca_is_rotated_without_interruption(pair: Lab) -> None:
     with busy(pair, "second"):
         output = first.run(words, timeout_s=200).checked(subject="rotate-ca").stderr  # resumes the interrupted rotation
     assert "Prometheus" in output
-    assert "anna: whoever of them has not used the cluster meanwhile needs a new token" in output
+    assert "anna: users who did not connect during the rotation need a new login token" in output
     assert old_client.wait(timeout=20) != 0, "the connection with the old certificate is closed"
     old_client.stdout.close()
     assert daemons(pair) == before, "no daemon was restarted"
@@ -402,7 +402,7 @@ def test_ca_is_replaced_by_a_site_ca(pair: Lab) -> None:
     first = pair.node("c1")
     certificate, key = own_authority_of(first)[1::2]
     wrong = ovenbird(first, "cert", "rotate-ca", "--ca-cert", certificate, "--ca-key", f"{KEYS}/host-key.pem")
-    assert (wrong.status, "the key is not that of the certificate" in wrong.stderr) == (2, True)
+    assert (wrong.status, "the key does not match the certificate" in wrong.stderr) == (2, True)
     unused = read_token(token(pair, "n2"))
     with pinging(pair):
         output = asked(first, "cert", "rotate-ca", "--ca-cert", certificate, "--ca-key", key)["certificates"]

@@ -90,19 +90,19 @@ def protocols(lab: Lab) -> dict[str, set[str]]:
 def test_plain_tcp_cluster_is_encrypted_while_running(plain: Lab) -> None:
     first, compute = plain.node("c1"), plain.node("n1")
     output = ovenbird(first, "cert", "encrypt", "--dry-run").stderr
-    assert "4 hosts would get keys, 3 of them encrypted databases" in output
+    assert "4 hosts would get certificates, and 3 central hosts" in output
     with pinging(plain, "c2"), changing(plain):
         # After an interruption, the operator runs the same command again.
         with first.popen([OVENBIRD, "cert", "encrypt"], stderr=subprocess.PIPE, text=True) as begun:
             assert begun.stderr is not None
             output = iter(begun.stderr.readline, "")
-            lines = [*takewhile(lambda line: "database servers have keys" not in line, output)]
+            lines = [*takewhile(lambda line: "database servers restarted with TLS keys" not in line, output)]
             assert begun.poll() is None, lines
             begun.kill()
         assert protocols(plain) == {name: {"tcp"} for name in ("nb", "sb", "ovenbird")}
         plain.power_off("n1")
         done = first.run([OVENBIRD, "cert", "encrypt"], timeout_s=120).checked(subject="encrypt")
-    assert "all databases speak TLS, and nothing else" in done.stderr
+    assert "all databases now accept only TLS" in done.stderr
     assert protocols(plain) == {name: {"ssl"} for name in ("nb", "sb", "ovenbird")}
     assert not first.run(["ovsdb-client", "--timeout=5", "list-dbs", "tcp:10.99.0.2:6642"]).ok
 

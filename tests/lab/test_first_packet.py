@@ -48,7 +48,7 @@ def test_tunnel_next_hop_is_resolved_again_after_a_neighbor_flush(site: Site) ->
     eventually_sync(lambda: n2.address in n1.run(["ovs-appctl", "tnl/neigh/show"]).stdout.split(), within_s=5)
 
 
-@pytest.mark.parametrize(("paused", "status", "message"), [("n1", 75, "not_attached"), ("n2", 0, "not there yet: n2")])
+@pytest.mark.parametrize(("paused", "status", "message"), [("n1", 75, "not_attached"), ("n2", 0, "lagging: n2")])
 def test_wait_names_the_chassis_without_flows(site: Site, paused: str, status: int, message: str) -> None:
     port = f"late-{paused}"
     declared = f"{{kind: Port, name: {port}, spec: {{network: blue}}}}"

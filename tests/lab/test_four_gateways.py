@@ -440,8 +440,8 @@ def test_bfd_is_slowed_for_a_busy_host_and_status_names_it(site: Four) -> None:
         tunnels = site.vswitch("g1", "Interface", "bfd", where=["type=geneve"])
         assert {row["bfd"].get("min_rx") for row in tunnels if row["bfd"].get("enable") == "true"} == {str(requested)}
         warned = site.status().get("warnings", ())
-        assert any(one.startswith("BFD notices") and "g1 is so busy" in one for one in warned), warned
-        assert any(one.startswith("BFD of g1") and "not the network" in one for one in warned), warned
+        assert any(one.startswith("BFD detects") and "g1 is so busy" in one for one in warned), warned
+        assert any(one.startswith("BFD between g1") and "not the network" in one for one in warned), warned
         return fast.bfd.min_rx_ms < requested <= 4 * fast.bfd.min_rx_ms
 
     try:

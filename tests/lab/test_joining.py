@@ -122,7 +122,9 @@ def test_a_token_is_for_one_host_and_one_use(bare: Lab) -> None:
     assert why_not(gateway, "join", superseded)["code"] == "token_unknown"
     assert why_not(gateway, "join", good[:-9])["code"] == "bad_token"
     assert why_not(gateway, "join", token(bare, "g2"))["code"] == "another_host"
-    assert "no interface nic9" in str(why_not(gateway, "join", good, "--uplink", "ext=nic9")["problems"])
+    assert "the uplink nic9 for ext does not exist" in str(
+        why_not(gateway, "join", good, "--uplink", "ext=nic9")["problems"]
+    )
 
     assert "'EXT' is not a valid name" in str(why_not(gateway, "join", good, "--uplink", "EXT=eth1")["problems"])
     a_day_off = ["env", f"LD_PRELOAD={FAKETIME}", "FAKETIME=+1d", OVENBIRD, "join", good]
@@ -200,7 +202,7 @@ def test_hosts_with_certificates_of_another_ca_are_not_reported_as_powered_off(b
     def titles() -> set[str]:
         return {one["title"].partition(" (")[0] for one in status(bare).get("matters", ())}
 
-    eventually_sync(lambda: titles() >= {f"{name} is off or cut off" for name in names}, within_s=30, every_s=0.5)
+    eventually_sync(lambda: titles() >= {f"{name} is down or unreachable" for name in names}, within_s=30, every_s=0.5)
     for name in names:
         bare.power_on(name)
         bare.node(name).disk("/etc/ovenbird/cluster.yaml").unlink()  # the lab writes this file on power-on
@@ -296,7 +298,7 @@ def test_running_and_failed_central_hosts_can_be_removed(bare: Lab) -> None:
     # Retry, because an election in progress would be reported first.
     eventually_sync(lambda: "cannot remove itself" in ovenbird(first, "host", "remove", "c1").stderr, within_s=30)
     done = ovenbird(first, "host", "remove", "c3").checked(subject="remove").stdout
-    assert "3 of 3 members live, a majority is 2; after this step 2 of 2, a majority is 2" in done
+    assert "3 of 3 members are up, quorum is 2; after this step 2 of 2, quorum is 2" in done
     assert done.endswith("c3 has left the cluster\n")
     assert members(bare) == on_all("c1", "c2")
     eventually_sync(lambda: not third.pids().keys() - {"ovs-vswitchd", "ovsdb-server"}, within_s=30)

@@ -253,7 +253,7 @@ def test_unresponsive_targets_get_no_connections(lab: Lab):
     lab.power_off(PLACES["vm2"])
     eventually_sync(lambda: served_by(lab.outside, 8080, "vm1"), within_s=30)
     eventually_sync(lambda: checked(lab, "checked") == {"vm1": True, "vm2": False, "vm3": False}, within_s=10)
-    assert "LoadBalancer/checked leads nobody to Port/vm2" in " ".join(cli_status(lab)["warnings"])
+    assert "LoadBalancer/checked sends no connections to Port/vm2" in " ".join(cli_status(lab)["warnings"])
 
     # A target that is added while its host is down is never probed either.
     spec |= {"ports": [{"port": 85, "targets": [{"port": "vm2"}]}]}

@@ -114,7 +114,7 @@ def test_a_daemon_is_found_by_the_lock_on_its_pid_file(lab: Lab) -> None:
     assert found.wait_gone(timeout_s=5)
     assert lock_owner(node.path("/run/ovn/ovn-northd.pid")) is None
     assert "ovn-northd" not in node.pids()
-    with pytest.raises(UserError, match="no daemon northd runs on c1"):
+    with pytest.raises(UserError, match="daemon northd is not running on c1"):
         node.daemon("northd")
 
 

@@ -77,7 +77,7 @@ def run_all_readers(facts: str) -> None:
         "g2": 75,
         "h1": 75,
     }
-    assert "BFD of g2 with h1 flapped" in "\n".join(warnings(CLUSTER, seen.cpu_pressure(), NOW_S))
+    assert "BFD between g2 and h1 flapped" in "\n".join(warnings(CLUSTER, seen.cpu_pressure(), NOW_S))
     assert bfd_timers(CLUSTER, seen.cpu_pressure(), NOW_S).detect_ms <= 4 * CLUSTER.bfd.detect_ms
     seen.observe()
     assert {host.name: host.bfd for host in seen.hosts()}["h1"] == {"g2": True, "h1": False}

@@ -81,14 +81,11 @@ def test_changed_route_dirties_its_next_hop_ports(via: str):
     [
         ("tap7", ""),
         ("veth1.100@if3", ""),
-        ("eth0", "interface eth0 carries h1's own address in the cluster"),
+        ("eth0", "interface eth0 has the cluster address of h1"),
         ("eth1", "interface eth1 is h1's uplink to ext"),
-        ("br-ext", "br-ext is a bridge of Ovenbird's own"),
-        *(
-            (odd, f"{odd!r} is not the name of an interface")
-            for odd in ("", "../eth0", "a b", "tap7\n", "-a", "x" * 16)
-        ),
-        (None, "None is not the name of an interface"),
+        ("br-ext", "br-ext is one of Ovenbird's own bridges"),
+        *((odd, f"{odd!r} is not a valid interface name") for odd in ("", "../eth0", "a b", "tap7\n", "-a", "x" * 16)),
+        (None, "None is not a valid interface name"),
     ],
 )
 def test_which_interfaces_may_be_attached(name: object, why: str):
