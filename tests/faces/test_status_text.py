@@ -6,7 +6,7 @@ import time
 from dataclasses import replace
 
 import click
-from tests.core.health.test_health import DEAD_G1, healthy, router, told
+from tests.core.health.test_health import DEAD_G1, healthy, router, with_bfd
 
 from ovenbird.api.render import render_diagnoses, render_status
 from ovenbird.cli.status import as_text
@@ -105,7 +105,7 @@ forward             OVN       -""")
 
 
 def test_degraded_cluster_lists_its_problems_first(monkeypatch):
-    seen = told(**DEAD_G1)
+    seen = with_bfd(**DEAD_G1)
     unknown = Member(host="c3", remote="tcp:10.0.0.3:6641", state=MemberState.UNKNOWN, why="no response within 1 s")
     first, *others = seen.databases
     trouble = replace(

@@ -78,9 +78,9 @@ def move(here: Machine, there: Machine) -> float:
     with monitor_writes([here, there], ADDRESS) as seen:
         eventually_sync(lambda: seen.taken, within_s=20)
         there.do("ovenbird", "move-leader", here.name)
-        eventually_sync(lambda: len(seen.turns()) > 1, within_s=20)
-    assert [name for name, _, _ in seen.turns()] == [here.name, there.name]
-    assert not seen.address_alone
+        eventually_sync(lambda: len(seen.write_periods()) > 1, within_s=20)
+    assert [name for name, _, _ in seen.write_periods()] == [here.name, there.name]
+    assert not seen.vip_without_databases
     return seen.longest_wait_s()
 
 

@@ -100,7 +100,7 @@ def test_writes_resume_through_the_load_balancer_after_a_failover(site: Trio) ->
         here.boot()
         assert active_and_standby(site) == (there, here)
     print(f"failover: no writes through the load balancer for {balanced.longest_wait_s():.1f} s")  # noqa: T201 - `pytest -rP` shows it
-    assert not seen.both()
+    assert not seen.overlaps()
     assert not here.listens(Database.NB.client_port)
 
 
@@ -142,8 +142,8 @@ def test_active_host_is_fenced_before_the_standby_is_promoted(
         assert active_and_standby(site) == (there, here)
     print(f"{breaks.__name__}: fenced after {off_s - began_s:.1f} s, writes resumed after {taken_s - began_s:.1f} s")  # noqa: T201
     assert off_s < taken_s
-    assert not seen.both()
-    assert not seen.address_alone
+    assert not seen.overlaps()
+    assert not seen.vip_without_databases
 
 
 def test_standby_is_not_promoted_if_fencing_fails(site: Trio, cards: Mapping[str, Bmc]) -> None:

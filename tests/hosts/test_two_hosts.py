@@ -240,8 +240,10 @@ def inject_and_check(site: Trio, event: str) -> None:
         now = active(site)
     waited_s, healthy_s = seen.longest_wait_s(), time.monotonic() - began_s
     print(f"{event}: {now.name} is active; no writes for {waited_s:.1f} s; healthy after {healthy_s:.0f} s")  # noqa: T201
-    assert not seen.both(), f"{event}: both hosts accepted writes: {seen.both()}"
-    assert not seen.address_alone, f"{event}: {seen.address_alone[0]} had the virtual IP without active databases"
+    assert not seen.overlaps(), f"{event}: both hosts accepted writes: {seen.overlaps()}"
+    assert not seen.vip_without_databases, (
+        f"{event}: {seen.vip_without_databases[0]} had the virtual IP without active databases"
+    )
     assert event not in FAILOVERS or now is there
 
 

@@ -58,25 +58,25 @@ class Observations:
     moments: int = 0
     taken: list[tuple[float, str]] = field(default_factory=list)
     """The time and the host of each acknowledged write."""
-    address_alone: list[str] = field(default_factory=list)
+    vip_without_databases: list[str] = field(default_factory=list)
     """Hosts that had the virtual IP while their databases were not active."""
 
-    def look(self, hosts: Sequence[MonitoredHost]) -> None:
+    def sample(self, hosts: Sequence[MonitoredHost]) -> None:
         """Take one sample. The address is read before and after the databases' state, to rule out a race."""
         has = [one.name for one in hosts if self.address in one.local_addresses()]
         acts = {one.name for one in hosts if one.path("/run/ovenbird/databases-active").exists()}
         self.moments += 1
         without = [one for one in hosts if one.name in has and one.name not in acts]
-        self.address_alone += [one.name for one in without if self.address in one.local_addresses()]
+        self.vip_without_databases += [one.name for one in without if self.address in one.local_addresses()]
 
-    def turns(self) -> list[tuple[str, float, float]]:
+    def write_periods(self) -> list[tuple[str, float, float]]:
         """Return the periods in which each host accepted writes, as (host, start, end)."""
         each = [(name, [at_s for at_s, _ in those]) for name, those in groupby(sorted(self.taken), lambda one: one[1])]
         return [(name, times[0], times[-1]) for name, times in each]
 
-    def both(self) -> list[str]:
+    def overlaps(self) -> list[str]:
         """Describe each period in which both hosts accepted writes."""
-        turns = self.turns()
+        turns = self.write_periods()
         back = [(a, b, c) for a, b, c in zip(turns, turns[1:], turns[2:], strict=False) if c[1] - a[2] < OVERLAP_S]
         return [f"{b[0]} accepted writes for {b[2] - b[1]:.3f} s while {a[0]} was active" for a, b, _ in back]
 
@@ -93,7 +93,7 @@ def monitor_writes(hosts: Sequence[MonitoredHost], address: str) -> Iterator[Obs
 
     def poll() -> None:
         while not stop.wait(POLL_S):
-            seen.look(hosts)
+            seen.sample(hosts)
 
     threads = [Thread(target=poll), *(Thread(target=_write, args=(one, seen, stop)) for one in hosts)]
     for thread in threads:

@@ -100,10 +100,10 @@ def test_no_split_brain_and_the_vip_follows_the_active_databases(lab: Lab) -> No
             eventually_sync(lambda: time.monotonic() - began_s > hold_s, within_s=hold_s)  # noqa: B023
             fault.heal()
             after = eventually_sync(lambda: active(lab), within_s=60, every_s=1)
-            eventually_sync(lambda: seen.turns()[-1][0] == after, within_s=20)  # noqa: B023
+            eventually_sync(lambda: seen.write_periods()[-1][0] == after, within_s=20)  # noqa: B023
         print(f"{before} {event}: {after} is active, write outage {seen.longest_wait_s():.1f} s")  # noqa: T201
-        assert not seen.both(), (event, seen.both())
-        assert not seen.address_alone, (event, seen.address_alone)
+        assert not seen.overlaps(), (event, seen.overlaps())
+        assert not seen.vip_without_databases, (event, seen.vip_without_databases)
 
 
 def active(lab: Lab) -> str:

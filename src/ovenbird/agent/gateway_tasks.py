@@ -76,7 +76,7 @@ def gateway_tasks(
         from ovenbird.host.gateway.routed import Routed
 
         arguments = (host.bgp, cluster, chassis, layout, client)
-        routed = Routed(*arguments, may_add=may_add, is_silent=lambda: isolated.is_blocked)
+        routed = Routed(*arguments, may_add=may_add, is_blocked=lambda: isolated.is_blocked)
         tasks |= {"routed": routed.run, "bird": bird.run}
     tasks |= {
         "southbound-rows": rows.run,

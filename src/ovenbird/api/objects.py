@@ -134,7 +134,7 @@ def describe_object(service: ControllerService, key: Key) -> dict[str, Any]:
 def _gateways(service: ControllerService, key: Key) -> dict[str, Any]:
     """Return a router's gateway ports, each with its active gateway and its gateways' priorities and health."""
     declared = service.store.inventory.get(key)
-    unhealthy = service.lacking()
+    unhealthy = service.failed_checks()
     placement = placement_in_nb(service.store.inventory, service.nb.index)
     active, latest = service.gateways.active_gateways(), latest_changes(service.store.state.gateway_changes)
     ports = [

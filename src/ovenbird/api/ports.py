@@ -82,7 +82,7 @@ def guests_json(service: ControllerService) -> list[dict[str, Any]]:
 
 
 def _status(each: Workload) -> dict[str, str]:
-    detail = f"{each.detail}: {each.cure}" if each.cure else each.detail
+    detail = f"{each.detail}: {each.hint}" if each.hint else each.detail
     fields = {"state": each.state.value, "detail": detail, "fault": each.fault.value if each.fault else ""}
     return {key: value for key, value in fields.items() if value}
 

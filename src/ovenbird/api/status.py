@@ -388,7 +388,7 @@ class StatusReporter:
         ports = [
             port for _, declared in sorted(inventory.of_kind("Router").items()) for port in gateway_ports_of(declared)
         ]
-        lacking = self._service.lacking()
+        lacking = self._service.failed_checks()
         return tuple(self._router(port, seen, why, lacking.get(port.name, {})) for port in ports)
 
     def _router(self, port: GatewayPort, seen: Southbound | None, why: str, lacking: Mapping[str, str]) -> RouterView:
@@ -396,7 +396,7 @@ class StatusReporter:
         spec, external = inventory.spec(Router, port.router), inventory.spec(ExternalNetwork, port.network)
         bindings = seen.bindings if seen is not None else {}
         binding, group = bindings.get(port.binding, NO_BINDING), bindings.get(port.group_binding, NO_BINDING)
-        need = self._service.fitness.requirements(self._service.store.state).get(port.name)
+        need = self._service.gateway_health.requirements(self._service.store.state).get(port.name)
         return RouterView(
             name=port.name,
             mode=spec.gateways.mode if spec is not None else "",

@@ -142,7 +142,7 @@ class Tracer:
     def _warnings(self, hops: Iterable[Hop]) -> Iterator[str]:
         """Yield the reasons why real packets may behave differently from the trace."""
         service = self._service
-        unhealthy, away = service.lacking(), service.gateways.unreachable()
+        unhealthy, away = service.failed_checks(), service.gateways.unreachable()
         hops = [hop for hop in hops if hop.host not in away]
         for router in service.store.inventory.of_kind("Router").values():
             for port in gateway_ports_of(router):

@@ -174,20 +174,20 @@ class Promotion:
             host=self._host,
             record=read_term(before),
             others=others,
-            acts=self._layout.databases_active.exists(),
+            is_active=self._layout.databases_active.exists(),
             followed=min(server.followed for server in self._servers),
             replicates=replicates,
             has_majority=has_majority,
             is_settled=self._is_settled(others, has_majority=has_majority),
         )
-        step = decide_promotion(seen, was_heir=self._step is not None and self._step.is_successor)
-        if step.standing.acts and self._begun != step.standing.term.number:
+        step = decide_promotion(seen, was_successor=self._step is not None and self._step.is_successor)
+        if step.status.is_active and self._begun != step.status.term.number:
             await self._peers.publish_taken_over(_read(self._layout.taken_over).strip())
-            self._begun = step.standing.term.number
+            self._begun = step.status.term.number
         if step.follow and step.follow != seen.followed:
-            active = next(name for name, one in others.items() if one.acts and one.term.number == step.follow)
+            active = next(name for name, one in others.items() if one.is_active and one.term.number == step.follow)
             await self._follow(step.follow, active, seen.record)
-        if _write_term_if_unchanged(self._layout.term_file, before, step.standing.term):
+        if _write_term_if_unchanged(self._layout.term_file, before, step.status.term):
             await self._publish(step)
         if step.score is not None and not others and not has_majority:
             await self._peers.cancel_wait_for_all()
@@ -240,8 +240,8 @@ class Promotion:
         if last is None or last.why != step.why:
             self._layout.databases_held.write_text(step.why, encoding="utf-8")
         try:
-            if last is None or last.standing != step.standing:
-                await self._peers.publish(step.standing)
+            if last is None or last.status != step.status:
+                await self._peers.publish(step.status)
             if last is None or last.score != step.score:
                 await self._peers.set_score(step.score)
                 _log.info(SCORE_CHANGED, extra={"score": step.score, "why_not": step.why})

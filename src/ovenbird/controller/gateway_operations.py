@@ -211,7 +211,7 @@ class GatewayOperations:
         seen, _ = view.observe()
         placement = placement_in_nb(self._store.inventory, service.nb.index)
         readiness = {name: view.readiness(name) for name in view.names}
-        failed = service.lacking()
+        failed = service.failed_checks()
         latest = latest_changes(self._store.state.gateway_changes)
         unverified = {
             name: why for name, node in self._store.state.nodes.items() if (why := _unverified_reason(node.facts))

@@ -71,9 +71,13 @@ class ControllerService:
         inputs = (self.store, self.nb, self.pulses, self.events)
         self.leadership = Leadership(node, *inputs, timers=timers, is_in_place=is_in_place)
         self.realisation = Realisation(cluster, self.store, self.nb, self.sb)
-        self.fitness = GatewayHealth(cluster, self.events)
+        self.gateway_health = GatewayHealth(cluster, self.events)
         self.gateways = GatewayView(
-            cluster, self.store, self.sb, self.realisation.heartbeat_age_s, unfit=lambda: self.fitness.unhealthy
+            cluster,
+            self.store,
+            self.sb,
+            self.realisation.heartbeat_age_s,
+            unhealthy=lambda: self.gateway_health.unhealthy,
         )
         self.running = RunningView(cluster, self.store, self.nb, self.sb, away=self.gateways.unreachable)
         self.reconciler = Reconciler(
@@ -82,11 +86,13 @@ class ControllerService:
             self.leadership,
             self.events,
             self.gateways,
-            self.fitness,
+            self.gateway_health,
             self.realisation,
             audit_every_s=audit_every_s,
         )
-        self.gateway_estimates = GatewayEstimates(self.store, self.leadership, self.gateways, self.fitness, self.events)
+        self.gateway_estimates = GatewayEstimates(
+            self.store, self.leadership, self.gateways, self.gateway_health, self.events
+        )
         self.gateway_history = GatewayHistory(
             self.store, self.leadership, self.gateways, self.reconciler, self.gateway_estimates, self.events
         )
@@ -144,13 +150,13 @@ class ControllerService:
         epoch = self.leadership.epoch
         if epoch is None:
             return read_active_report(self.store.state, time.time())
-        unfit = {where: verdict.why for where, verdict in self.fitness.statuses.items()}
+        unfit = {where: verdict.why for where, verdict in self.gateway_health.statuses.items()}
         return report_of(epoch, self.reconciler.problems, unfit)
 
-    def lacking(self) -> dict[str, dict[str, str]]:
+    def failed_checks(self) -> dict[str, dict[str, str]]:
         """Return the reasons why assigned gateways are unsuitable, by gateway port and gateway."""
         report = None if self.leadership.is_leader else self.active_report()
-        return self.fitness.failed_checks(self.store.state, report.unfit if report else {})
+        return self.gateway_health.failed_checks(self.store.state, report.unfit if report else {})
 
     async def _beat(self) -> None:
         leadership = self.leadership

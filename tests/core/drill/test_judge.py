@@ -7,9 +7,9 @@ from ovenbird_lab.drill.judge.judge import Outcome, Verdict, judge
 from ovenbird_lab.drill.record.outage import NS_PER_MS, Record
 from ovenbird_lab.drill.record.record import (
     ARP_ANSWERED,
+    CPU_STEAL,
     EPOCH_CHANGED,
     GATEWAY_CLAIMED,
-    PROCESSOR_STOLEN,
     ROLE_CHANGED,
     Event,
     Meta,
@@ -129,7 +129,7 @@ def test_cpu_steal_during_a_measured_gap_invalidates_the_run():
     def taken(at_ms: int, ms: float) -> Event:
         return Event(
             at_ns=at_ms * NS_PER_MS,
-            kind=PROCESSOR_STOLEN,
+            kind=CPU_STEAL,
             subject="cpu1",
             what=f"cpu1 for {ms:.0f} ms",
             data={"ms": ms, "between_ms": 50.0},

@@ -36,8 +36,8 @@ from ovenbird.plan.election.controller_heartbeat import (
 TIMERS = Timers()
 STANDBY = CandidateState(now_s=100.0, lock_held=True, store_epoch=4, nb=Control(epoch=4, seen={}))
 STALLED = ControllerHeartbeat(epoch=4, holder="other", beat=7, since_s=99.0)
-WITHOUT_LOCK = replace(STANDBY, lock_held=False, pulse=STALLED)
-SUSPECTED = replace(WITHOUT_LOCK, doubt=Suspicion(epoch=4, beat=7, at_s=101.0))
+WITHOUT_LOCK = replace(STANDBY, lock_held=False, heartbeat=STALLED)
+SUSPECTED = replace(WITHOUT_LOCK, suspicion=Suspicion(epoch=4, beat=7, at_s=101.0))
 LEADER = replace(STANDBY, store_epoch=5, nb=Control(epoch=5, seen={}), tenure=Tenure(epoch=5, confirmed_s=99.0))
 
 
@@ -84,20 +84,20 @@ LEADER = replace(STANDBY, store_epoch=5, nb=Control(epoch=5, seen={}), tenure=Te
         (replace(SUSPECTED, now_s=101.5), Queue(102.0)),
         (replace(SUSPECTED, now_s=102.0), Claim(5, 4, Control(epoch=4, seen={}), preempted=STALLED)),
         # A new heartbeat, or a period in which the database was unreachable, resets the suspicion.
-        (replace(SUSPECTED, now_s=102.0, pulse=replace(STALLED, beat=8, since_s=101.9)), Queue(103.0)),
-        (replace(SUSPECTED, now_s=102.0, pulse=replace(STALLED, since_s=101.9)), Queue(103.0)),
+        (replace(SUSPECTED, now_s=102.0, heartbeat=replace(STALLED, beat=8, since_s=101.9)), Queue(103.0)),
+        (replace(SUSPECTED, now_s=102.0, heartbeat=replace(STALLED, since_s=101.9)), Queue(103.0)),
         # No takeover by a candidate that cannot work, from a controller without heartbeats, or during backoff.
         (replace(SUSPECTED, now_s=102.0, nb=None), Queue(102.2)),
         (replace(SUSPECTED, now_s=102.0, store_epoch=None), Queue(102.2)),
-        (replace(SUSPECTED, now_s=102.0, pulse=None), Queue(103.0)),
+        (replace(SUSPECTED, now_s=102.0, heartbeat=None), Queue(103.0)),
         (replace(SUSPECTED, now_s=102.0, store_epoch=5), Queue(103.0)),
         (replace(SUSPECTED, now_s=102.0, can_read_all=False), Idle()),
         (replace(SUSPECTED, now_s=102.0, eligible_from_s=105.0), Idle(105.0)),
         # Overloaded hosts do not keep preempting each other.
         (replace(WITHOUT_LOCK, now_s=102.9, takeovers=1), Queue(103.0)),
         (replace(WITHOUT_LOCK, now_s=103.0, takeovers=1), RecordSuspicion(STALLED)),
-        (replace(LEADER, can_read_all=False), Resign(ResignReason.UNFIT)),
-        (replace(STANDBY, can_read_all=False), Resign(ResignReason.UNFIT)),
+        (replace(LEADER, can_read_all=False), Resign(ResignReason.UNREADABLE_OBJECTS)),
+        (replace(STANDBY, can_read_all=False), Resign(ResignReason.UNREADABLE_OBJECTS)),
         (replace(STANDBY, can_read_all=False, lock_held=False), Idle()),
         (replace(LEADER, may_lead=False, lock_held=False), Resign(ResignReason.MOVED)),
         (replace(LEADER, may_lead=False, can_read_all=False), Resign(ResignReason.MOVED)),
@@ -120,8 +120,8 @@ states = st.builds(
     CandidateState,
     now_s=st.floats(0, 1000),
     checked_s=st.floats(0, 1000),
-    pulse=st.none() | heartbeats,
-    doubt=st.none() | suspicions,
+    heartbeat=st.none() | heartbeats,
+    suspicion=st.none() | suspicions,
     takeovers=st.integers(0, 5),
     lock_held=st.booleans(),
     store_epoch=st.none() | st.integers(0, 9),
@@ -166,14 +166,14 @@ standbys = st.builds(
     lock_held=st.just(False),
     store_epoch=st.sampled_from([None, 4, 4, 5]),
     nb=st.sampled_from([None, Control(epoch=4, seen={})]),
-    pulse=st.builds(
+    heartbeat=st.builds(
         ControllerHeartbeat,
         epoch=st.sampled_from([3, 4, 4]),
         holder=st.just("other"),
         beat=st.integers(7, 8),
         since_s=st.integers(90, 110).map(float),
     ),
-    doubt=st.builds(Suspicion, epoch=st.just(4), beat=st.integers(7, 8), at_s=st.integers(90, 115).map(float)),
+    suspicion=st.builds(Suspicion, epoch=st.just(4), beat=st.integers(7, 8), at_s=st.integers(90, 115).map(float)),
     takeovers=st.integers(0, 2),
 )
 
@@ -182,7 +182,7 @@ standbys = st.builds(
 def test_controller_is_not_preempted_after_a_new_heartbeat_or_within_the_grace_period(state: CandidateState) -> None:
     decision = decide(state, TIMERS)
     if isinstance(decision, Claim) and decision.preempted is not None:
-        pulse, doubt = state.pulse, state.doubt
+        pulse, doubt = state.heartbeat, state.suspicion
         assert pulse is not None and doubt is not None and decision.preempted == pulse
         assert (doubt.epoch, doubt.beat) == (pulse.epoch, pulse.beat)
         assert pulse.epoch == state.store_epoch

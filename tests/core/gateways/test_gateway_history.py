@@ -19,7 +19,7 @@ class Cluster:
     def __init__(self, *changes: GatewayChangeRecord) -> None:
         self.active = "g1"
         self.planned: dict[str, Cause] = {}
-        self.knows = True
+        self.has_taken_over = True
         self.first = "g1"
         self.recorded: list[Recorded] = []
         self.leadership = SimpleNamespace(is_leader=True, epoch=1, on_change=lambda _wake: None)
@@ -33,7 +33,7 @@ class Cluster:
         return self.planned.pop(gateway, None)
 
     def first_gateway(self, _router: str) -> str:
-        return self.first if self.knows else ""
+        return self.first if self.has_taken_over else ""
 
     def between(self, _one: str, _other: str) -> None:
         return None
@@ -78,10 +78,10 @@ def test_change_during_a_lost_connection_is_recorded_afterwards() -> None:
 def test_new_controller_records_nothing_before_it_knows_the_order() -> None:
     cluster = Cluster(change("", "g1"))
     cluster.active = cluster.first = "g2"
-    cluster.knows = False
+    cluster.has_taken_over = False
     cluster.history.observe()
     assert not cluster.recorded
-    cluster.knows = True
+    cluster.has_taken_over = True
     cluster.history.observe()
     assert cluster.recorded == [("g1", "g2", "preempted")], "g2 has the highest priority, so this is not a failover"
 

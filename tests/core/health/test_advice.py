@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.core.health.test_health import DEAD_G1, A, D, F, L, U, chassis, database, healthy, router, told
+from tests.core.health.test_health import DEAD_G1, A, D, F, L, U, chassis, database, healthy, router, with_bfd
 from tests.core.health.test_health_pacemaker import FINE
 
 from ovenbird.plan.health.advice import MAX_SIMILAR, Diagnosis, advise
@@ -27,7 +27,7 @@ def test_healthy_cluster_has_no_diagnosis():
 
 
 def test_failed_gateway_is_one_diagnosis_with_impact_and_commands():
-    (diagnosis,) = diagnoses(told(**DEAD_G1))
+    (diagnosis,) = diagnoses(with_bfd(**DEAD_G1))
     assert diagnosis.title == "g1 is down or unreachable"
     assert "`ping 10.0.0.11`" in diagnosis.steps[0]
     assert "`ovenbird host remove g1`" in diagnosis.steps[-1]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from tests.core.health.test_conditions import measured, n1_down, running
-from tests.core.health.test_health import DEAD_G1, bfd, router, told
+from tests.core.health.test_health import DEAD_G1, bfd, router, with_bfd
 from tests.core.samples import SAMPLE, declared
 
 from ovenbird.model.cluster import Host, Role
@@ -48,7 +48,7 @@ def test_nodes_are_in_their_layers_and_the_active_gateway_is_marked():
 
 
 def test_layout_does_not_change_on_failure():
-    before, after = drawn(measured()), drawn(measured(bfd=told(**DEAD_G1).bfd))
+    before, after = drawn(measured()), drawn(measured(bfd=with_bfd(**DEAD_G1).bfd))
     assert list(states(before)) == list(states(after))
     assert states(after)["gateway g1"] == BAD
     assert Link("outside public", "gateway g1", "broken") in after.links

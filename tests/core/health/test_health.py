@@ -123,7 +123,7 @@ def chassis(name, **changes):
     return healthy(chassis=tuple(replace(c, **changes) if c.name == name else c for c in healthy().chassis))
 
 
-def told(**ups):
+def with_bfd(**ups):
     """Return a healthy snapshot in which some ends of BFD sessions are changed, as in `g1_g2=False`."""
     changed = {tuple(pair.split("_")): up for pair, up in ups.items()}
     return healthy(bfd=tuple(replace(b, up=changed.get((b.host, b.peer), b.up)) for b in healthy().bfd))
@@ -218,7 +218,7 @@ TRIGGERS = {
     "controller.fence": (controller(nb_epoch=6), HealthStatus.DEGRADED),
     "controller.silent": (controller(confirmed_age_s=CONFIRM_STALE_S + 1), HealthStatus.DEGRADED),
     "controller.behind": (controller(nb_revision=3), HealthStatus.DEGRADED),
-    "chassis.dead": (replace(told(**DEAD_G1), routers=(router(active="g2"),)), HealthStatus.DEGRADED),
+    "chassis.dead": (replace(with_bfd(**DEAD_G1), routers=(router(active="g2"),)), HealthStatus.DEGRADED),
     "chassis.unregistered": (chassis("n2", registered=False), HealthStatus.DEGRADED),
     "chassis.unknown": (chassis("n2", registered=None), HealthStatus.DEGRADED),
     "chassis.agent_silent": (chassis("n2", heartbeat_age_s=HEARTBEAT_STALE_S + 1), HealthStatus.DEGRADED),
@@ -227,12 +227,12 @@ TRIGGERS = {
     "chassis.daemon_dead": (chassis("n2", dead_daemons=("ovs-vswitchd",)), HealthStatus.DEGRADED),
     "chassis.disconnected": (chassis("n2", connected=False), HealthStatus.DEGRADED),
     "chassis.undeclared": (chassis("n2", declared=False), HealthStatus.DEGRADED),
-    "bfd.down": (told(g1_n1=False), HealthStatus.DEGRADED),
-    "bfd.unknown": (told(g1_g2=None, g2_g1=None), HealthStatus.DEGRADED),
+    "bfd.down": (with_bfd(g1_n1=False), HealthStatus.DEGRADED),
+    "bfd.unknown": (with_bfd(g1_g2=None, g2_g1=None), HealthStatus.DEGRADED),
     "router.no_gateway": (healthy(routers=(router(active=""),)), HealthStatus.DOWN),
     "router.unknown": (healthy(routers=(router(active=None),)), HealthStatus.DEGRADED),
     "router.moved": (healthy(routers=(router(active="g2"),)), HealthStatus.DEGRADED),
-    "router.last_gateway": (told(g1_g2=False, n1_g2=False, g2_g1=False, g2_n1=False), HealthStatus.DEGRADED),
+    "router.last_gateway": (with_bfd(g1_g2=False, n1_g2=False, g2_g1=False, g2_n1=False), HealthStatus.DEGRADED),
     "router.drained_standby": (healthy(drained=frozenset({"g2"})), HealthStatus.DEGRADED),
     "gateway.bad": (healthy(fitness=(BAD_GATEWAY,)), HealthStatus.DEGRADED),
     "gateway.held_down": (healthy(fitness=(HELD_GATEWAY,)), HealthStatus.DEGRADED),
@@ -284,7 +284,7 @@ NEAR_MISSES = {
     "controller.fence": controller(nb_epoch=7),
     "controller.silent": controller(confirmed_age_s=CONFIRM_STALE_S),
     "controller.behind": controller(nb_revision=5),
-    "chassis.dead": told(g1_n1=False, n1_g1=False),
+    "chassis.dead": with_bfd(g1_n1=False, n1_g1=False),
     "chassis.unregistered": chassis("n2", registered=None),
     "chassis.unknown": chassis("n2", registered=False),
     "chassis.agent_silent": chassis("n2", heartbeat_age_s=HEARTBEAT_STALE_S),
@@ -293,8 +293,8 @@ NEAR_MISSES = {
     "chassis.daemon_dead": chassis("n2", dead_daemons=("ovs-vswitchd",), heartbeat_age_s=HEARTBEAT_STALE_S + 1),
     "chassis.disconnected": chassis("n2", connected=None),
     "chassis.undeclared": chassis("n2", declared=True),
-    "bfd.down": told(g1_g2=None),
-    "bfd.unknown": told(g1_g2=None),
+    "bfd.down": with_bfd(g1_g2=None),
+    "bfd.unknown": with_bfd(g1_g2=None),
     "router.no_gateway": healthy(routers=(router(active=None),)),
     "router.unknown": healthy(routers=(router(active=""),)),
     "router.moved": healthy(routers=(router(gateways=(("g1", 5),)),)),
@@ -396,7 +396,7 @@ def test_one_router_without_gateway_is_degraded_and_all_is_down():
 
 
 def test_router_on_a_failed_gateway_has_no_gateway_until_failover():
-    before = told(**DEAD_G1)
+    before = with_bfd(**DEAD_G1)
     after = replace(before, routers=(router(active="g2"),))
     assert "router.no_gateway" in {reason.rule for reason in evaluate_health(before).reasons}
     rules = {reason.rule for reason in evaluate_health(after).reasons}
@@ -405,10 +405,10 @@ def test_router_on_a_failed_gateway_has_no_gateway_until_failover():
 
 
 def test_peers_bfd_state_overrides_a_gateways_own_report():
-    snapshot = told(g2_g1=False, n1_g1=False)
+    snapshot = with_bfd(g2_g1=False, n1_g1=False)
     assert is_gateway_up(snapshot, "g1") is False
-    assert is_gateway_up(told(g2_g1=False), "g1") is True
-    assert is_gateway_up(told(g2_g1=None, n1_g1=None), "g1") is True
+    assert is_gateway_up(with_bfd(g2_g1=False), "g1") is True
+    assert is_gateway_up(with_bfd(g2_g1=None, n1_g1=None), "g1") is True
     assert is_gateway_up(replace(snapshot, bfd=()), "g1") is True
     assert is_gateway_up(replace(chassis("g1", heartbeat_age_s=None), bfd=()), "g1") is None
 

@@ -25,7 +25,7 @@ from tests.core.health.test_health import (
     nb,
     northds,
     router,
-    told,
+    with_bfd,
 )
 
 from ovenbird.api.local_stats import LocalStats
@@ -123,9 +123,9 @@ def test_metrics_of_a_healthy_cluster():
         (healthy(nb_cfg=9, sb_has=9), {"sb_behind_seconds{}": 0}),
         (healthy(nb_cfg=9, sb_has=8, northd_silent_s=40.0), {"sb_behind_seconds{}": 40}),
         (chassis("n1", nb_cfg=10), {"host_behind_requests{n1}": 2, "host_behind_requests{n2}": 0}),
-        (told(g1_n1=None), {"bfd_up{g1,n1}": None, "bfd_up{n1,g1}": 1}),
+        (with_bfd(g1_n1=None), {"bfd_up{g1,n1}": None, "bfd_up{n1,g1}": 1}),
         (
-            replace(told(**DEAD_G1), reports=REPORTS),
+            replace(with_bfd(**DEAD_G1), reports=REPORTS),
             {"bfd_up{n1,g1}": 0, "router_standbys{r1}": 1, "router_gateway_active{g1,r1}": 0},
         ),
         (healthy(autonomy=GATEWAYS), {"gateway_unfit{g2}": None, "router_standbys{r1}": 0}),  # nothing is measured
@@ -135,7 +135,7 @@ def test_metrics_of_a_healthy_cluster():
         ),
         (measured(running=WorkloadInventory(unreadable="no quorum")), {"workloads{attached}": None}),
         (
-            replace(told(g2_g1=False, g2_n1=False, g1_g2=False, n1_g2=False), reports=REPORTS),
+            replace(with_bfd(g2_g1=False, g2_n1=False, g1_g2=False, n1_g2=False), reports=REPORTS),
             {"router_standbys{r1}": 0},
         ),
         (measured(drained=frozenset({"g2"}), autonomy=GATEWAYS), {"gateway_drained{g2}": 1, "router_standbys{r1}": 0}),

@@ -82,8 +82,8 @@ def run_all_readers(facts: str) -> None:
     seen.observe()
     assert {host.name: host.bfd for host in seen.hosts()}["h1"] == {"g2": True, "h1": False}
     fitness = GatewayHealth(CLUSTER, EVENTS)
-    fitness.evaluate(STORE.state, 0.0, anew=True)
-    fitness.evaluate(STORE.state, 10.0, anew=True)
+    fitness.evaluate(STORE.state, 0.0, requirements_changed=True)
+    fitness.evaluate(STORE.state, 10.0, requirements_changed=True)
     assert gateway_measurements(CLUSTER, nodes, NOW_S)[1].physnets["ext"]["uplink"].evidence == "eth1: no carrier"
     acting = nodes["g1"].facts.acting
     problems_in(acting)

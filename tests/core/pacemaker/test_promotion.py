@@ -35,7 +35,7 @@ def seen_by(host: str, record: str, **others: str) -> PromotionState:
         host=host,
         record=read_term(record),
         others={name: read_replica_status(text) for name, text in others.items()},
-        acts=False,
+        is_active=False,
         followed=0,
         replicates=False,
         has_majority=True,
@@ -43,14 +43,14 @@ def seen_by(host: str, record: str, **others: str) -> PromotionState:
     )
 
 
-def promotion_score(seen: PromotionState, *, was_heir: bool = False) -> tuple[int | None, str]:
-    step = decide_promotion(seen, was_heir=was_heir)
+def promotion_score(seen: PromotionState, *, was_successor: bool = False) -> tuple[int | None, str]:
+    step = decide_promotion(seen, was_successor=was_successor)
     return step.score, step.why
 
 
 def test_replica_status_round_trips():
     term = Term(number=7, active="h1", successors=frozenset({"h1", "h2"}))
-    for standing in (ReplicaStatus(), ReplicaStatus(term=term, acts=True), ReplicaStatus(term=term, in_sync=True)):
+    for standing in (ReplicaStatus(), ReplicaStatus(term=term, is_active=True), ReplicaStatus(term=term, in_sync=True)):
         assert read_replica_status(str(standing)) == standing
     assert read_replica_status("") == read_replica_status("x y z") == ReplicaStatus()
 
@@ -70,7 +70,7 @@ def test_last_active_host_waits_for_a_successor_that_may_have_been_promoted():
 
 
 def test_replica_in_sync_until_the_failure_is_promoted():
-    assert promotion_score(seen_by("h2", "7 h1 h1 h2"), was_heir=True) == (50, "")
+    assert promotion_score(seen_by("h2", "7 h1 h1 h2"), was_successor=True) == (50, "")
     assert promotion_score(seen_by("h2", "7 h1 h1 h2")) == (None, "h1 may have newer data")
 
 
@@ -79,8 +79,8 @@ def test_new_databases_have_no_active_host():
 
 
 def test_host_that_pacemaker_keeps_after_split_brain_starts_a_later_term():
-    kept = replace(seen_by("h1", "7 h1 h1 h2", h2="- 8 h2 h2"), acts=True)
-    assert str(decide_promotion(kept, was_heir=False).standing.term) == "9 h1 h1"
+    kept = replace(seen_by("h1", "7 h1 h1 h2", h2="- 8 h2 h2"), is_active=True)
+    assert str(decide_promotion(kept, was_successor=False).status.term) == "9 h1 h1"
 
 
 @dataclass
@@ -113,7 +113,7 @@ class Promotions(RuleBasedStateMachine):
         first = self.hosts["h1"]
         first.on = first.acts = True
         first.record = Term(number=1, active="h1", successors=frozenset({"h1"}))
-        first.standing = ReplicaStatus(term=first.record, acts=True)
+        first.standing = ReplicaStatus(term=first.record, is_active=True)
         self.written = 0
 
     def together(self, name: str) -> dict[str, Machine]:
@@ -172,16 +172,16 @@ class Promotions(RuleBasedStateMachine):
             host=name,
             record=host.record,
             others=others,
-            acts=host.acts,
+            is_active=host.acts,
             followed=host.followed,
             replicates=host.replicates,
             has_majority=not host.apart,
             is_settled=not host.apart,
         )
-        step = decide_promotion(seen, was_heir=host.is_heir)
+        step = decide_promotion(seen, was_successor=host.is_heir)
         host.record, host.standing, host.is_heir, host.score = (
-            step.standing.term,
-            step.standing,
+            step.status.term,
+            step.status,
             step.is_successor,
             step.score,
         )
@@ -209,7 +209,7 @@ class Promotions(RuleBasedStateMachine):
         if host.on and not host.apart and host.score is not None:
             host.acts, host.replicates = True, False
             host.record = Term(number=host.record.number + 1, active=name, successors=frozenset({name}))
-            host.standing = ReplicaStatus(term=host.record, acts=True)
+            host.standing = ReplicaStatus(term=host.record, is_active=True)
             for other in self.hosts.values():
                 other.replicates = False
             for other in self.together(name):  # within a second; earlier writes may be lost, as during the initial sync

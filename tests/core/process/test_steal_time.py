@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ovenbird.process.steal_time import parse_steal_ms, steal_delta_ms, stolen_ms
-from ovenbird_lab.drill.record.record import PROCESSOR_STOLEN
+from ovenbird_lab.drill.record.record import CPU_STEAL
 from ovenbird_lab.drill.watch.cpu_steal import steal_events
 
 BEFORE = """\
@@ -35,5 +35,5 @@ def test_this_machine_reports_steal_time_per_cpu() -> None:
 
 def test_small_steal_time_is_not_an_event() -> None:
     [theft] = steal_events({"cpu0": 10.0, "cpu1": 70.0}, before_ns=1_000_000, at_ns=56_000_000)
-    assert (theft.at_ns, theft.kind, theft.subject) == (56_000_000, PROCESSOR_STOLEN, "cpu1")
+    assert (theft.at_ns, theft.kind, theft.subject) == (56_000_000, CPU_STEAL, "cpu1")
     assert theft.data == {"ms": 70.0, "between_ms": 55.0}

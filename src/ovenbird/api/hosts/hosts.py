@@ -291,7 +291,7 @@ def _check_quorum(database: Database, step: MemberRemoval) -> None:
         )
     if step.is_safe:
         return
-    now = has_quorum(step.seats)
+    now = has_quorum(step.voters)
     raise Refused(
         f"removing {step.leaving.name} would leave {database.short} without quorum"
         if now

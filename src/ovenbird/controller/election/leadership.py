@@ -233,8 +233,8 @@ class Leadership:
             may_lead=self._may_lead(),
             busy_since_s=self.watchdog.busy_since_s,
             checked_s=self._checked_s,
-            pulse=self._pulses.pulse,
-            doubt=self._doubt,
+            heartbeat=self._pulses.pulse,
+            suspicion=self._doubt,
             takeovers=self._pulses.takeovers(),
         )
 
@@ -251,7 +251,7 @@ class Leadership:
             case Queue(until_s=until_s):
                 self._start("queue", self._queue())
                 await self._sleep(until_s)
-            case RecordSuspicion(pulse=pulse):
+            case RecordSuspicion(heartbeat=pulse):
                 self._start("doubt", self._probe_writes(pulse))
                 await self._sleep(None)
             case Idle(until_s=until_s):

@@ -49,15 +49,15 @@ class GatewayHealth:
         """The maximum time until the next evaluation."""
         return RECHECK_S if health.is_waiting(self._found, self._evaluated_s, self._policy) else math.inf
 
-    def evaluate(self, state: DeclaredState, now_s: float, *, anew: bool) -> None:
+    def evaluate(self, state: DeclaredState, now_s: float, *, requirements_changed: bool) -> None:
         """Evaluate the host reports, and emit an event for each gateway whose health changed.
 
-        `now_s` is monotonic. `anew` means that the routers' requirements must be read again.
+        `now_s` is monotonic. `requirements_changed` means that the routers' requirements must be read again.
         """
         self._evaluated_s = now_s
         seen, before = gateway_measurements(self._cluster, state.nodes, time.time()), self.statuses
         self.measurements = {one.name: one for one in seen}
-        needs = dict.fromkeys((self.requirements(state) if anew else self._needs[1]).values())
+        needs = dict.fromkeys((self.requirements(state) if requirements_changed else self._needs[1]).values())
         self._found = health.evaluate(seen, needs, self._found, now_s, self._policy)
         self.statuses = _by_physnet(self._found, seen)
         for gateway, physnet in sorted(before.keys() | self.statuses.keys()):

@@ -62,7 +62,7 @@ class Planner(Protocol):
     """The source of information about planned changes."""
 
     @property
-    def knows(self) -> bool:
+    def has_taken_over(self) -> bool:
         """Whether the previous placement has been loaded. Until then, the other methods know nothing."""
 
     def moved_to(self, router: str, gateway: str) -> Cause | None:
@@ -141,7 +141,7 @@ class GatewayHistory:
 
         State is kept while the connection is down; otherwise a planned change would later look unplanned.
         """
-        return self._store.synced and self._planner.knows
+        return self._store.synced and self._planner.has_taken_over
 
     def _cause(self, router: str, before: str, active: str) -> str:
         planned = self._planner.moved_to(router, active)

@@ -41,7 +41,7 @@ class GatewayView:
         sb: SbWatch,
         heartbeat_age_s: Callable[[str], float | None],
         *,
-        unfit: Callable[[], Mapping[str, frozenset[str]]] = dict,
+        unhealthy: Callable[[], Mapping[str, frozenset[str]]] = dict,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         """`unfit` returns, for each gateway port, the gateways that its health checks rule out."""
@@ -49,7 +49,7 @@ class GatewayView:
         self._store = store
         self._sb = sb
         self._heartbeat_age_s = heartbeat_age_s
-        self._unhealthy = unfit
+        self._unhealthy = unhealthy
         self._clock = clock
         self._watch = ReadinessWatch(float(cluster.gateways.lost_after_s))
 

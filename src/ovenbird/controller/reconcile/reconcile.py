@@ -75,7 +75,7 @@ class Reconciler:
         self._audit_every_s = audit_every_s
         self._gateways = gateways
         self._planned_move = PlannedMove(store, leadership, gateways, events, realisation.raised)
-        self.fitness = fitness
+        self.gateway_health = fitness
         self.partition_watch = PartitionWatch(events, realisation.prompt, HoldDown.of(store.cluster.gateways))
         self._checked_s = -math.inf
         self._placing = GatewayScheduler(store.cluster, events)
@@ -117,7 +117,7 @@ class Reconciler:
         self._woken.set()
 
     @property
-    def knows(self) -> bool:
+    def has_taken_over(self) -> bool:
         """Whether the gateway priorities in NB have been taken over for the current epoch."""
         return self._epoch is not None and self._epoch == self._leadership.epoch
 
@@ -185,7 +185,7 @@ class Reconciler:
         """Recompute the placement of routers on gateways if it may have changed."""
         if self._place_again or self._work.may_move_routers(self._store.state.inventory):
             self._place_again = self._recheck = False
-            self._work.again(self._placing.update(self._store.state, self._observe(anew=True)))
+            self._work.again(self._placing.update(self._store.state, self._observe(requirements_changed=True)))
         elif self._recheck or time.monotonic() - self._checked_s >= min(IDLE_S, self._next_check_s):
             self._recheck = False
             self._work.again(self._placing.reevaluate(self._store.state, self._observe()))
@@ -214,14 +214,14 @@ class Reconciler:
 
     @property
     def _next_check_s(self) -> float:
-        return min(self.fitness.next_check_s, self.partition_watch.next_check_s)
+        return min(self.gateway_health.next_check_s, self.partition_watch.next_check_s)
 
-    def _observe(self, *, anew: bool = False) -> Observation:
+    def _observe(self, *, requirements_changed: bool = False) -> Observation:
         self._checked_s = time.monotonic()
         self.partition_watch.update(self._gateways.hosts(self._placing.placement), self._checked_s)
-        self.fitness.evaluate(self._store.state, self._checked_s, anew=anew)
+        self.gateway_health.evaluate(self._store.state, self._checked_s, requirements_changed=requirements_changed)
         gateways, now_s = self._gateways.observe()
-        unfit, measured = self.fitness.unhealthy, self.fitness.measurements
+        unfit, measured = self.gateway_health.unhealthy, self.gateway_health.measurements
         return Observation(
             gateways, self._gateways.active_gateways(), now_s, unfit, self.partition_watch.partitions, measured
         )
@@ -229,7 +229,7 @@ class Reconciler:
     def _step_down(self) -> None:
         self._epoch = None
         self._held_back = frozenset()
-        self.fitness.reset()
+        self.gateway_health.reset()
 
     async def _take_over(self) -> None:
         """Find the work that the previous leader left undone. Nothing is written to NB before that."""
@@ -238,7 +238,7 @@ class Reconciler:
         self._place_again = False
         self._epoch = epoch
         self.partition_watch.restore(parse_partitions(partitions_in_nb(self._store.inventory, self._nb.index)))
-        self._placing.take_over(self._store.state, self._nb.index, self._observe(anew=True))
+        self._placing.take_over(self._store.state, self._nb.index, self._observe(requirements_changed=True))
         complete = self._nb.last_control.revision == self._store.revision
         found = await self._audit()
         # Differences count as drift only if NB claims to contain exactly this revision.
@@ -325,7 +325,7 @@ class Reconciler:
     async def _audits(self) -> None:
         while True:
             await asyncio.sleep(self._audit_every_s)
-            if self.knows and self._nb.synced:
+            if self.has_taken_over and self._nb.synced:
                 self._work.suspect(await self._audit())
                 self._woken.set()
 
@@ -334,7 +334,7 @@ class Reconciler:
 
         The plan includes changes that are declared but not written yet, so wait for the revision first.
         """
-        if not (self.knows and self._nb.synced and self._store.synced):
+        if not (self.has_taken_over and self._nb.synced and self._store.synced):
             raise LeadershipLost("not the active controller, or not in sync")
         await self._nb.settle(self._leadership.confirmed)
         return await whole_plan(self._everything(), self._plan)

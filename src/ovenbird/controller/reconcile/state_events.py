@@ -115,7 +115,7 @@ class StateEvents:
         """Check periodically until cancelled."""
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
-            if self._reconciler.knows and self._store.synced and self._store.keeps_access:
+            if self._reconciler.has_taken_over and self._store.synced and self._store.keeps_access:
                 try:
                     await self._check()
                 except OvenbirdError:
@@ -198,7 +198,7 @@ class StateEvents:
                 yield ("host.lost", host.name), f"no heartbeat from its agent for {age_s:.0f} s"
             elif (node := self._store.state.nodes.get(host.name)) is not None and node.facts.disks:
                 yield ("disk.bad", host.name), "; ".join(f"{where}: {why}" for where, why in node.facts.disks.items())
-        for (gateway, physnet), verdict in self._reconciler.fitness.statuses.items():
+        for (gateway, physnet), verdict in self._reconciler.gateway_health.statuses.items():
             if not verdict.is_healthy:
                 yield (GATEWAY_UNFIT, f"{gateway} ({physnet})"), verdict.why
         for pair, partition in self._reconciler.partition_watch.partitions.items():

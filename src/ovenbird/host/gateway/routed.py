@@ -65,9 +65,9 @@ class Routed:
         client: Client,
         *,
         may_add: Callable[[], bool],
-        is_silent: Callable[[], bool],
+        is_blocked: Callable[[], bool],
     ) -> None:
-        """`may_add` returns whether new routes may be advertised, and `is_silent` whether all must be withdrawn."""
+        """`may_add` returns whether new routes may be advertised, and `is_blocked` whether all must be withdrawn."""
         self._bgp = bgp
         self._filter_chains = filter_chains(bgp.physnets, [host.address for host in cluster.hosts])
         self._filter = ManagedTable("ip", routed_links.NFT_TABLE)
@@ -75,7 +75,7 @@ class Routed:
         self._layout = layout
         self._client = client
         self._may_add = may_add
-        self._is_blocked = is_silent
+        self._is_blocked = is_blocked
         self._served = ServedAddresses()
         self._woken = asyncio.Event()
         self._networks: tuple[RoutedNetwork, ...] = _remembered(layout.routed_networks)

@@ -133,7 +133,7 @@ class ResignReason(Enum):
     NB_HUNG = "no NB write was confirmed in time"
     STORE_HUNG = "the Ovenbird database did not confirm in time"
     STUCK = "its reconciler does not come round"
-    UNFIT = "declared objects that this version cannot read"
+    UNREADABLE_OBJECTS = "declared objects that this version cannot read"
     MOVED = "the active databases are on another host"
     STOPPED = "stopped"
 
@@ -173,9 +173,9 @@ class CandidateState:
     """When this candidate's reconciler last made progress; None while it is idle."""
     checked_s: float | None = None
     """When this candidate last checked its state."""
-    pulse: ControllerHeartbeat | None = None
+    heartbeat: ControllerHeartbeat | None = None
     """The active controller's heartbeat."""
-    doubt: Suspicion | None = None
+    suspicion: Suspicion | None = None
     """The last suspicion that this candidate has recorded."""
     takeovers: int = 0
     """Recent takeovers from controllers that had only just become active."""
@@ -224,7 +224,7 @@ Decision = Idle | Queue | RecordSuspicion | Claim | Beat | Resign
 def decide(state: CandidateState, timers: Timers) -> Decision:
     """Return the candidate's next action."""
     if not (state.may_lead and state.can_read_all):
-        why = ResignReason.UNFIT if state.may_lead else ResignReason.MOVED
+        why = ResignReason.UNREADABLE_OBJECTS if state.may_lead else ResignReason.MOVED
         return Resign(why) if state.tenure or state.lock_held else Idle()
     if _is_stuck(state, timers):
         return (
@@ -248,12 +248,12 @@ def _is_stuck(state: CandidateState, timers: Timers) -> bool:
 
 
 def _as_standby(state: CandidateState, timers: Timers) -> Decision:
-    pulse, later_s = state.pulse, state.now_s + timers.pulse.beat_s
+    pulse, later_s = state.heartbeat, state.now_s + timers.pulse.beat_s
     if state.store_epoch is None or state.nb is None:
         return Queue(state.now_s + timers.retry_s)  # a candidate that could not work either must not take over
     if pulse is None or pulse.epoch != state.store_epoch:
         return Queue(later_s)  # this epoch's controller may not send heartbeats at all
-    match check_heartbeat(pulse, state.doubt, state.takeovers, state.now_s, timers.pulse):
+    match check_heartbeat(pulse, state.suspicion, state.takeovers, state.now_s, timers.pulse):
         case TakeOver():
             return Claim(max(state.store_epoch, state.nb.epoch) + 1, state.store_epoch, state.nb, preempted=pulse)
         case RecordSuspicion() as ask:

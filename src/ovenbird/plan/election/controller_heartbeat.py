@@ -70,14 +70,14 @@ class Wait:
 class RecordSuspicion:
     """Write a suspicion about this heartbeat to the database."""
 
-    pulse: ControllerHeartbeat
+    heartbeat: ControllerHeartbeat
 
 
 @dataclass(frozen=True, slots=True)
 class TakeOver:
     """Take over from the owner of this heartbeat."""
 
-    pulse: ControllerHeartbeat
+    heartbeat: ControllerHeartbeat
 
 
 def check_heartbeat(

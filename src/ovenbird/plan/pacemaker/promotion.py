@@ -49,19 +49,19 @@ class ReplicaStatus:
     """The database status that a host publishes to the others."""
 
     term: Term = Term()
-    acts: bool = False
+    is_active: bool = False
     """Whether its databases are the active ones."""
     in_sync: bool = False
     """Whether its databases replicate the active ones and are complete."""
 
     def __str__(self) -> str:
-        return f"{_ACTIVE if self.acts else _IN_SYNC if self.in_sync else '-'} {self.term}"
+        return f"{_ACTIVE if self.is_active else _IN_SYNC if self.in_sync else '-'} {self.term}"
 
 
 def read_replica_status(text: str) -> ReplicaStatus:
     """Parse the status that a host has published."""
     word, _, term = text.partition(" ")
-    return ReplicaStatus(term=read_term(term), acts=word == _ACTIVE, in_sync=word == _IN_SYNC)
+    return ReplicaStatus(term=read_term(term), is_active=word == _ACTIVE, in_sync=word == _IN_SYNC)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,7 +72,7 @@ class PromotionState:
     record: Term
     others: Mapping[str, ReplicaStatus]
     """The status of the other hosts that are online."""
-    acts: bool
+    is_active: bool
     """Whether this host's databases are the active ones."""
     followed: int
     """The term whose active host the local databases were last configured to replicate."""
@@ -87,7 +87,7 @@ class PromotionState:
 class PromotionDecision:
     """The decision for one host."""
 
-    standing: ReplicaStatus
+    status: ReplicaStatus
     """The status to publish, including the record to store."""
     follow: int = 0
     """The term whose active host to replicate; 0: there is none."""
@@ -99,18 +99,18 @@ class PromotionDecision:
     """Why it must not be active."""
 
 
-def decide_promotion(seen: PromotionState, *, was_heir: bool) -> PromotionDecision:
-    """Return the decision for a host. `was_heir` is `is_successor` of the previous decision."""
-    if seen.acts:
-        return PromotionDecision(standing=ReplicaStatus(term=_updated_record(seen), acts=True), score=ACTIVE_SCORE)
+def decide_promotion(seen: PromotionState, *, was_successor: bool) -> PromotionDecision:
+    """Return the decision for a host. `was_successor` is `is_successor` of the previous decision."""
+    if seen.is_active:
+        return PromotionDecision(status=ReplicaStatus(term=_updated_record(seen), is_active=True), score=ACTIVE_SCORE)
     record = latest_term({**seen.others, seen.host: ReplicaStatus(term=seen.record)})
-    follow = max((one.term.number for one in seen.others.values() if one.acts), default=0)
+    follow = max((one.term.number for one in seen.others.values() if one.is_active), default=0)
     in_sync = bool(follow) and follow == seen.followed == record.number and seen.replicates
-    is_successor = in_sync or (was_heir and not follow and seen.has_majority)
+    is_successor = in_sync or (was_successor and not follow and seen.has_majority)
     standing = ReplicaStatus(term=record, in_sync=in_sync)
     why = _promotion_blocker(seen.host, record, seen.others, is_heir=is_successor)
     score = None if why else ACTIVE_SCORE if seen.host == record.active else SUCCESSOR_SCORE
-    return PromotionDecision(standing=standing, follow=follow, is_successor=is_successor, score=score, why=why)
+    return PromotionDecision(status=standing, follow=follow, is_successor=is_successor, score=score, why=why)
 
 
 def force_promotion(host: str, record: Term, others: Mapping[str, ReplicaStatus], gone: Collection[str]) -> Term:
@@ -119,7 +119,7 @@ def force_promotion(host: str, record: Term, others: Mapping[str, ReplicaStatus]
     The operator confirms that the hosts in `gone` are permanently lost. Raises `Refused` or `UserError` with the
     reason.
     """
-    if acting := next((name for name, one in others.items() if one.acts), ""):
+    if acting := next((name for name, one in others.items() if one.is_active), ""):
         raise Refused(f"{acting} has the active databases: there is nothing to recover", code="is_active", subject=host)
     if alive := sorted(others.keys() & set(gone)):
         raise UserError(f"{alive[0]} is not lost: its Pacemaker responds", subject=alive[0])

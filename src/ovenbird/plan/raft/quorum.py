@@ -83,23 +83,23 @@ def remedy(voters: Iterable[Voter]) -> str:
 class MemberRemoval:
     """The removal of one member, and its effect on the quorum."""
 
-    seats: tuple[Voter, ...]
+    voters: tuple[Voter, ...]
     leaving: Voter
 
     @property
     def rest(self) -> tuple[Voter, ...]:
         """The members that remain afterwards."""
-        return tuple(voter for voter in self.seats if voter is not self.leaving)
+        return tuple(voter for voter in self.voters if voter is not self.leaving)
 
     @property
     def is_safe(self) -> bool:
         """Whether there is quorum both now, to commit the removal, and afterwards."""
-        return bool(self.rest) and has_quorum(self.seats) and has_quorum(self.rest)
+        return bool(self.rest) and has_quorum(self.voters) and has_quorum(self.rest)
 
     @property
     def quorum_check(self) -> str:
         """The quorum calculation, for messages."""
-        before, after = self.seats, self.rest
+        before, after = self.voters, self.rest
         return (
             f"{count_up(before)} of {len(before)} members are up, quorum is {majority(len(before))}; after this "
             f"step {count_up(after)} of {len(after)}, quorum is {majority(len(after))}"
@@ -115,25 +115,25 @@ class MemberRemoval:
 class MemberRestart:
     """The restart of one member, which stays in the Raft configuration while it is down."""
 
-    seats: tuple[Voter, ...]
+    voters: tuple[Voter, ...]
     restarting: Voter
 
     @property
     def rest(self) -> tuple[Voter, ...]:
         """The members that keep running."""
-        return tuple(voter for voter in self.seats if voter is not self.restarting)
+        return tuple(voter for voter in self.voters if voter is not self.restarting)
 
     @property
     def is_safe(self) -> bool:
         """Whether the other members have quorum on their own."""
-        return count_up(self.rest) >= majority(len(self.seats))
+        return count_up(self.rest) >= majority(len(self.voters))
 
     @property
     def quorum_check(self) -> str:
         """The quorum calculation, for messages."""
-        count = len(self.seats)
+        count = len(self.voters)
         return (
-            f"{count_up(self.seats)} of {count} members are up, quorum is {majority(count)}; without "
+            f"{count_up(self.voters)} of {count} members are up, quorum is {majority(count)}; without "
             f"{self.restarting.name} {count_up(self.rest)} of {count}"
         )
 

@@ -92,12 +92,12 @@ def _evaluate(each: Workload, binding: Binding | None, seen: Evidence, inventory
     )
     if found is None and each.kind is Kind.ATTACHMENT and port in seen.report.unattached:
         cure = f"run `ovenbird describe port {port}` to see the attachment, then correct the cause or detach the port"
-        return replace(each, fault=Fault.ATTACH_FAILED, detail=f"it cannot be attached: {each.detail}", cure=cure)
+        return replace(each, fault=Fault.ATTACH_FAILED, detail=f"it cannot be attached: {each.detail}", hint=cure)
     return found or each
 
 
 def _failed(each: Workload, fault: Fault, detail: str, cure: str) -> Workload:
-    return replace(each, state=State.FAILED, fault=fault, detail=detail, cure=cure)
+    return replace(each, state=State.FAILED, fault=fault, detail=detail, hint=cure)
 
 
 def _blocked(each: Workload, binding: Binding | None) -> Workload | None:
@@ -109,7 +109,7 @@ def _blocked(each: Workload, binding: Binding | None) -> Workload | None:
     cure = f"set 'hosts: [{each.host}]' in Port/{each.port}, or remove 'hosts'"
     if each.kind is Kind.FOREIGN:
         cure = f"make {each.host} the port's first requested-chassis in the system that created it"
-    return replace(each, state=State.WAITING, fault=Fault.NOT_ACTIVATED, detail=detail, cure=cure)
+    return replace(each, state=State.WAITING, fault=Fault.NOT_ACTIVATED, detail=detail, hint=cure)
 
 
 def _without_uplink(each: Workload, seen: Evidence) -> Workload | None:
@@ -151,4 +151,4 @@ def _wrong_mac(each: Workload, mac: str, inventory: InventoryView) -> Workload |
     if declared is None or not isinstance(spec, Port) or not spec.port_security or declared.assigned.mac == mac:
         return None
     detail = f"the guest uses the MAC address {mac} instead of the port's, so port security drops all its packets"
-    return replace(each, fault=Fault.WRONG_MAC, detail=detail, cure=f"declare the port with `mac: {mac}`")
+    return replace(each, fault=Fault.WRONG_MAC, detail=detail, hint=f"declare the port with `mac: {mac}`")

@@ -61,7 +61,7 @@ class Workload:
     fault: Fault | None = None
     detail: str = ""
     """The cause of a fault or of a state other than attached."""
-    cure: str = ""
+    hint: str = ""
     physnets: frozenset[str] = frozenset()
     """Physical networks to which it needs an uplink on its own host."""
 

@@ -23,9 +23,9 @@ from ovenbird_lab.drill.record.largest_gaps import before_fault, decisive_gaps, 
 from ovenbird_lab.drill.record.outage import DATAGRAMS, NS_PER_MS, SESSIONS, Gap, Record, largest
 from ovenbird_lab.drill.record.record import (
     ARP_ANSWERED,
+    CPU_STEAL,
     EPOCH_CHANGED,
     GATEWAY_CLAIMED,
-    PROCESSOR_STOLEN,
     ROLE_CHANGED,
     RunRecord,
     Write,
@@ -167,7 +167,7 @@ def _machine_stall(record: RunRecord) -> list[str]:
 
 def _cpu_steal(record: RunRecord, decisive: Iterable[Gap]) -> list[str]:
     """Return a reason for the first measured gap that overlaps significant CPU steal time."""
-    taken = [event for event in record.timeline if event.kind == PROCESSOR_STOLEN and event.data["ms"] >= STOLEN_MS]
+    taken = [event for event in record.timeline if event.kind == CPU_STEAL and event.data["ms"] >= STOLEN_MS]
     for gap in decisive:
         for event in taken:
             since_ms = event.data["ms"] + event.data.get("between_ms", DEFAULT_SAMPLE_INTERVAL_MS)

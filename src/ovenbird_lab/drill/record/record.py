@@ -60,7 +60,7 @@ LOG_LINE = "log.line"
 """A line of level ERR or EMER; subject: "NODE/DAEMON"; data: {"level", "text"}."""
 DAEMON_CHANGED = "daemon.changed"
 """subject: "NODE/DAEMON"; data: {"pid"} (0 if the daemon has exited)."""
-PROCESSOR_STOLEN = "processor.stolen"
+CPU_STEAL = "processor.stolen"
 """CPU steal time on the machine that runs the lab.
 
 subject: cpuN; data: {"ms", "between_ms" (time since the previous sample, within which the steal occurred)}.

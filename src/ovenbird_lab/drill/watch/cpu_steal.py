@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 
 from ovenbird.process.steal_time import steal_delta_ms, stolen_ms
 from ovenbird_lab.drill.record.outage import NS_PER_MS
-from ovenbird_lab.drill.record.record import PROCESSOR_STOLEN, Event
+from ovenbird_lab.drill.record.record import CPU_STEAL, Event
 
 SAMPLE_S = 0.05
 MIN_REPORTED_MS = 20.0
@@ -23,7 +23,7 @@ def steal_events(taken: Mapping[str, float], before_ns: int, at_ns: int) -> list
     return [
         Event(
             at_ns=at_ns,
-            kind=PROCESSOR_STOLEN,
+            kind=CPU_STEAL,
             subject=name,
             what=f"the hypervisor withheld {name} for {ms:.0f} ms (steal time)",
             data={"ms": ms, "between_ms": round((at_ns - before_ns) / NS_PER_MS, 1)},

@@ -46,7 +46,7 @@ def workload_warnings(running: WorkloadInventory) -> Iterator[str]:
         if each.fault is Fault.NO_PORT:
             yield (f"a guest on {each.host} has no network: it is plugged in as {each.port}, but no Port has that name")
         elif each.fault is Fault.WRONG_MAC:
-            yield f"the guest of Port/{each.port} on {each.host} {each.detail.removeprefix('the guest ')} ({each.cure})"
+            yield f"the guest of Port/{each.port} on {each.host} {each.detail.removeprefix('the guest ')} ({each.hint})"
 
 
 def _down_hosts(running: WorkloadInventory) -> Iterator[Reason]:
@@ -68,7 +68,7 @@ def _faults(running: WorkloadInventory) -> Iterator[Reason]:
     for (fault, host), (first, *others) in alike.items():
         message = f"the workload on port {first.port} on {host} has no network: {first.detail}"
         message += f" (also affected: {first_few([each.port for each in others])})" if others else ""
-        hint = first.cure if "`" in first.cure else f"{first.cure}; {LIST_HINT}"
+        hint = first.hint if "`" in first.hint else f"{first.hint}; {LIST_HINT}"
         yield degraded(f"workload.{fault.value}", first.port, message, hint)
 
 
