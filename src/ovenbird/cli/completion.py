@@ -47,22 +47,6 @@ def complete_kind(kind: str) -> Complete:
     return quietly(lambda ctx, _: names_of(ctx, kind))
 
 
-def _objects(ctx: click.Context, incomplete: str) -> list[str]:
-    """Offer kinds first, then the names of that kind. Also completes the form `port/NAME`."""
-    from ovenbird.cli.kinds import ALIASES, kind_of
-
-    words = ctx.params.get("words") or ()
-    before, slash, _ = incomplete.partition("/")
-    if slash:
-        return [f"{before}/{name}" for name in names_of(ctx, kind_of(before))]
-    if words:
-        return names_of(ctx, kind_of(words[0])) if "/" not in words[0] else []
-    return [kind.lower() for kind in ALIASES]
-
-
-complete_objects = quietly(_objects)
-
-
 def _hosts(ctx: click.Context, _incomplete: str) -> list[str]:
     return [one["name"] for one in api_get(ctx, "/v1/status")["chassis"]]
 
@@ -96,17 +80,6 @@ def _labs(_ctx: click.Context, _incomplete: str) -> list[str]:
 complete_labs = quietly(_labs)
 
 
-def _lab_nodes(ctx: click.Context, _incomplete: str) -> list[str]:
-    from ovenbird_lab.cli.lab_name import resolve_lab_name
-    from ovenbird_lab.lab.lab import Lab
-
-    lab = Lab.open(resolve_lab_name(ctx.params.get("name") or ctx.find_root().params.get("lab")))
-    return [*lab.nodes, lab.outside.name]
-
-
-complete_lab_nodes = quietly(_lab_nodes)
-
-
 def _drills(_ctx: click.Context, _incomplete: str) -> list[str]:
     from ovenbird_lab.drill.catalogue.all import DRILLS
 
@@ -114,12 +87,3 @@ def _drills(_ctx: click.Context, _incomplete: str) -> list[str]:
 
 
 complete_drills = quietly(_drills)
-
-
-def _examples(_ctx: click.Context, _incomplete: str) -> list[str]:
-    from ovenbird.cli.example import examples
-
-    return list(examples())
-
-
-complete_examples = quietly(_examples)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from ovenbird.cli.completion import complete_examples
+from ovenbird.cli.completion import quietly
 from ovenbird.cli.tables import wrapped_table
 from ovenbird.cli.words import WORD
 from ovenbird.model.errors import UserError
@@ -23,7 +23,7 @@ def examples() -> dict[str, Path]:
 
 
 @click.command(epilog="Example: ovenbird example quickstart > networks.yaml")
-@click.argument("name", required=False, type=WORD, shell_complete=complete_examples)
+@click.argument("name", required=False, type=WORD, shell_complete=quietly(lambda _ctx, _incomplete: examples()))
 def example(name: str | None) -> None:
     """Print an example file, or list the examples."""
     found = examples()

@@ -5,11 +5,12 @@ from __future__ import annotations
 import json
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from typing import Any
 
 import click
 
+from ovenbird.cli.graph_elements import Edge, Node
 from ovenbird.cli.graph_svg import svg
 from ovenbird.cli.output import output_option
 from ovenbird.cli.servers import Servers
@@ -22,25 +23,6 @@ _MERMAID = {"ExternalNetwork": '{{"%s"}}', "Router": '(("%s"))', "Network": '["%
 _BREAK = "\\n"
 """A line break in Graphviz syntax."""
 _DOT = {"ExternalNetwork": "hexagon", "Router": "circle", "Network": "box", "Port": "ellipse"}
-
-
-@dataclass(frozen=True, slots=True)
-class Node:
-    """A box."""
-
-    id: str
-    """Kind/name."""
-    kind: str
-    lines: tuple[str, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class Edge:
-    """A line between two boxes."""
-
-    source: str
-    target: str
-    label: str = ""
 
 
 def _format_option(function: Any) -> Any:

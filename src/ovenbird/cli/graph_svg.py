@@ -4,10 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from html import escape
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from ovenbird.cli.graph import Edge, Node
+from ovenbird.cli.graph_elements import Edge, Node
 
 _LAYERS = ("ExternalNetwork", "Router", "Network", "Port")
 _ROUND = {"ExternalNetwork": 0, "Router": 20, "Network": 0, "Port": 8}

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 
 import click
 
-from ovenbird.cli.completion import complete_objects
+from ovenbird.cli.completion import names_of, quietly
 from ovenbird.cli.words import UNSET, WORD
 from ovenbird.model.errors import UserError
 
@@ -57,7 +57,7 @@ def objects_argument(*, required: bool) -> Callable[[F], F]:
     """Add the arguments `KIND NAME...` or `KIND/NAME...`, passed as `words`, with shell completion."""
     return click.argument(
         "words", metavar="KIND [NAME]..." if required else "[KIND [NAME]...]", nargs=-1, required=required, type=WORD,
-        shell_complete=complete_objects,
+        shell_complete=quietly(_complete_objects),
     )  # fmt: skip
 
 
@@ -93,3 +93,14 @@ def port_name(_ctx: click.Context, _param: click.Parameter, value: Any) -> Any:
     if isinstance(value, tuple):
         return tuple(dict.fromkeys(_named("Port", each)[1] for each in value))
     return _named("Port", value)[1]
+
+
+def _complete_objects(ctx: click.Context, incomplete: str) -> list[str]:
+    """Offer kinds first, then the names of that kind. Also completes the form `port/NAME`."""
+    words = ctx.params.get("words") or ()
+    before, slash, _ = incomplete.partition("/")
+    if slash:
+        return [f"{before}/{name}" for name in names_of(ctx, kind_of(before))]
+    if words:
+        return names_of(ctx, kind_of(words[0])) if "/" not in words[0] else []
+    return [kind.lower() for kind in ALIASES]

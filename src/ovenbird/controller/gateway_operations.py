@@ -10,13 +10,16 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
+from ovenbird.controller.declared.nb_watch import NbWatch
 from ovenbird.controller.declared.records import GatewayChangeRecord, gateway_uuid, preferred_gateway_uuid
 from ovenbird.controller.declared.state import DeclaredState
+from ovenbird.controller.declared.store import Store
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.gateways.latest import active_since, latest_changes
 from ovenbird.controller.gateways.scheduler import placement_in_nb
+from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.facts import HostFacts
 from ovenbird.ovsdb import Transaction
@@ -24,9 +27,6 @@ from ovenbird.plan.gateways.failback import Cause, Gateways, RouterState
 from ovenbird.plan.gateways.moves import PendingFailback, drain_moves, rebalancing, single_move, undrain_moves
 from ovenbird.plan.gateways.readiness import Readiness
 from ovenbird.plan.gateways.rebalance import Move
-
-if TYPE_CHECKING:
-    from ovenbird.controller.service import ControllerService
 
 READY_TIMEOUT_S = 4.0
 MAX_SHOWN = 3
@@ -108,10 +108,21 @@ class GatewayOverview:
         return "; ".join(f"{why} (for {_abbreviate(routers)})" for why, routers in list(found.items())[:MAX_SHOWN])
 
 
+class Controller(Protocol):
+    """The parts of `ControllerService` that the gateway operations use."""
+
+    store: Store
+    nb: NbWatch
+    gateways: GatewayView
+
+    def failed_checks(self) -> dict[str, dict[str, str]]:
+        """Return the failed health checks of gateways."""
+
+
 class GatewayOperations:
     """The gateway operations. Each is atomic, and may raise Unavailable or Timeout."""
 
-    def __init__(self, service: ControllerService) -> None:
+    def __init__(self, service: Controller) -> None:
         self._service = service
         self._store = service.store
 

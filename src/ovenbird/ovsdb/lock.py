@@ -8,23 +8,31 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from ovenbird.ovsdb.errors import DeadlineExceeded, OvsdbError
 from ovenbird.ovsdb.signal import Signal
 
 if TYPE_CHECKING:
-    from ovenbird.ovsdb.client import Client
     from ovenbird.ovsdb.session import Session
 
 log = logging.getLogger(__name__)
 _CALL_S = 10.0
 
 
+class _Client(Protocol):
+    """The part of `Client` that a lock uses."""
+
+    @property
+    def session(self) -> Session | None: ...
+
+    async def echo(self, *, timeout_s: float) -> None: ...
+
+
 class Lock:
     """A named lock. A requested lock is requested again after each reconnect."""
 
-    def __init__(self, name: str, client: Client) -> None:
+    def __init__(self, name: str, client: _Client) -> None:
         self.name = name
         self._client = client
         self._held = False

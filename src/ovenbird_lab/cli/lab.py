@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import click
 from click.core import ParameterSource
 
-from ovenbird.cli.completion import complete_lab_nodes, complete_labs
+from ovenbird.cli.completion import complete_labs
 from ovenbird.cli.output import emit, output_option, say, table
 from ovenbird.cli.tables import wrapped_table
 from ovenbird.cli.words import WORD
@@ -21,7 +21,14 @@ from ovenbird.model.decoding import decoded
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.process.pidfd import require_pidfd
 from ovenbird_lab.cli.lab_fault import fault
-from ovenbird_lab.cli.lab_name import DEFAULT, explicit_lab_name, name_option, open_lab, resolve_lab_name
+from ovenbird_lab.cli.lab_name import (
+    DEFAULT,
+    complete_lab_nodes,
+    explicit_lab_name,
+    name_option,
+    open_lab,
+    resolve_lab_name,
+)
 
 if TYPE_CHECKING:
     from ovenbird_lab.lab.lab import Lab

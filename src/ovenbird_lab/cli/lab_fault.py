@@ -9,10 +9,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from ovenbird.cli.completion import complete_lab_nodes
 from ovenbird.cli.output import emit, output_option, say, table
 from ovenbird.cli.words import WORD
-from ovenbird_lab.cli.lab_name import name_option, open_lab
+from ovenbird_lab.cli.lab_name import complete_lab_nodes, name_option, open_lab
 
 if TYPE_CHECKING:
     from ovenbird_lab.lab.faults import Fault

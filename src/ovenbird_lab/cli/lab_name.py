@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from ovenbird.cli.completion import complete_labs
+from ovenbird.cli.completion import complete_labs, quietly
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.words import WORD
 from ovenbird.model.errors import UserError
@@ -58,3 +58,13 @@ def open_lab(name: str | None) -> Lab:
     from ovenbird_lab.lab.lab import Lab
 
     return Lab.open(resolve_lab_name(name))
+
+
+def _lab_nodes(ctx: click.Context, _incomplete: str) -> list[str]:
+    from ovenbird_lab.lab.lab import Lab
+
+    lab = Lab.open(resolve_lab_name(ctx.params.get("name") or ctx.find_root().params.get("lab")))
+    return [*lab.nodes, lab.outside.name]
+
+
+complete_lab_nodes = quietly(_lab_nodes)
