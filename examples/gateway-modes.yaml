@@ -1,4 +1,4 @@
-# The four gateway modes, selected with `gateways.mode`. docs/gateways.md explains which to choose.
+# The four gateway modes, selected with `gateways.mode`. docs/explanation/gateway-modes.md explains which to choose.
 
 kind: ExternalNetwork
 name: public

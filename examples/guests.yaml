@@ -2,7 +2,7 @@
 #
 #   ovenbird apply -f examples/quickstart.yaml -f examples/guests.yaml --wait
 #
-# Requires the networks "public" and "blue" from examples/quickstart.yaml. To attach guests, see docs/workloads.md.
+# Requires the networks "public" and "blue" from examples/quickstart.yaml. To attach guests, see docs/how-to/workloads.md.
 
 kind: Port
 name: db1

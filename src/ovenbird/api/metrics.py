@@ -1,4 +1,4 @@
-"""The status as Prometheus metrics: the name, unit and labels of every metric (docs/metrics.md).
+"""The status as Prometheus metrics: the name, unit and labels of every metric (docs/reference/metrics.md).
 
 Unknown values are omitted: a failed query gives no sample, never 0. Label values are fixed words or the names of hosts,
 routers, load balancers and databases. This module takes 0.2 s to import, so load it in a thread.

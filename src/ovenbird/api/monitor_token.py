@@ -24,7 +24,7 @@ def is_monitor_token(token: str, file: Path) -> bool:
 
 def token_hint(file: Path) -> str:
     """Return the hint for an unauthenticated monitoring request."""
-    return f"send `Authorization: Bearer TOKEN` with the token in {file} on this host; see `ovenbird docs watch`"
+    return f"send `Authorization: Bearer TOKEN` with the token in {file} on this host; see `ovenbird docs monitoring`"
 
 
 def bearer_token(request: Request) -> str:

@@ -49,7 +49,8 @@ def add(servers: Servers, name: str, roles: tuple[str, ...], valid_hours: int, w
     """
     body = {"host": name, "valid_s": valid_hours * 3600, "roles": list(roles), "witness": witness}
     answer = servers.client().post("/v1/hosts/invite", body)
-    emit(answer, output, lambda: f"ovenbird {'host witness' if witness else 'join'} {answer['token']}")
+    # The old name of `host witness`: scripts parse this line, and the witness may run an older version.
+    emit(answer, output, lambda: f"ovenbird {'witness' if witness else 'join'} {answer['token']}")
 
 
 @host.command(epilog="Example: ovenbird host remove c3 --dry-run")

@@ -201,4 +201,4 @@ def _only_ovenbird(seen: Mapping[str, Any]) -> str:
     others = {(one["versions"]["ovn"], one["versions"]["ovs"]) for one in seen["hosts"]}
     if not seen["next"] or len(others) > 1:
         return ""
-    return f"next: install the newer Ovenbird on {seen['next']}; see `ovenbird docs upgrade#only-ovenbird`"
+    return f"next: install the newer Ovenbird on {seen['next']}; see `ovenbird docs upgrade#upgrade-only-ovenbird`"

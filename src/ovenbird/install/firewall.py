@@ -52,7 +52,7 @@ def _check(attachments: Sequence[Attachment]) -> list[Finding]:
     found: list[Finding] = []
     for firewall in _firewalls([move.bridge for move in attachments[0].moves]):
         if firewall is None:
-            hint = "install nftables, or compare them with `ovenbird docs install#firewall`"
+            hint = "install nftables, or compare them with `ovenbird docs requirements#firewall-ports`"
             found.append(Finding(Severity.WARNING, "firewalld is running, but its rules cannot be read", hint=hint))
         else:
             found += [finding for attachment in attachments for finding in findings(firewall, attachment)]

@@ -70,9 +70,7 @@ def detect_host(
             problems.append(Problem(message=message, hint=did_you_mean(link, links.keys() - {"lo"})))
         elif (bridge := links[link].get("master", _OWN_MASTER)) != _OWN_MASTER:
             message = f"{link} belongs to {bridge}, so it cannot be the uplink of {physnet}"
-            hint = (
-                f"use another interface, or a veth pair to {bridge}; see `ovenbird docs install#a-host-with-a-bridge`"
-            )
+            hint = f"use another interface, or a veth pair to {bridge}; see `ovenbird docs host-network#use-an-existing-bridge-as-the-uplink`"
             problems.append(Problem(message=message, hint=hint))
     if problems:
         return None, problems
@@ -119,9 +117,7 @@ def _uplinks_in_use(uplinks: Mapping[str, str], layout: Layout) -> Iterator[Prob
         is_ours = _succeeds(*vsctl, "get", "Port", link, f"external_ids:{MARK}")
         if bridge not in ("", provider_bridge(physnet)) and not is_ours:
             message = f"{link} is part of the OVS bridge {bridge}, so it cannot be the uplink of {physnet}"
-            hint = (
-                f"use another interface, or a veth pair to {bridge}; see `ovenbird docs install#a-host-with-a-bridge`"
-            )
+            hint = f"use another interface, or a veth pair to {bridge}; see `ovenbird docs host-network#use-an-existing-bridge-as-the-uplink`"
             yield Problem(message=message, hint=hint)
 
 

@@ -1,4 +1,4 @@
-"""The paths of a host's files and sockets (docs/files.md). This module does no I/O."""
+"""The paths of a host's files and sockets (docs/reference/files.md). This module does no I/O."""
 
 from __future__ import annotations
 

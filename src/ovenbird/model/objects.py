@@ -178,7 +178,7 @@ class RouterGateways(Spec):
     """Gateway selection and failover settings of a router."""
 
     mode: Literal["active-standby", "shared", "gateway-router", "active-active"] = "active-standby"
-    """Gateway mode. docs/gateways.md compares the modes.
+    """Gateway mode. docs/explanation/gateway-modes.md compares the modes.
 
     "active-standby": one gateway is active and the others are standbys, in a priority order specific to this router.
     "shared": like active-standby, but all shared routers on a physical network use the same order.

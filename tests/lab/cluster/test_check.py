@@ -51,7 +51,7 @@ AS_GROUP = f"""
 -- set Logical_Router_Port {ELDER}-out ha_chassis_group=@group
 -- clear Logical_Router_Port {ELDER}-out gateway_chassis
 """
-"""The command from docs/gateways.md."""
+"""The command from docs/how-to/gateway-maintenance.md."""
 
 
 def nbctl(site: Site, words: str) -> None:

@@ -16,7 +16,7 @@ from ovenbird_lab.lab.faults import Partition, PowerOff, Stop
 pytestmark = pytest.mark.lab
 
 OUTAGE_LIMIT_MS = 3000
-"""Several times the measured outage (docs/gateways.md), to allow for a slow and busy machine."""
+"""Several times the measured outage (docs/explanation/failover.md), to allow for a slow and busy machine."""
 
 
 def members(site: Site, router: str) -> set[str]:

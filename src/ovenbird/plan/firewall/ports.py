@@ -1,4 +1,4 @@
-"""Every port that Ovenbird and its daemons use between machines. docs/install.md has the same table."""
+"""Every port that Ovenbird and its daemons use between machines. docs/requirements.md has the same table."""
 
 from __future__ import annotations
 

@@ -146,7 +146,7 @@ def unsupported_upgrade(one: HostUpgradeState, hosts: Sequence[HostUpgradeState]
         yield (
             f"a rolling upgrade from OVN {old} to {new} is neither supported by OVN nor tested, and may drop "
             f"traffic: first bring all hosts, including {first_few(ahead)}, to {rolling_targets(old)}, or accept "
-            "the risk with --force (`ovenbird docs upgrade#ovn-releases`)"
+            "the risk with --force (`ovenbird docs upgrade#supported-ovn-upgrade-paths`)"
         )
 
 

@@ -1,7 +1,7 @@
 """The drill catalogue. Data only: each drill's faults, invariants and time limits.
 
 The limits assume a lab's default timers (BFD 200 ms x 3, election timer 1 s) on a small machine. They are upper bounds
-for a passing run, not benchmark results; for those, see docs/figures.md.
+for a passing run, not benchmark results; for those, see docs/reference/benchmarks.md.
 """
 
 from __future__ import annotations

@@ -199,7 +199,7 @@ class CrashLoop(Kill):
 
 
 def control_socket(daemon: str, process: Process) -> str:
-    """Return the path of a daemon's control socket inside its node (docs/architecture.md, Files and sockets)."""
+    """Return the path of a daemon's control socket inside its node."""
     name = ALIASES.get(daemon, daemon)
     directory = {"ovn": "ovn", "ovs": "openvswitch", "db": "ovenbird"}.get(name.partition("-")[0][:3], "")
     if name == "agent" or not directory:

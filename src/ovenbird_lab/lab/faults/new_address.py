@@ -1,4 +1,4 @@
-"""Temporarily changes the address of a central node, following the steps in docs/databases.md."""
+"""Temporarily changes the address of a central node, following the steps in docs/reference/cluster-file.md."""
 
 from __future__ import annotations
 
