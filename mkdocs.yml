@@ -1,0 +1,131 @@
+site_name: Ovenbird
+site_description: Highly available OVN on plain Linux hosts
+theme:
+  name: material
+  font: false # no requests to other sites
+  features:
+    - content.code.copy
+    - navigation.tabs
+    - navigation.top
+    - search.highlight
+  palette:
+    - media: "(prefers-color-scheme: light)"
+      scheme: default
+    - media: "(prefers-color-scheme: dark)"
+      scheme: slate
+plugins:
+  - search
+markdown_extensions:
+  - pymdownx.highlight
+  - pymdownx.superfences
+  - tables
+  - toc:
+      permalink: true
+      toc_depth: 3
+      # The same anchors as on GitHub and in `ovenbird docs`.
+      slugify: !!python/object/apply:pymdownx.slugs.slugify {kwds: {case: lower}}
+validation:
+  omitted_files: warn
+  absolute_links: warn
+  unrecognized_links: warn
+  anchors: warn
+not_in_nav: adr/0*.md # listed in adr/index.md
+nav:
+  - Home: index.md
+  - Get started:
+      - concepts.md
+      - requirements.md
+      - tutorial/first-lab.md
+      - tutorial/install.md
+  - Networking:
+      - Networks and routers: how-to/networks.md
+      - NAT and floating IPs: how-to/nat.md
+      - Load balancers: how-to/load-balancers.md
+      - Security groups: how-to/security-groups.md
+      - Virtual IPs (VIP): how-to/virtual-ips.md
+      - DHCP and DNS: how-to/dns-dhcp.md
+      - QoS: how-to/qos.md
+      - IPv6: how-to/ipv6.md
+      - VLAN networks and MTU: how-to/vlan-mtu.md
+      - BGP: how-to/bgp.md
+      - VMs and containers: how-to/workloads.md
+  - Operations:
+      - Change the configuration: how-to/change-configuration.md
+      - how-to/add-host.md
+      - Remove a host: how-to/remove-host.md
+      - how-to/replace-host.md
+      - Host networking: how-to/host-network.md
+      - Automated installation: how-to/automation.md
+      - Gateway maintenance: how-to/gateway-maintenance.md
+      - Database maintenance: how-to/database-maintenance.md
+      - Maintenance mode: how-to/maintenance-mode.md
+      - Rolling upgrade: how-to/upgrade.md
+      - how-to/backup.md
+      - how-to/users.md
+      - Certificates: how-to/certificates.md
+      - Enable TLS: how-to/enable-tls.md
+      - Two-node HA: how-to/two-hosts.md
+      - how-to/fencing.md
+      - Convert the databases: how-to/convert-databases.md
+      - Monitoring: how-to/monitoring.md
+      - how-to/run-drills.md
+      - Migrate from OVN: how-to/migrate.md
+  - Troubleshooting:
+      - troubleshooting/symptoms.md
+      - Disaster recovery: troubleshooting/disaster-recovery.md
+      - troubleshooting/packet-tracing.md
+      - troubleshooting/address-conflicts.md
+      - troubleshooting/support-bundle.md
+      - Alert runbooks:
+          - OvenbirdBackupOld: runbooks/OvenbirdBackupOld.md
+          - OvenbirdCertificateEnds: runbooks/OvenbirdCertificateEnds.md
+          - OvenbirdClock: runbooks/OvenbirdClock.md
+          - OvenbirdControllerNotActive: runbooks/OvenbirdControllerNotActive.md
+          - OvenbirdDataPath: runbooks/OvenbirdDataPath.md
+          - OvenbirdDegraded: runbooks/OvenbirdDegraded.md
+          - OvenbirdDisk: runbooks/OvenbirdDisk.md
+          - OvenbirdDiskFilling: runbooks/OvenbirdDiskFilling.md
+          - OvenbirdDown: runbooks/OvenbirdDown.md
+          - OvenbirdElections: runbooks/OvenbirdElections.md
+          - OvenbirdGatewayDrained: runbooks/OvenbirdGatewayDrained.md
+          - OvenbirdGatewayUnfit: runbooks/OvenbirdGatewayUnfit.md
+          - OvenbirdHostGone: runbooks/OvenbirdHostGone.md
+          - OvenbirdLoadBalancerDown: runbooks/OvenbirdLoadBalancerDown.md
+          - OvenbirdLoadBalancerNoTarget: runbooks/OvenbirdLoadBalancerNoTarget.md
+          - OvenbirdMemberDown: runbooks/OvenbirdMemberDown.md
+          - OvenbirdNoLeader: runbooks/OvenbirdNoLeader.md
+          - OvenbirdNoStandby: runbooks/OvenbirdNoStandby.md
+          - OvenbirdNorthdNotActive: runbooks/OvenbirdNorthdNotActive.md
+          - OvenbirdNotRealised: runbooks/OvenbirdNotRealised.md
+          - OvenbirdPaused: runbooks/OvenbirdPaused.md
+          - OvenbirdRouterDown: runbooks/OvenbirdRouterDown.md
+          - OvenbirdSeveralLeaders: runbooks/OvenbirdSeveralLeaders.md
+          - OvenbirdStatusUnknown: runbooks/OvenbirdStatusUnknown.md
+  - Reference:
+      - reference/cli.md
+      - reference/api.md
+      - Network objects: reference/kinds.md
+      - reference/host-and-cluster.md
+      - reference/cluster-file.md
+      - reference/health.md
+      - reference/metrics.md
+      - reference/alerts.md
+      - reference/events.md
+      - reference/files.md
+      - reference/boot.md
+      - Labs: reference/lab.md
+      - Drills: reference/drills.md
+      - reference/limits.md
+      - reference/benchmarks.md
+      - reference/glossary.md
+  - Explanation:
+      - explanation/architecture.md
+      - explanation/failover.md
+      - explanation/gateway-modes.md
+      - Database HA: explanation/database-ha.md
+      - explanation/tunnel-checks.md
+      - Security model: explanation/security.md
+      - explanation/drill-method.md
+  - Contributing:
+      - development.md
+      - adr/index.md
