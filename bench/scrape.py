@@ -26,8 +26,8 @@ from pathlib import Path
 from typing import Any
 
 from bench.line import Goal, print_line
-from tests.faces.central import Central, describe
 from tests.gateway_bench import Chassis
+from tests.interfaces.central import Central, describe
 from tests.waiting import eventually
 
 from ovenbird.api.status import CACHE_S

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from tests.controller_bench import Databases
-from tests.faces.central import Central
+from tests.interfaces.central import Central
 
 from ovenbird.model.cluster import Database
 from ovenbird.ovsdb import Client, Transaction

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from tests.daemons.site import Site, cluster_of
-from tests.faces.command import Done, ovenbird
+from tests.interfaces.command import Done, ovenbird
 from tests.waiting import eventually
 
 from ovenbird.model.cluster import Database

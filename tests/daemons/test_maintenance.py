@@ -16,7 +16,7 @@ from types import SimpleNamespace
 
 import pytest
 from tests.daemons.site import Site, cluster_of
-from tests.faces.command import Done, ovenbird
+from tests.interfaces.command import Done, ovenbird
 from tests.waiting import eventually
 
 from ovenbird.model.cluster import Database

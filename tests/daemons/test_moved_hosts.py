@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from tests.daemons.site import Site
-from tests.faces.command import PROGRAM, Done, ovenbird
+from tests.interfaces.command import PROGRAM, Done, ovenbird
 from tests.waiting import eventually, eventually_sync
 
 from ovenbird.model.cluster import Cluster, Database, Host, Role

@@ -13,7 +13,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import click
-from tests.faces.command import ovenbird
+from tests.interfaces.command import ovenbird
 
 from ovenbird.client.client import Client
 from ovenbird.model.errors import OvenbirdError

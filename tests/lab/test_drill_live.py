@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 import pytest
-from tests.faces.command import PROGRAM
+from tests.interfaces.command import PROGRAM
 from tests.lab.conftest import unique_name
 from tests.waiting import eventually_sync
 

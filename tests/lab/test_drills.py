@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.faces.command import Done
+from tests.interfaces.command import Done
 from tests.lab.cluster.site import DECLARED, DUAL_PUBLIC, Site
 from tests.lab.cluster.test_drills import drill_objects
 from tests.lab.conftest import unique_name

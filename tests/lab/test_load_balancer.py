@@ -12,7 +12,7 @@ from contextlib import ExitStack
 from functools import partial
 
 import pytest
-from tests.faces.command import Done, ovenbird
+from tests.interfaces.command import Done, ovenbird
 from tests.lab.conftest import unique_name
 from tests.waiting import eventually_sync
 

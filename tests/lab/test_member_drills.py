@@ -6,7 +6,7 @@ import signal
 from collections.abc import Iterator
 
 import pytest
-from tests.faces.command import PROGRAM, Done, ovenbird
+from tests.interfaces.command import PROGRAM, Done, ovenbird
 from tests.lab.conftest import unique_name
 from tests.waiting import eventually_sync
 

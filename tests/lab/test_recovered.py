@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from tests.faces.command import Done, ovenbird
+from tests.interfaces.command import Done, ovenbird
 from tests.lab.conftest import unique_name
 from tests.waiting import eventually_sync
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.faces.command import Done, ovenbird
+from tests.interfaces.command import Done, ovenbird
 from tests.lab.conftest import unique_name
 from tests.waiting import eventually_sync
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
-from tests.faces.command import ovenbird
+from tests.interfaces.command import ovenbird
 
 from ovenbird_lab.drill.catalogue.all import BY_NAME, DRILLS
 from ovenbird_lab.drill.catalogue.script import Drill

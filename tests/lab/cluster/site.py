@@ -23,7 +23,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from tests.faces.command import Done, ovenbird
+from tests.interfaces.command import Done, ovenbird
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client

@@ -10,7 +10,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from tests.faces.command import PROGRAM
+from tests.interfaces.command import PROGRAM
 from tests.lab.cluster.site import Site
 from tests.waiting import eventually_sync
 

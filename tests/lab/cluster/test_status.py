@@ -6,7 +6,7 @@ import re
 import time
 
 import pytest
-from tests.faces.command import Done
+from tests.interfaces.command import Done
 from tests.lab.cluster.site import ADDRESS, CENTRALS, CHASSIS, DECLARED, DISTRIBUTED, LAB_FILE, OUTSIDE, Site, ping
 from tests.waiting import eventually_sync
 

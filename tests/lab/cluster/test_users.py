@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 
 import pytest
-from tests.faces.command import ovenbird
+from tests.interfaces.command import ovenbird
 from tests.lab.cluster.site import CENTRALS, Site
 
 from ovenbird_lab.lab.command import Completed

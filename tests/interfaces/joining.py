@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.faces.central import Central, describe
+from tests.interfaces.central import Central, describe
 from tests.waiting import eventually_sync
 
 from ovenbird.api.hosts import limits

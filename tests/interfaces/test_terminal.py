@@ -6,7 +6,7 @@ import json
 
 import click
 import pytest
-from tests.faces.command import ovenbird
+from tests.interfaces.command import ovenbird
 
 from ovenbird.cli import output
 from ovenbird.cli.output import dumped, emit, outline, rendered, say, table, visible

@@ -12,10 +12,10 @@ from pathlib import Path
 from urllib.parse import quote, urlsplit
 
 import pytest
-from tests.faces.browser import DRIVER, browser
-from tests.faces.central import Central
-from tests.faces.command import PROGRAM
-from tests.faces.test_cli_drill_report import write
+from tests.interfaces.browser import DRIVER, browser
+from tests.interfaces.central import Central
+from tests.interfaces.command import PROGRAM
+from tests.interfaces.test_cli_drill_report import write
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client

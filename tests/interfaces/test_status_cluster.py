@@ -6,8 +6,8 @@ import signal
 import time
 
 import pytest
-from tests.faces.central import Central, describe
-from tests.faces.command import ovenbird
+from tests.interfaces.central import Central, describe
+from tests.interfaces.command import ovenbird
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from tests.faces.test_leaving import write_keys
+from tests.interfaces.test_leaving import write_keys
 from tests.waiting import eventually
 
 from ovenbird.api.hosts.join_endpoint import make_join_app

@@ -8,8 +8,8 @@ import subprocess
 
 import pytest
 import yaml
-from tests.faces.central import Central
-from tests.faces.command import PROGRAM, ovenbird
+from tests.interfaces.central import Central
+from tests.interfaces.command import PROGRAM, ovenbird
 
 from ovenbird.api.boundary import MAX_BODY_BYTES
 from ovenbird.cli.example import examples

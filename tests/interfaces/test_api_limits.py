@@ -6,7 +6,7 @@ import json
 import socket
 
 import pytest
-from tests.faces.test_api import ask
+from tests.interfaces.test_api import ask
 from tests.waiting import eventually_sync
 
 from ovenbird.api import boundary, connections

@@ -16,7 +16,7 @@ import schemathesis
 from hypothesis import HealthCheck, given, seed, settings
 from requests import Request
 from schemathesis import GenerationMode
-from tests.faces.central import Central
+from tests.interfaces.central import Central
 
 from ovenbird.client.client import Client
 from ovenbird.model.schema import json_schema

@@ -11,7 +11,7 @@ from typing import Any
 import click
 import pytest
 from click.testing import CliRunner
-from tests.faces.command import ovenbird
+from tests.interfaces.command import ovenbird
 from tools.man_page import man_page
 
 from ovenbird.cli.commands import LOCAL_ONLY, OLD_NAMES, OLD_SPELLINGS, SECTIONS

@@ -9,7 +9,7 @@ from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 from tests.documentation import ROOT
-from tests.faces.browser import CHROMIUM, DRIVER, browser
+from tests.interfaces.browser import CHROMIUM, DRIVER, browser
 from tests.waiting import eventually_sync
 
 pytestmark = pytest.mark.skipif(not (CHROMIUM and DRIVER), reason="needs chromium and chromium-driver")

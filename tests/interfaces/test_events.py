@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.faces.central import Central
-from tests.faces.command import PROGRAM, ovenbird
+from tests.interfaces.central import Central
+from tests.interfaces.command import PROGRAM, ovenbird
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 from tests.daemons.ovn_central import SCHEMAS, OvnCentral
-from tests.faces.central import Central, describe
-from tests.faces.command import PROGRAM, Done, ovenbird
+from tests.interfaces.central import Central, describe
+from tests.interfaces.command import PROGRAM, Done, ovenbird
 from tests.waiting import eventually_sync
 
 from ovenbird.central.backups import Backups

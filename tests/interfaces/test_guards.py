@@ -10,8 +10,8 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests.faces.central import Central, describe
-from tests.faces.command import Done, ovenbird
+from tests.interfaces.central import Central, describe
+from tests.interfaces.command import Done, ovenbird
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client

@@ -11,7 +11,7 @@ import threading
 
 import pytest
 import yaml
-from tests.faces.command import PROGRAM, ovenbird
+from tests.interfaces.command import PROGRAM, ovenbird
 
 from ovenbird.cli.kinds import ALIASES, kind_of
 from ovenbird.cli.output import table

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.faces.central import Central, central
+from tests.interfaces.central import Central, central
 
 from ovenbird.client.client import Client
 

@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.faces.command import ovenbird
-from tests.faces.joining import NewHost, Site, joinable, refusal
+from tests.interfaces.command import ovenbird
+from tests.interfaces.joining import NewHost, Site, joinable, refusal
 from tests.waiting import eventually_sync
 
 from ovenbird.api import boundary

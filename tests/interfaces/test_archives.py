@@ -13,7 +13,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from tests.faces.command import DEADLINE_S, PROGRAM
+from tests.interfaces.command import DEADLINE_S, PROGRAM
 
 from ovenbird.central import backups, transfer
 from ovenbird.model.errors import UserError

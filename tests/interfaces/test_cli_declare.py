@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 import yaml
-from tests.faces.central import Central, describe
-from tests.faces.command import ovenbird
+from tests.interfaces.central import Central, describe
+from tests.interfaces.command import ovenbird
 
 from ovenbird.client.client import Client
 from ovenbird.model.errors import UserError

@@ -21,9 +21,9 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
-from tests.faces.central import Central, describe
-from tests.faces.command import PROGRAM, Done, ovenbird
-from tests.faces.test_leaving import write_keys
+from tests.interfaces.central import Central, describe
+from tests.interfaces.command import PROGRAM, Done, ovenbird
+from tests.interfaces.test_leaving import write_keys
 from tests.waiting import eventually_sync
 
 from ovenbird.api import auth, connections

@@ -7,8 +7,8 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from tests.faces.central import Central, describe
-from tests.faces.command import ovenbird
+from tests.interfaces.central import Central, describe
+from tests.interfaces.command import ovenbird
 from tests.waiting import eventually_sync
 
 from ovenbird.central.backups import Backups

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from tests.documentation import BY_FILE, messages, references
-from tests.faces.command import ovenbird
+from tests.interfaces.command import ovenbird
 
 from ovenbird.cli.docs import pages, read, sections
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.faces.joining import joinable
+from tests.interfaces.joining import joinable
 
 from ovenbird.model.cluster import JOIN_PORT, KEY_FILES
 from ovenbird.pki.ca import CertificateAuthority, new_key, request

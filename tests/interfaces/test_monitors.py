@@ -12,9 +12,9 @@ from http.client import HTTPResponse, HTTPSConnection
 from pathlib import Path
 
 import pytest
-from tests.faces.central import Central, central
-from tests.faces.command import ovenbird
-from tests.faces.test_leaving import write_keys
+from tests.interfaces.central import Central, central
+from tests.interfaces.command import ovenbird
+from tests.interfaces.test_leaving import write_keys
 from tests.waiting import eventually, eventually_sync
 
 from ovenbird.api.monitors import Monitors, monitor_routes

@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.faces.central import Central
-from tests.faces.command import ovenbird
+from tests.interfaces.central import Central
+from tests.interfaces.command import ovenbird
 
 from ovenbird.agent.log_sender import MAX_PACKED_CHARS, packed_logs
 from ovenbird.cli.bundle_contents import LOG_BYTES

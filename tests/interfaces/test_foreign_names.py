@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import subprocess
 
-from tests.faces.command import ovenbird
+from tests.interfaces.command import ovenbird
 
 from ovenbird.model.cluster import Database
 
