@@ -1,4 +1,4 @@
-"""Debian's Prometheus on a lab host, set up as docs/how-to/monitoring.md describes but with intervals short enough for a test."""
+"""Debian's Prometheus on a lab host, set up as in docs/how-to/monitoring.md but with shorter intervals."""
 
 from __future__ import annotations
 

@@ -26,6 +26,7 @@ from ovenbird.model.names import NAME_PATTERN
 from ovenbird.plan.host.switch import MARK, provider_bridge
 
 _COMMAND_S = 10
+_BRIDGE_DOCS = "`ovenbird docs host-network#use-an-existing-bridge-as-the-uplink`"
 _OWN_MASTER = "ovs-system"
 """The master device of an interface that Open vSwitch already uses."""
 _ROWS = (
@@ -70,7 +71,7 @@ def detect_host(
             problems.append(Problem(message=message, hint=did_you_mean(link, links.keys() - {"lo"})))
         elif (bridge := links[link].get("master", _OWN_MASTER)) != _OWN_MASTER:
             message = f"{link} belongs to {bridge}, so it cannot be the uplink of {physnet}"
-            hint = f"use another interface, or a veth pair to {bridge}; see `ovenbird docs host-network#use-an-existing-bridge-as-the-uplink`"
+            hint = f"use another interface, or a veth pair to {bridge}; see {_BRIDGE_DOCS}"
             problems.append(Problem(message=message, hint=hint))
     if problems:
         return None, problems
@@ -117,7 +118,7 @@ def _uplinks_in_use(uplinks: Mapping[str, str], layout: Layout) -> Iterator[Prob
         is_ours = _succeeds(*vsctl, "get", "Port", link, f"external_ids:{MARK}")
         if bridge not in ("", provider_bridge(physnet)) and not is_ours:
             message = f"{link} is part of the OVS bridge {bridge}, so it cannot be the uplink of {physnet}"
-            hint = f"use another interface, or a veth pair to {bridge}; see `ovenbird docs host-network#use-an-existing-bridge-as-the-uplink`"
+            hint = f"use another interface, or a veth pair to {bridge}; see {_BRIDGE_DOCS}"
             yield Problem(message=message, hint=hint)
 
 

@@ -1,8 +1,8 @@
 """The host report that an agent writes to `Node.facts`, and that all other components read.
 
-The field names are the JSON keys (docs/reference/files.md, "Host report"). An agent of another version may report fewer or
-more fields, so a field never changes its name or meaning, and its default means unknown. A value may change only when
-something has happened: counters and ages would turn every check into a database write.
+The field names are the JSON keys (docs/reference/files.md, "Host report"). An agent of another version may report fewer
+or more fields, so a field never changes its name or meaning, and its default means unknown. A value may change only
+when something has happened: counters and ages would turn every check into a database write.
 """
 
 from __future__ import annotations

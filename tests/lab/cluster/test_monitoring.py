@@ -1,4 +1,4 @@
-"""Debian's Prometheus monitors the cluster as in docs/how-to/monitoring.md: each fault raises its alerts, and no others."""
+"""Prometheus monitors the cluster as in docs/how-to/monitoring.md: each fault raises its alerts, and no others."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Evaluates the health of a cluster: independent rules turn one snapshot into a status and its reasons. Pure.
 
-docs/reference/health.md lists the rules. Those for databases, hosts, gateways and the data path are in the `rules` package. A
-failed query alone never makes the status DOWN; `tests/core/health/test_health.py` checks this as a property.
+docs/reference/health.md lists the rules. Those for databases, hosts, gateways and the data path are in the `rules`
+package. A failed query alone never makes the status DOWN; `tests/core/health/test_health.py` checks this as a property.
 """
 
 from __future__ import annotations

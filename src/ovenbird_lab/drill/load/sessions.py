@@ -45,7 +45,7 @@ OBJECTS = frozenset(
     }
 )
 BREAKING = frozenset({"snat-download", "load-balancer-tcp", "load-balancer-download"})
-"""Connections whose state a new gateway does not have and cannot infer from their packets (docs/explanation/gateway-modes.md)."""
+"""Connections whose state a new gateway does not have and cannot infer from their packets."""
 UNAFFECTED = frozenset({"distributed-tcp", "distributed-download"})
 """Connections that do not pass through a gateway."""
 STEADY_S = 3.0

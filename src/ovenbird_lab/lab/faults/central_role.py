@@ -65,7 +65,7 @@ class CentralRole(Fault):
         return self.lab.current.cluster()
 
     def _configure(self, cluster: Cluster) -> None:
-        """Write the cluster file on every running node and restart its agent, as described in docs/reference/cluster-file.md.
+        """Write the cluster file on every running node and restart its agent (docs/reference/cluster-file.md).
 
         The leader must be in every host's cluster file, so hosts that gain the role are updated last, and hosts that
         lose it first.
