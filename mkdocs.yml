@@ -13,8 +13,13 @@ theme:
       scheme: default
     - media: "(prefers-color-scheme: dark)"
       scheme: slate
+extra_css:
+  - stylesheets/site.css
 plugins:
-  - search
+  - meta # reads docs/adr/.meta.yml
+  - search:
+      # By default, a word in parentheses such as "(DVR)" is not found.
+      separator: '[\s\-,:;!=\[\]()"`/]+|\.(?!\d)'
 markdown_extensions:
   - pymdownx.highlight
   - pymdownx.superfences

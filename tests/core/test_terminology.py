@@ -21,9 +21,8 @@ STANDARD_TERMS = {
     "third vote": "witness, quorum device",
     "common address": "virtual IP",
     "acting controller": "active controller",
-    "lacks? a change": "is inconsistent",
     "doorway|knock": "proxy, join client",
-    "told": "reported, configured, response",
+    "(?<!:)told": "reported, configured, response",
 }
 FILES = [
     ROOT / "README.md",

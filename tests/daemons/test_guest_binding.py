@@ -29,7 +29,7 @@ WITHIN_S = 15
 
 @dataclass
 class Host:
-    """A switch database with br-int and an agent's `Guests`, and the Ovenbird database."""
+    """A switch database with br-int and an agent's `GuestBinder`, and the Ovenbird database."""
 
     switch: OvsdbServer
     client: Client

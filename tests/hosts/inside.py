@@ -16,6 +16,7 @@ from tests.hosts.checkout import PLACE, copy_checkout, root_with_tools
 RELEASE = "trixie"
 CORE = (
     "tests/daemons/test_central.py",
+    "tests/daemons/test_listener_dscp.py",
     "tests/daemons/test_newer_ovn.py",
     "tests/daemons/test_switch_settings.py",
     "tests/lab/cluster/test_announcements.py",

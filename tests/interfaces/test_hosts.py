@@ -47,7 +47,13 @@ def replace_file(tier: Central, host: str, database: Database) -> None:
 def test_stale_member_is_counted_shown_and_removed(tier):
     replace_file(tier, "c2", Database.NB)
     eventually_sync(lambda: reasons(tier, "database.member_gone"), within_s=20)
-    seen = status(tier)
+
+    def settled():
+        """Return a status that lists both members of c2. Their reports arrive separately."""
+        found = status(tier)
+        return found["databases"]["nb"]["counted"] == 4 and found["databases"]["nb"]["strangers"] and found
+
+    seen = eventually_sync(settled, within_s=20)
     nb = seen["databases"]["nb"]
     assert (nb["counted"], nb["majority"], len(nb["members"])) == (4, 3, 3)
     [stale] = nb["strangers"]

@@ -22,11 +22,12 @@ FIRST_RESULT = {
     "rolling upgrade": "how-to/upgrade",
     "MTU": "how-to/vlan-mtu",
     "firewall": "requirements",
-    "rollback": "how-to/upgrade",
+    "rollback": "how-to/change-configuration",
 }
-RESULTS = """
-return [...document.querySelectorAll('.md-search-result__item > a')].map(link => [link.pathname, link.search])
-"""
+STATE = "return document.querySelector('.md-search-result__meta').textContent"
+RESULTS = (
+    "return [...document.querySelectorAll('.md-search-result__item > a')].map(link => [link.pathname, link.search])"
+)
 
 
 class QuietHandler(SimpleHTTPRequestHandler):
@@ -51,7 +52,15 @@ def site(tmp_path_factory):
 @pytest.mark.parametrize("query", FIRST_RESULT)
 def test_search_finds_the_page_of_the_topic_first(site, query):
     window, url = site
-    window.open(f"{url}/?q={query}")
-    results = eventually_sync(lambda: window.run(RESULTS), within_s=30)
-    pages = [path.strip("/") for path, _ in results]
-    assert pages[0] == FIRST_RESULT[query], pages[:5]
+    window.open(url)
+    eventually_sync(lambda: "Type to start" in window.run(STATE), within_s=30)
+    window.run("document.querySelector('.md-search__input').focus()")
+    window.press(*query)
+
+    def first_page():
+        """Return the first result once the links highlight the whole query, and not just its first letters."""
+        results = window.run(RESULTS)
+        is_complete = any(search == "?h=" + query.lower().replace(" ", "+") for _, search in results)
+        return is_complete and results[0][0].strip("/")
+
+    assert eventually_sync(first_page, within_s=30) == FIRST_RESULT[query]

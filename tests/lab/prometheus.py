@@ -64,7 +64,9 @@ def query_labels(node: Node, expression: str) -> list[dict[str, str]]:
 def scrape_errors(node: Node) -> list[str]:
     """Return the last error of each target whose scrape fails."""
     ask = "import sys, urllib.request; print(urllib.request.urlopen(sys.argv[1], timeout=5).read().decode())"
-    done = node.run([sys.executable, "-c", ask, f"{SERVER}/api/v1/targets"], timeout_s=10).checked(subject="targets")
+    done = node.run([sys.executable, "-c", ask, f"{SERVER}/api/v1/targets"], timeout_s=10)
+    if done.status != 0:
+        return ["Prometheus does not respond"]
     return [one["lastError"] for one in json.loads(done.stdout)["data"]["activeTargets"] if one["lastError"]]
 
 

@@ -175,7 +175,7 @@ def publish(new: Mapping[str, Any], into: Path) -> tuple[Path, dict[str, Any]]:
         control_plane=[drill.name for drill in DRILLS if drill not in (*GATEWAYS, *MANY)],
     )
     others = (part.markdown(merged) for part in (goals_report, kernel, upgrade, failover))
-    parts = (published.TITLE, comparison.markdown(merged), drills, *others)
+    parts = (published.TITLE, comparison.markdown(merged), drills, *others, published.OTHER_MEASUREMENTS)
     page.write_text("\n".join(part for part in parts if part), encoding="utf-8")
     return page, merged
 

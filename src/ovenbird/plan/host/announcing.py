@@ -111,7 +111,7 @@ _NO_PORT = Binding(logical_port="", type="", datapath="")
 def announcements(bindings: Collection[Binding]) -> dict[Announcement, Owner]:
     """Return every address that its serving chassis must announce.
 
-    A MAC address without an IPv4 address is also announced by itself, because no ARP traffic would reveal it.
+    A MAC address without an IPv4 address is also announced separately, because no ARP traffic would reveal it.
     """
     ports = {binding.logical_port: binding for binding in bindings}
     localnets: dict[str, list[Binding]] = {}

@@ -1,6 +1,6 @@
 """The cluster settings that Corosync and Pacemaker need, and the checks that they are safe.
 
-Two partitioned hosts cannot decide which one stays active without a third vote. `site_problems` therefore rejects two
+Two partitioned hosts cannot decide which one stays active without a tiebreaker. `site_problems` therefore rejects two
 hosts without a witness unless the risk is accepted. Fencing is configured separately by the operator.
 """
 

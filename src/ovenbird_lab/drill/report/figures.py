@@ -43,6 +43,15 @@ means that little or nothing was lost. **TCP** is the longest stall of a TCP con
 next retransmission, about 0.2, 0.7, 1.6 or 3.4 s after the first loss. **Return** is the outage while the failed
 component returns to service. **Runs** counts valid runs; a median is given for three or more.
 """
+OTHER_MEASUREMENTS = """\
+## Other measurements
+
+The results of `scripts/bench` are on the pages of their topics: [database failover and member
+replacement](../explanation/database-ha.md), [changes to security groups](../how-to/security-groups.md) and [the cost
+of a Prometheus scrape](../how-to/monitoring.md).
+
+The Grafana dashboard is checked against its schema and against Prometheus, but has not been loaded in Grafana.
+"""
 DATA_PLANE_HEADS = ("Drill", "Median", "Worst", "TCP", "Return", "Detection", "Runs", "Date")
 CONTROL_PLANE_HEADS = ("Drill", "Traffic", "API writes", "NB commits", "Return", "Runs", "Date")
 STOCK_HEADS = ("Drill", "Median", "Worst", "TCP", "Runs", "Date")
