@@ -1,11 +1,13 @@
-"""Change one rule, or one guest, where thousands of ports are in 200 security groups: until its host has the new flow.
+"""Benchmark: change one rule or one guest among thousands of ports in 200 security groups.
 
-    ours   `POST /v1/apply`
-    peer   the same rows changed in NB by hand, in one transaction; on the same cluster, while Ovenbird is paused
+The time is measured until the guest's host has the new flow.
+
+    ours   `POST /v1/apply`.
+    peer   The same rows changed directly in NB, in one transaction, on the same cluster while Ovenbird is paused.
 
     .venv/bin/python -m bench.change_group [--sizes N,N...] [--rounds N] [--plot FILE]        (needs root)
 
-One lab grows from size to size. Prints a JSON line for each; `--plot` draws all as SVG.
+One lab is grown to each size in turn. Prints JSON lines for each size; `--plot` draws all sizes as SVG.
 """
 
 from __future__ import annotations
@@ -38,8 +40,8 @@ from ovenbird_lab.lab.spec import sized
 GROUPS, SIZES = 200, (1000, 2500, 5000, 10_000)
 CENTRAL = ("c1", "c2", "c3")
 HOST, GUEST = "n1", "g0-p0"
-PLUGGED_IN = 5
-"""Ports of each of the first groups, and of how many groups, that the host has guests for."""
+ATTACHED = 5
+"""The host has guests on this many ports in each of this many groups."""
 TURNS, WARM_UP = 2, 1
 WAIT_S, REALISED_S = 60.0, 300.0
 GOAL_RATIO = 1.5
@@ -63,8 +65,8 @@ PORT = "\n{{kind: Port, name: g{group}-p{number}, spec: {{network: n{group}, add
 
 
 @dataclass(frozen=True)
-class Turn:
-    """One change, so that no other is like it."""
+class UniqueChange:
+    """One change, with a TCP port and an address that no other change uses."""
 
     number: int
 
@@ -77,8 +79,8 @@ class Turn:
         return f"10.0.{10 + self.number // 200}.{1 + self.number % 200}"
 
 
-class Arrivals:
-    """Tells when the host's switch has a flow."""
+class FlowWatcher:
+    """Detects when a flow appears on the host's integration bridge."""
 
     def __init__(self, bridge: Connection) -> None:
         self._bridge = bridge
@@ -86,14 +88,14 @@ class Arrivals:
         self._there = asyncio.Event()
 
     async def follow(self) -> None:
-        self._bridge.follow(ALL_TABLES)
+        self._bridge.monitor_table(ALL_TABLES)
         while True:
             changes, _ = await self._bridge.next_changes()
             if self._wanted and any(self._wanted in one.identity for one in changes if one.change is Change.PRESENT):
                 self._there.set()
 
     async def timed(self, part_of_match: bytes, change: Awaitable[object]) -> float:
-        """Return the milliseconds from the begin of a change until the flow is there."""
+        """Return the milliseconds from the start of a change until the flow is installed."""
         self._wanted = part_of_match
         self._there.clear()
         began_s = time.perf_counter()
@@ -105,38 +107,38 @@ class Arrivals:
         return took_ms
 
 
-class Ours:
-    """Changes by what people declare."""
+class OvenbirdChanges:
+    """Makes the changes through Ovenbird's API."""
 
     def __init__(self, lab: Lab) -> None:
         self.api = LabApi(lab)
 
-    async def rule(self, turn: Turn) -> None:
+    async def rule(self, turn: UniqueChange) -> None:
         await asyncio.to_thread(self.apply, GROUP.format(group=0, port=turn.port))
 
-    async def guest(self, turn: Turn) -> None:
+    async def guest(self, turn: UniqueChange) -> None:
         await asyncio.to_thread(self.apply, PORT.format(group=0, number=0, address=turn.address))
 
     def apply(self, text: str) -> int:
-        """Declare something; return its revision."""
+        """Apply a manifest and return its revision."""
         return int(self.api.post("/v1/apply", {"documents": [{"file": "", "text": text}]}, timeout_s=120)["revision"])
 
     def realise(self, text: str) -> None:
-        """Declare something, and wait for every chassis."""
-        asked = {"revision": self.apply(text), "timeout_s": REALISED_S}
-        report = self.api.post("/v1/wait", asked, timeout_s=REALISED_S + 30)
+        """Apply a manifest and wait until every chassis has realised it."""
+        args = {"revision": self.apply(text), "timeout_s": REALISED_S}
+        report = self.api.post("/v1/wait", args, timeout_s=REALISED_S + 30)
         if report["state"] != "done":
             raise RuntimeError(f"not realised within {REALISED_S:.0f} s: {report['detail']}")
 
 
-class ByHand:
-    """The same changes of the same rows."""
+class ManualChanges:
+    """Makes the same changes directly in the NB rows."""
 
-    def __init__(self, nb: Client, last: Turn) -> None:
+    def __init__(self, nb: Client, last: UniqueChange) -> None:
         self._nb = nb
         self._port = last.port
 
-    async def rule(self, turn: Turn) -> None:
+    async def rule(self, turn: UniqueChange) -> None:
         txn, group = Transaction(), port_group("g0")
         txn.select("ACL", where=[("match", "==", RULE.format(port=self._port))], columns=["external_ids"])
         (old,) = (await self._nb.transact(txn)).rows(0)
@@ -147,7 +149,7 @@ class ByHand:
         txn.mutate("Port_Group", "acls", "insert", {new}, uuid=group)
         await self._nb.transact(txn)
 
-    async def guest(self, turn: Turn) -> None:
+    async def guest(self, turn: UniqueChange) -> None:
         txn, where = Transaction(), [("name", "==", GUEST)]
         txn.select("Logical_Switch_Port", where=where, columns=["addresses"])
         (there,) = (await self._nb.transact(txn)).rows(0)
@@ -157,8 +159,8 @@ class ByHand:
         await self._nb.transact(txn)
 
 
-def declaration(before: int, ports: int) -> str:
-    """Return what is declared beside so many ports, to make them more."""
+def manifest(before: int, ports: int) -> str:
+    """Return the manifest that grows the network from `before` ports to `ports` ports."""
     texts = [] if before else [GROUP.format(group=group, port=22) for group in range(GROUPS)]
     texts += [] if before else [NETWORK.format(group=group) for group in range(GROUPS)]
     for number in range(before // GROUPS, ports // GROUPS):
@@ -167,11 +169,11 @@ def declaration(before: int, ports: int) -> str:
     return "---".join(texts)
 
 
-def plug_in(lab: Lab) -> None:
-    """Have the host know guests."""
+def attach_guests(lab: Lab) -> None:
+    """Attach guest interfaces to the host's integration bridge."""
     words = ["ovs-vsctl"]
-    for group in range(PLUGGED_IN):
-        for number in range(PLUGGED_IN):
+    for group in range(ATTACHED):
+        for number in range(ATTACHED):
             name = f"g{group}-p{number}"
             words += ["--", "add-port", "br-int", name, "--", "set", "Interface", name, "type=internal"]
             words.append(f"external_ids:iface-id={name}")
@@ -180,7 +182,7 @@ def plug_in(lab: Lab) -> None:
 
 @contextmanager
 def lab() -> Iterator[Lab]:
-    """A lab of our own, healthy at the start, and taken away afterwards."""
+    """Create a lab, wait until it is healthy, and remove it afterwards."""
     name = f"bench-{os.getpid()}"
     try:
         made = Lab.create(replace(sized(name, central=len(CENTRAL), gateways=1, computes=1), encrypted=False))
@@ -191,33 +193,35 @@ def lab() -> Iterator[Lab]:
 
 
 class Bench:
-    """One lab that grows."""
+    """Measures one lab at increasing sizes."""
 
-    def __init__(self, made: Lab, nb: Client, arrivals: Arrivals, rounds: int) -> None:
-        self._ours = Ours(made)
+    def __init__(self, made: Lab, nb: Client, arrivals: FlowWatcher, rounds: int) -> None:
+        self._ours = OvenbirdChanges(made)
         self._nb = nb
         self._arrivals = arrivals
         self._rounds = rounds
-        self._turn = Turn(0)
+        self._turn = UniqueChange(0)
 
     async def measure(self, before: int, ports: int) -> dict[str, float]:
-        """Make the network as great as that; return the medians of each side, whose turns alternate."""
-        await asyncio.to_thread(self._ours.realise, declaration(before, ports))
+        """Grow the network to `ports` ports, measure both sides alternately, and return their medians."""
+        await asyncio.to_thread(self._ours.realise, manifest(before, ports))
         times = defaultdict[str, list[float]](list)
         for _ in range(TURNS):
             await self._take_turn(self._ours, "", times)
             await asyncio.to_thread(self._ours.realise, GROUP.format(group=0, port=self._turn.port))
             await asyncio.to_thread(self._ours.api.post, "/v1/pause", {"reason": "measuring", "for_s": 600})
-            await self._take_turn(ByHand(self._nb, self._turn), "_by_hand", times)
+            await self._take_turn(ManualChanges(self._nb, self._turn), "_by_hand", times)
             await asyncio.to_thread(self._ours.api.delete, "/v1/pause")
-            # What was done by hand is put right now.
+            # Reconciliation now reverts the manual changes.
             await asyncio.to_thread(self._ours.realise, GROUP.format(group=0, port=22))
         return {name: statistics.median(some) for name, some in times.items()}
 
-    async def _take_turn(self, side: Ours | ByHand, which: str, times: dict[str, list[float]]) -> None:
+    async def _take_turn(
+        self, side: OvenbirdChanges | ManualChanges, which: str, times: dict[str, list[float]]
+    ) -> None:
         for number in range(WARM_UP + self._rounds):
             for what, change in (("rule", side.rule), ("guest", side.guest)):
-                self._turn = turn = Turn(self._turn.number + 1)
+                self._turn = turn = UniqueChange(self._turn.number + 1)
                 seen = TCP_PORT.pack(NXM_TCP_PORT, turn.port) if what == "rule" else socket.inet_aton(turn.address)
                 took_ms = await self._arrivals.timed(seen, change(turn))
                 if number >= WARM_UP:
@@ -225,12 +229,12 @@ class Bench:
 
 
 async def run(made: Lab, sizes: list[int], rounds: int, plot: Path | None) -> None:
-    """Measure each size, and tell it at once."""
+    """Measure each size and print its result immediately."""
     found: dict[int, dict[str, float]] = {}
     members = [f"unix:{made.node(name).path('/run/ovn/ovnnb_db.sock')}" for name in CENTRAL]
     bridge = Connection(made.node(HOST).path("/run/openvswitch/br-int.mgmt"))
     async with Client(Database.NB.value, members) as nb, bridge, asyncio.TaskGroup() as group:
-        arrivals = Arrivals(bridge)
+        arrivals = FlowWatcher(bridge)
         following = group.create_task(arrivals.follow())
         bench, before = Bench(made, nb, arrivals, rounds), 0
         for ports in sizes:
@@ -252,13 +256,15 @@ def print_lines(ports: int, figures: Mapping[str, float]) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("--sizes", default=",".join(map(str, SIZES)), help=f"ports, in steps of {GROUPS}")
-    parser.add_argument("--rounds", type=int, default=3, help=f"changes of each side in each of {TURNS} turns")
+    parser.add_argument(
+        "--sizes", default=",".join(map(str, SIZES)), help=f"numbers of ports, each a multiple of {GROUPS}"
+    )
+    parser.add_argument("--rounds", type=int, default=3, help=f"changes per side in each of the {TURNS} turns")
     parser.add_argument("--plot", type=Path, help="an SVG file to write")
-    asked = parser.parse_args()
+    args = parser.parse_args()
     with lab() as made:
-        plug_in(made)
-        asyncio.run(run(made, [int(size) for size in asked.sizes.split(",")], asked.rounds, asked.plot))
+        attach_guests(made)
+        asyncio.run(run(made, [int(size) for size in args.sizes.split(",")], args.rounds, args.plot))
 
 
 if __name__ == "__main__":

@@ -1,14 +1,15 @@
-"""Change one port: from the text of the declaration to NB's commit, when few ports exist and when many do.
+"""Benchmark: change one port, from the manifest text to the commit in NB, with few and with many existing ports.
 
-NB and the Ovenbird database are RAFT clusters of three members each, on loopback.
+NB and the Ovenbird database are three-member Raft clusters on loopback.
 
-    ours      `parse_documents`, `Store.apply`, until the leader's NB transaction is confirmed
-    nbctl     the same change of the same port by one `ovn-nbctl`, on the same NB
-    limit     two commits one after the other by a bare client, one in each database: declaring means to store first
+    ours      `parse_documents` and `Store.apply`, until the leader's NB transaction is confirmed.
+    nbctl     The same change to the same port with one `ovn-nbctl` call, on the same NB.
+    limit     Two consecutive commits by a minimal client, one in each database, because Ovenbird stores the desired
+              state before it writes NB.
 
     .venv/bin/python -m bench.change_one [--ports N] [--rounds N]
 
-Prints one JSON line: medians in milliseconds; `ratio` is peer / ours with many ports.
+Prints one JSON line with medians in milliseconds. `ratio` is peer / ours with many ports.
 """
 
 from __future__ import annotations
@@ -38,11 +39,11 @@ PORTS_PER_NETWORK = 100
 FEW = 100
 GOAL_MS = 25.0
 GOAL_GROWTH = 1.5
-"""How much slower it may be with many ports than with few."""
+"""Maximum ratio of the time with many ports to the time with few."""
 WARM_UP = 3
 
 
-def name_of(port: int) -> str:
+def port_name(port: int) -> str:
     return f"p{port}"
 
 
@@ -50,7 +51,7 @@ def document(port: int, address: int) -> str:
     number = port // PORTS_PER_NETWORK
     return f"""
 kind: Port
-name: {name_of(port)}
+name: {port_name(port)}
 spec: {{network: n{number}, address: {prefix(number)}.{address}}}
 """
 
@@ -59,7 +60,7 @@ def prefix(number: int) -> str:
     return f"10.{number // 250}.{number % 250}"
 
 
-def declaration(ports: int) -> str:
+def manifest(ports: int) -> str:
     networks = (ports + PORTS_PER_NETWORK - 1) // PORTS_PER_NETWORK
     texts = [network(f"n{number}", f"{prefix(number)}.0/24") for number in range(networks)]
     texts += [document(port, 2 + port % PORTS_PER_NETWORK) for port in range(ports)]
@@ -67,7 +68,7 @@ def declaration(ports: int) -> str:
 
 
 async def timed(rounds: int, change: Callable[[int], Awaitable[Any]]) -> list[float]:
-    """Return milliseconds of each round."""
+    """Return the duration of each round in milliseconds."""
     found = []
     for number in range(rounds + WARM_UP):
         started_s = time.perf_counter()
@@ -76,25 +77,25 @@ async def timed(rounds: int, change: Callable[[int], Awaitable[Any]]) -> list[fl
     return found[WARM_UP:]
 
 
-async def committed(service: ControllerService, revision: int) -> None:
+async def wait_committed(service: ControllerService, revision: int) -> None:
     await eventually(lambda: service.leadership.committed_revision >= revision, within_s=TIMEOUT_S, every_s=0.0005)
 
 
 async def measure_ours(service: ControllerService, rounds: int) -> list[float]:
     async def change(number: int) -> None:
         outcome = await service.store.apply(parse_documents(document(number % FEW, 150 + number % 100)))
-        await committed(service, outcome.revision)
+        await wait_committed(service, outcome.revision)
 
     return await timed(rounds, change)
 
 
 async def measure_nbctl(service: ControllerService, dbs: Databases, rounds: int) -> list[float]:
-    """The same change by hand. The controller is stopped by then: it would repair it."""
+    """Make the same change with ovn-nbctl. The controller must be stopped, or it would revert the change."""
     ports = service.store.inventory.of_kind("Port")
-    macs = [ports[name_of(number)].assigned.mac for number in range(FEW)]
+    macs = [ports[port_name(number)].assigned.mac for number in range(FEW)]
 
     async def change(number: int) -> None:
-        name, address = name_of(number % FEW), f"{macs[number % FEW]} {prefix(0)}.{204 + number % 50}"
+        name, address = port_name(number % FEW), f"{macs[number % FEW]} {prefix(0)}.{204 + number % 50}"
         await dbs.nbctl("lsp-set-addresses", name, address, "--", "lsp-set-port-security", name, address)
 
     return await timed(rounds, change)
@@ -123,8 +124,8 @@ async def measure(ports: int, rounds: int, directory: Path) -> dict[str, float]:
         async with dbs.candidate("c1") as service:
             await service.store.ready(TIMEOUT_S)
             await eventually(lambda: service.leadership.is_leader, within_s=30)
-            outcome = await service.store.apply(parse_documents(declaration(ports)), timeout_s=TIMEOUT_S)
-            await committed(service, outcome.revision)
+            outcome = await service.store.apply(parse_documents(manifest(ports)), timeout_s=TIMEOUT_S)
+            await wait_committed(service, outcome.revision)
             ours = await measure_ours(service, rounds)
         nbctl = await measure_nbctl(service, dbs, rounds)
         limit = await measure_limit(dbs, rounds)
@@ -140,13 +141,13 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--ports", type=int, default=10_000)
     parser.add_argument("--rounds", type=int, default=40)
-    asked = parser.parse_args()
+    args = parser.parse_args()
     expect_many_objects()
     with tempfile.TemporaryDirectory(prefix="change-one-") as name:
-        few = asyncio.run(measure(FEW, asked.rounds, Path(name) / "few"))
-        many = asyncio.run(measure(asked.ports, asked.rounds, Path(name) / "many"))
+        few = asyncio.run(measure(FEW, args.rounds, Path(name) / "few"))
+        many = asyncio.run(measure(args.ports, args.rounds, Path(name) / "many"))
     line = {
-        "name": f"change one port of {asked.ports}, milliseconds",
+        "name": f"change one port of {args.ports}, milliseconds",
         **{key: round(value, 2) for key, value in many.items()},
         "ratio": round(many["peer"] / many["ours"], 2),
         "ours_to_limit": round(many["ours"] / many["limit"], 2),

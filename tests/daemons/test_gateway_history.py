@@ -1,11 +1,11 @@
-"""What the history of gateways knows of a change stays, whatever becomes of the router and its gateways afterwards."""
+"""The gateway history keeps the details of a change, whatever happens to the router and its gateways later."""
 
 from __future__ import annotations
 
 import time
 
 import pytest
-from tests.daemons.test_controller_gateways import LEG, chassis, dbs, declare, service
+from tests.daemons.test_controller_gateways import BINDING, chassis, dbs, declare, service
 from tests.gateway_bench import Chassis
 from tests.waiting import eventually
 
@@ -15,7 +15,7 @@ __all__ = ["chassis", "dbs", "service"]
 pytestmark = pytest.mark.daemons
 
 
-async def test_when_the_outside_answered_stays_known_after_the_router_has_moved_on(
+async def test_upstream_response_time_is_kept_after_the_router_moves_again(
     service: ControllerService,
     chassis: Chassis,
 ) -> None:
@@ -28,7 +28,7 @@ async def test_when_the_outside_answered_stays_known_after_the_router_has_moved_
 
     expected: list[tuple[str, int | None]] = []
     for gateway, other, answered_ms in (("g1", "g2", 8), ("g2", "g1", 9), ("g1", "g2", 20)):
-        await chassis.claim(LEG.format("r1"), gateway)
+        await chassis.claim(BINDING.format("r1"), gateway)
         now_ms = int(1000 * time.time())
         claim = {"taken_ms": now_ms, "state": "answered", "answered_ms": answered_ms}
         await chassis.report(other, outside={"claims": {}, "released": {mac: now_ms}})

@@ -1,4 +1,4 @@
-"""Rules of policy routing in a kernel: the wanted ones, however many networks there are, and nobody else's."""
+"""Policy routing rules in a real kernel: exactly the wanted rules for any number of networks, and no others touched."""
 
 import subprocess
 import sys
@@ -10,7 +10,7 @@ OTHERS = "5000:\tfrom 192.0.2.1 lookup main"
 SCRIPT = f"""
 import asyncio
 import subprocess
-from ovenbird.host.gateway.routed_links import keep_rules
+from ovenbird.host.gateway.routed_links import ensure_rules
 from ovenbird.plan.host.routed import RoutedNetwork
 
 def networks(count):
@@ -22,7 +22,7 @@ def networks(count):
 async def play():
     subprocess.run(["ip", "rule", "add", "pref", "5000", "from", "192.0.2.1", "lookup", "main"], check=True)
     for count in ({NETWORKS}, {NETWORKS}, 3, 0):
-        await keep_rules(("ext",) if count else (), networks(count))
+        await ensure_rules(("ext",) if count else (), networks(count))
         print(subprocess.run(["ip", "-4", "rule", "show"], check=True, text=True, capture_output=True).stdout)
         print("--")
 
@@ -30,7 +30,7 @@ asyncio.run(play())
 """
 
 
-def test_every_network_has_its_rule_once_and_goes_without_taking_another() -> None:
+def test_each_network_has_one_rule_and_foreign_rules_are_kept() -> None:
     ran = subprocess.run(
         ["unshare", "--net", sys.executable, "-c", SCRIPT], capture_output=True, text=True, timeout=60, check=False
     )

@@ -1,14 +1,14 @@
-"""What happens by itself is in the journal once, with its cause, also across a change of the acting controller."""
+"""System events are logged once, with their cause, even when the active controller changes."""
 
 from __future__ import annotations
 
 import pytest
 from tests.controller_bench import Databases
-from tests.daemons.test_controller_gateways import LEG, chassis, dbs, declare, service
+from tests.daemons.test_controller_gateways import BINDING, chassis, dbs, declare, service
 from tests.gateway_bench import Chassis
 from tests.waiting import eventually
 
-from ovenbird.controller.declared.journal import CHANGE
+from ovenbird.controller.declared.event_log import CHANGE
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.facts import MEMBER
 
@@ -16,8 +16,8 @@ __all__ = ["chassis", "dbs", "service"]
 pytestmark = pytest.mark.daemons
 
 
-def told(service: ControllerService) -> list[str]:
-    """What the journal tells, oldest first."""
+def logged(service: ControllerService) -> list[str]:
+    """Return the texts of the system events, oldest first."""
     events = sorted(service.store.state.events, key=lambda each: each.at_ms)
     return [each.text for each in events if each.kind != CHANGE]
 
@@ -26,20 +26,20 @@ def nb(role: str, term: int) -> dict[str, object]:
     return {"databases": {"nb": {"status": MEMBER, "role": role, "term": term}}}
 
 
-async def test_elections_and_failovers_are_told_once_whoever_acts(
+async def test_elections_and_failovers_are_logged_once_across_controllers(
     dbs: Databases, service: ControllerService, chassis: Chassis
 ) -> None:
     await chassis.report("c1", **nb("leader", 1), northd="active")
     await chassis.report("c2", **nb("follower", 1), northd="standby")
-    first = ["c1 acts as controller", "c1 has the active ovn-northd", "c1 leads nb, term 1"]
-    await eventually(lambda: sorted(told(service)) == first, within_s=15)
+    first = ["c1 has the active ovn-northd", "c1 is the active controller", "c1 is the leader of nb, term 1"]
+    await eventually(lambda: sorted(logged(service)) == first, within_s=15)
 
     await declare(service, r1="{failback: manual}", r2="{failback: manual}")
     for gateway in ("g1", "g2"):
         for router in ("r1", "r2"):
-            await chassis.claim(LEG.format(router), gateway)
-        await eventually(lambda gateway=gateway: f"to {gateway}" in told(service)[-1], within_s=10)
-    assert any("from g1 to g2: g1 was lost (failover)" in each for each in told(service)[-2:])
+            await chassis.claim(BINDING.format(router), gateway)
+        await eventually(lambda gateway=gateway: f"to {gateway}" in logged(service)[-1], within_s=10)
+    assert any("from g1 to g2: g1 became unreachable (failover)" in each for each in logged(service)[-2:])
 
     async with dbs.candidate("c2") as other:
         await other.store.ready(10)
@@ -49,13 +49,13 @@ async def test_elections_and_failovers_are_told_once_whoever_acts(
 
         async def last() -> bool:
             await chassis.report("c1", **nb("follower", 2), northd="standby", controller="connected")
-            new = sorted(told(other)[-3:])
+            new = sorted(logged(other)[-3:])
             assert new == [
-                "c2 acts as controller: c1 lives, and has handed it on or did not answer in time",
-                "c2 has the active ovn-northd: that of c1 is standby",
-                "c2 leads nb, term 2: c1 lives, and has handed it on or did not answer in time",
-            ], told(other)
+                "c2 has the active ovn-northd: ovn-northd on c1 is standby",
+                "c2 is the active controller: c1 is up, and either transferred the role or did not respond in time",
+                "c2 is the leader of nb, term 2: c1 is up, and either transferred the role or did not respond in time",
+            ], logged(other)
             return True
 
         await eventually(last, within_s=20, every_s=1)
-        assert len(told(other)) == len(set(told(other))), "nothing is told twice"
+        assert len(logged(other)) == len(set(logged(other))), "no event is logged twice"

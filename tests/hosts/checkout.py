@@ -1,4 +1,4 @@
-"""Brings this checkout to another Debian, with the Python packages that scripts/setup installs there."""
+"""Copies this checkout to another Debian system, with the Python packages that scripts/setup installs there."""
 
 from __future__ import annotations
 
@@ -8,29 +8,29 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.hosts.images import CACHE, CHECKOUT, PYTHON, made_from, root_with_all
+from tests.hosts.images import CACHE, CHECKOUT, PYTHON, derived_root, root_with_all
 
 PLACE = "/srv/ovenbird"
 _WHEELS = "/srv/wheels"
-NOT_BROUGHT = (".git", ".venv", ".*_cache", "__pycache__", "dist")
+NOT_COPIED = (".git", ".venv", ".*_cache", "__pycache__", "dist")
 _PIP_S = 1800
 
 
-def bring(disk: Path, release: str) -> None:
-    """Put the checkout on the disk of a system that does not run. Its pip asks no registry."""
-    shutil.copytree(CHECKOUT, disk / PLACE.lstrip("/"), ignore=shutil.ignore_patterns(*NOT_BROUGHT))
+def copy_checkout(disk: Path, release: str) -> None:
+    """Copy the checkout to the disk of a stopped system, and configure its pip to use only local wheels."""
+    shutil.copytree(CHECKOUT, disk / PLACE.lstrip("/"), ignore=shutil.ignore_patterns(*NOT_COPIED))
     shutil.copytree(wheels(release), disk / _WHEELS.lstrip("/"))
     (disk / "etc").mkdir(exist_ok=True)
     (disk / "etc/pip.conf").write_text(f"[global]\nno-index = true\nfind-links = {_WHEELS}\n", encoding="utf-8")
 
 
 def root_with_tools(release: str) -> Path:
-    """Return the root file system with all packages, Python's in the checkout's place included."""
+    """Return a root file system with all Debian packages and the checkout's virtual environment."""
     base, found = root_with_all(release), wheels(release)
     inside = ["systemd-nspawn", "--quiet", "--register=no", "--keep-unit", "--pipe", f"--bind-ro={found}:{_WHEELS}"]
     pip = f"{PLACE}/.venv/bin/pip install --quiet --no-index --find-links {_WHEELS}"
     install = f"python3 -m venv {PLACE}/.venv && {pip} --requirement /srv/requirements.txt"
-    return made_from(
+    return derived_root(
         base,
         f"{base.name}-{found.name}",
         lambda root: [
@@ -41,7 +41,7 @@ def root_with_tools(release: str) -> Path:
 
 
 def wheels(release: str) -> Path:
-    """Return a directory with the wheels of requirements.txt for the Python of a release of Debian."""
+    """Return a directory with the wheels of requirements.txt for the Python version of a Debian release."""
     python = PYTHON[release]
     requirements = CHECKOUT / "requirements.txt"
     digest = hashlib.sha256(requirements.read_bytes()).hexdigest()[:12]
@@ -50,7 +50,7 @@ def wheels(release: str) -> Path:
         half = made.with_suffix(".half")
         shutil.rmtree(half, ignore_errors=True)
         _pip("download", "--no-deps", "--python-version", python, "--requirement", str(requirements), "--dest", half)
-        _pip("download", "--no-deps", "setuptools", "--dest", half)  # newer Pythons do not bring it, and pbr needs it
+        _pip("download", "--no-deps", "setuptools", "--dest", half)  # newer Pythons do not include it, and pbr needs it
         for source in half.glob("*.tar.gz"):
             _pip("wheel", "--no-deps", str(source), "--wheel-dir", half)
             source.unlink()

@@ -1,4 +1,4 @@
-"""With ufw or firewalld active, the preflight prints commands; after exactly those, the cluster works."""
+"""With ufw or firewalld active, the preflight check prints commands, and the cluster works after exactly those."""
 
 from __future__ import annotations
 
@@ -33,10 +33,10 @@ SSH_ON_ETH0 = {
 
 @pytest.fixture
 def boot(disks: Path, wires: Wires, packages: Packages, request: pytest.FixtureRequest) -> Iterator[Boot]:
-    """Boots one machine for each firewall named. Its stand-in for SSH is open on eth0, and nothing else is."""
+    """A function that boots one machine for each given firewall. Only a stand-in for SSH is open, on eth0."""
     made: list[Machine] = []
     release = request.config.getoption("--release")
-    wires.give_desk(f"{UNDERLAY}.250")
+    wires.add_underlay_address(f"{UNDERLAY}.250")
 
     def booted(*firewalls: str, has_pacemaker: bool = False) -> list[Machine]:
         root = root_with_all(release, "ufw", "firewalld", *(PACEMAKER if has_pacemaker else ()))
@@ -73,7 +73,7 @@ def refusal(machine: Machine, *command: str) -> tuple[str, list[str]]:
 
 
 def follow_advice(machine: Machine, *command: str) -> str:
-    """Run a command, then what its refusal prints, then the command again; return the problems."""
+    """Run a command that is refused, then the commands that it prints, then the command again; return the problems."""
     problems, commands = refusal(machine, *command)
     print(problems, *commands, sep="\n")  # noqa: T201 - shown by -rP
     machine.do("sh", "-ec", "\n".join(commands), timeout_s=300)
@@ -81,7 +81,7 @@ def follow_advice(machine: Machine, *command: str) -> str:
     return problems
 
 
-def invitation(first: Machine, *words: str) -> list[str]:
+def join_command(first: Machine, *words: str) -> list[str]:
     return first.do("ovenbird", "host", "add", *words).split()
 
 
@@ -100,7 +100,7 @@ def test_a_cluster_works_behind_both_firewalls_and_no_host_is_locked_out(boot: B
     assert set(re.findall(r"\b6\d{3}\b", problems)) == {"6644", "6645", "6660", "6661", "6663", "6664", "6081"}
 
     second.do("firewall-cmd", "--zone=work", "--add-rich-rule=rule family=ipv4 port port=6644 protocol=tcp reject")
-    assert "br-phy" in follow_advice(second, *invitation(first, "h2"), "--uplink", "ext=eth1")
+    assert "br-phy" in follow_advice(second, *join_command(first, "h2"), "--uplink", "ext=eth1")
     for is_rebooted in (False, True):
         if is_rebooted:
             reboot(hosts)
@@ -135,13 +135,13 @@ def test_firewalld_with_its_iptables_backend(boot: Boot) -> None:
     assert str(SSH_PORT) in problems
 
 
-def test_a_host_that_may_not_connect_out_is_told_so(boot: Boot) -> None:
+def test_blocked_outgoing_ports_are_reported(boot: Boot) -> None:
     first, second = boot("firewalld", "ufw")
     first.do("firewall-cmd", "--set-default-zone=trusted")
     first.do("firewall-cmd", "--zone=trusted", "--change-interface=eth0")
     first.do("ovenbird", "init", timeout_s=300)
     second.do("ufw", "default", "deny", "outgoing")
-    problems = follow_advice(second, *invitation(first, "h2"), "--roles", "compute")
+    problems = follow_advice(second, *join_command(first, "h2"), "--roles", "compute")
     assert set(re.findall(r"\b6\d{3}\b", problems)) == {"6642", "6660", "6661", "6081"}
 
 
@@ -152,8 +152,8 @@ def test_two_hosts_and_their_witness_work_behind_firewalls(boot: Boot) -> None:
     assert "--host-address" in first.run(*init).stderr
     problems = follow_advice(first, *init, "--host-address", first.address)
     assert set(re.findall(r"\b[56]\d{3}\b", problems)) == {"5405", "6081", "6641", "6642", "6660", "6661"}
-    assert re.findall(r"\b[56]\d{3}\b", follow_advice(witness, *invitation(first, "w1", "--witness"))) == ["5403"]
-    problems = follow_advice(second, *invitation(first, "h2"))
+    assert re.findall(r"\b[56]\d{3}\b", follow_advice(witness, *join_command(first, "w1", "--witness"))) == ["5403"]
+    problems = follow_advice(second, *join_command(first, "h2"))
     assert "5405" in problems
     assert "Raft" not in problems
     eventually_sync(lambda: first.run("ovenbird", "status").ok, within_s=240, every_s=1)

@@ -1,6 +1,6 @@
 """Probes addresses once, before they are allocated (`api/free_addresses.py`).
 
-Probes enter the provider bridge by its own port, so routers of others on this same gateway hear them too.
+Probes enter the provider bridge through its local port, so foreign routers on the same gateway receive them too.
 """
 
 from __future__ import annotations
@@ -12,39 +12,39 @@ from contextlib import ExitStack, closing
 from itertools import islice
 
 from ovenbird.host.wire.arp_probe import ArpSocket, Target
-from ovenbird.host.workload.obeying import Obeying
+from ovenbird.host.workload.request_handler import RequestHandler
 from ovenbird.model.address_facts import (
-    MOST_SURVEYED,
+    MAX_SURVEY_ADDRESSES,
     SURVEY_PASSES,
-    SURVEY_PER_S,
+    SURVEY_PROBES_PER_S,
     SurveyedNetwork,
-    SurveyOrder,
     SurveyReport,
+    SurveyRequest,
 )
 from ovenbird.model.addresses import format_address, parse_range
 from ovenbird.plan.host.address_watch import control_addresses
 from ovenbird.plan.host.switch import provider_bridge
 
 BURST = 25
-ANSWER_S = 0.15
-"""Waited after each pass."""
+REPLY_WAIT_S = 0.15
+"""Time to wait for replies after each pass."""
 
-Answers = dict[tuple[str, Target], set[str]]
-"""Physical network and target -> MAC addresses that answered."""
+Replies = dict[tuple[str, Target], set[str]]
+"""Physical network and target -> MAC addresses that replied."""
 
 
-class AddressSurvey(Obeying[SurveyOrder, SurveyReport]):
-    """The surveys of one gateway."""
+class AddressSurvey(RequestHandler[SurveyRequest, SurveyReport]):
+    """Runs the address surveys that are requested of one gateway."""
 
     def __init__(self, host: str, news: asyncio.Event) -> None:
-        super().__init__(SurveyOrder, news)
+        super().__init__(SurveyRequest, news)
         self._host = host
 
-    async def _carried_out(self, order: SurveyOrder) -> SurveyReport | None:
-        if order.host != self._host:
+    async def _execute(self, request: SurveyRequest) -> SurveyReport | None:
+        if request.host != self._host:
             return None
         try:
-            wanted = {network: _addresses(network) for network in order.networks}
+            wanted = {network: _addresses(network) for network in request.networks}
             answers = await _probe(
                 [
                     (network.physnet, Target(address, network.vlan))
@@ -53,17 +53,19 @@ class AddressSurvey(Obeying[SurveyOrder, SurveyReport]):
                 ]
             )
         except (OSError, ValueError) as error:
-            return SurveyReport(id=order.id, trouble=str(error))
-        return SurveyReport(id=order.id, taken={each.name: _taken(each, wanted[each], answers) for each in wanted})
+            return SurveyReport(id=request.id, trouble=str(error))
+        return SurveyReport(
+            id=request.id, taken={each.name: _addresses_in_use(each, wanted[each], answers) for each in wanted}
+        )
 
 
 def _addresses(network: SurveyedNetwork) -> list[str]:
     numbers = (number for first, last in map(parse_range, network.ranges) for number in range(first, last + 1))
-    return [format_address(number) for number in islice(numbers, MOST_SURVEYED)]
+    return [format_address(number) for number in islice(numbers, MAX_SURVEY_ADDRESSES)]
 
 
-async def _probe(targets: Sequence[tuple[str, Target]]) -> Answers:
-    answers: Answers = defaultdict(set)
+async def _probe(targets: Sequence[tuple[str, Target]]) -> Replies:
+    answers: Replies = defaultdict(set)
     with ExitStack() as stack:
         physnets = {physnet for physnet, _ in targets}
         bridges = {each: stack.enter_context(closing(ArpSocket(provider_bridge(each)))) for each in physnets}
@@ -78,13 +80,13 @@ async def _probe(targets: Sequence[tuple[str, Target]]) -> Answers:
             for count, (physnet, target) in enumerate(targets, 1):
                 bridges[physnet].send(target)
                 if count % BURST == 0:
-                    await listen(BURST / SURVEY_PER_S)
-            await listen(ANSWER_S)
+                    await listen(BURST / SURVEY_PROBES_PER_S)
+            await listen(REPLY_WAIT_S)
     return answers
 
 
-def _taken(network: SurveyedNetwork, addresses: Sequence[str], answers: Answers) -> dict[str, str]:
-    """Return who has answered for which address, without ARP proxies."""
+def _addresses_in_use(network: SurveyedNetwork, addresses: Sequence[str], answers: Replies) -> dict[str, str]:
+    """Return the MAC address that replied for each address, ignoring ARP proxies."""
 
     def macs(address: str) -> set[str]:
         return answers.get((network.physnet, Target(address, network.vlan)), set())

@@ -1,4 +1,4 @@
-"""Has this host follow when its cluster, which a file describes, is given keys (`plan.operations.encryption`)."""
+"""Fetches this host's keys when a static cluster migrates to TLS (`ovenbird.plan.operations.encryption`)."""
 
 from __future__ import annotations
 
@@ -6,28 +6,28 @@ import asyncio
 import logging
 from collections.abc import Mapping
 
-from ovenbird.install.encrypted import follow, goes_by_file
+from ovenbird.install.enable_tls import follow, uses_cluster_file
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import CertificateReport
 from ovenbird.model.layout import Layout
-from ovenbird.plan.operations.encryption import offer_of
+from ovenbird.plan.operations.encryption import tls_migration
 
-KEYS_TAKEN = "keys.taken"
-KEYS_NOT_TAKEN = "keys.not_taken"
-LOOK_S = 2.0
+KEYS_RECEIVED = "keys.taken"
+KEYS_NOT_RECEIVED = "keys.not_taken"
+POLL_S = 2.0
 
 _log = logging.getLogger(__name__)
 
 
-class Encryption:
-    """One host's part of it."""
+class TlsEnrollment:
+    """Enrolls one host during the migration to TLS."""
 
     def __init__(
         self, cluster: Cluster, host: Host, marks: Mapping[str, str], news: asyncio.Event, layout: Layout
     ) -> None:
         self.report: CertificateReport | None = None
-        """Only why there are no keys although they are offered."""
+        """Set only if fetching the offered keys has failed, with the error."""
         self._cluster = cluster
         self._host = host
         self._marks = marks
@@ -35,22 +35,22 @@ class Encryption:
         self._layout = layout
 
     async def run(self) -> None:
-        """Return once this host has keys, and another description."""
-        while goes_by_file(self._layout) or not self._layout.known_cluster.exists():
-            offer = offer_of(self._marks)
+        """Return once this host has its keys and the new cluster configuration."""
+        while uses_cluster_file(self._layout) or not self._layout.cached_cluster_file.exists():
+            offer = tls_migration(self._marks)
             if offer is not None and offer.at != self._host.name:
                 try:
                     await asyncio.to_thread(follow, self._cluster, self._host, self._layout, offer)
                 except (OvenbirdError, OSError, ValueError) as error:
-                    self._tell(error)
+                    self._report_error(error)
                 else:
-                    _log.warning(KEYS_TAKEN, extra={"of": offer.at})
+                    _log.warning(KEYS_RECEIVED, extra={"of": offer.at})
                     return
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
 
-    def _tell(self, error: Exception) -> None:
-        told = f"{error.message}; {error.hint}" if isinstance(error, OvenbirdError) and error.hint else str(error)
-        if self.report is None or self.report.trouble != told:
-            _log.error(KEYS_NOT_TAKEN, extra={"error": told})
-            self.report = CertificateReport(host=self._host.name, trouble=told)
+    def _report_error(self, error: Exception) -> None:
+        message = f"{error.message}; {error.hint}" if isinstance(error, OvenbirdError) and error.hint else str(error)
+        if self.report is None or self.report.trouble != message:
+            _log.error(KEYS_NOT_RECEIVED, extra={"error": message})
+            self.report = CertificateReport(host=self._host.name, trouble=message)
             self._news.set()

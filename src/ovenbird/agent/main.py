@@ -1,7 +1,7 @@
-"""The life of an agent: wires the parts of the host's roles, runs them until told to end, leaves the daemons running.
+"""The agent's life cycle: it starts the tasks for the host's roles and runs them until it is stopped.
 
-Parts start in the order in which a network becomes useful; what needs slow imports (controller, API, reporter) is
-imported only after the daemons are under way. Ending the agent never ends a daemon.
+Tasks start in the order in which the network needs them. Modules that are slow to import (controller, API, reporter)
+are loaded only after the daemons are starting. Stopping the agent never stops a daemon.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from enum import Enum
 from typing import TYPE_CHECKING
 
 from ovenbird.agent.identity import check_address, is_local
-from ovenbird.agent.parts import keep_part
 from ovenbird.agent.shutdown import Shutdown
-from ovenbird.central.backup_tier import BackupTier
+from ovenbird.agent.task_supervisor import supervise_task
+from ovenbird.central.active_backup import ActiveBackupTier
 from ovenbird.central.backups import Backups
-from ovenbird.central.conversion import convert, is_due
-from ovenbird.central.northd import end_hung
-from ovenbird.central.retiring import retiring
+from ovenbird.central.conversion import convert, needs_conversion
+from ovenbird.central.northd import kill_hung_northd
+from ovenbird.central.retiring import retirement_tasks
 from ovenbird.central.tier import CentralTier
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound import Southbound
@@ -34,37 +34,37 @@ from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.errors import Refused
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client
-from ovenbird.process import precedence
+from ovenbird.process import cpu_priority
 from ovenbird.process.keys import tls_of
 
 if TYPE_CHECKING:
-    from ovenbird.agent.access import OwnAccess
-    from ovenbird.agent.certificate import OwnCertificate
-    from ovenbird.agent.encryption import Encryption
+    from ovenbird.agent.certificate import CertificateRenewer
+    from ovenbird.agent.encryption import TlsEnrollment
+    from ovenbird.agent.rbac import AccessMigration
     from ovenbird.agent.sections import Section
     from ovenbird.controller.service import ControllerService
     from ovenbird.host.gateway.bird import Bird
-    from ovenbird.host.gateway.fitness import Fitness
+    from ovenbird.host.gateway.cpu_pressure import CpuPressureMonitor
+    from ovenbird.host.gateway.health_checks import GatewayHealthChecks
     from ovenbird.host.gateway.next_hop_confirmation import NextHopConfirmation
-    from ovenbird.host.gateway.strain import Strain
     from ovenbird.model.facts import HostFacts
 
 AGENT_STARTED = "agent.started"
 AGENT_STOPPED = "agent.stopped"
 HOST_WITHOUT_ADDRESS = "host.without_address"
 ADDRESS_POLL_S = 2.0
-STOP_PATIENCE_S = 1.5
-"""After SIGTERM the parts get this long to end; then the process leaves anyway."""
+STOP_TIMEOUT_S = 1.5
+"""Time that the tasks get to finish after SIGTERM, before the process exits anyway."""
 
 _log = logging.getLogger(__name__)
 
 
-class Ending(Enum):
-    """Why an agent has ended."""
+class ExitReason(Enum):
+    """Why an agent has exited."""
 
-    ASKED = "asked to"
-    CHANGED = "the cluster's description has changed"
-    LET_GO = "the host is no part of the cluster any more"
+    REQUESTED = "stop requested"
+    CONFIG_CHANGED = "the cluster configuration has changed"
+    HOST_REMOVED = "the host was removed from the cluster"
 
 
 class Agent:
@@ -75,22 +75,22 @@ class Agent:
         self._host = host
         self._layout = layout or Layout()
         self._tasks: list[asyncio.Task[None]] = []
-        self.tier: CentralTier | BackupTier | None = None
+        self.tier: CentralTier | ActiveBackupTier | None = None
         self._marks: dict[str, str] = {}
-        """What the whole cluster is told."""
+        """The cluster-wide flags and requests (`Cluster.marks`)."""
         self.chassis: Chassis | None = None
         self.southbound: Southbound | None = None
         self._service: ControllerService | None = None
-        self.access: OwnAccess | None = None
-        self.encryption: Encryption | None = None
+        self.access: AccessMigration | None = None
+        self.encryption: TlsEnrollment | None = None
 
-    async def run(self) -> Ending:
-        """Run until SIGTERM or SIGINT, or until another description of the cluster is in force.
+    async def run(self) -> ExitReason:
+        """Run until SIGTERM or SIGINT, or until the cluster configuration changes.
 
-        Raises `Refused` when this host is not what the description says.
+        Raises `Refused` if this host does not match the configuration.
         """
         began = time.monotonic()
-        precedence.give(os.getpid(), precedence.AGENT)
+        cpu_priority.set_session_niceness(os.getpid(), cpu_priority.AGENT)
         ended = asyncio.Event()
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
@@ -100,17 +100,17 @@ class Agent:
         except Refused as error:
             if not self._cluster.declared:
                 raise
-            return await self._without_address(error, ended)
-        # Whatever may be refused comes before anything is started.
+            return await self._wait_for_address(error, ended)
+        # Run every check that can refuse before starting anything.
         chassis = await Chassis.prepare(self._cluster, self._host, self._layout) if self._host.is_chassis else None
         if self._host.is_central:
-            make = BackupTier if self._cluster.has_backups else CentralTier
+            make = ActiveBackupTier if self._cluster.is_active_backup else CentralTier
             tier = make(self._cluster, self._host, self._layout)
             tier.port_filter.marks = self._marks
             await tier.port_filter.close()
             self._add_central(tier)
         else:
-            for name, end in retiring(self._cluster, self._host, self._layout).items():
+            for name, end in retirement_tasks(self._cluster, self._host, self._layout).items():
                 self._add(name, end)
         if chassis is not None:
             self._add_chassis(chassis)
@@ -120,80 +120,85 @@ class Agent:
         remotes, tls = self._cluster.remotes(Database.OVENBIRD), tls_of(self._cluster)
         async with Client(Database.OVENBIRD.value, remotes, tls=tls) as client:
             try:
-                # Slow imports, beside the daemons' start and not before it.
+                # Run the slow imports while the daemons start, not before.
                 await asyncio.to_thread(
-                    _import_late_parts, central=self._host.is_central, encrypted=bool(self._cluster.tls)
+                    _import_slow_modules, central=self._host.is_central, encrypted=bool(self._cluster.tls)
                 )
                 if self._host.bgp is None and (self._layout.bird_run / "bird.pid").exists():
-                    await self._end_bird()
+                    await self._stop_bird()
                 self._add_reporting(client)
                 if self.tier is not None:
                     self._add("controller", self._run_controller)
-                return await self._last(ended, client)
+                return await self._wait_for_exit(ended, client)
             finally:
                 await self._stop()
 
-    async def _without_address(self, why: Refused, ended: asyncio.Event) -> Ending:
-        """Start nothing until this host has the address that is declared of it, or another one is declared."""
-        hint = f"its new address is declared on another central host: `ovenbird apply` of Host/{self._host.name}"
+    async def _wait_for_address(self, why: Refused, ended: asyncio.Event) -> ExitReason:
+        """Start nothing until this host has its declared address, or the declaration changes."""
+        hint = (
+            f"if the address has changed, declare the new one: run `ovenbird apply` for Host/{self._host.name} on "
+            "another central host"
+        )
         _log.error(HOST_WITHOUT_ADDRESS, extra={"error": str(why), "hint": hint})
         remotes, tls = self._cluster.remotes(Database.OVENBIRD), tls_of(self._cluster)
         async with Client(Database.OVENBIRD.value, remotes, tls=tls) as client:
-            last = asyncio.create_task(self._last(ended, client))
+            last = asyncio.create_task(self._wait_for_exit(ended, client))
             while not last.done() and not is_local(self._host.address):
                 await asyncio.wait((last,), timeout=ADDRESS_POLL_S)
             if last.done():
                 return last.result()
             last.cancel()
-            return Ending.CHANGED
+            return ExitReason.CONFIG_CHANGED
 
-    async def _last(self, ended: asyncio.Event, client: Client) -> Ending:
-        """Return when this agent is to end, with the reason."""
-        told = asyncio.create_task(ended.wait())
+    async def _wait_for_exit(self, ended: asyncio.Event, client: Client) -> ExitReason:
+        """Wait until the agent must exit, and return the reason."""
+        stop = asyncio.create_task(ended.wait())
         if not self._cluster.declared:
-            changed = [asyncio.create_task(keep_part("encryption", self.encryption.run))] if self.encryption else []
-            await asyncio.wait((told, *changed), return_when=asyncio.FIRST_COMPLETED)
-            for each in (told, *changed):
+            changed = (
+                [asyncio.create_task(supervise_task("encryption", self.encryption.run))] if self.encryption else []
+            )
+            await asyncio.wait((stop, *changed), return_when=asyncio.FIRST_COMPLETED)
+            for each in (stop, *changed):
                 each.cancel()
-            return Ending.ASKED if ended.is_set() else Ending.CHANGED
-        from ovenbird.agent.description import Description
+            return ExitReason.REQUESTED if ended.is_set() else ExitReason.CONFIG_CHANGED
+        from ovenbird.agent.cluster_config import ConfigWatcher
 
-        following = Description(self._cluster, self._host.name, client, self._layout)
-        changed = [asyncio.create_task(keep_part("description", following.run))]
+        watcher = ConfigWatcher(self._cluster, self._host.name, client, self._layout)
+        changed = [asyncio.create_task(supervise_task("description", watcher.run))]
         if self.access is not None:
-            changed.append(asyncio.create_task(keep_part("access", self.access.run)))
-        await asyncio.wait((told, *changed), return_when=asyncio.FIRST_COMPLETED)
-        for each in (told, *changed):
+            changed.append(asyncio.create_task(supervise_task("access", self.access.run)))
+        await asyncio.wait((stop, *changed), return_when=asyncio.FIRST_COMPLETED)
+        for each in (stop, *changed):
             each.cancel()
         if ended.is_set():
-            return Ending.ASKED
-        return Ending.CHANGED if following.has_host else Ending.LET_GO
+            return ExitReason.REQUESTED
+        return ExitReason.CONFIG_CHANGED if watcher.has_host else ExitReason.HOST_REMOVED
 
     def _add(self, name: str, run: Callable[[], Awaitable[None]]) -> None:
-        self._tasks.append(asyncio.create_task(keep_part(name, run), name=name))
+        self._tasks.append(asyncio.create_task(supervise_task(name, run), name=name))
 
-    def _add_central(self, tier: CentralTier | BackupTier) -> None:
+    def _add_central(self, tier: CentralTier | ActiveBackupTier) -> None:
         self.tier = tier
         if self._cluster.declared and self._cluster.tls:
             self._add("port-filter", tier.port_filter.run)
-        parts = {f"database-{database.short}": member.run for database, member in tier.members.items()}
-        if self._cluster.has_backups:
-            parts["pacemaker"] = self._set_up_pacemaker
-        parts |= {"northd": tier.run_northd, "upkeep": tier.run_upkeep}
-        parts["northd-hangs"] = lambda: end_hung(tier.northd.spec)
-        parts["backups"] = Backups(self._cluster.name, self._host.name, self._layout).run
-        if self._cluster.declared and is_due(self._cluster, self._layout):
-            self._add("databases", lambda: self._run_converted(parts))
+        tasks = {f"database-{database.short}": member.run for database, member in tier.members.items()}
+        if self._cluster.is_active_backup:
+            tasks["pacemaker"] = self._set_up_pacemaker
+        tasks |= {"northd": tier.run_northd, "upkeep": tier.run_upkeep}
+        tasks["northd-hangs"] = lambda: kill_hung_northd(tier.northd.spec)
+        tasks["backups"] = Backups(self._cluster.name, self._host.name, self._layout).run
+        if self._cluster.declared and needs_conversion(self._cluster, self._layout):
+            self._add("databases", lambda: self._run_converted(tasks))
             return
-        for name, run in parts.items():
+        for name, run in tasks.items():
             self._add(name, run)
 
-    async def _run_converted(self, parts: Mapping[str, Callable[[], Awaitable[None]]]) -> None:
-        """Run the parts of a central host once its databases are of the declared model."""
+    async def _run_converted(self, tasks: Mapping[str, Callable[[], Awaitable[None]]]) -> None:
+        """Convert the databases to the declared service model, then run the tasks of a central host."""
         await convert(self._cluster, self._host, self._layout)
         async with asyncio.TaskGroup() as group:
-            for name, run in parts.items():
-                group.create_task(keep_part(name, run), name=name)
+            for name, run in tasks.items():
+                group.create_task(supervise_task(name, run), name=name)
 
     async def _set_up_pacemaker(self) -> None:
         from ovenbird.agent.pacemaker import set_up
@@ -222,28 +227,28 @@ class Agent:
         self._add("southbound", self.southbound.run)
 
     async def _run_controller(self) -> None:
-        """Stand for election as controller and serve the API, whichever of the centrals wins."""
+        """Take part in the controller election, and serve the API whichever central host wins."""
         from ovenbird.api.hosts.worker import Worker
-        from ovenbird.api.server import load_calls, serve, serve_door
+        from ovenbird.api.server import load_calls, serve, serve_network
         from ovenbird.controller.service import ControllerService
 
-        async with ControllerService(self._cluster, self._host.name, is_in_place=self._is_in_place) as service:
+        async with ControllerService(self._cluster, self._host.name, is_in_place=self._may_lead) as service:
             self._service = service
             socket, layout = self._layout.api_socket, self._layout
             calls = await load_calls(service, layout)
             async with asyncio.TaskGroup() as group:
-                group.create_task(keep_part("api", lambda: serve(service, socket_path=socket, calls=calls)))
-                group.create_task(keep_part("door", lambda: serve_door(service, self._host, layout, calls)))
-                group.create_task(keep_part("planned-work", Worker(service, self._layout).run))
+                group.create_task(supervise_task("api", lambda: serve(service, socket_path=socket, calls=calls)))
+                group.create_task(supervise_task("door", lambda: serve_network(service, self._host, layout, calls)))
+                group.create_task(supervise_task("planned-work", Worker(service, self._layout).run))
 
-    def _is_in_place(self) -> bool:
-        """Whether this host's controller may act: the one beside the active databases, where one host has them."""
-        return not self._cluster.has_backups or self._layout.databases_active.exists()
+    def _may_lead(self) -> bool:
+        """Whether this host's controller may become active. In active-backup mode, only on the active host."""
+        return not self._cluster.is_active_backup or self._layout.databases_active.exists()
 
     def _add_reporting(self, client: Client) -> None:
+        from ovenbird.agent.cluster_requests import ClusterRequests
         from ovenbird.agent.facts import gather_facts
-        from ovenbird.agent.health_parts import health_parts
-        from ovenbird.agent.orders import Orders
+        from ovenbird.agent.health_tasks import health_section
         from ovenbird.agent.repairs import repairs
         from ovenbird.agent.reporter import REPORTER, Reporter
 
@@ -251,142 +256,151 @@ class Agent:
         news = self.chassis.news if self.chassis else asyncio.Event()
         shutdown = Shutdown(self._layout, self.tier, news)
         bird = self._bird()
-        fitness = self._add_fitness(client, bird)
+        gateway_health = self._add_gateway_health(client, bird)
         sections = self._add_sections(client)
-        outside = self._add_gateway_parts(fitness, client, bird, shutdown, sections) if fitness is not None else None
-        if fitness is None and self.chassis is not None:
+        outside = (
+            self._add_gateway_tasks(gateway_health, client, bird, shutdown, sections)
+            if gateway_health is not None
+            else None
+        )
+        if gateway_health is None and self.chassis is not None:
             from ovenbird.host.gateway.move_pause import MovePause
 
             self._add("handover", MovePause(self._host, self.chassis, client).run)
-        strain = self._add_strain()
+        cpu_pressure = self._add_cpu_pressure()
         certificate = self._add_certificate(client, news)
-        if self._cluster.names_hosts:
-            from ovenbird.agent.access import OwnAccess
+        if self._cluster.has_host_identities:
+            from ovenbird.agent.rbac import AccessMigration
 
-            self.access = OwnAccess(self._cluster, self._host, self._marks, self._layout, news)
+            self.access = AccessMigration(self._cluster, self._host, self._marks, self._layout, news)
 
-        orders = Orders(self._host.name, self.chassis, self._layout, client, self._marks, news)
-        self._add("orders", orders.run)
-        own_health = self._add_section(health_parts(self._host, self._layout, self.chassis, client, news))
+        requests = ClusterRequests(self._host.name, self.chassis, self._layout, client, self._marks, news)
+        self._add("orders", requests.run)
+        own_health = self._add_section(health_section(self._host, self._layout, self.chassis, client, news))
 
-        async def look() -> HostFacts:
-            whom = (self.tier, self.chassis, fitness, self.southbound, strain, outside, bird)
-            facts = await gather_facts(*whom, leaving=shutdown.is_near)
+        async def gather() -> HostFacts:
+            sources = (self.tier, self.chassis, gateway_health, self.southbound, cpu_pressure, outside, bird)
+            facts = await gather_facts(*sources, leaving=shutdown.is_pending)
             if self.access is not None and isinstance(self.tier, CentralTier):
                 facts = replace(facts, access=self.access.report(self.tier.open_to_all))
-            facts = orders.answered(facts)
+            facts = requests.add_responses(facts)
             for section in sections:
                 facts = section.add_facts(facts)
-            acting = self._service.told() if self._service and self._service.leadership.is_leader else None
-            facts = replace(facts, acting=acting, certificate=certificate.report, repairs=repairs.latest())
+            active = self._service.active_report() if self._service and self._service.leadership.is_leader else None
+            facts = replace(facts, acting=active, certificate=certificate.report, repairs=repairs.latest())
             return own_health.add_facts(facts)
 
-        reporter = Reporter(self._host, client, look, news=news)
+        reporter = Reporter(self._host, client, gather, news=news)
         self._add(REPORTER, reporter.run)
         self._add("shutdown", shutdown.run)
-        self._add_monitored(client, reporter.latest)
+        self._add_metrics_server(client, reporter.latest)
 
-    def _add_monitored(self, client: Client, facts: Callable[[], HostFacts]) -> None:
-        """Answer monitors, where no API does."""
+    def _add_metrics_server(self, client: Client, facts: Callable[[], HostFacts]) -> None:
+        """Serve metrics on a host that does not run the API."""
         if self._host.is_central:
             return
-        from ovenbird.agent.monitored import Monitored
+        from ovenbird.agent.metrics_server import MetricsServer
 
-        monitored = Monitored(self._cluster, self._host, self._layout, client, facts)
+        monitored = MetricsServer(self._cluster, self._host, self._layout, client, facts)
         self._add("metrics", monitored.run_socket)
         if self._cluster.tls:
             self._add("monitors", monitored.run_port)
 
     def _add_sections(self, client: Client) -> list[Section]:
-        """Look after this chassis' workloads and tunnels."""
+        """Add the tasks for this chassis' workloads and tunnels."""
         if self.chassis is None:
             return []
-        from ovenbird.agent.tunnel_parts import tunnel_parts
-        from ovenbird.agent.workload_parts import workload_parts
+        from ovenbird.agent.tunnel_tasks import tunnel_section
+        from ovenbird.agent.workload_tasks import workload_section
 
         given = (self._cluster, self._host, self._layout, self.chassis, client)
-        return [self._add_section(make(*given)) for make in (workload_parts, tunnel_parts)]
+        return [self._add_section(make(*given)) for make in (workload_section, tunnel_section)]
 
     def _add_section(self, section: Section) -> Section:
-        for name, run in section.parts.items():
+        for name, run in section.tasks.items():
             self._add(name, run)
         return section
 
-    def _add_certificate(self, client: Client, news: asyncio.Event) -> OwnCertificate | Encryption:
-        """Look after this host's certificate; where the databases speak plain TCP, wait for one."""
+    def _add_certificate(self, client: Client, news: asyncio.Event) -> CertificateRenewer | TlsEnrollment:
+        """Maintain this host's certificate, or wait for one if the cluster uses plain TCP."""
         if not self._cluster.tls:
-            from ovenbird.agent.encryption import Encryption
+            from ovenbird.agent.encryption import TlsEnrollment
 
-            self.encryption = Encryption(self._cluster, self._host, self._marks, news, self._layout)
+            self.encryption = TlsEnrollment(self._cluster, self._host, self._marks, news, self._layout)
             return self.encryption
-        from ovenbird.agent.certificate import OwnCertificate
+        from ovenbird.agent.certificate import CertificateRenewer
 
-        certificate = OwnCertificate(self._cluster, self._host, self._marks, news, self._layout)
+        certificate = CertificateRenewer(self._cluster, self._host, self._marks, news, self._layout)
         self._add("certificate", certificate.run)
         return certificate
 
-    def _add_strain(self) -> Strain | None:
-        """Measure how busy the host is, where BFD depends on it."""
+    def _add_cpu_pressure(self) -> CpuPressureMonitor | None:
+        """Measure CPU pressure on a chassis, because the BFD timers depend on it."""
         if self.chassis is None:
             return None
-        from ovenbird.host.gateway.strain import Strain
+        from ovenbird.host.gateway.cpu_pressure import CpuPressureMonitor
 
-        strain = Strain(self.chassis)
-        self._add("strain", strain.run)
-        return strain
+        cpu_pressure = CpuPressureMonitor(self.chassis)
+        self._add("strain", cpu_pressure.run)
+        return cpu_pressure
 
-    async def _end_bird(self) -> None:
-        from ovenbird.host.gateway.bird import end_leftover
+    async def _stop_bird(self) -> None:
+        from ovenbird.host.gateway.bird import stop_leftover
 
-        await end_leftover(self._layout)
+        await stop_leftover(self._layout)
 
     def _bird(self) -> Bird | None:
-        """Return BIRD, on gateways that route."""
+        """Return the BIRD manager on a gateway that uses BGP."""
         if self._host.bgp is None:
             return None
         from ovenbird.host.gateway.bird import Bird
 
         return Bird(self._cluster, self._host, self._host.bgp, self._layout)
 
-    def _add_fitness(self, client: Client, bird: Bird | None) -> Fitness | None:
-        """Measure what BFD cannot see, on hosts that may carry routers."""
+    def _add_gateway_health(self, client: Client, bird: Bird | None) -> GatewayHealthChecks | None:
+        """Run the gateway health checks, which detect failures that BFD cannot."""
         if self.chassis is None or Role.GATEWAY not in self._host.roles:
             return None
-        from ovenbird.host.gateway.fitness import Fitness
+        from ovenbird.host.gateway.health_checks import GatewayHealthChecks
 
-        fitness = Fitness(self._host, self.chassis, client, bird)
-        self._add("fitness", fitness.run)
-        return fitness
+        gateway_health = GatewayHealthChecks(self._host, self.chassis, client, bird)
+        self._add("fitness", gateway_health.run)
+        return gateway_health
 
-    def _add_gateway_parts(
-        self, fitness: Fitness, client: Client, bird: Bird | None, shutdown: Shutdown, sections: list[Section]
+    def _add_gateway_tasks(
+        self,
+        gateway_health: GatewayHealthChecks,
+        client: Client,
+        bird: Bird | None,
+        shutdown: Shutdown,
+        sections: list[Section],
     ) -> NextHopConfirmation:
-        """Announce what this gateway carries, hand it over without a gap, and let go of what it should not carry."""
-        from ovenbird.agent.gateway_parts import gateway_parts
+        """Add the tasks that announce, hand over and release this gateway's ports."""
+        from ovenbird.agent.gateway_tasks import gateway_tasks
 
         assert self.chassis is not None
         assert self.southbound is not None
-        whom = (self.chassis, self.southbound, fitness, client, bird)
-        found = gateway_parts(self._cluster, self._host, self._layout, *whom)
-        for name, run in found.parts.items():
+        sources = (self.chassis, self.southbound, gateway_health, client, bird)
+        found = gateway_tasks(self._cluster, self._host, self._layout, *sources)
+        for name, run in found.tasks.items():
             self._add(name, run)
         sections.append(self._add_section(found.addresses))
-        shutdown.carried = found.carried
-        return found.outside
+        shutdown.active_ports = found.active_ports
+        return found.next_hops
 
     async def _stop(self) -> None:
         for task in self._tasks:
             task.cancel()
         if self._tasks:
-            _, stuck = await asyncio.wait(self._tasks, timeout=STOP_PATIENCE_S)
+            _, stuck = await asyncio.wait(self._tasks, timeout=STOP_TIMEOUT_S)
             for task in stuck:
                 _log.warning("part.stuck", extra={"part": task.get_name()})
         _log.info(AGENT_STOPPED)
 
 
-def _import_late_parts(*, central: bool, encrypted: bool) -> None:
+def _import_slow_modules(*, central: bool, encrypted: bool) -> None:
     names = ["ovenbird.agent.facts", "ovenbird.agent.reporter"]
-    names += [f"ovenbird.agent.{each}_parts" for each in ("workload", "tunnel", "health")]
+    names += [f"ovenbird.agent.{each}_tasks" for each in ("workload", "tunnel", "health")]
     if encrypted:
         names.append("ovenbird.agent.certificate")
     if central:

@@ -1,4 +1,4 @@
-"""Answers what would be lost if a host died now, from the look that `status` takes."""
+"""Reports the impact that a host's failure would have now, based on the same snapshot as `status`."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from typing import Any
 from ovenbird.api.hosts.unknown import unknown_host
 from ovenbird.api.status import StatusReporter
 from ovenbird.controller.service import ControllerService
-from ovenbird.plan.health.loss import consequences
+from ovenbird.plan.health.failure_impact import consequences
 
 
-async def lost(service: ControllerService, reporter: StatusReporter, host: str) -> dict[str, Any]:
-    """Return what `GET /v1/hosts/{name}/loss` answers."""
+async def loss_json(service: ControllerService, reporter: StatusReporter, host: str) -> dict[str, Any]:
+    """Return the response to `GET /v1/hosts/{name}/loss`."""
     names = [one.name for one in service.cluster.hosts]
     if host not in names:
         raise unknown_host(host, names)
-    snapshot, _ = await reporter.glance()
+    snapshot, _ = await reporter.cached_status()
     found = consequences(snapshot, host)
     return {"host": host, "consequences": [{"fate": each.fate.value, "text": each.text} for each in found]}

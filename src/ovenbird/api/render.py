@@ -1,6 +1,6 @@
-"""A judged snapshot as JSON: the answer of `GET /v1/status` and of `ovenbird status -o json`.
+"""Renders an evaluated snapshot as JSON, for `GET /v1/status` and `ovenbird status -o json`.
 
-None is "could not be asked" everywhere, with the reason beside it (`why`).
+None always means that the query failed, and the adjacent `why` gives the reason.
 """
 
 from __future__ import annotations
@@ -11,13 +11,13 @@ from typing import Any
 
 from ovenbird.model.facts import NorthdState
 from ovenbird.plan.health.advice import advise
-from ovenbird.plan.health.health import HEARTBEAT_STALE_S, Health, lives, unfit
+from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S, Health, gateway_liveness, why_unhealthy
 from ovenbird.plan.health.observation import DatabaseView, Member, MemberState, RouterView, Snapshot
-from ovenbird.plan.health.rules.gateways import gateway_is_fit
+from ovenbird.plan.health.rules.gateways import is_gateway_healthy
 
 
-def rendered(snapshot: Snapshot, health: Health) -> dict[str, Any]:
-    """Return the whole answer."""
+def render_status(snapshot: Snapshot, health: Health) -> dict[str, Any]:
+    """Return the response body."""
     return {
         "verdict": health.verdict.value,
         "cluster": snapshot.cluster,
@@ -58,36 +58,36 @@ def rendered(snapshot: Snapshot, health: Health) -> dict[str, Any]:
     }
 
 
-def matters(snapshot: Snapshot, health: Health, addresses: Mapping[str, str]) -> list[dict[str, Any]]:
-    """Return the same reasons put together, and what to do. `addresses` of hosts by name."""
+def render_diagnoses(snapshot: Snapshot, health: Health, addresses: Mapping[str, str]) -> list[dict[str, Any]]:
+    """Return the reasons grouped by cause, with the steps to take. `addresses` maps host names to addresses."""
     return [
         {
-            "verdict": matter.verdict.value,
-            "title": matter.title,
-            "steps": list(matter.steps),
-            "effects": list(matter.effects),
-            "signs": list(matter.signs),
+            "verdict": diagnosis.verdict.value,
+            "title": diagnosis.title,
+            "steps": list(diagnosis.steps),
+            "effects": list(diagnosis.effects),
+            "signs": list(diagnosis.signs),
         }
-        for matter in advise(snapshot, health, addresses)
+        for diagnosis in advise(snapshot, health, addresses)
     ]
 
 
 def works_without_central(snapshot: Snapshot) -> bool | None:
-    """Return whether every gateway fails over with the central tier away; None when one is not known to."""
-    told = [gateway.works_alone for gateway in snapshot.autonomy]
-    return False if False in told else None if None in told or not told else True
+    """Return whether every gateway can fail over while the central hosts are down; None if that is unknown."""
+    results = [gateway.works_alone for gateway in snapshot.autonomy]
+    return False if False in results else None if None in results or not results else True
 
 
 def _database(view: DatabaseView, health: Health) -> dict[str, Any]:
-    leaders = view.having(MemberState.LEADER)
+    leaders = view.members_in(MemberState.LEADER)
     cids = sorted({member.cid for member in view.members if member.cid})
-    connected = view.having(MemberState.LEADER, MemberState.FOLLOWER)
+    connected = view.members_in(MemberState.LEADER, MemberState.FOLLOWER)
     return {
         "verdict": health.about("database", view.name).value,
         "leader": leaders[0].host if len(leaders) == 1 else None,
         "term": max((member.term for member in view.members if member.term is not None), default=None),
         "cid": cids[0] if len(cids) == 1 else None,
-        "quorum": True if connected else None if view.having(MemberState.UNKNOWN) else False,
+        "quorum": True if connected else None if view.members_in(MemberState.UNKNOWN) else False,
         "members": [_member(member) for member in view.members],
     }
 
@@ -151,9 +151,9 @@ def _chassis(snapshot: Snapshot, health: Health, index: int) -> dict[str, Any]:
 def _routers(snapshot: Snapshot, health: Health) -> list[dict[str, Any]] | None:
     if snapshot.routers is None:
         return None
-    live = lives(snapshot)
-    fit = {name: gateway_is_fit(snapshot, name) for name in live}
-    return [_router(snapshot, health, each, live, fit) for each in snapshot.routers]
+    live = gateway_liveness(snapshot)
+    healthy = {name: is_gateway_healthy(snapshot, name) for name in live}
+    return [_router(snapshot, health, each, live, healthy) for each in snapshot.routers]
 
 
 def _router(
@@ -161,7 +161,7 @@ def _router(
     health: Health,
     router: RouterView,
     live: Mapping[str, bool | None],
-    fit: Mapping[str, bool | None],
+    healthy: Mapping[str, bool | None],
 ) -> dict[str, Any]:
     return {
         "name": router.name,
@@ -174,8 +174,8 @@ def _router(
                 "chassis": name,
                 "priority": priority,
                 "alive": live[name],
-                "unfit": unfit(snapshot, router, name),
-                "fit": fit[name],
+                "unfit": why_unhealthy(snapshot, router, name),
+                "fit": healthy[name],
             }
             for name, priority in router.gateways
         ],

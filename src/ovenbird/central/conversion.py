@@ -1,8 +1,9 @@
-"""Makes this host's databases those of the declared model, where they are of the other one: RAFT, or active-backup.
+"""Converts this host's databases to the declared service model, Raft or active-backup.
 
-`ovenbird databases` leaves them to one host alone before it declares the other model (`operations.database_model`).
-That host converts its files; one that gets databases again puts aside what it may still have. All of it may be
-interrupted anywhere: a file is replaced when the new one is whole, and the old one is kept beside it.
+`ovenbird db convert` reduces the databases to a single host before it declares the new model
+(`plan.operations.conversion`). That host converts its files. A host that gets databases again archives any old files.
+The conversion can be interrupted at any point: a file is replaced only when the new one is complete, and the old one is
+kept next to it.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from pathlib import Path
 
-from ovenbird.central.backup_tier import guard_spec
+from ovenbird.central.active_backup import guard_spec
 from ovenbird.central.member import Member
 from ovenbird.central.server import COPY_S, server_spec, standalone_copy
 from ovenbird.model.cluster import Cluster, Database, Host
@@ -24,60 +25,60 @@ from ovenbird.ovsdb import OvsdbError, probe_server
 from ovenbird.pacemaker import host as pacemaker
 from ovenbird.pacemaker.cib import clear
 from ovenbird.pki.key_files import write_public
-from ovenbird.plan.operations.database_model import RAFT, with_model
-from ovenbird.plan.pacemaker.succession import Term
+from ovenbird.plan.operations.conversion import RAFT, with_model
+from ovenbird.plan.pacemaker.promotion import Term
 from ovenbird.process import daemon
 from ovenbird.process.command import run
 from ovenbird.process.keys import tls_of
 from ovenbird.process.schemas import SCHEMAS
-from ovenbird.process.supervisor import Kept
+from ovenbird.process.supervisor import DaemonSupervisor
 
 MODEL_CHANGED = "database.model_changed"
 MODEL_LEFT = "database.model_left"
 POLL_S = 0.1
 PROBE_S = 2.0
 _CLUSTERED = b"OVSDB CLUSTER"
-"""Begins the file of a RAFT member (ovsdb(5))."""
+"""The start of a clustered database file (ovsdb(5))."""
 
 _log = logging.getLogger(__name__)
 
 
-def is_due(cluster: Cluster, layout: Layout) -> bool:
-    """Whether this host has something of the other model."""
-    return bool(_odd(cluster, layout)) or (not cluster.has_backups and layout.term_file.exists())
+def needs_conversion(cluster: Cluster, layout: Layout) -> bool:
+    """Whether this host still has files of the other service model."""
+    return bool(_unconverted(cluster, layout)) or (not cluster.is_active_backup and layout.term_file.exists())
 
 
-async def _let_go() -> None:
-    """Have Pacemaker end what it runs here."""
-    await (clear() if pacemaker.is_others() else pacemaker.leave())
+async def _release_pacemaker() -> None:
+    """Have Pacemaker stop our resources on this host."""
+    await (clear() if pacemaker.is_externally_managed() else pacemaker.leave())
 
 
 async def convert(
-    cluster: Cluster, host: Host, layout: Layout, let_go: Callable[[], Awaitable[object]] = _let_go
+    cluster: Cluster, host: Host, layout: Layout, let_go: Callable[[], Awaitable[object]] = _release_pacemaker
 ) -> None:
-    """Return once this host has nothing of the other model any more. Raises Refused when others must agree."""
-    odd, is_alone = _odd(cluster, layout), cluster.centrals == (host,)
+    """Convert or archive this host's files of the other model. Raises Refused if that could lose data."""
+    unconverted, is_alone = _unconverted(cluster, layout), cluster.centrals == (host,)
     if not is_alone:
-        await _check_elsewhere(cluster, host, odd)
-    if not cluster.has_backups:
+        await _check_served_elsewhere(cluster, host, unconverted)
+    if not cluster.is_active_backup:
         await let_go()
         while layout.databases_active.exists():
             await asyncio.sleep(POLL_S)
         await daemon.stop(guard_spec(layout))
     if not is_alone:
-        await _put_aside(cluster, host, odd, layout)
-    elif cluster.has_backups:
-        await _to_backups(cluster, host, odd, layout)
+        await _archive(cluster, host, unconverted, layout)
+    elif cluster.is_active_backup:
+        await _to_active_backup(cluster, host, unconverted, layout)
     else:
-        await _to_raft(cluster, host, odd, layout)
-    if not cluster.has_backups:
+        await _to_raft(cluster, host, unconverted, layout)
+    if not cluster.is_active_backup:
         layout.term_file.unlink(missing_ok=True)
 
 
-def _odd(cluster: Cluster, layout: Layout) -> list[Database]:
-    """Return the databases whose files here are of the other model."""
+def _unconverted(cluster: Cluster, layout: Layout) -> list[Database]:
+    """Return the databases whose files on this host use the other model."""
     files = {database: layout.database_file(database) for database in Database}
-    return [one for one, file in files.items() if file.exists() and _is_clustered(file) == cluster.has_backups]
+    return [one for one, file in files.items() if file.exists() and _is_clustered(file) == cluster.is_active_backup]
 
 
 def _is_clustered(file: Path) -> bool:
@@ -85,84 +86,85 @@ def _is_clustered(file: Path) -> bool:
         return opened.read(len(_CLUSTERED)) == _CLUSTERED
 
 
-async def _to_backups(cluster: Cluster, host: Host, odd: Collection[Database], layout: Layout) -> None:
-    if not layout.term_file.exists():  # before the files: without it none of them could ever become the active one
-        write_public(layout.term_file, f"{Term(number=1, active=host.name, heirs=frozenset({host.name}))}\n")
+async def _to_active_backup(cluster: Cluster, host: Host, unconverted: Collection[Database], layout: Layout) -> None:
+    if not layout.term_file.exists():  # write it first: without it, the databases could never be promoted
+        write_public(layout.term_file, f"{Term(number=1, active=host.name, successors=frozenset({host.name}))}\n")
     raft = with_model(cluster, RAFT)
 
     async def leave_raft(database: Database) -> None:
         member, file = Member(raft, host, database, layout), layout.database_file(database)
-        keeping = asyncio.create_task(Kept(member.spec).run())
+        keeping = asyncio.create_task(DaemonSupervisor(member.spec).run())
         try:
-            await _alone(member)
+            await _wait_until_sole_member(member)
         finally:
             keeping.cancel()
         copy = await standalone_copy(member.spec, database, file)
-        # RAFT stores columns that are not to be stored. Copies whose schema differs in that follow nobody.
+        # Raft persists ephemeral columns. A replica whose schema differs in this respect does not replicate.
         await run("ovsdb-tool", "convert", str(copy), str(SCHEMAS[database]), timeout_s=COPY_S)
-        _kept(file, "raft").hardlink_to(file)
+        _archive_path(file, "raft").hardlink_to(file)
         copy.replace(file)
         _log.warning(MODEL_CHANGED, extra={"database": database.value, "to": cluster.databases})
 
-    await asyncio.gather(*map(leave_raft, odd))
+    await asyncio.gather(*map(leave_raft, unconverted))
 
 
-async def _alone(member: Member) -> None:
-    """Return once a member says that it is its whole cluster. Raises Refused when there are others."""
+async def _wait_until_sole_member(member: Member) -> None:
+    """Wait until a member is serving as the only member of its cluster. Raises Refused if there are others."""
     while True:
         with suppress(OvsdbError, OSError):
             status = await member.status()
             if len(status.members) > 1:
                 others = ", ".join(one.address for one in status.members if not one.is_self)
-                message = f"{member.database.short} has members elsewhere: {others}"
+                message = f"{member.database.short} still has other members: {others}"
                 raise Refused(message, code="has_members", subject=member.database.short)
             if status.is_serving:
                 return
         await asyncio.sleep(POLL_S)
 
 
-async def _to_raft(cluster: Cluster, host: Host, odd: Collection[Database], layout: Layout) -> None:
+async def _to_raft(cluster: Cluster, host: Host, unconverted: Collection[Database], layout: Layout) -> None:
     async def enter_raft(database: Database) -> None:
         member, file = Member(cluster, host, database, layout), layout.database_file(database)
         await daemon.stop(member.spec)
-        _kept(file, "active-backup").hardlink_to(file)
+        _archive_path(file, "active-backup").hardlink_to(file)
         await member.create(file)
         _log.warning(MODEL_CHANGED, extra={"database": database.value, "to": cluster.databases})
 
-    await asyncio.gather(*map(enter_raft, odd))
+    await asyncio.gather(*map(enter_raft, unconverted))
 
 
-async def _check_elsewhere(cluster: Cluster, host: Host, odd: Collection[Database]) -> None:
-    """Raise Refused unless other central hosts have databases of the declared model: this host's are old then."""
-    for database in odd:
+async def _check_served_elsewhere(cluster: Cluster, host: Host, unconverted: Collection[Database]) -> None:
+    """Raise Refused unless other central hosts serve the declared model, which makes this host's files obsolete."""
+    for database in unconverted:
         others = [cluster.remote(one.address, database) for one in cluster.centrals if one != host]
         if not any([await _serves(cluster, remote, database) for remote in (*others, *cluster.remotes(database))]):
             raise Refused(
-                f"{database.short} of this host is not {cluster.databases}, and no other host has such a one",
+                f"{database.short} on this host is not {cluster.databases}, and no other host serves it as "
+                f"{cluster.databases}",
                 code="other_model",
                 subject=database.short,
-                hint="`ovenbird databases` changes the model",
+                hint="use `ovenbird db convert` to convert the databases",
             )
 
 
 async def _serves(cluster: Cluster, remote: str, database: Database) -> bool:
-    """Whether a database of the declared model answers there."""
+    """Whether the remote serves the database with the declared model."""
     try:
         rows = await probe_server(remote, tls=tls_of(cluster), timeout_s=PROBE_S)
     except (OvsdbError, OSError):
         return False
     row = next((row for row in rows if row.name == database.value and row.has_schema), None)
-    return row is not None and row.connected and (row.model != "clustered") == cluster.has_backups
+    return row is not None and row.connected and (row.model != "clustered") == cluster.is_active_backup
 
 
-async def _put_aside(cluster: Cluster, host: Host, odd: Collection[Database], layout: Layout) -> None:
-    for database in odd:
+async def _archive(cluster: Cluster, host: Host, unconverted: Collection[Database], layout: Layout) -> None:
+    for database in unconverted:
         await daemon.stop(server_spec(cluster, host, database, layout))
         file = layout.database_file(database)
-        file.rename(_kept(file, "removed"))
+        file.rename(_archive_path(file, "removed"))
         _log.warning(MODEL_LEFT, extra={"database": database.value, "now": cluster.databases})
 
 
-def _kept(file: Path, why: str) -> Path:
-    """Return the name by which an old file is kept."""
+def _archive_path(file: Path, why: str) -> Path:
+    """Return the name under which an old file is archived."""
     return file.with_name(f"{file.name}.{why}-{time.strftime('%Y%m%d-%H%M%S')}")

@@ -1,7 +1,7 @@
-"""Keeps the election timers of the databases that this host leads as long as their servers need them.
+"""Adapts the Raft election timer of the databases that this host leads to the load on their servers.
 
-It watches this host's own members: a follower takes in the same as its leader, so whoever leads next knows what is
-needed. What is right is decided in `plan.raft.raft_timer`. It must never ask a server often while nothing happens.
+It watches this host's own members. A follower processes the same data as its leader, so the next leader already knows
+which timer is needed. `plan.raft.election_timer` computes the value. An idle server must never be queried often.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from ovenbird.central.member import Member
 from ovenbird.model.cluster import Database
 from ovenbird.model.raft_status import RaftStatus
 from ovenbird.ovsdb import DeadlineExceeded, OvsdbError
-from ovenbird.plan.raft.raft_timer import (
-    LEAST_COMING_BYTES,
+from ovenbird.plan.raft.election_timer import (
     MEMORY_S,
+    MIN_UPSTREAM_BYTES,
     UPSTREAM,
     Sample,
     needed_ms,
@@ -30,24 +30,24 @@ from ovenbird.plan.raft.raft_timer import (
 from ovenbird.process import daemon
 
 ELECTION_TIMER_CHANGED = "election_timer.changed"
-LOOK_S = 0.5
-"""Files are looked at this often: what they announce comes within a second or two."""
-ASK_S = 5.0
+CHECK_INTERVAL_S = 0.5
+"""Interval for checking file sizes. Growth upstream reaches this database within a second or two."""
+QUERY_INTERVAL_S = 5.0
 STEP_S = 0.02
-LONGEST_STEP_S = 10.0
-MOST_BYTES = 256 * 1024
+STEP_TIMEOUT_S = 10.0
+MAX_LOG_BYTES = 256 * 1024
 _BUSY = re.compile(rb"Unreasonably long (\d+)ms poll interval")
-"""ovsdb-server's own word for having done one thing for a second or more."""
+"""The log message of ovsdb-server for an event loop iteration of one second or more."""
 _CELLS = re.compile(r"\bcells:(\d+)")
 
 _log = logging.getLogger(__name__)
 
 
 class ElectionTimer:
-    """The timer of one database."""
+    """Manages the election timer of one database."""
 
     def __init__(self, member: Member, files: Mapping[Database, Path], least_ms: int) -> None:
-        """Take in this host's member, the databases' files here, and the cluster's own value."""
+        """`files` are this host's database files, and `least_ms` is the configured election timer."""
         self._member = member
         self._upstream = [files[database] for database in UPSTREAM[member.database]]
         self._least_ms = least_ms
@@ -56,20 +56,20 @@ class ElectionTimer:
         self._read_to = _size(member.spec.log)
 
     async def run(self) -> None:
-        """Look until cancelled."""
+        """Adjust the timer as needed until cancelled."""
         await self._member.ready.wait()
         asked_s = 0.0
         while True:
-            if self._has_news() or time.monotonic() - asked_s >= ASK_S:
+            if self._sample_load() or time.monotonic() - asked_s >= QUERY_INTERVAL_S:
                 try:
-                    await self._tend()
+                    await self._adjust()
                     asked_s = time.monotonic()
                 except (OvsdbError, OSError):
-                    pass  # it is busy, or gone, of which others tell: the next look tries again
-            await asyncio.sleep(LOOK_S)
+                    pass  # the server is busy or down, which is reported elsewhere; the next check retries
+            await asyncio.sleep(CHECK_INTERVAL_S)
 
-    def _has_news(self) -> bool:
-        """Look at the files; whether they tell of work."""
+    def _sample_load(self) -> bool:
+        """Sample the database files and the server log, and return whether they show load."""
         now_s = time.monotonic()
         while self._samples and self._samples[0].at_s < now_s - MEMORY_S:
             self._samples.popleft()
@@ -77,28 +77,28 @@ class ElectionTimer:
         grown = max((now - before for now, before in zip(sizes, self._sizes, strict=True)), default=0)
         self._sizes = sizes
         busy_ms = self._busy_ms()
-        if not busy_ms and grown < LEAST_COMING_BYTES:
+        if not busy_ms and grown < MIN_UPSTREAM_BYTES:
             return False
-        self._samples.append(Sample(at_s=now_s, busy_ms=busy_ms, coming_bytes=grown))
+        self._samples.append(Sample(at_s=now_s, busy_ms=busy_ms, upstream_bytes=grown))
         return True
 
     def _busy_ms(self) -> int:
-        """Return the longest time that the server has complained of since the last look."""
+        """Return the longest poll interval that the server has logged since the last check."""
         size = _size(self._member.spec.log)
         if size == self._read_to:
             return 0
-        start = self._read_to if size > self._read_to else 0  # a new file
+        start = self._read_to if size > self._read_to else 0  # the log was rotated
         self._read_to = size
         with self._member.spec.log.open("rb") as file:
-            file.seek(max(start, size - MOST_BYTES))
-            return max(map(int, _BUSY.findall(file.read(MOST_BYTES))), default=0)
+            file.seek(max(start, size - MAX_LOG_BYTES))
+            return max(map(int, _BUSY.findall(file.read(MAX_LOG_BYTES))), default=0)
 
-    async def _tend(self) -> None:
-        """Go to the timer that is needed, if this member leads: step by step, each when the one before is in force."""
+    async def _adjust(self) -> None:
+        """If this member is the leader, move the timer to the needed value, one committed step at a time."""
         status = await self._member.status()
         if not status.is_leader:
             return
-        cells = _CELLS.search(await daemon.ask(self._member.spec, "memory/show"))
+        cells = _CELLS.search(await daemon.appctl(self._member.spec, "memory/show"))
         needed = needed_ms(int(cells[1]) if cells else 0, self._samples)
         before_ms = status.election_timer_ms
         wanted_ms = wanted_timer_ms(needed, before_ms, self._least_ms)
@@ -109,10 +109,10 @@ class ElectionTimer:
             _log.info(ELECTION_TIMER_CHANGED, extra=extra)
 
     async def _step(self, to_ms: int) -> RaftStatus:
-        """Take one step; return the status when it is done, or this member leads no more. Raises OvsdbError."""
+        """Change the timer, and return the status once that is committed or leadership is lost. Raises OvsdbError."""
         spec, database = self._member.spec, self._member.database.value
-        await daemon.ask(spec, "cluster/change-election-timer", database, str(to_ms))
-        until_s = time.monotonic() + LONGEST_STEP_S
+        await daemon.appctl(spec, "cluster/change-election-timer", database, str(to_ms))
+        until_s = time.monotonic() + STEP_TIMEOUT_S
         while (status := await self._member.status()).is_leader and status.election_timer_ms != to_ms:
             if time.monotonic() > until_s:
                 raise DeadlineExceeded(f"{database}: election timer {to_ms} ms was not confirmed")

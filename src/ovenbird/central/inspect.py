@@ -1,4 +1,4 @@
-"""Looks at what there is before anything is made: this host's database file, and what the other central hosts serve."""
+"""Inspects this host's database file and the other central hosts before a database is created or joined."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.ovsdb import OvsdbError, probe_server
-from ovenbird.plan.raft.bootstrap import DatabaseFile, Peer, PeerAnswer
+from ovenbird.plan.raft.bootstrap import DatabaseFile, Peer, PeerResponse
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.keys import tls_of
 
@@ -16,7 +16,7 @@ PEER_TIMEOUT_S = 1.0
 
 
 async def read_file(path: Path) -> DatabaseFile | None:
-    """Return what a database file says about itself; None without a file. Raises `OvenbirdError` on a broken one."""
+    """Return the properties of a database file, or None if it is missing. Raises `OvenbirdError` if it is damaged."""
     if not path.exists():
         return None
     name = (await run("ovsdb-tool", "db-name", str(path))).strip()
@@ -29,27 +29,27 @@ async def read_file(path: Path) -> DatabaseFile | None:
     return DatabaseFile(path=str(path), name=name, clustered=True, raft_remote=remote)
 
 
-async def ask_peer(cluster: Cluster, host: Host, database: Database) -> Peer:
+async def probe_peer(cluster: Cluster, host: Host, database: Database) -> Peer:
     """Ask another central host which cluster its member belongs to."""
-    answer, cid, detail = PeerAnswer.UNKNOWN, "", "no answer"
+    answer, cid, detail = PeerResponse.UNKNOWN, "", "no response"
     try:
         remote = cluster.remote(host.address, database)
         rows = await probe_server(remote, tls=tls_of(cluster), timeout_s=PEER_TIMEOUT_S)
         row = next((row for row in rows if row.name == database.value), None)
         if row is not None and row.cid:
-            answer, cid, detail = PeerAnswer.CLUSTER, row.cid, ""
+            answer, cid, detail = PeerResponse.CLUSTER, row.cid, ""
         else:
-            detail = "its server does not know its cluster yet"
+            detail = "its server does not know its cluster ID yet"
     except (OvsdbError, OvenbirdError, OSError) as error:
         if _is_refused(error):
-            answer = PeerAnswer.NO_SERVER
+            answer = PeerResponse.NO_SERVER
         detail = str(error) or type(error).__name__
     raft_remote = cluster.raft_remote(host, database)
     return Peer(name=host.name, raft_remote=raft_remote, answer=answer, cid=cid, detail=detail)
 
 
 def _is_refused(error: BaseException | None) -> bool:
-    """Whether the host itself answered that nobody listens (a TCP reset), however the client wrapped that."""
+    """Whether the error, or any error in its chain of causes, is "connection refused"."""
     while error is not None:
         if isinstance(error, OSError) and error.errno == errno.ECONNREFUSED:
             return True

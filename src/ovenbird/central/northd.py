@@ -1,6 +1,6 @@
-"""ovn-northd of a central host. Every central host runs one; SB's lock makes one of them active.
+"""The ovn-northd of a central host. Every central host runs one, and a lock in SB makes one of them active.
 
-With active-backup databases it runs beside the active ones, and needs no network to reach them.
+With active-backup databases it runs on the active host and connects through local sockets.
 """
 
 from __future__ import annotations
@@ -15,22 +15,22 @@ from ovenbird.model.versions import is_older
 from ovenbird.process import allocator
 from ovenbird.process.command import run
 from ovenbird.process.daemon import DaemonSpec
+from ovenbird.process.hang_detector import HangDetector
 from ovenbird.process.keys import tls_options
 from ovenbird.process.schemas import packaged_version
-from ovenbird.process.working import Working
 
 NORTHD_ENDED = "northd.hung_ended"
-LOOK_S = 1.0
-DOUBT_S = 0.2
-"""From one look to the next while it does not answer: it hangs after the third, within 3 s."""
+CHECK_INTERVAL_S = 1.0
+RECHECK_INTERVAL_S = 0.2
+"""Check interval while it does not respond. It counts as hung after the third check, within 3 s."""
 
 _log = logging.getLogger(__name__)
 
 
 async def older_schema(layout: Layout, database: Database) -> str:
-    """Return the version of this host's database if it lacks what this host's ovn-northd writes, else "".
+    """Return the schema version of this host's database if it is too old for this host's ovn-northd, otherwise "".
 
-    Raises `OvenbirdError` when it cannot be asked.
+    Raises `OvenbirdError` if the server cannot be queried.
     """
     server = f"unix:{layout.database_run(database)}.sock"
     there = (await run("ovsdb-client", "get-schema-version", server, database.value)).strip()
@@ -38,9 +38,11 @@ async def older_schema(layout: Layout, database: Database) -> str:
 
 
 def northd_spec(cluster: Cluster, layout: Layout) -> DaemonSpec:
-    """Return the daemon. It gets every member of both databases: with one alone it would hang after a leader change."""
+    """Return the daemon. It is given all members of both databases, or it would hang after a leader change."""
     nb, sb = (
-        (f"unix:{layout.database_run(database)}.sock",) if cluster.has_backups else cluster.central_remotes(database)
+        (f"unix:{layout.database_run(database)}.sock",)
+        if cluster.is_active_backup
+        else cluster.central_remotes(database)
         for database in (Database.NB, Database.SB)
     )
     return DaemonSpec(
@@ -55,18 +57,19 @@ def northd_spec(cluster: Cluster, layout: Layout) -> DaemonSpec:
         control=str(layout.ovn_run / "ovn-northd.ctl"),
         log=layout.ovn_log / "ovn-northd.log",
         env=allocator.environment(),
-        follows_command=True,
+        restart_on_change=True,
     )
 
 
-async def end_hung(northd: DaemonSpec) -> None:
-    """End an ovn-northd that hangs, until cancelled; its supervisor starts another.
+async def kill_hung_northd(northd: DaemonSpec) -> None:
+    """Kill ovn-northd whenever it hangs, until cancelled. Its supervisor restarts it.
 
-    It would keep SB's lock until the server misses it, which is 10 s and more. One that computes is left alone.
+    A hung ovn-northd would hold the SB lock until the server drops it, which takes 10 s or more. One that is busy
+    computing is left alone.
     """
-    working = Working(northd)
+    working = HangDetector(northd)
     while True:
-        finding = await working.look()
-        if finding.state is State.BAD and working.end_hung():
+        finding = await working.check()
+        if finding.state is State.BAD and working.kill_if_hung():
             _log.warning(NORTHD_ENDED, extra={"evidence": finding.evidence})
-        await asyncio.sleep(DOUBT_S if finding.state is State.UNKNOWN else LOOK_S)
+        await asyncio.sleep(RECHECK_INTERVAL_S if finding.state is State.UNKNOWN else CHECK_INTERVAL_S)

@@ -1,11 +1,11 @@
-"""Closes the ports at which one may write everything to all but central hosts, and every port to removed hosts.
+"""Firewall for the database ports: only central hosts reach the unrestricted ones, and removed hosts reach none.
 
-ovsdb-server(1) knows roles of who connects, but neither names nor addresses: who reaches a port without a role, or one
-of RAFT, is a central host to it. So these ports are closed in the kernel's packet filter. Hosts that the databases
-still count as members are let in as well: one that leaves must hear that it has left.
+ovsdb-server(1) assigns roles by listener, not by client name or address. It treats any client of a Raft port, or of a
+port without a role, like a central host, so nftables closes these ports. Hosts that are still Raft members are allowed
+too, because a leaving member must learn that it has been removed.
 
-Nor does it know of certificates that were taken back. What it says to a removed host is answered with an end of the
-connection; that one's own end of a connection is let through, so that the server hears of it.
+ovsdb-server does not support certificate revocation either. Packets from a removed host are therefore answered with a
+TCP reset. The removed host's own resets are let through, so that the server closes the connection.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ from ipaddress import ip_address
 from ovenbird.central.member import Member
 from ovenbird.model.cluster import Access, Cluster, Database
 from ovenbird.model.errors import OvenbirdError
-from ovenbird.model.removed_hosts import shut_out
-from ovenbird.process.ruleset import KeptTable, RulesetNews
+from ovenbird.model.removed_hosts import blocked_addresses
+from ovenbird.process.ruleset import ManagedTable, RulesetMonitor
 
 PORTS_CLOSED = "central_ports.closed"
 PORTS_OPEN = "central_ports.open"
-LOOK_S = 2.0
+CHECK_INTERVAL_S = 2.0
 OPEN_TO_ALL = frozenset({Database.SB.client_port, Database.OVENBIRD.client_port})
 CLOSED = frozenset(port for database in Database for port in database.ports) - OPEN_TO_ALL
 TABLE = ("inet", "ovenbird_central")
@@ -36,48 +36,48 @@ _log = logging.getLogger(__name__)
 
 
 async def open_ports() -> None:
-    """Leave the ports to whoever uses them after us."""
+    """Remove the firewall rules, so that other software can use the ports."""
     with suppress(OvenbirdError):
-        await KeptTable(*TABLE).drop()
+        await ManagedTable(*TABLE).drop()
 
 
 class PortFilter:
-    """The filter of one central host."""
+    """The database firewall of one central host."""
 
     def __init__(self, cluster: Cluster, members: Mapping[Database, Member]) -> None:
         self.trouble = ""
-        """Why the ports are open to all; "" when they are closed, or need not be yet."""
+        """The error that left the ports open, or "" if they are closed or do not have to be yet."""
         self.marks: Mapping[str, str] = {}
-        """What the cluster is told, removed hosts among it."""
+        """The current `Cluster.marks`, which include the removed hosts."""
         self._closes = cluster.access is Access.BY_ROLE
-        self._is_for_all = cluster.has_backups
+        self._is_for_all = cluster.is_active_backup
         self._centrals = frozenset(host.address for host in cluster.centrals)
         self._hosts = frozenset(host.address for host in cluster.hosts)
         self._members = members
-        self._table = KeptTable(*TABLE)
+        self._table = ManagedTable(*TABLE)
         self._kept: tuple[frozenset[str], frozenset[str]] | None = None
 
     async def close(self) -> None:
-        """Close the ports before anybody listens there; with active-backup databases all hosts need them."""
+        """Close the ports before the servers start. With active-backup databases, all hosts need them open."""
         if self._is_for_all:
-            await open_ports()  # they may be closed from before `ovenbird databases`
-        await self._keep(self._centrals, frozenset())
+            await open_ports()  # they may still be closed from before `ovenbird db convert`
+        await self._apply(self._centrals, frozenset())
 
     async def run(self) -> None:
-        """Keep them closed, whoever reloads the packet filter, until cancelled."""
-        with RulesetNews() as news:
+        """Keep the ports closed until cancelled, restoring the rules after a firewall reload."""
+        with RulesetMonitor() as news:
             while True:
-                centrals = self._centrals | self._counted()
-                wanted = (centrals, shut_out(self.marks, time.time()) - self._hosts - centrals)
-                if news.heard() or wanted != self._kept or self.trouble:
-                    await self._keep(*wanted)
-                await asyncio.sleep(LOOK_S)
+                centrals = self._centrals | self._member_addresses()
+                wanted = (centrals, blocked_addresses(self.marks, time.time()) - self._hosts - centrals)
+                if news.has_changed() or wanted != self._kept or self.trouble:
+                    await self._apply(*wanted)
+                await asyncio.sleep(CHECK_INTERVAL_S)
 
-    async def _keep(self, centrals: frozenset[str], removed: frozenset[str]) -> None:
+    async def _apply(self, centrals: frozenset[str], removed: frozenset[str]) -> None:
         if not (self._closes or removed or self._kept):
             return
         try:
-            if await self._table.keep(_chains(centrals if self._closes else None, removed)):
+            if await self._table.ensure(_chains(centrals if self._closes else None, removed)):
                 _log.info(PORTS_CLOSED, extra={"to_all_but": sorted(centrals), "removed": sorted(removed)})
             self._kept, self.trouble = (centrals, removed), ""
         except OvenbirdError as error:
@@ -85,16 +85,16 @@ class PortFilter:
                 _log.error(PORTS_OPEN, extra={"error": str(error)})
             self.trouble = str(error)
 
-    def _counted(self) -> frozenset[str]:
-        """Return the addresses of all members that this host's own ones count."""
+    def _member_addresses(self) -> frozenset[str]:
+        """Return the addresses of all Raft members that this host's members list."""
         remotes = (_REMOTE.fullmatch(one) for member in self._members.values() for one in member.counted)
         return frozenset(remote[1] for remote in remotes if remote)
 
 
 def _chains(centrals: Collection[str] | None, removed: Collection[str]) -> str:
-    """Return the chain of nft(8); `centrals`: None where all hosts may use all ports.
+    """Return the nft(8) chain. `centrals` is None if all hosts may use all ports.
 
-    Refused is not "connection refused", which means that there is no server.
+    Closed ports reject with "admin-prohibited", because clients take "connection refused" to mean that no server runs.
     """
     every, closed = (", ".join(map(str, sorted(ports))) for ports in (CLOSED | OPEN_TO_ALL, CLOSED))
     ended = f"tcp dport {{ {every} }} tcp flags & rst == 0 reject with tcp reset"

@@ -1,7 +1,8 @@
-"""A database whose majority is gone for good: one host makes a new cluster of its copy, others give their old one up.
+"""Disaster recovery of a database that has permanently lost quorum.
 
-The order is a file, so that it outlives the agent; who replaced which cluster is told to the others with this host's
-facts. What may be recovered is decided in `plan.raft.recovery`. This module must never delete a database file.
+One host creates a new cluster from its copy, and the other hosts abandon the old cluster. The request is a file, so
+that it survives an agent restart. The IDs of replaced clusters are published in the host report. `plan.raft.recovery`
+decides what may be recovered. This module must never delete a database file.
 """
 
 from __future__ import annotations
@@ -12,61 +13,63 @@ from contextlib import suppress
 from dataclasses import replace
 
 from ovenbird.central.consistency import is_inconsistent
-from ovenbird.central.hearsay import ask_hosts, replaced_clusters
-from ovenbird.central.inspect import ask_peer
+from ovenbird.central.inspect import probe_peer
+from ovenbird.central.peer_reports import read_peer_reports, replaced_clusters
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.facts import MemberReport
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, DeadlineExceeded, OvsdbError, Transaction, TransactionError, probe_server
-from ovenbird.plan.raft.bootstrap import PeerAnswer
+from ovenbird.plan.raft.bootstrap import PeerResponse
 from ovenbird.plan.raft.consistency import INCONSISTENT
-from ovenbird.plan.raft.recovery import Copies, Copy
+from ovenbird.plan.raft.recovery import DatabaseCopies, MemberCopy
 from ovenbird.process.keys import tls_of
 
 PROBE_S = 2.0
 WRITE_S = 5.0
 PROBED = "probed"
-"""A mark of the cluster that nobody reads."""
-LOOK_S = 1.0
+"""A key in `Cluster.marks` that is only used for test writes."""
+CHECK_INTERVAL_S = 1.0
 
 
-class Ordered(Exception):
-    """A person has ordered that this host's copy becomes a new cluster."""
+class RecoveryRequested(Exception):
+    """An operator has requested that this host's copy become a new cluster."""
 
 
-async def survey(cluster: Cluster) -> tuple[Copies, ...]:
-    """Return what the members of all databases answer."""
+async def survey(cluster: Cluster) -> tuple[DatabaseCopies, ...]:
+    """Probe the members of all databases."""
 
-    async def ask(database: Database, host: Host) -> Copy:
+    async def ask(database: Database, host: Host) -> MemberCopy:
         try:
             remote = cluster.remote(host.address, database)
             rows = await probe_server(remote, tls=tls_of(cluster), timeout_s=PROBE_S)
         except (OvsdbError, OSError):
-            return Copy(host=host.name)
+            return MemberCopy(host=host.name)
         row = next((row for row in rows if row.name == database.value and row.has_schema), None)
         if row is None:
-            return Copy(host=host.name)
-        return Copy(host=host.name, answers=True, has_majority=row.connected, sid=row.sid or "", index=row.index or 0)
+            return MemberCopy(host=host.name)
+        return MemberCopy(
+            host=host.name, answers=True, has_majority=row.connected, sid=row.sid or "", index=row.index or 0
+        )
 
     found = []
     for database in Database:
         members = await asyncio.gather(*(ask(database, host) for host in cluster.centrals))
-        found.append(Copies(database, tuple(members)))
+        found.append(DatabaseCopies(database, tuple(members)))
     return tuple(found)
 
 
-async def with_consistency(cluster: Cluster, layout: Layout, copies: Copies) -> Copies:
-    """Return a database that has a majority with the members marked that are known to be inconsistent."""
+async def with_consistency(cluster: Cluster, layout: Layout, copies: DatabaseCopies) -> DatabaseCopies:
+    """Return the copies of a database that has quorum, with the members known to be inconsistent flagged."""
     if copies.is_lost:
         return copies
-    said = await ask_hosts(cluster, copies.database)
+    reports = await read_peer_reports(cluster, copies.database)
     own = [copy for copy in copies.members if is_inconsistent(layout, copies.database, copy.sid)]
 
-    async def marked(host: Host, copy: Copy) -> Copy:
-        told = said.get(host.name, MemberReport())
-        found = copy in own or (told.sid == copy.sid and told.is_consistent is False)
-        # Hosts tell through the Ovenbird database, and so nothing while that takes no writes.
-        if not found and not said and copy.has_majority and copies.database is Database.OVENBIRD:
+    async def marked(host: Host, copy: MemberCopy) -> MemberCopy:
+        report = reports.get(host.name, MemberReport())
+        found = copy in own or (report.sid == copy.sid and report.is_consistent is False)
+        # Hosts report through the Ovenbird database, so there are no reports while it rejects writes.
+        if not found and not reports and copy.has_majority and copies.database is Database.OVENBIRD:
             found = await _refuses_writes(cluster, host, silence_counts=bool(own))
         return replace(copy, is_inconsistent=found)
 
@@ -74,12 +77,12 @@ async def with_consistency(cluster: Cluster, layout: Layout, copies: Copies) -> 
 
 
 async def _refuses_writes(cluster: Cluster, host: Host, *, silence_counts: bool) -> bool:
-    """Whether a host's member of the Ovenbird database is inconsistent: from elsewhere only a write shows it.
+    """Whether a host's member of the Ovenbird database is inconsistent. Remotely, only a write can detect that.
 
-    While the change that it has skipped is the last of the log, it leaves a write without an answer.
+    While the skipped change is the last entry in its log, the member does not respond to writes at all.
     """
     remote = cluster.central_remotes(Database.OVENBIRD)[cluster.centrals.index(host)]
-    txn = Transaction("ovenbird recover: does this member take writes?")
+    txn = Transaction("ovenbird db recover: test write")
     txn.mutate("Cluster", "marks", "delete", (PROBED,), where=[])
     txn.mutate("Cluster", "marks", "insert", {PROBED: str(time.time_ns())}, where=[])
     try:
@@ -93,53 +96,56 @@ async def _refuses_writes(cluster: Cluster, host: Host, *, silence_counts: bool)
         return isinstance(error, TransactionError) and INCONSISTENT in error.details
 
 
-def order(layout: Layout, copies: Copies, host: str) -> None:
-    """Have this host's agent make a new cluster of its copy. The order names a member that goes despite a majority."""
-    file = layout.recovery_order(copies.database)
+def request_recovery(layout: Layout, copies: DatabaseCopies, host: str) -> None:
+    """Ask this host's agent to create a new cluster from its copy.
+
+    If the old cluster still has quorum, the request contains the server ID of this host's member.
+    """
+    file = layout.recovery_request(copies.database)
     half = file.with_suffix(".new")
-    half.write_text("" if copies.is_lost else copies.of(host).sid, encoding="ascii")
+    half.write_text("" if copies.is_lost else copies.member_on(host).sid, encoding="ascii")
     half.rename(file)
 
 
 class Recovery:
-    """What one database of this host has to do with it."""
+    """The recovery state of one database on this host."""
 
     def __init__(self, cluster: Cluster, host: Host, database: Database, layout: Layout) -> None:
         self._cluster = cluster
         self._host = host
         self._database = database
-        self.order = layout.recovery_order(database)
+        self.request_file = layout.recovery_request(database)
         self._replaced = layout.replaced_clusters(database)
 
     @property
     def replaced(self) -> tuple[str, ...]:
-        """Ids of the clusters in whose place this host has made another one."""
+        """IDs of the clusters that this host has replaced with a new one."""
         return tuple(self._replaced.read_text(encoding="ascii").split()) if self._replaced.exists() else ()
 
-    async def watch_order(self) -> None:
-        """Raise `Ordered` once there is an order."""
-        while not self.order.exists():
-            await asyncio.sleep(LOOK_S)
-        raise Ordered
+    async def watch_request(self) -> None:
+        """Raise `RecoveryRequested` once a request file exists."""
+        while not self.request_file.exists():
+            await asyncio.sleep(CHECK_INTERVAL_S)
+        raise RecoveryRequested
 
-    def is_ordered_despite_majority(self, sid: str) -> bool:
-        """Whether the order holds though that member has a majority: too few of it are consistent."""
-        return self.order.read_text(encoding="ascii") == sid
+    def is_requested_despite_quorum(self, sid: str) -> bool:
+        """Whether the request applies even though this member has quorum, because too few members are consistent."""
+        return self.request_file.read_text(encoding="ascii") == sid
 
-    def give_up(self, cid: str) -> None:
-        """Remember that this host makes a new cluster in the place of that one."""
+    def record_replaced(self, cid: str) -> None:
+        """Record that this host replaces cluster `cid` with a new one."""
         self._replaced.write_text("".join(f"{each}\n" for each in {*self.replaced, cid}), encoding="ascii")
 
     async def is_replaced(self, cid: str) -> bool:
-        """Whether another host has made a new cluster in the place of that one.
+        """Whether another host has replaced cluster `cid` with a new one.
 
-        Each host that may serve another cluster is asked alone: the others may be where this one is. To a host that is
-        central no more NB's port is closed.
+        Each host that may serve a different cluster is queried separately, since the others may still be in the old
+        one. A host that does not respond may do so too: the NB port is closed to a host that is no longer central.
         """
         for host in self._cluster.centrals:
             if host.name != self._host.name:
-                peer = await ask_peer(self._cluster, host, self._database)
-                may_be_other = peer.answer is not PeerAnswer.NO_SERVER and peer.cid != cid
+                peer = await probe_peer(self._cluster, host, self._database)
+                may_be_other = peer.answer is not PeerResponse.NO_SERVER and peer.cid != cid
                 if may_be_other and cid in await replaced_clusters(self._cluster, host, self._database):
                     return True
         return False

@@ -1,7 +1,8 @@
-"""Has members removed that are gone for good or are to leave, one at a time, by the leader's host alone.
+"""Removes Raft members that are permanently lost or no longer wanted. Only the leader's host does so, one at a time.
 
-Two removals at once can wedge a cluster of OVS 3.1.0 for ever: the next waits until the last one is committed. What the
-leader does not hear is not gone; that takes evidence, seen several times in a row (`ovenbird.plan.raft.quorum`).
+Two concurrent removals can deadlock an OVS 3.1.0 cluster permanently, so each waits until the previous one is
+committed. An unreachable member is not considered lost: that needs evidence in several consecutive checks
+(`ovenbird.plan.raft.quorum`).
 """
 
 from __future__ import annotations
@@ -15,17 +16,17 @@ from contextlib import suppress
 from ovenbird.model.cluster import Database
 from ovenbird.model.raft_status import RaftStatus
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.raft.hearsay import Reports, gone, unwanted
-from ovenbird.plan.raft.quorum import Step, is_heard, next_removal, seats_seen_by_leader
+from ovenbird.plan.raft.peer_reports import Reports, lost_members, retired_members
+from ovenbird.plan.raft.quorum import MemberRemoval, is_in_contact, next_removal, voters_seen_by_leader
 from ovenbird.process import daemon
 from ovenbird.process.daemon import DaemonSpec
-from ovenbird.process.hands_off import hands_off
+from ovenbird.process.repair_pause import repair_pause
 
 MEMBER_REMOVING = "database.member_removing"
 MEMBER_REMOVED = "database.member_removed"
-LOOK_S = 1.0
+CHECK_INTERVAL_S = 1.0
 CONFIRMATIONS = 3
-"""Looks in a row, by the same leader in the same term, that must find the same member gone."""
+"""Consecutive checks, by the same leader in the same term, that must select the same member."""
 COMMIT_S = 10.0
 COMMIT_POLL_S = 0.1
 
@@ -33,7 +34,7 @@ _log = logging.getLogger(__name__)
 
 
 class Removal:
-    """Looks after the list of members of one database, while this host's member leads it."""
+    """Maintains the member list of one database while this host's member is the leader."""
 
     def __init__(
         self,
@@ -41,58 +42,59 @@ class Removal:
         spec: DaemonSpec,
         hosts: Mapping[str, str],
         ask: Callable[[], Awaitable[RaftStatus]],
-        ask_hosts: Callable[[], Awaitable[Reports]],
+        peer_reports: Callable[[], Awaitable[Reports]],
         *,
         declared: bool,
     ) -> None:
-        """`hosts`: RAFT address -> central host. `ask`: asks this host's member, `ask_hosts` what others tell.
+        """Set up the removal task for one database.
 
-        `declared`: who is central is declared, so that a living member whose host is not may go. By cluster files it
-        might join again: its own file may be the one that was not changed yet.
+        `hosts` maps Raft addresses to central hosts. `ask` queries this host's member, and `peer_reports` reads the
+        hosts' reports. `declared` means that hosts are declared objects, so a running member on a host that is not
+        central may be removed. With cluster files it might rejoin, because its own file may not have been updated yet.
         """
         self._database = database
         self._spec = spec
         self._hosts = hosts
         self._ask = ask
-        self._ask_hosts = ask_hosts
+        self._peer_reports = peer_reports
         self._declared = declared
         self._found: tuple[int, str] = (0, "")
-        self._alike = 0
+        self._confirmations = 0
 
     async def run(self) -> None:
-        """Look until cancelled."""
+        """Check periodically until cancelled."""
         while True:
-            await hands_off.over()
+            await repair_pause.wait_until_over()
             with suppress(OvsdbError, OSError):
-                await self._look(await self._ask())
-            await asyncio.sleep(LOOK_S)
+                await self._check(await self._ask())
+            await asyncio.sleep(CHECK_INTERVAL_S)
 
-    async def _look(self, status: RaftStatus) -> None:
+    async def _check(self, status: RaftStatus) -> None:
         step = None
-        if status.is_leader and not status.is_changing and not self._is_as_described(status):
-            said = await self._ask_hosts()
-            lost = gone(status, self._hosts, said)
-            leaving = unwanted(status, self._hosts, said) if self._declared else {}
-            step = next_removal(seats_seen_by_leader(status, self._hosts, lost, leaving))
+        if status.is_leader and not status.is_changing and not self._matches_configuration(status):
+            reports = await self._peer_reports()
+            lost = lost_members(status, self._hosts, reports)
+            leaving = retired_members(status, self._hosts, reports) if self._declared else {}
+            step = next_removal(voters_seen_by_leader(status, self._hosts, lost, leaving))
         if step is None:
-            self._alike = 0
+            self._confirmations = 0
             return
         found = (status.term, step.leaving.sid)
-        self._alike = self._alike + 1 if found == self._found else 1
+        self._confirmations = self._confirmations + 1 if found == self._found else 1
         self._found = found
-        if self._alike >= CONFIRMATIONS:
-            self._alike = 0
+        if self._confirmations >= CONFIRMATIONS:
+            self._confirmations = 0
             await self._remove(step)
 
-    def _is_as_described(self, status: RaftStatus) -> bool:
-        """Whether every member is heard, and has a central host for itself."""
+    def _matches_configuration(self, status: RaftStatus) -> bool:
+        """Whether every member is reachable and belongs to a different central host."""
         addresses = {one.address for one in status.members}
         return len(addresses) == len(status.members) and all(
-            is_heard(status, one) and (one.address in self._hosts or not self._declared) for one in status.members
+            is_in_contact(status, one) and (one.address in self._hosts or not self._declared) for one in status.members
         )
 
-    async def _remove(self, step: Step) -> None:
-        """Remove a member, and wait until that is committed."""
+    async def _remove(self, step: MemberRemoval) -> None:
+        """Remove a member and wait for the commit."""
         leaving = step.leaving
         about = {
             "database": self._database.value,
@@ -100,8 +102,8 @@ class Removal:
             "address": leaving.address,
             "host": leaving.host,
         }
-        _log.warning(MEMBER_REMOVING, extra=about | {"why": leaving.why, "arithmetic": step.arithmetic})
-        await daemon.ask(self._spec, "cluster/kick", self._database.value, leaving.sid)
+        _log.warning(MEMBER_REMOVING, extra=about | {"why": leaving.why, "arithmetic": step.quorum_check})
+        await daemon.appctl(self._spec, "cluster/kick", self._database.value, leaving.sid)
         deadline_s = time.monotonic() + COMMIT_S
         while time.monotonic() < deadline_s:
             status = await self._ask()

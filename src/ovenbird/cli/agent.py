@@ -1,4 +1,4 @@
-"""`ovenbird agent`: runs this host's agent in the foreground until it is told to end."""
+"""`ovenbird agent`: runs this host's agent in the foreground until it is stopped."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from pathlib import Path
 
 import click
 
-NOT_FOR_OTHERS = 0o022
-"""Nobody but root writes to files of the agent and of its daemons, wherever it was started from."""
+UMASK = 0o022
+"""Only root may write to the files of the agent and its daemons, whatever umask the agent inherits."""
 
 
 @click.command()
@@ -15,52 +15,53 @@ NOT_FOR_OTHERS = 0o022
     "--cluster",
     "cluster_file",
     type=click.Path(path_type=Path),
-    help="Cluster description.  [default: /etc/ovenbird/cluster.yaml]",
+    help="Cluster configuration file.  [default: /etc/ovenbird/cluster.yaml]",
 )
 @click.option("--node", default="", help="Name of this host.  [default: /etc/ovenbird/node, else the hostname]")
 @click.option(
-    "--root", type=click.Path(path_type=Path), default=Path("/"), hidden=True, help="Directory that stands for /."
+    "--root", type=click.Path(path_type=Path), default=Path("/"), hidden=True, help="Directory to use in place of /."
 )
-@click.option("--verbose", is_flag=True, help="Log more.")
+@click.option("--verbose", is_flag=True, help="Log more detail.")
 def agent(cluster_file: Path | None, node: str, root: Path, verbose: bool) -> None:
-    """Run this host's agent.
+    """Run this host's agent in the foreground.
 
-    Starts or adopts the daemons of the host's roles and keeps them. The daemons go on when the agent ends.
+    The agent starts or adopts the daemons for the host's roles, and supervises them. They keep running when the agent
+    stops. Normally systemd runs this command as ovenbird.service.
     """
     import asyncio
     import faulthandler
     import logging
     import os
 
-    from ovenbird.agent.alive import watched
-    from ovenbird.agent.description import leave, read_description
+    from ovenbird.agent.cluster_config import leave, read_cluster_config
     from ovenbird.agent.identity import find_host, node_name
+    from ovenbird.agent.lock import agent_lock
     from ovenbird.agent.logs import start_logging
-    from ovenbird.agent.main import Agent, Ending
-    from ovenbird.agent.single import only_agent
+    from ovenbird.agent.main import Agent, ExitReason
+    from ovenbird.agent.watchdog import run_with_watchdog
     from ovenbird.model.layout import Layout
-    from ovenbird.process.own_secrets import restrict_old_files
+    from ovenbird.process.local_secrets import restrict_old_files
     from ovenbird.process.pidfd import require_pidfd
 
     require_pidfd()
-    faulthandler.enable()  # where it stood when systemd ended it because it stood still
-    os.umask(os.umask(NOT_FOR_OTHERS) | NOT_FOR_OTHERS)
+    faulthandler.enable()  # prints a traceback when systemd's watchdog kills a hung agent
+    os.umask(os.umask(UMASK) | UMASK)
     layout = Layout(root)
     restrict_old_files(layout)
-    described = read_description(layout, cluster_file)
+    config = read_cluster_config(layout, cluster_file)
     name = node_name(layout, node)
-    find_host(described.cluster, name)
+    find_host(config.cluster, name)
     start_logging(name, verbose=verbose)
-    for warning in described.warnings:
+    for warning in config.warnings:
         logging.getLogger(__name__).warning("cluster_file.warning", extra={"problem": warning.render()})
-    with only_agent(layout.agent_pidfile):
+    with agent_lock(layout.agent_pidfile):
         while True:
-            cluster, host = described.cluster, find_host(described.cluster, name)
-            match asyncio.run(watched(Agent(cluster, host, layout).run())):
-                case Ending.ASKED:
+            cluster, host = config.cluster, find_host(config.cluster, name)
+            match asyncio.run(run_with_watchdog(Agent(cluster, host, layout).run())):
+                case ExitReason.REQUESTED:
                     break
-                case Ending.CHANGED:
-                    described = read_description(layout, cluster_file)
-                case Ending.LET_GO:
-                    asyncio.run(watched(leave(cluster, host, layout)))
+                case ExitReason.CONFIG_CHANGED:
+                    config = read_cluster_config(layout, cluster_file)
+                case ExitReason.HOST_REMOVED:
+                    asyncio.run(run_with_watchdog(leave(cluster, host, layout)))
                     break

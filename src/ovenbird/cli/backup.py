@@ -1,4 +1,4 @@
-"""`ovenbird backup create|list|verify|restore`: on a central host, whose databases and files these are."""
+"""`ovenbird backup create|list|verify|restore`: they work on a central host's local databases and files."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from ovenbird.cli.output import emit, output_option, say, table
 from ovenbird.cli.servers import Servers
 
 if TYPE_CHECKING:
-    from ovenbird.central.backups import About, Backups
+    from ovenbird.central.backups import BackupMetadata, Backups
     from ovenbird.model.cluster import Cluster, Host
     from ovenbird.model.layout import Layout
 
@@ -27,10 +27,10 @@ NODE = click.option("--node", default="", hidden=True)
 
 @click.group()
 def backup() -> None:
-    """Keep what is declared, and bring it back.
+    """Create, list, verify and restore backups.
 
-    Each central host makes a backup every hour, and keeps those of a day, one a day for two weeks and one a week for
-    twelve.
+    Every central host makes a backup each hour. It keeps the hourly backups for a day, one backup per day for two
+    weeks, and one per week for twelve weeks.
     """
 
 
@@ -40,18 +40,22 @@ def backup() -> None:
 @NODE
 @output_option
 def create(file: Path | None, root: Path, node: str, output: str) -> None:
-    """Make a backup now, into FILE if one is given; - is stdout, for a copy on another machine."""
+    """Create a backup of all databases now.
+
+    Run this on a central host. Without FILE, the backup is stored with the automatic ones. Use - as FILE to write it to
+    stdout, for example to copy it to another machine over SSH.
+    """
     import asyncio
 
-    backups = _own(root, node)
+    backups = _local_backups(root, node)
     if file == STDOUT:
         return _send(backups)
     made, about = asyncio.run(backups.make(file.absolute() if file else None))
-    emit({"file": str(made), **_told(about)}, output, lambda: str(made))
+    emit({"file": str(made), **_as_json(about)}, output, lambda: str(made))
 
 
 def _send(backups: Backups) -> None:
-    """Write a backup to stdout, once it is whole."""
+    """Create a backup, and write it to stdout once it is complete."""
     import asyncio
     import shutil
     import sys
@@ -59,8 +63,11 @@ def _send(backups: Backups) -> None:
     from ovenbird.model.errors import UserError
 
     if sys.stdout.isatty():
-        raise UserError("a backup is not for a terminal", hint="ssh c1 ovenbird backup create - > FILE")
-    with backups.room() as directory:
+        raise UserError(
+            "refusing to write a backup to a terminal",
+            hint="redirect it, for example: ssh c1 ovenbird backup create - > FILE",
+        )
+    with backups.scratch_directory() as directory:
         made, about = asyncio.run(backups.make(directory / "made"))
         with made.open("rb") as content:
             shutil.copyfileobj(content, sys.stdout.buffer)
@@ -70,89 +77,103 @@ def _send(backups: Backups) -> None:
 @backup.command("list", epilog="Example: ovenbird backup list")
 @output_option
 def list_(output: str) -> None:
-    """List the backups that this host keeps."""
+    """List the backups stored on this host."""
     found: list[dict[str, Any]] = [
-        {"file": str(file), "made_s": made_s, "bytes": file.stat().st_size} for made_s, file in _own().times().items()
+        {"file": str(file), "made_s": made_s, "bytes": file.stat().st_size}
+        for made_s, file in _local_backups().times().items()
     ]
-    rows = [[_when(one["made_s"]), f"{one['bytes'] / 1e6:.1f} MB", one["file"]] for one in found]
-    emit({"backups": found}, output, lambda: table(["made", "size", "file"], rows))
+    rows = [[_format_time(one["made_s"]), f"{one['bytes'] / 1e6:.1f} MB", one["file"]] for one in found]
+    emit({"backups": found}, output, lambda: table(["created", "size", "file"], rows))
 
 
 @backup.command(epilog="Example: ovenbird backup verify /mnt/safe/before-the-change.tar.gz")
 @click.argument("file", type=FILE)
 @output_option
 def verify(file: Path, output: str) -> None:
-    """Open every database in FILE, and tell what it holds."""
-    import asyncio
+    """Check that a backup is intact and summarize its contents.
 
-    from ovenbird.central import backups
-
-    about = asyncio.run(backups.verify(file))
-    emit(_told(about), output, lambda: as_text(about))
-
-
-@backup.command(epilog="Example: ovenbird backup restore FILE --dry-run")
-@click.argument("file", type=FILE)
-@click.option("--dry-run", is_flag=True, help="Show what would change, change nothing.")
-@click.option("--from-other-cluster", "is_others", is_flag=True, help="Also where other networks are declared.")
-@force_option
-@output_option
-@click.pass_obj
-def restore(servers: Servers, file: Path, dry_run: bool, is_others: bool, force: bool, output: str) -> None:
-    """Declare again what was declared when FILE was made, into this or another cluster.
-
-    What is gone comes back with its addresses, what was changed becomes as it was, and workloads are attached again.
-    Objects that are newer stay. Hosts and settings of the cluster are not touched.
+    Opens every database in FILE. The cluster is not changed.
     """
     import asyncio
 
     from ovenbird.central import backups
 
-    about, rows = asyncio.run(backups.declared(file))
+    about = asyncio.run(backups.verify(file))
+    emit(_as_json(about), output, lambda: as_text(about))
+
+
+@backup.command(epilog="Example: ovenbird backup restore FILE --dry-run")
+@click.argument("file", type=FILE)
+@click.option("--dry-run", is_flag=True, help="Show what would change without changing anything.")
+@click.option(
+    "--from-other-cluster",
+    "is_others",
+    is_flag=True,
+    help="Restore another cluster's backup even if this cluster already has networks.",
+)
+@force_option
+@output_option
+@click.pass_obj
+def restore(servers: Servers, file: Path, dry_run: bool, is_others: bool, force: bool, output: str) -> None:
+    """Restore the declared objects from a backup.
+
+    Deleted objects are recreated with their former addresses, changed objects are reverted, and workloads are attached
+    again. Objects created after the backup are kept. Hosts and cluster settings are not changed. The backup may come
+    from this cluster or from another one.
+    """
+    import asyncio
+
+    from ovenbird.central import backups
+
+    about, rows = asyncio.run(backups.read_desired_state(file))
     body = {"rows": rows, "dry_run": dry_run, "force": force, "cluster": "" if is_others else about.cluster}
     answer = servers.client().post("/v1/restore", body, timeout_s=RESTORE_TIMEOUT_S)
     changes = answer["changes"]
     warn(answer)
     emit(answer, output, lambda: as_lines(changes, dry_run=dry_run))
-    say(f"{summary(changes, planned=dry_run)} (as cluster {about.cluster} was on {_when(about.made_s)})")
+    say(
+        f"{summary(changes, planned=dry_run)} (from the backup of cluster {about.cluster} of "
+        f"{_format_time(about.made_s)})"
+    )
 
 
-def _own(root: Path = Path("/"), node: str = "") -> Backups:
+def _local_backups(root: Path = Path("/"), node: str = "") -> Backups:
     from ovenbird.central.backups import Backups
     from ovenbird.model.layout import Layout
 
     layout = Layout(root)
-    cluster, host = own_central(layout, node)
+    cluster, host = local_central(layout, node)
     return Backups(cluster.name, host.name, layout)
 
 
-def own_central(layout: Layout, node: str = "") -> tuple[Cluster, Host]:
-    """Return the cluster and this host. Raises UserError where there are no databases."""
-    from ovenbird.agent.description import read_description
+def local_central(layout: Layout, node: str = "") -> tuple[Cluster, Host]:
+    """Return the cluster and this host. Raises UserError if this is not a central host."""
+    from ovenbird.agent.cluster_config import read_cluster_config
     from ovenbird.agent.identity import find_host, node_name
     from ovenbird.model.errors import UserError
 
-    cluster = read_description(layout).cluster
+    cluster = read_cluster_config(layout).cluster
     host = find_host(cluster, node_name(layout, node))
     if not host.is_central:
-        hint = f"type it on {cluster.centrals[0].name}"
-        raise UserError(f"{host.name} keeps no databases", subject=host.name, hint=hint)
+        hint = f"run the command on {cluster.centrals[0].name}"
+        raise UserError(f"{host.name} is not a central host and has no databases", subject=host.name, hint=hint)
     return cluster, host
 
 
-def _told(about: About) -> dict[str, Any]:
+def _as_json(about: BackupMetadata) -> dict[str, Any]:
     from dataclasses import asdict
 
     return asdict(about)
 
 
-def as_text(about: About) -> str:
-    """Return what a backup holds."""
+def as_text(about: BackupMetadata) -> str:
+    """Return a summary of a backup's contents."""
     counts = f"{about.rows['ovenbird']} declared objects, {about.rows['nb']} ports in NB, {about.rows['sb']} in SB"
     return (
-        f"whole: {about.cluster} as {about.host} had it on {_when(about.made_s)}, revision {about.revision}: {counts}"
+        f"intact backup of cluster {about.cluster}, created on {about.host} at {_format_time(about.made_s)}, "
+        f"revision {about.revision}: {counts}"
     )
 
 
-def _when(at_s: int) -> str:
+def _format_time(at_s: int) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(at_s))

@@ -1,4 +1,4 @@
-"""How a set of changes to declared objects is shown, by plan, apply and delete."""
+"""Renders changes to declared objects for plan, apply and delete."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from ovenbird.model.errors import Problem
 SIGNS = {"create": ("+", "green"), "update": ("~", "yellow"), "delete": ("-", "red")}
 PAST = {"create": "created", "update": "updated", "delete": "deleted", "unchanged": "unchanged"}
 _CHOSEN = ("address", "mac")
-"""Fields that admission fills in where nobody declares them."""
+"""Fields that admission allocates if they are not declared."""
 ORDER = ("create", "update", "delete", "unchanged")
 
 
@@ -23,39 +23,39 @@ def subject(change: Mapping[str, Any]) -> str:
     return f"{change['kind']}/{change['name']}"
 
 
-def real(changes: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
-    """Return the changes that change something."""
+def effective(changes: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
+    """Return the changes other than "unchanged"."""
     return [change for change in changes if change["action"] in SIGNS]
 
 
 def as_diff(changes: Sequence[Mapping[str, Any]]) -> str:
     """Return every change with its fields, old -> new."""
     lines = []
-    for change in real(changes):
-        sign, colour = SIGNS[change["action"]]
-        lines.append(click.style(f"{sign} {subject(change)}", fg=colour))
+    for change in effective(changes):
+        sign, color = SIGNS[change["action"]]
+        lines.append(click.style(f"{sign} {subject(change)}", fg=color))
         lines += [f"    {line}" for line in _fields(change["action"], change.get("fields", {}))]
     return "\n".join(lines)
 
 
 def _fields(action: str, fields: Mapping[str, Sequence[Any]]) -> Iterator[str]:
-    """Yield each field that differs; of addresses what the object has, whoever has chosen it."""
+    """Yield each changed field. For addresses, show the effective value, whether declared or allocated."""
     for field, (old, new) in fields.items():
         where, _, name = field.rpartition(".")
         if where == "assigned":
             asked = fields.get(name) or fields.get(f"external.{name}") or ()
             if new not in asked:
-                yield f"{name}: {_edge(action, old, new)} (assigned)"
+                yield f"{name}: {_transition(action, old, new)} (assigned)"
         elif action != "update" or name not in _CHOSEN or None not in (old, new):
-            yield f"{field}: {_edge(action, old, new)}"
+            yield f"{field}: {_transition(action, old, new)}"
         elif chosen := fields.get(f"assigned.{name}"):
             if new is not None:
-                yield f"{field}: {_edge(action, chosen[0], new)}"
+                yield f"{field}: {_transition(action, chosen[0], new)}"
         else:
-            yield f"{field}: {scalar(old or new)} (stays, {'now' if old is None else 'no longer'} declared)"
+            yield f"{field}: {scalar(old or new)} (unchanged, {'now' if old is None else 'no longer'} declared)"
 
 
-def _edge(action: str, old: Any, new: Any) -> str:
+def _transition(action: str, old: Any, new: Any) -> str:
     if action == "create":
         return scalar(new)
     if action == "delete":
@@ -66,7 +66,7 @@ def _edge(action: str, old: Any, new: Any) -> str:
 def as_lines(changes: Sequence[Mapping[str, Any]], *, dry_run: bool) -> str:
     """Return one line per changed object."""
     note = " (dry run)" if dry_run else ""
-    return "\n".join(f"{subject(change)} {PAST[change['action']]}{note}" for change in real(changes))
+    return "\n".join(f"{subject(change)} {PAST[change['action']]}{note}" for change in effective(changes))
 
 
 def summary(changes: Sequence[Mapping[str, Any]], *, planned: bool) -> str:
@@ -77,10 +77,10 @@ def summary(changes: Sequence[Mapping[str, Any]], *, planned: bool) -> str:
         for action in ORDER
         if counts[action]
     ]
-    return ", ".join(words) or "nothing declared"
+    return ", ".join(words) or "no objects"
 
 
 def warn(answer: Mapping[str, Any]) -> None:
-    """Tell the warnings of an answer: accepted, but probably not what was meant."""
+    """Print a response's warnings: input that was accepted but is probably a mistake."""
     for warning in answer.get("warnings", ()):
         say(f"{click.style('warning:', fg='yellow')} {Problem(**warning).render()}")

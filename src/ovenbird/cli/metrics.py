@@ -13,33 +13,33 @@ from ovenbird.client.client import Client
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.layout import Layout
 
-ASK_TIMEOUT_S = 10.0
+REQUEST_TIMEOUT_S = 10.0
 
 
 @click.command(epilog="Example: ovenbird metrics | grep standbys")
 @click.pass_obj
 def metrics(servers: Servers) -> None:
-    """Print what monitoring reads: how it is in numbers.
+    """Print the Prometheus metrics.
 
-    In Prometheus' text format, as `GET /metrics` has it, from the first central host that answers. On a host that is
-    not central, and has logged in to no cluster, it prints that host's own.
+    Prints the response to `GET /metrics` from the first central host that responds. On a host that is not central and
+    is not logged in to a cluster, prints that host's own metrics.
     """
     try:
-        client = Client(servers.asked())
+        client = Client(servers.targets())
     except Unavailable as error:
         if error.code != "no_server" or servers != Servers() or not Layout().metrics_socket.exists():
             raise
-        text = _own(Layout().metrics_socket)
+        text = _local_metrics(Layout().metrics_socket)
     else:
-        text = client.get("/metrics", timeout_s=ASK_TIMEOUT_S)["text"]
+        text = client.get("/metrics", timeout_s=REQUEST_TIMEOUT_S)["text"]
     emit(text, "table", lambda: text)
 
 
-def _own(path: Path) -> str:
-    """Return what this host's agent tells. Raises `Unavailable`."""
-    why = "it said nothing"
+def _local_metrics(path: Path) -> str:
+    """Return the metrics of this host's agent. Raises `Unavailable`."""
+    why = "empty response"
     with socket.socket(socket.AF_UNIX) as connection:
-        connection.settimeout(ASK_TIMEOUT_S)
+        connection.settimeout(REQUEST_TIMEOUT_S)
         try:
             connection.connect(str(path))
             with connection.makefile(encoding="utf-8") as file:
@@ -47,5 +47,5 @@ def _own(path: Path) -> str:
                     return text
         except OSError as error:
             why = error.strerror or str(error)
-    hint = "type it as root; `systemctl status ovenbird` says whether the agent runs"
-    raise Unavailable("this host's agent does not answer", code="no_server", evidence=f"{path}: {why}", hint=hint)
+    hint = "run the command as root, and check the agent with `systemctl status ovenbird`"
+    raise Unavailable("this host's agent does not respond", code="no_server", evidence=f"{path}: {why}", hint=hint)

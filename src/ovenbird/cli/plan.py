@@ -5,9 +5,9 @@ from __future__ import annotations
 import click
 
 from ovenbird.cli.apply import APPLY_TIMEOUT_S
-from ovenbird.cli.changes import as_diff, real, summary, warn
-from ovenbird.cli.declarations import FilesCommand, documents, files_option
+from ovenbird.cli.changes import as_diff, effective, summary, warn
 from ovenbird.cli.force import apply_force_option
+from ovenbird.cli.manifests import FilesCommand, documents, files_option
 from ovenbird.cli.output import emit, output_option
 from ovenbird.cli.servers import Servers
 
@@ -21,8 +21,8 @@ from ovenbird.cli.servers import Servers
 def plan(ctx: click.Context, files: tuple[str, ...], exit_code: bool, force: bool, output: str) -> None:
     """Show what apply would change.
 
-    Object by object, field by field: + to be created, ~ to be updated. Nothing is changed. Bad input fails just as it
-    would with apply.
+    Compares the manifests with the cluster's desired state, field by field: + marks an object to create, and ~ an
+    object to update. Nothing is changed. Invalid input fails as it would with apply.
     """
     servers: Servers = ctx.obj
     body = {"documents": documents(files), "dry_run": True, "force": force}
@@ -35,5 +35,5 @@ def plan(ctx: click.Context, files: tuple[str, ...], exit_code: bool, force: boo
         return "\n".join(filter(None, (as_diff(changes), end)))
 
     emit(answer, output, render)
-    if exit_code and real(changes):
+    if exit_code and effective(changes):
         ctx.exit(1)

@@ -1,4 +1,4 @@
-"""The preflight of `init`, `join` and `witness`: which findings refuse the command, and which only warn."""
+"""The preflight checks of `init`, `join` and `host witness`: which findings are blockers and which are warnings."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from typing import Any
 from ovenbird.cli.output import say
 from ovenbird.install import programs
 from ovenbird.install.address_moves import move_problems
+from ovenbird.install.bootstrap import check_joinable, first_cluster
 from ovenbird.install.distribution import installs_packages, is_tested, os_release
-from ovenbird.install.enter import check_way, first_cluster
 from ovenbird.install.firewall import check_host, check_witness
 from ovenbird.install.this_host import ThisHost
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import Problem, Unavailable, UserError
 from ovenbird.model.layout import Layout
 from ovenbird.model.preflight import preflight_error
-from ovenbird.pacemaker.look import own_addresses
-from ovenbird.pki.knock import Door
+from ovenbird.pacemaker.status import own_addresses
+from ovenbird.pki.join_client import JoinClient
 from ovenbird.pki.token import Token
 from ovenbird.plan.firewall.findings import Finding, Severity
 from ovenbird.plan.pacemaker.site import site_on
@@ -34,7 +34,7 @@ class Preflight:
         self._ignored = {Severity.WARNING, *([Severity.BLOCKER] if ignore_firewall else [])}
         self._shown: set[str] = set()
 
-    def warn_of_system(self) -> None:
+    def warn_about_system(self) -> None:
         """Warn if this system is untested, or lacks optional programs that will not be installed."""
         if not is_tested(release := os_release()):
             name = release.get("PRETTY_NAME", "this system")
@@ -53,40 +53,40 @@ class Preflight:
         backups: Mapping[str, Any],
     ) -> Cluster:
         """Return the new cluster, as `first_cluster` does. Raises UserError with all problems."""
-        host = _described(found, roles)
+        host = _as_host(found, roles)
         with self._new_host(found, host, Cluster(name=name, hosts=(host,), **backups)):
             cluster = first_cluster(name, found, roles, layout, coming, backups)
-            if cluster.has_backups:
+            if cluster.is_active_backup:
                 _check_virtual_ip(cluster)
         return cluster
 
     def joining_host(
-        self, door: Door, found: ThisHost, roles: Sequence[str], layout: Layout, coming: Collection[str] = ()
+        self, client: JoinClient, found: ThisHost, roles: Sequence[str], layout: Layout, coming: Collection[str] = ()
     ) -> None:
-        """Raise UserError with all that would keep this host from joining."""
+        """Raise UserError with every problem that would prevent this host from joining."""
         try:
-            greeting = door.greet()
+            greeting = client.verify_cluster()
         except Unavailable:
-            findings = check_host(*_expected(door.token, {}, found, roles), is_new=True)
+            findings = check_host(*_expected(client.token, {}, found, roles), is_new=True)
             if any(finding.is_outgoing for finding in findings):  # the likely cause
-                self._judge(findings)
+                self._enforce(findings)
             raise
-        with self._new_host(found, *_expected(door.token, greeting, found, roles)):
-            check_way(door, found, layout, coming)
+        with self._new_host(found, *_expected(client.token, greeting, found, roles)):
+            check_joinable(client, found, layout, coming)
 
     def member(self, name: str, cluster: Cluster) -> None:
-        """Only warn about a host that is in the cluster already."""
+        """Check a host that is already in the cluster; all findings are warnings."""
         host = cluster.host(name)
         for finding in check_host(host, cluster, is_new=False) if host else ():
-            self._warn_of(finding)
+            self._warn_about(finding)
 
     def witness(self, addresses: Sequence[str], centrals: Sequence[str]) -> None:
-        """Raise UserError if central hosts could not reach a witness here."""
-        self._judge(check_witness(addresses, centrals))
+        """Raise UserError if the central hosts could not reach a witness on this machine."""
+        self._enforce(check_witness(addresses, centrals))
 
     @contextmanager
     def _new_host(self, found: ThisHost, host: Host, cluster: Cluster) -> Iterator[None]:
-        """Raise the problems that the body finds together with those of the system and its firewall."""
+        """Raise the problems found in the `with` block together with those of the system and its firewall."""
         problems: list[Problem] = []
         try:
             yield
@@ -94,17 +94,17 @@ class Preflight:
             if not error.problems:
                 raise
             problems += error.problems
-        if cluster.has_backups and host.is_central and not installs_packages():
+        if cluster.is_active_backup and host.is_central and not installs_packages():
             problems += programs.problems_with(programs.PACEMAKER)
         if host.is_chassis:
             problems += move_problems(found.interface, found.uplinks, cluster.datapath)
-        self._judge(check_host(host, cluster, is_new=True), problems)
+        self._enforce(check_host(host, cluster, is_new=True), problems)
 
-    def _judge(self, findings: Sequence[Finding], others: Iterable[Problem] = ()) -> None:
+    def _enforce(self, findings: Sequence[Finding], others: Iterable[Problem] = ()) -> None:
         refused = [finding for finding in findings if finding.severity not in self._ignored]
         for finding in findings:
             if finding not in refused:
-                self._warn_of(finding)
+                self._warn_about(finding)
         if problems := [*others, *(Problem(message=finding.message, hint=finding.hint) for finding in refused)]:
             error = preflight_error(problems)
             if commands := [command for finding in refused for command in finding.commands]:
@@ -112,12 +112,12 @@ class Preflight:
                 otherwise = " (or add --ignore-firewall)" if can_ignore else ""
                 error.hint = "\n".join([f"run these commands, then try again{otherwise}:", *commands])
             elif any(finding.severity is Severity.BLOCKER for finding in refused):
-                error.hint = "--ignore-firewall proceeds despite blocked ports"
+                error.hint = "pass --ignore-firewall to proceed despite blocked ports"
             raise error
 
-    def _warn_of(self, finding: Finding) -> None:
+    def _warn_about(self, finding: Finding) -> None:
         line = Problem(message=finding.message, hint=finding.hint).render()
-        self._warn("\n      ".join([f"{line}; to change that:" if finding.commands else line, *finding.commands]))
+        self._warn("\n      ".join([f"{line}; to fix this, run:" if finding.commands else line, *finding.commands]))
 
     def _warn(self, text: str) -> None:
         if text not in self._shown:
@@ -125,15 +125,15 @@ class Preflight:
             say(f"warning: {text}")
 
 
-def _described(found: ThisHost, roles: Iterable[Role]) -> Host:
+def _as_host(found: ThisHost, roles: Iterable[Role]) -> Host:
     return Host(name=found.name, address=found.address, roles=frozenset(roles), uplinks=found.uplinks)
 
 
 def _expected(token: Token, greeting: Mapping[str, Any], found: ThisHost, roles: Sequence[str]) -> tuple[Host, Cluster]:
-    """Return this host and the cluster as they will be, by the little that is known before the join."""
-    needs_central = greeting.get("needs_central", len(token.doors) < _USUAL_CENTRALS)  # older versions do not say
+    """Predict this host and the cluster from the limited information that is available before the join."""
+    needs_central = greeting.get("needs_central", len(token.doors) < _USUAL_CENTRALS)  # older versions omit it
     usual = [Role.COMPUTE, *([Role.CENTRAL] if needs_central else [])]
-    host = _described(found, [Role(role) for role in roles or token.scope.roles] or usual)
+    host = _as_host(found, [Role(role) for role in roles or token.scope.roles] or usual)
     centrals = tuple(Host(name=address, address=address, roles=frozenset(Role)) for address in token.doors)
     settings = {key: greeting[key] for key in ("databases", "datapath") if key in greeting}
     return host, Cluster(name=token.cluster, hosts=centrals, **settings)

@@ -1,1 +1,1 @@
-"""Installs Ovenbird on a host and joins it to a cluster: preflight checks, system files and the agent's service."""
+"""Host setup: creating and joining a cluster, preflight checks, and installation of packages and units."""

@@ -1,10 +1,10 @@
-"""The third vote: corosync-qnetd on any small machine, and how it and a cluster come to trust each other.
+"""The witness (corosync-qnetd on any small machine), and the certificate exchange between it and a cluster.
 
-    the witness             a central host
-    open_witness()      ->  ask(authority, cluster)      the witness's authority, and a request for a certificate
-    sign(cluster, it)   ->  accept(shared, certificate)  what all central hosts then have (`Shared`)
+    witness                     central host
+    start_witness()         ->  create_request(authority, cluster)   witness CA out, signing request back
+    sign(cluster, request)  ->  import_certificate(shared, ...)      result is shared by all central hosts
 
-Certificates are made by Corosync's own tools, which keep them in databases of NSS.
+Corosync's own tools create the certificates and store them in NSS databases.
 """
 
 from __future__ import annotations
@@ -17,81 +17,81 @@ import tempfile
 from dataclasses import replace
 from pathlib import Path
 
-from ovenbird.install.system_part import install, missing
+from ovenbird.install.system_setup import install, missing
 from ovenbird.model.errors import Down
-from ovenbird.pacemaker.shared import Shared
+from ovenbird.pacemaker.shared import SharedSecrets
 from ovenbird.pki.key_files import write_public
 from ovenbird.process.command import run
 
 PORT = 5403
-"""At which a witness listens (TCP)."""
+"""The TCP port on which a witness listens."""
 DEVICE = "corosync-qdevice.service"
-_OF_WITNESS, _OF_HOSTS = "corosync-qnetd", "corosync-qdevice"
-"""Packages."""
+_QNETD_PACKAGE, _QDEVICE_PACKAGE = "corosync-qnetd", "corosync-qdevice"
+"""Package names."""
 _WITNESS = Path("/etc/corosync/qnetd/nssdb")
 _DEVICE = Path("/etc/corosync/qdevice/net/nssdb")
 _STEP_S = 60.0
 _TOOL = "corosync-qdevice-net-certutil"
 
 
-async def open_witness() -> str:
-    """Run a witness on this machine, now and at each boot; return its authority's certificate."""
-    await _have(_OF_WITNESS)
+async def start_witness() -> str:
+    """Start and enable a witness on this machine, and return its CA certificate."""
+    await _install(_QNETD_PACKAGE)
     await run("systemctl", "enable", "--quiet", "--now", "corosync-qnetd.service", timeout_s=_STEP_S)
     return (_WITNESS / "qnetd-cacert.crt").read_text("ascii")
 
 
 async def sign(cluster: str, request: str) -> str:
-    """Certify a cluster on the witness; return its certificate."""
-    return await _made("corosync-qnetd-certutil", "-s", _WITNESS / f"cluster-{cluster}.crt", request, cluster)
+    """Sign a cluster's request on the witness, and return the certificate."""
+    return await _run_for_file("corosync-qnetd-certutil", "-s", _WITNESS / f"cluster-{cluster}.crt", request, cluster)
 
 
-async def ask(authority: str, cluster: str) -> str:
-    """Return a central host's request to be certified as a cluster."""
-    await _have(_OF_HOSTS)
+async def create_request(authority: str, cluster: str) -> str:
+    """Create the cluster's certificate signing request on a central host."""
+    await _install(_QDEVICE_PACKAGE)
     await _trust(authority)
-    return await _made(_TOOL, "-r", _DEVICE / "qdevice-net-node.crq", cluster=cluster)
+    return await _run_for_file(_TOOL, "-r", _DEVICE / "qdevice-net-node.crq", cluster=cluster)
 
 
-async def accept(shared: Shared, address: str, authority: str, certificate: str) -> Shared:
-    """Take in the certificate on the host that asked; return what all central hosts are to have."""
-    proof = await _made(_TOOL, "-M", _DEVICE / "qdevice-net-node.p12", certificate)
+async def import_certificate(shared: SharedSecrets, address: str, authority: str, certificate: str) -> SharedSecrets:
+    """Import the certificate on the host that created the request, and return the secrets for all central hosts."""
+    proof = await _run_for_file(_TOOL, "-M", _DEVICE / "qdevice-net-node.p12", certificate)
     return replace(shared, witness=address, authority=authority, proof=proof)
 
 
-async def introduce(shared: Shared) -> None:
-    """Make this host able to prove itself to the witness; one that it has asked so far is asked no more."""
+async def install_credentials(shared: SharedSecrets) -> None:
+    """Install this host's credentials for the witness, replacing those for a previous witness."""
     done, mark = _DEVICE / "introduced", hashlib.sha256(shared.proof.encode()).hexdigest()
     if done.exists() and done.read_text("ascii") == mark:
         return
     await run("systemctl", "stop", DEVICE, timeout_s=_STEP_S)
     await _trust(shared.authority)
-    await _given(_TOOL, "-m", base64.b64decode(shared.proof))
+    await _run_with_input(_TOOL, "-m", base64.b64decode(shared.proof))
     write_public(done, mark)
 
 
-async def _have(package: str) -> None:
+async def _install(package: str) -> None:
     if lacking := tuple(await asyncio.to_thread(lambda: list(missing([package])))):
         await asyncio.to_thread(install, lacking)
 
 
 async def _trust(authority: str) -> None:
-    """Begin a new database of certificates with a witness's authority."""
+    """Create a new certificate database that trusts the witness's CA."""
     shutil.rmtree(_DEVICE, ignore_errors=True)
-    await _given(_TOOL, "-i", authority.encode("ascii"))
+    await _run_with_input(_TOOL, "-i", authority.encode("ascii"))
 
 
-async def _made(tool: str, action: str, result: Path, given: str = "", cluster: str = "") -> str:
-    """Have a tool make a file from another one; both are binary, and travel as Base64."""
+async def _run_for_file(tool: str, action: str, result: Path, given: str = "", cluster: str = "") -> str:
+    """Run a tool that creates one file from another. Both are binary, and are passed as Base64."""
     result.unlink(missing_ok=True)
-    said = await _given(tool, action, base64.b64decode(given), *(["-n", cluster] if cluster else []))
-    if not result.exists():  # the tools end with status 0 all the same
-        raise Down(f"{tool} {action} has made no {result}", subject=tool, evidence=said)
+    output = await _run_with_input(tool, action, base64.b64decode(given), *(["-n", cluster] if cluster else []))
+    if not result.exists():  # the tools exit with status 0 even on failure
+        raise Down(f"{tool} {action} did not create {result}", subject=tool, evidence=output)
     return base64.b64encode(result.read_bytes()).decode("ascii")
 
 
-async def _given(tool: str, action: str, content: bytes, *words: str) -> str:
-    """Run a tool with a file that has this content."""
+async def _run_with_input(tool: str, action: str, content: bytes, *words: str) -> str:
+    """Run a tool on a temporary file with this content."""
     with tempfile.NamedTemporaryFile() as file:
         file.write(content)
         file.flush()

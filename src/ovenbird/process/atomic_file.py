@@ -1,13 +1,13 @@
-"""Writes a file so that readers never see half of it."""
+"""Writes files atomically, so that readers never see partial content."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
 
-def write_whole(file: Path, text: str) -> None:
-    """Replace a file in one step, and create its directory."""
+def write_atomically(file: Path, text: str) -> None:
+    """Replace a file atomically, creating its directory if necessary."""
     file.parent.mkdir(parents=True, exist_ok=True)
-    half = file.with_suffix(".new")
-    half.write_text(text, encoding="utf-8")
-    half.rename(file)
+    temporary = file.with_suffix(".new")
+    temporary.write_text(text, encoding="utf-8")
+    temporary.rename(file)

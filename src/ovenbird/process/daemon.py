@@ -1,9 +1,9 @@
-"""One daemon of the OVS family: how to start it, recognise it, ask it and stop it.
+"""Starts, finds, queries and stops one daemon of the OVS family.
 
-Daemons are detached and watched by their own `--monitor` (ovs daemon.man: it restarts after SIGSEGV and the like, but
-not after SIGKILL), so they outlive the agent. A daemon is recognised by its pid file *and* by what /proc says about
-that pid: a pid file alone may name a stranger after a reboot. Must never decide whether a daemon should run: see
-`supervisor.py`.
+Daemons are detached and watched by their own `--monitor`, so they outlive the agent. The monitor restarts a daemon
+after SIGSEGV and similar signals, but not after SIGKILL (ovs daemon.man). A daemon is identified by its pid file *and*
+by that pid's entry in /proc, because a pid file may name an unrelated process after a reboot. Whether a daemon should
+run is decided in `supervisor.py`, not here.
 """
 
 from __future__ import annotations
@@ -20,37 +20,37 @@ from signal import SIGKILL, SIGTERM
 
 from ovenbird.model.errors import Timeout
 from ovenbird.ovsdb import OvsdbError, unixctl
-from ovenbird.process import open_files, precedence, unit
+from ovenbird.process import cpu_priority, open_files, unit
 from ovenbird.process.command import run
 
-_MOST_BYTES = 64 * 1024
+_MAX_READ_BYTES = 64 * 1024
 START_TIMEOUT_S = 30.0
 STOP_TIMEOUT_S = 10.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DaemonSpec:
-    """What to run. `argv` is without the options that OVS's daemons get (see `command_line`)."""
+    """How to run a daemon. `argv` excludes the options common to all OVS daemons (see `command_line`)."""
 
     name: str
     argv: tuple[str, ...]
     pidfile: Path
     control: str
-    """Control socket; "{pid}" stands for the pid, where the daemon chooses the name itself."""
+    """Path of the control socket. "{pid}" is replaced by the pid, for daemons that choose the name themselves."""
     log: Path
     env: Mapping[str, str] = field(default_factory=dict)
     exit_command: tuple[str, ...] = ("exit",)
-    """Control command that ends it without undoing its work."""
-    niceness: int = precedence.NICENESS
-    """nice(2), which counts within its session."""
-    session_niceness: int = precedence.DAEMON
-    """Of its session, which counts among sessions."""
+    """The control command that stops the daemon without undoing its work."""
+    niceness: int = cpu_priority.NICENESS
+    """The nice(2) value, which applies within the daemon's session."""
+    session_niceness: int = cpu_priority.DAEMON
+    """The autogroup nice value of its session, which applies between sessions."""
     realtime_threads: frozenset[str] = frozenset()
-    """Names, without their number, of threads that wait for no other process (`precedence.hasten`)."""
-    follows_command: bool = False
-    """Whether one that runs with another command line is started anew: for those whose absence nobody feels."""
+    """Names of the threads to schedule as real-time, without their numbers (`cpu_priority.set_realtime`)."""
+    restart_on_change: bool = False
+    """Whether to restart the daemon if its command line has changed. Only for daemons whose restart has no impact."""
     is_ovs: bool = True
-    """Whether it takes the options, and speaks the control protocol, of Open vSwitch's daemons."""
+    """Whether it supports the options and the control protocol of the Open vSwitch daemons."""
 
     @property
     def program(self) -> str:
@@ -70,14 +70,14 @@ class DaemonSpec:
             f"--pidfile={self.pidfile}",
             f"--log-file={self.log}",
             "-vconsole:emer",
-            *(unit.JOURNAL if unit.are_wanted() else ("-vsyslog:off",)),
+            *(unit.JOURNAL if unit.are_enabled() else ("-vsyslog:off",)),
             *control,
         )
 
 
 @dataclass(frozen=True, slots=True)
 class Running:
-    """A live process of a daemon. `started` (clock ticks since boot) tells it from a later process of the same pid."""
+    """A running daemon process. `started` (clock ticks since boot) guards against pid reuse."""
 
     pid: int
     started: int
@@ -85,10 +85,10 @@ class Running:
 
 
 def find(spec: DaemonSpec) -> Running | None:
-    """Return the daemon's process if the pid file names a live process that was started with this very pid file."""
+    """Return the daemon's process if the pid file names a live process that was started with this pid file."""
     try:
-        pid = int(small_file(spec.pidfile))
-        words = small_file(f"/proc/{pid}/cmdline").split("\0")
+        pid = int(read_small_file(spec.pidfile))
+        words = read_small_file(f"/proc/{pid}/cmdline").split("\0")
         running = process_of(pid)
     except (OSError, ValueError):
         return None
@@ -97,17 +97,17 @@ def find(spec: DaemonSpec) -> Running | None:
     return running if any(str(spec.pidfile) in word for word in words) else None
 
 
-def is_as_described(spec: DaemonSpec, running: Running) -> bool:
-    """Whether a process was started by the command that its description has now; True where that cannot be read."""
+def matches_spec(spec: DaemonSpec, running: Running) -> bool:
+    """Whether a process was started with the spec's current command line; True if that cannot be read."""
     try:
-        words = small_file(f"/proc/{running.pid}/cmdline").split("\0")
+        words = read_small_file(f"/proc/{running.pid}/cmdline").split("\0")
     except OSError:
         return True
     return tuple(words[: len(spec.argv)]) == spec.argv
 
 
 def is_outdated(pid: int) -> bool:
-    """Whether the process runs a program that was replaced on disk since (proc(5), /proc/pid/exe)."""
+    """Whether the process's executable has been replaced on disk since it started (proc(5), /proc/pid/exe)."""
     try:
         return str(Path(f"/proc/{pid}/exe").readlink()).endswith(" (deleted)")
     except OSError:
@@ -117,7 +117,7 @@ def is_outdated(pid: int) -> bool:
 def process_of(pid: int) -> Running | None:
     """Return the process of a pid, or None when it is gone or a zombie (proc(5), /proc/pid/stat fields 3, 4 and 22)."""
     try:
-        fields = small_file(f"/proc/{pid}/stat").rpartition(")")[2].split()
+        fields = read_small_file(f"/proc/{pid}/stat").rpartition(")")[2].split()
     except OSError:
         return None
     if not fields or fields[0] in "ZX":
@@ -125,17 +125,17 @@ def process_of(pid: int) -> Running | None:
     return Running(pid, int(fields[19]), int(fields[1]))
 
 
-def small_file(path: str | Path) -> str:
-    """Return a file of /proc or the like: by system calls alone, since it is done all the time. Raises OSError."""
+def read_small_file(path: str | Path) -> str:
+    """Read a small file, as in /proc, with raw system calls because this is called very often. Raises OSError."""
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        return os.read(fd, _MOST_BYTES).decode(errors="replace")
+        return os.read(fd, _MAX_READ_BYTES).decode(errors="replace")
     finally:
         os.close(fd)
 
 
-async def gone(running: Running) -> None:
-    """Return as soon as the process has ended."""
+async def wait_for_exit(running: Running) -> None:
+    """Return as soon as the process has exited."""
     try:
         fd = os.pidfd_open(running.pid)
     except ProcessLookupError:
@@ -155,19 +155,19 @@ async def gone(running: Running) -> None:
         os.close(fd)
 
 
-ended: deque[Running] = deque(maxlen=50)
-"""Processes that were ended on purpose."""
+stopped_on_purpose: deque[Running] = deque(maxlen=50)
+"""Processes that the agent has stopped or killed."""
 
 
-def last_words(spec: DaemonSpec, running: Running) -> str:
-    """Return how a process has ended, as its monitor has logged it: `killed (Killed)`; "" when that is not known."""
+def exit_reason(spec: DaemonSpec, running: Running) -> str:
+    """Return why a process exited according to its monitor's log, such as `killed (Killed)`; "" if unknown."""
     try:
         with spec.log.open("rb") as log:
-            log.seek(-min(log.seek(0, os.SEEK_END), _MOST_BYTES), os.SEEK_END)
-            told = log.read().decode(errors="replace")
+            log.seek(-min(log.seek(0, os.SEEK_END), _MAX_READ_BYTES), os.SEEK_END)
+            tail = log.read().decode(errors="replace")
     except OSError:
         return ""
-    found = re.findall(rf"pid {running.pid} died, (.*?)(?:, (?:exiting|restarting|waiting)[^,]*)?$", told, re.M)
+    found = re.findall(rf"pid {running.pid} died, (.*?)(?:, (?:exiting|restarting|waiting)[^,]*)?$", tail, re.M)
     return str(found[-1]) if found else ""
 
 
@@ -177,11 +177,11 @@ async def start(spec: DaemonSpec) -> Running:
         path.parent.mkdir(parents=True, exist_ok=True)
     command = ("nice", "-n", str(spec.niceness), *spec.command_line())
     runs, stop = lambda: find(spec) is not None, _stop_command(spec)
-    in_unit = unit.are_wanted() and await unit.start(
+    in_unit = unit.are_enabled() and await unit.start(
         spec.name, command, env=spec.env, stop=stop, runs=runs, timeout_s=START_TIMEOUT_S
     )
     if not in_unit:
-        open_files.allow(os.getpid())  # the daemon inherits it
+        open_files.raise_limit(os.getpid())  # the daemon inherits it
         await run(*command, timeout_s=START_TIMEOUT_S, env=spec.env)
     async with asyncio.timeout(START_TIMEOUT_S):
         while (running := find(spec)) is None:
@@ -190,16 +190,16 @@ async def start(spec: DaemonSpec) -> Running:
 
 
 def _stop_command(spec: DaemonSpec) -> tuple[str, ...]:
-    """Return the command that ends the daemon as `stop` does; () where a signal does."""
+    """Return the command that stops the daemon as `stop` does; () if it is stopped by a signal."""
     if not spec.is_ovs:
         return ()
     package = "ovn" if spec.program.startswith("ovn") else "ovs"
-    target = spec.program if "{pid}" in spec.control else spec.control  # it finds the pid by the program's name
+    target = spec.program if "{pid}" in spec.control else spec.control  # appctl finds the pid by program name
     return (f"{package}-appctl", "--timeout=5", f"--target={target}", *spec.exit_command)
 
 
-async def ask(spec: DaemonSpec, command: str, *args: str, timeout_s: float = 2.0) -> str:
-    """Send a control command and return the answer. Raises `OvsdbError` or `OSError` when it cannot be asked."""
+async def appctl(spec: DaemonSpec, command: str, *args: str, timeout_s: float = 2.0) -> str:
+    """Send a control command and return the response. Raises `OvsdbError` or `OSError` if that fails."""
     control = spec.control
     if "{pid}" in control:
         running = find(spec)
@@ -207,46 +207,48 @@ async def ask(spec: DaemonSpec, command: str, *args: str, timeout_s: float = 2.0
     return await unixctl(control, command, *args, timeout_s=timeout_s)
 
 
-async def answers(spec: DaemonSpec) -> bool:
-    """Whether the daemon's main loop turns: its control socket answers."""
+async def is_responsive(spec: DaemonSpec) -> bool:
+    """Whether the daemon's main loop is running, that is, its control socket responds."""
     try:
-        await ask(spec, "version")
+        await appctl(spec, "version")
     except (OvsdbError, OSError):
         return False
     return True
 
 
 async def kill(spec: DaemonSpec) -> None:
-    """End the daemon and its monitor at once: for one whose next step would do harm. Raises `Timeout`."""
+    """Kill the daemon and its monitor immediately, to keep the daemon from doing harm. Raises `Timeout`."""
     running = find(spec)
     if running is None:
         return
-    ended.append(running)
+    stopped_on_purpose.append(running)
     with suppress(ProcessLookupError):
         os.kill(running.pid, SIGKILL)
     try:
         async with asyncio.timeout(STOP_TIMEOUT_S):
-            await gone(running)
+            await wait_for_exit(running)
     except TimeoutError:
-        raise Timeout(f"{spec.name} (pid {running.pid}) does not die", subject=spec.name) from None
+        raise Timeout(f"{spec.name} (pid {running.pid}) did not exit after SIGKILL", subject=spec.name) from None
 
 
 async def stop(spec: DaemonSpec, *, timeout_s: float = STOP_TIMEOUT_S) -> None:
-    """End the daemon in an orderly way (control command, then SIGTERM) and wait until it is gone. Raises `Timeout`."""
+    """Stop the daemon gracefully (control command, else SIGTERM) and wait for it to exit. Raises `Timeout`."""
     running = find(spec)
     if running is None:
         return
-    ended.append(running)
+    stopped_on_purpose.append(running)
     is_asked = False
     if spec.is_ovs:
         with suppress(OvsdbError, OSError):
-            await ask(spec, *spec.exit_command)
+            await appctl(spec, *spec.exit_command)
             is_asked = True
     if not is_asked:
         with suppress(ProcessLookupError):
             os.kill(running.pid, SIGTERM)
     try:
         async with asyncio.timeout(timeout_s):
-            await gone(running)
+            await wait_for_exit(running)
     except TimeoutError:
-        raise Timeout(f"{spec.name} (pid {running.pid}) did not end in {timeout_s:g} s", subject=spec.name) from None
+        raise Timeout(
+            f"{spec.name} (pid {running.pid}) did not exit within {timeout_s:g} s", subject=spec.name
+        ) from None

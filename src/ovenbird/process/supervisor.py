@@ -1,7 +1,7 @@
-"""Keeps one daemon running: adopts it, starts it when it is missing, and notices its death at once (pidfd, no polling).
+"""Keeps one daemon running: adopts it, starts it if it is missing, and detects its exit at once through a pidfd.
 
-Ending the supervisor does not end the daemon. Must never kill a daemon: one that hangs is reported by the agent, not
-shot.
+Stopping the supervisor does not stop the daemon. The supervisor must never kill a daemon: the agent reports one that
+hangs.
 """
 
 from __future__ import annotations
@@ -14,37 +14,37 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 from ovenbird.model.errors import OvenbirdError, Timeout
-from ovenbird.process import daemon, open_files, precedence
+from ovenbird.process import cpu_priority, daemon, open_files
 from ovenbird.process.daemon import DaemonSpec, Running
-from ovenbird.process.hands_off import hands_off
+from ovenbird.process.repair_pause import repair_pause
 
 DAEMON_ADOPTED = "daemon.adopted"
 DAEMON_RENEWED = "daemon.renewed"
 DAEMON_STARTED = "daemon.started"
 DAEMON_DIED = "daemon.died"
 DAEMON_RETURNED = "daemon.returned"
-"""One that ended by itself, or by somebody else's hand, runs again."""
+"""A daemon that crashed or was killed externally is running again."""
 DAEMON_START_FAILED = "daemon.start_failed"
 
 FIRST_DELAY_S = 0.2
-LONGEST_DELAY_S = 10.0
+MAX_DELAY_S = 10.0
 STABLE_S = 30.0
-"""A daemon that lived this long is started again at once."""
-THREADS_LOOK_S = 2.0
-"""How often is looked for new threads that must be real-time ones."""
-PAUSED_LOOK_S = 0.5
-"""How often is looked whether somebody has started a daemon, while that is left to people."""
-MONITOR_PATIENCE_S = 15.0
+"""A daemon that ran for at least this long is restarted without delay."""
+THREADS_POLL_S = 2.0
+"""How often to check for new threads that need real-time scheduling."""
+PAUSED_POLL_S = 0.5
+"""How often to check whether an operator has started the daemon, while the cluster is paused."""
+MONITOR_TIMEOUT_S = 15.0
 """OVS's monitor restarts a crashed child at most every 10 s."""
 
 _log = logging.getLogger(__name__)
 
 
-class Kept:
-    """A daemon and the loop that keeps it.
+class DaemonSupervisor:
+    """Supervises one daemon.
 
-    `before_start` runs before every start (not before an adoption), `on_up` after every start or adoption and before
-    `up` is set.
+    `before_start` runs before every start, but not before an adoption. `on_up` runs after every start or adoption,
+    before `up` is set.
     """
 
     def __init__(
@@ -61,65 +61,65 @@ class Kept:
         self._on_up = on_up
         self._delay_s = 0.0
         self._lost: tuple[Running, float] | None = None
-        """Who ended without being told to, and when (monotonic), until another one runs."""
+        """The process that exited unexpectedly and the monotonic time of its exit, until it is replaced."""
         self.failure = ""
-        """Why the last start failed, with `#` for every number; "" after one that did not."""
+        """Why the last start failed, with every number replaced by `#`; "" after a successful start."""
 
     async def run(self) -> None:
-        """Keep the daemon until cancelled."""
+        """Supervise the daemon until cancelled."""
         while True:
-            running = await self._obtain()
+            running = await self._adopt_or_start()
             if running is None:
                 continue
             self.running = running
-            self._tell_return(running)
-            precedence.give(running.pid, self.spec.session_niceness)
-            hastening = asyncio.create_task(self._hasten(running), name=f"hasten-{self.spec.name}")
+            self._log_restart(running)
+            cpu_priority.set_session_niceness(running.pid, self.spec.session_niceness)
+            realtime = asyncio.create_task(self._keep_threads_realtime(running), name=f"hasten-{self.spec.name}")
             up_since = time.monotonic()
             try:
                 if self._on_up is not None:
                     await self._on_up()
                 self.up.set()
-                await daemon.gone(running)
+                await daemon.wait_for_exit(running)
             finally:
-                hastening.cancel()
+                realtime.cancel()
             self.up.clear()
             self.running = None
             lived_s = time.monotonic() - up_since
             _log.warning(
                 DAEMON_DIED, extra={"daemon": self.spec.name, "pid": running.pid, "lived_s": round(lived_s, 1)}
             )
-            if running not in daemon.ended:
+            if running not in daemon.stopped_on_purpose:
                 self._lost = running, time.monotonic()
             self._back_off(reset=lived_s > STABLE_S)
             await self._let_monitor_restart(running)
-            while hands_off.is_on and daemon.find(self.spec) is None:
-                await asyncio.sleep(PAUSED_LOOK_S)
+            while repair_pause.is_active and daemon.find(self.spec) is None:
+                await asyncio.sleep(PAUSED_POLL_S)
 
-    def _tell_return(self, running: Running) -> None:
+    def _log_restart(self, running: Running) -> None:
         if self._lost is None:
             return
         (before, lost_s), self._lost = self._lost, None
         away_s = round(time.monotonic() - lost_s, 1)
         fields = {"daemon": self.spec.name, "pid": running.pid, "away_s": away_s}
-        _log.info(DAEMON_RETURNED, extra=fields | {"why": daemon.last_words(self.spec, before)})
+        _log.info(DAEMON_RETURNED, extra=fields | {"why": daemon.exit_reason(self.spec, before)})
 
-    async def _hasten(self, running: Running) -> None:
-        """Make threads real-time ones, also those that the daemon starts later."""
-        while self.spec.realtime_threads and precedence.hasten(running.pid, self.spec.realtime_threads):
-            await asyncio.sleep(THREADS_LOOK_S)
+    async def _keep_threads_realtime(self, running: Running) -> None:
+        """Give real-time scheduling to the daemon's threads, including those that it starts later."""
+        while self.spec.realtime_threads and cpu_priority.set_realtime(running.pid, self.spec.realtime_threads):
+            await asyncio.sleep(THREADS_POLL_S)
 
-    async def _obtain(self) -> Running | None:
-        """Adopt or start; None after a failed start (having waited)."""
+    async def _adopt_or_start(self) -> Running | None:
+        """Adopt or start the daemon. Return None if the start fails; the next attempt is delayed."""
         running = daemon.find(self.spec)
-        if running is not None and self.spec.follows_command and not daemon.is_as_described(self.spec, running):
+        if running is not None and self.spec.restart_on_change and not daemon.matches_spec(self.spec, running):
             _log.info(DAEMON_RENEWED, extra={"daemon": self.spec.name, "pid": running.pid})
-            with suppress(Timeout):  # one that hangs is kept as it is
+            with suppress(Timeout):  # if it hangs, adopt it as it is
                 await daemon.stop(self.spec)
             running = daemon.find(self.spec)
         if running is not None:
             _log.info(DAEMON_ADOPTED, extra={"daemon": self.spec.name, "pid": running.pid})
-            open_files.allow(running.pid)
+            open_files.raise_limit(running.pid)
             return running
         await asyncio.sleep(self._delay_s)
         began = time.monotonic()
@@ -129,7 +129,7 @@ class Kept:
             running = await daemon.start(self.spec)
         except (OvenbirdError, TimeoutError) as error:
             self._back_off()
-            reason = re.sub(r"\d+", "#", str(error))  # without its time stamps: the same failure is told once
+            reason = re.sub(r"\d+", "#", str(error))  # drop timestamps, to log the same failure once
             if reason != self.failure:
                 _log.error(DAEMON_START_FAILED, extra={"daemon": self.spec.name, "error": str(error)})
                 self.failure = reason
@@ -140,12 +140,12 @@ class Kept:
         return running
 
     def _back_off(self, *, reset: bool = False) -> None:
-        self._delay_s = 0.0 if reset else min(LONGEST_DELAY_S, max(FIRST_DELAY_S, self._delay_s * 2))
+        self._delay_s = 0.0 if reset else min(MAX_DELAY_S, max(FIRST_DELAY_S, self._delay_s * 2))
 
     async def _let_monitor_restart(self, dead: Running) -> None:
-        """Give the daemon's own monitor the first chance: return when it started a new child, or is gone itself."""
+        """Give the daemon's own monitor the first chance: return when it has started a new child or has exited."""
         monitor = daemon.process_of(dead.parent)
-        deadline = time.monotonic() + MONITOR_PATIENCE_S
+        deadline = time.monotonic() + MONITOR_TIMEOUT_S
         while monitor is not None and dead.parent > 1 and time.monotonic() < deadline:
             if daemon.find(self.spec) is not None:
                 return

@@ -1,15 +1,15 @@
-"""Availability zones: who is eligible, what is refused, and what the cluster's description says of them."""
+"""Availability zones: eligibility, admission, and zones in the cluster configuration."""
 
 from __future__ import annotations
 
 from tests.core.admission.test_admission import BASE, document
 
-from ovenbird.controller.gateways.placing import gateways, router_needs
+from ovenbird.controller.gateways.scheduler import gateways, router_needs
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.documents import parse_documents
 from ovenbird.model.errors import UserError
-from ovenbird.plan.admission.admit import Surroundings, admit
+from ovenbird.plan.admission.admit import AdmissionContext, admit
 from ovenbird.plan.declared.inventory import Inventory
 from ovenbird.plan.declared.rows import Gateway, Placement
 from ovenbird.plan.gateways.placement import RouterNeed, schedule
@@ -29,7 +29,7 @@ def test_only_gateways_of_the_zones_are_listed():
     assert found == {"r1": {"g1", "g2"}, "r2": {"g3"}, "r3": {"g1", "g2", "g3"}, "r4": {"g1", "g2", "g3"}}
 
 
-def test_a_router_whose_zones_have_no_gateway_says_so():
+def test_router_without_a_gateway_in_its_zones_is_explained():
     (unplaced,) = schedule([need("r1", "c")], GATEWAYS, Placement()).unplaced
     assert unplaced.detail == "Router/r1 has no gateway: none of g1, g2, g3 has an uplink to ext in zone c"
 
@@ -44,7 +44,7 @@ def admitted(*zones: str) -> Inventory:
             physnets=frozenset({"ext"}),
             underlay_mtu=1500,
             revision=1,
-            around=Surroundings(zones=frozenset({"east", "west"})),
+            around=AdmissionContext(zones=frozenset({"east", "west"})),
         )
         for change in admission.changes:
             if change.new:
@@ -52,7 +52,7 @@ def admitted(*zones: str) -> Inventory:
     return inventory
 
 
-def test_zones_are_declared_per_router_and_unknown_ones_are_refused_with_a_near_one():
+def test_zones_are_declared_per_router_and_unknown_ones_are_refused_with_a_suggestion():
     assert [each.zones for each in router_needs(admitted("east"))] == [frozenset({"east"})]
     try:
         admitted("east", "wets")
@@ -62,7 +62,7 @@ def test_zones_are_declared_per_router_and_unknown_ones_are_refused_with_a_near_
     assert problem.hint == "did you mean 'west'?"
 
 
-def test_zones_come_from_the_clusters_description():
+def test_zones_come_from_the_cluster_configuration():
     hosts = (
         Host(name="c1", address="10.0.0.1", roles=frozenset({Role.CENTRAL}), zone="z"),
         Host(name="g1", address="10.0.0.2", roles=frozenset({Role.GATEWAY}), uplinks={"ext": "eth1"}, zone="a"),

@@ -1,4 +1,4 @@
-"""Targets that the cluster loses change the verdict; a guest's own failure is only a warning."""
+"""Targets lost through a cluster fault change the health status; a guest's own failure is only a warning."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ import pytest
 from tests.core.health.test_conditions import balanced, n1_down, running
 from tests.core.health.test_health import chassis
 
-from ovenbird.plan.health.health import judge
+from ovenbird.plan.health.assessment import evaluate_health
 from ovenbird.plan.health.observation import Snapshot
 from ovenbird.plan.health.rules.load_balancers import (
-    MOST_WARNINGS,
+    MAX_WARNINGS,
     load_balancer_health,
     load_balancer_rules,
     target_warnings,
 )
-from ovenbird.plan.workloads.running import Fault
+from ovenbird.plan.workloads.workload_inventory import Fault
 
 
 def seeing(snapshot: Snapshot, **changes) -> Snapshot:
@@ -47,9 +47,9 @@ def test_targets_and_reasons(snapshot, states, rules):
     assert [one.rule for one in load_balancer_rules(snapshot)] == [f"load_balancer.{one}" for one in rules.split()]
 
 
-def test_stopped_guests_are_warnings_and_many_are_cut_short():
+def test_stopped_guests_are_warnings_and_long_lists_are_truncated():
     stopped = balanced(vm1=False, idle=False)
-    assert judge(stopped).reasons == ()
+    assert evaluate_health(stopped).reasons == ()
     assert len(target_warnings(stopped)) == 3
     assert target_warnings(balanced(vm1=True)) == []
-    assert len(target_warnings(balanced(**{f"idle{n}": False for n in range(100)}))) == MOST_WARNINGS + 1
+    assert len(target_warnings(balanced(**{f"idle{n}": False for n in range(100)}))) == MAX_WARNINGS + 1

@@ -1,4 +1,4 @@
-"""Metrics from a snapshot: what each says, and that what is not known is left out."""
+"""The metrics of a snapshot: their values, and the omission of unknown ones."""
 
 from __future__ import annotations
 
@@ -25,21 +25,21 @@ from tests.core.health.test_health import (
     nb,
     northds,
     router,
-    told,
+    with_bfd,
 )
 
-from ovenbird.api.metrics import Seen, exposed
+from ovenbird.api.local_stats import LocalStats
+from ovenbird.api.metrics import CentralCollector, render_metrics
 from ovenbird.api.monitors import Failovers
-from ovenbird.api.own_host import OwnHost
 from ovenbird.controller.declared.records import GatewayChangeRecord
-from ovenbird.plan.health.health import judge
-from ovenbird.plan.health.observation import Autonomy, Controller, GatewayFitness, Problem, Snapshot
+from ovenbird.plan.health.assessment import evaluate_health
+from ovenbird.plan.health.observation import Autonomy, Controller, GatewayHealthView, Problem, Snapshot
 from ovenbird.plan.health.outage_estimate import Estimate
-from ovenbird.plan.workloads.running import GatewayPort, Running
+from ovenbird.plan.workloads.workload_inventory import GatewayPort, WorkloadInventory
 
 ROOT = Path(__file__).parents[3]
 GATEWAYS = (Autonomy(name="g1", works_alone=True), Autonomy(name="g2", works_alone=True))
-OWN = OwnHost(
+OWN = LocalStats(
     name="c1",
     file_bytes={"nb": 1000},
     free_bytes={"nb": 5_000_000},
@@ -48,10 +48,10 @@ OWN = OwnHost(
 )
 
 
-def seen_of(snapshot: Snapshot) -> Seen:
-    return Seen(
+def seen_of(snapshot: Snapshot) -> CentralCollector:
+    return CentralCollector(
         snapshot=snapshot,
-        health=judge(snapshot),
+        health=evaluate_health(snapshot),
         own=OWN,
         failovers={},
         outage_ms={"failover": 1500},
@@ -61,9 +61,9 @@ def seen_of(snapshot: Snapshot) -> Seen:
 
 
 def read(snapshot: Snapshot, **changes) -> dict[str, float]:
-    """Return every sample as Prometheus reads it: `name{label,...}`, the labels' values alone."""
+    """Return every sample as Prometheus parses it, keyed by `name{label values}`."""
     seen = seen_of(snapshot)
-    families = text_string_to_metric_families(exposed(replace(seen, **changes)).decode())
+    families = text_string_to_metric_families(render_metrics(replace(seen, **changes)).decode())
     return {
         f"{sample.name}{{{','.join(sample.labels.values())}}}": sample.value
         for family in families
@@ -71,7 +71,7 @@ def read(snapshot: Snapshot, **changes) -> dict[str, float]:
     }
 
 
-WELL = {
+HEALTHY_SAMPLES = {
     "verdict{}": 0,
     "paused{}": 0,
     "database_member_up{nb,c3}": 1,
@@ -103,9 +103,9 @@ WELL = {
 }
 
 
-def test_a_healthy_cluster_in_numbers():
+def test_metrics_of_a_healthy_cluster():
     found = read(measured(autonomy=GATEWAYS))
-    assert {name: found.get(f"ovenbird_{name}") for name in WELL} == WELL
+    assert {name: found.get(f"ovenbird_{name}") for name in HEALTHY_SAMPLES} == HEALTHY_SAMPLES
     assert not [name for name in found if name.startswith("ovenbird_reasons")]
     assert found["ovenbird_process_resident_memory_bytes{}"] > 1_000_000
 
@@ -123,31 +123,31 @@ def test_a_healthy_cluster_in_numbers():
         (healthy(nb_cfg=9, sb_has=9), {"sb_behind_seconds{}": 0}),
         (healthy(nb_cfg=9, sb_has=8, northd_silent_s=40.0), {"sb_behind_seconds{}": 40}),
         (chassis("n1", nb_cfg=10), {"host_behind_requests{n1}": 2, "host_behind_requests{n2}": 0}),
-        (told(g1_n1=None), {"bfd_up{g1,n1}": None, "bfd_up{n1,g1}": 1}),
+        (with_bfd(g1_n1=None), {"bfd_up{g1,n1}": None, "bfd_up{n1,g1}": 1}),
         (
-            replace(told(**DEAD_G1), reports=REPORTS),
+            replace(with_bfd(**DEAD_G1), reports=REPORTS),
             {"bfd_up{n1,g1}": 0, "router_standbys{r1}": 1, "router_gateway_active{g1,r1}": 0},
         ),
         (healthy(autonomy=GATEWAYS), {"gateway_unfit{g2}": None, "router_standbys{r1}": 0}),  # nothing is measured
         (
-            measured(running=Running(gateway_ports=(GatewayPort(port="p", router="r", host="g1"),))),
+            measured(running=WorkloadInventory(gateway_ports=(GatewayPort(port="p", router="r", host="g1"),))),
             {"foreign_gateway_ports{g1}": 1},
         ),
-        (measured(running=Running(unreadable="no quorum")), {"workloads{attached}": None}),
+        (measured(running=WorkloadInventory(unreadable="no quorum")), {"workloads{attached}": None}),
         (
-            replace(told(g2_g1=False, g2_n1=False, g1_g2=False, n1_g2=False), reports=REPORTS),
+            replace(with_bfd(g2_g1=False, g2_n1=False, g1_g2=False, n1_g2=False), reports=REPORTS),
             {"router_standbys{r1}": 0},
         ),
         (measured(drained=frozenset({"g2"}), autonomy=GATEWAYS), {"gateway_drained{g2}": 1, "router_standbys{r1}": 0}),
         (
-            measured(fitness=(GatewayFitness(name="g1", physnet="ext", bad=("uplink",)),), autonomy=GATEWAYS),
+            measured(fitness=(GatewayHealthView(name="g1", physnet="ext", bad=("uplink",)),), autonomy=GATEWAYS),
             {"gateway_unfit{g1}": 1, "gateway_unfit{g2}": 0},
         ),
         (healthy(problems=(Problem("Router/r1", "no room"),)), {"problems{}": 1}),
         (healthy(log_entries={"sb": 70}), {"database_log_entries{sb,c1}": 70}),
     ],
 )
-def test_what_is_wrong_in_numbers(snapshot, expected):
+def test_metrics_of_each_fault(snapshot, expected):
     found = read(snapshot)
     assert {name: found.get(f"ovenbird_{name}") for name in expected} == expected
 
@@ -162,13 +162,13 @@ def test_what_is_wrong_in_numbers(snapshot, expected):
         (balanced(checked=False, vm1=None), None, None),
     ],
 )
-def test_a_load_balancer_is_not_down_only_on_evidence(snapshot, cluster, guests):
+def test_load_balancer_down_metric_needs_evidence(snapshot, cluster, guests):
     found = read(snapshot)
     assert found.get("ovenbird_load_balancer_down{cluster,web}") == cluster
     assert found.get("ovenbird_load_balancer_down{guests,web}") == guests
 
 
-def test_what_is_not_known_is_left_out():
+def test_unknown_values_are_omitted():
     blind = healthy(
         controller=Controller(why="the Ovenbird database cannot be reached"),
         sb_cfg=None,
@@ -192,34 +192,34 @@ def test_what_is_not_known_is_left_out():
     assert found["ovenbird_database_member_up{nb,c1}"] == 1
 
 
-def test_failovers_are_counted_once_whatever_the_database_forgets():
-    def changes(*told: tuple[int, str]) -> dict[tuple[int, str], GatewayChangeRecord]:
-        records = [GatewayChangeRecord(at_ms=at, router="r1", before="g1", after="g2", cause=why) for at, why in told]
+def test_failovers_are_counted_once_even_after_their_records_expire():
+    def changes(*moves: tuple[int, str]) -> dict[tuple[int, str], GatewayChangeRecord]:
+        records = [GatewayChangeRecord(at_ms=at, router="r1", before="g1", after="g2", cause=why) for at, why in moves]
         return {(one.at_ms, one.router): one for one in records}
 
     failovers = Failovers(began_ms=100)
-    failovers.look(changes((50, "failover"), (150, "failover")))
+    failovers.update(changes((50, "failover"), (150, "failover")))
     assert failovers.counts == {"r1": 1}
-    failovers.look(changes((150, "failover"), (160, "failback"), (170, "drain"), (180, "unfit")))
+    failovers.update(changes((150, "failover"), (160, "failback"), (170, "drain"), (180, "unfit")))
     assert failovers.counts == {"r1": 2}
-    failovers.look(changes((180, "unfit")))
-    failovers.look({})
+    failovers.update(changes((180, "unfit")))
+    failovers.update({})
     assert failovers.counts == {"r1": 2}
 
 
-def test_an_outage_is_counted_once_its_length_is_known():
+def test_outage_is_counted_once_its_length_is_known():
     def changes(outage_ms: int | None) -> dict[tuple[int, str], GatewayChangeRecord]:
-        told = {"at_ms": 150, "router": "r1", "before": "g1", "after": "g2", "cause": "failover"}
-        return {(150, "r1"): GatewayChangeRecord(**told, estimate=Estimate(outage_ms=outage_ms))}
+        fields = {"at_ms": 150, "router": "r1", "before": "g1", "after": "g2", "cause": "failover"}
+        return {(150, "r1"): GatewayChangeRecord(**fields, estimate=Estimate(outage_ms=outage_ms))}
 
     failovers = Failovers(began_ms=100)
     for outage_ms, total_ms in ((None, 0), (700, 700), (700, 700)):
-        failovers.look(changes(outage_ms))
+        failovers.update(changes(outage_ms))
         assert failovers.outage_ms["failover"] == total_ms
 
 
 def families() -> list[Metric]:
-    return list(text_string_to_metric_families(exposed(seen_of(balanced(vm1=True))).decode()))
+    return list(text_string_to_metric_families(render_metrics(seen_of(balanced(vm1=True))).decode()))
 
 
 def name_of(family: Metric) -> str:
@@ -227,15 +227,15 @@ def name_of(family: Metric) -> str:
 
 
 @pytest.mark.parametrize("file", ["alerts.yaml", "grafana.json"])
-def test_alerts_and_dashboard_ask_for_metrics_that_there_are(file):
+def test_alerts_and_dashboard_use_only_existing_metrics(file):
     text = (ROOT / "examples" / file).read_text(encoding="utf-8")
     asked = set(re.findall(r"\bovenbird_\w+", text))
     assert len(asked) > 10
     assert asked <= {name_of(family) for family in families()}
 
 
-def test_the_manual_has_every_metric():
-    page = (ROOT / "docs/metrics.md").read_text(encoding="utf-8")
+def test_manual_lists_every_metric():
+    page = (ROOT / "docs/reference/metrics.md").read_text(encoding="utf-8")
     section = page.partition("\n## Central hosts\n")[2].partition("\n## ")[0]
     rows = [line.split(" | ") for line in section.splitlines() if line.startswith("| `")]
     written = {name: set(re.findall(r"`(\w+)`", row[1])) for row in rows for name in re.findall(r"`(\w+)`", row[0])}

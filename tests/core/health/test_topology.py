@@ -1,4 +1,4 @@
-"""What is unsafe as it is built: each rule finds its case, and says nothing of what is not known."""
+"""Topology checks: each rule finds its case, and unknown state produces no finding."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.core.health.test_health import FORMER, listed
 
 from ovenbird.model.cluster import Access, Cluster, Host, Role
 from ovenbird.model.facts import AccessReport, CertificateReport
-from ovenbird.plan.health.topology import ChassisSight, GatewayPort, Severity, SwitchSight, Topology, findings
+from ovenbird.plan.health.topology import ChassisView, GatewayPort, Severity, SwitchView, Topology, findings
 
 DECLARED = applied("""\
 kind: ExternalNetwork
@@ -39,18 +39,18 @@ def cluster(centrals: int = 3, gateways: int = 2, *, compute_uplink: bool = True
     return Cluster(name="t", hosts=(*hosts, host("n1", Role.COMPUTE, uplink=compute_uplink)))
 
 
-def sight(name: str, *encapsulations: str, **mappings: str) -> ChassisSight:
-    return ChassisSight(name=name, mappings=mappings, encapsulations=frozenset(encapsulations or ("geneve",)))
+def chassis_view(name: str, *encapsulations: str, **mappings: str) -> ChassisView:
+    return ChassisView(name=name, mappings=mappings, encapsulations=frozenset(encapsulations or ("geneve",)))
 
 
-CHASSIS = {name: sight(name, ext="br-ext") for name in ("g1", "g2", "n1")}
+CHASSIS = {name: chassis_view(name, ext="br-ext") for name in ("g1", "g2", "n1")}
 PORT = GatewayPort(name="r1_public", router="r1", listed=("g1", "g2"), physnets=frozenset({"ext"}), has_group=True)
 SAFE = Topology(
     cluster=cluster(),
     inventory=DECLARED,
     chassis=CHASSIS,
     ports=(PORT,),
-    switches=(SwitchSight(name="public", physnets=("ext",)),),
+    switches=(SwitchView(name="public", physnets=("ext",)),),
     places={"vm1": "n1"},
     next_hops={"public": {"g1": "aa:aa", "g2": "aa:aa"}},
 )
@@ -60,20 +60,20 @@ def rules(topology: Topology) -> list[str]:
     return [finding.rule for finding in findings(topology)]
 
 
-def test_nothing_is_found_in_a_safe_cluster_nor_in_one_of_which_nothing_is_known():
+def test_safe_or_unknown_cluster_has_no_findings():
     assert rules(SAFE) == []
     assert rules(Topology(cluster=cluster(), inventory=DECLARED)) == []
 
 
 def certified(*signing: str) -> dict[str, CertificateReport]:
-    """Certificates of the central hosts, of which some have the authority's key."""
+    """Return the central hosts' certificates; the named hosts have the CA key."""
     return {
         name: CertificateReport(host=name, serial="ab", ends_s=10**9, signs=name in signing)
         for name in ("c0", "c1", "c2")
     }
 
 
-def test_an_authority_on_two_hosts_is_safe_and_one_that_is_not_known_is_no_finding():
+def test_ca_key_on_two_hosts_or_unknown_is_no_finding():
     assert rules(replace(SAFE, certificates=certified("c1", "c2"))) == []
     assert rules(replace(SAFE, certificates={"c1": certified("c1")["c1"]})) == []
 
@@ -93,8 +93,8 @@ CASES = {
         ),
     ),
     "gateway.unknown_chassis": replace(SAFE, ports=(replace(PORT, listed=("g1", "g9")),)),
-    "gateway.unmapped": replace(SAFE, chassis={**CHASSIS, "g2": sight("g2")}),
-    "gateway.encapsulation": replace(SAFE, chassis={**CHASSIS, "g2": sight("g2", "vxlan", ext="br-ext")}),
+    "gateway.unmapped": replace(SAFE, chassis={**CHASSIS, "g2": chassis_view("g2")}),
+    "gateway.encapsulation": replace(SAFE, chassis={**CHASSIS, "g2": chassis_view("g2", "vxlan", ext="br-ext")}),
     "gateway.not_one_l2": replace(SAFE, next_hops={"public": {"g1": "aa:aa", "g2": "bb:bb"}}),
     "floating_ip.no_uplink": replace(SAFE, cluster=cluster(compute_uplink=False)),
     "network.unfit_host": replace(
@@ -105,8 +105,8 @@ CASES = {
         ),
         cluster=cluster(compute_uplink=False),
     ),
-    "loop.two_localnets": replace(SAFE, switches=(SwitchSight(name="joined", physnets=("dmz", "ext")),)),
-    "loop.one_bridge": replace(SAFE, chassis={**CHASSIS, "n1": sight("n1", ext="br-ext", dmz="br-ext")}),
+    "loop.two_localnets": replace(SAFE, switches=(SwitchView(name="joined", physnets=("dmz", "ext")),)),
+    "loop.one_bridge": replace(SAFE, chassis={**CHASSIS, "n1": chassis_view("n1", ext="br-ext", dmz="br-ext")}),
     "obsolete.redirect_chassis": replace(
         SAFE, ports=(GatewayPort(name="old", router="theirs", redirect_chassis="g1"),)
     ),
@@ -137,17 +137,17 @@ def test_each_rule_finds_its_case_and_nothing_else(rule: str):
     assert finding.hint
 
 
-def test_what_could_not_be_asked_accuses_nobody():
+def test_failed_query_produces_no_finding():
     unknown_chassis = CASES["gateway.unknown_chassis"]
     assert rules(replace(unknown_chassis, chassis=None)) == []
     assert rules(replace(CASES["floating_ip.no_uplink"], places=None)) == []
 
 
-def test_the_placeholder_for_a_dead_gateway_is_no_unknown_chassis():
+def test_placeholder_for_a_dead_gateway_is_not_an_unknown_chassis():
     assert rules(replace(SAFE, ports=(replace(PORT, listed=("g1", "ovenbird-vacant")),))) == []
 
 
-def test_four_central_hosts_are_only_warned_of_and_the_unsafe_comes_first():
+def test_four_central_hosts_are_a_warning_and_unsafe_findings_come_first():
     found = findings(replace(CASES["gateway.single"], cluster=cluster(centrals=4, gateways=1)))
     assert [(one.rule, one.severity) for one in found] == [
         ("gateway.single", Severity.UNSAFE),
@@ -155,7 +155,7 @@ def test_four_central_hosts_are_only_warned_of_and_the_unsafe_comes_first():
     ]
 
 
-def test_commands_to_copy_are_quoted_for_a_shell():
+def test_commands_in_hints_are_shell_quoted():
     port = GatewayPort(name="old; reboot", router="theirs", redirect_chassis="$(id)")
     (finding,) = findings(replace(SAFE, ports=(port,)))
     assert shlex.split(finding.hint)[:4] == ["ovn-nbctl", "lrp-set-gateway-chassis", "old; reboot", "$(id)"]

@@ -1,4 +1,4 @@
-"""The units that start at boot run what the agent would run, and the others run what it writes."""
+"""Units that start at boot use the agent's command line; the others run the script that the agent writes."""
 
 import re
 import shlex
@@ -9,7 +9,7 @@ import pytest
 
 import ovenbird
 from ovenbird.host.chassis import daemons
-from ovenbird.install.system_part import UNITS, files
+from ovenbird.install.system_setup import UNITS, files
 from ovenbird.model.layout import Layout
 from ovenbird.plan.host.switch import Datapath
 from ovenbird.process import unit
@@ -19,14 +19,14 @@ FILES = files("/usr/bin/python3")
 
 @pytest.mark.parametrize("spec", [daemons.ovs_database(Layout()), daemons.vswitchd(Layout(), Datapath.SYSTEM)])
 def test_a_unit_that_starts_at_boot_has_the_agents_command_line(spec, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv(unit.ASKED_BY, "1")
+    monkeypatch.setenv(unit.ENABLE_VARIABLE, "1")
     text = FILES[UNITS / unit.unit_of(spec.name)].replace("\\\n", "")
     assert spec.name in unit.STARTED_AT_BOOT
     assert re.findall(r"^ExecStart=/usr/bin/env (.*)", text, re.M)[0].split() == list(spec.command_line())
     assert f"Nice={spec.niceness}\n" in text
 
 
-def test_units_that_messages_name_exist() -> None:
+def test_units_named_in_messages_exist() -> None:
     source = "".join(path.read_text() for path in Path(ovenbird.__file__).parent.rglob("*.py"))
     named = set(re.findall(r"systemctl \w+ (ovenbird-[\w-]+)", source))
     assert named

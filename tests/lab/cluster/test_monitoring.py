@@ -1,4 +1,4 @@
-"""Debian's Prometheus watches the cluster as docs/watch.md has it: each fault raises its alerts, and no others."""
+"""Prometheus monitors the cluster as in docs/how-to/monitoring.md: each fault raises its alerts, and no others."""
 
 from __future__ import annotations
 
@@ -9,65 +9,66 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.faces.test_api import ask
+from tests.interfaces.test_api import ask
 from tests.lab.cluster.site import CENTRALS, GATEWAYS, Site
-from tests.lab.prometheus import EXAMPLES, asked, configure, firing, prometheus, unanswered
+from tests.lab.prometheus import EXAMPLES, configure, firing, prometheus, query_labels, scrape_errors
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.faults import Partition
 from ovenbird_lab.lab.node import Node
 
 pytestmark = pytest.mark.lab
-EMPTY_WHEN_WELL = {
-    "Reasons why it is not healthy",
-    "Tunnels that BFD sees down",
-    "Load balancer targets",
-    "Load balancers without a live target",
+EMPTY_WHEN_HEALTHY = {
+    "max without (instance) (ovenbird_reasons)",
+    "count by (peer) (max without (instance) (ovenbird_bfd_up) == 0)",
+    "sum by (state) (max without (instance) (ovenbird_load_balancer_targets))",
+    "max without (instance) (ovenbird_load_balancer_down) == 1",
 }
-"""Panels of the dashboard."""
+"""The dashboard queries that return nothing while the cluster is healthy."""
 
 
-def hastened(alerts: str) -> str:
-    """Have them wait 4 s instead of minutes and hours; the catch-all still waits longer than the others."""
+def shortened(alerts: str) -> str:
+    """Shorten the alerts' `for` durations to 4 s. The catch-all alert still waits longer than the others."""
     alerts = alerts.replace("for: 15m", "for: 60s")
     return re.sub(r"for: \d+[mh]", "for: 4s", alerts)
 
 
-def panels() -> Iterator[tuple[str, str]]:
-    """Yield the title of each panel of the dashboard, and what it asks."""
+def dashboard_queries() -> Iterator[str]:
+    """Yield the queries of all dashboard panels."""
     for panel in json.loads((EXAMPLES / "grafana.json").read_text(encoding="utf-8"))["panels"]:
-        yield from ((panel["title"], target["expr"]) for target in panel["targets"])
+        yield from (target["expr"] for target in panel["targets"])
 
 
 def test_faults_raise_their_alerts_and_no_others(breakable: Site, tmp_path: Path) -> None:
     site, watcher = breakable, breakable.lab.node("n2")
     site.lab.node("c1").run(["ovenbird", "backup", "create"], timeout_s=60).checked(subject="backup")
-    configure(site.lab, watcher, hastened)
+    configure(site.lab, watcher, shortened)
 
     def all_healthy() -> bool:
-        seen = asked(watcher, "ovenbird_verdict == 0")
+        seen = query_labels(watcher, "ovenbird_verdict == 0")
         assert len(seen) == len(CENTRALS), (
-            f"{unanswered(watcher)}, {asked(watcher, 'ovenbird_reasons')}, {site.status()['reasons']}"
+            f"{scrape_errors(watcher)}, {query_labels(watcher, 'ovenbird_reasons')}, {site.status()['reasons']}"
         )
         return True
 
     with prometheus(watcher, tmp_path / "log"):
         eventually_sync(all_healthy, within_s=20)
         eventually_sync(
-            lambda: {one["host"] for one in asked(watcher, "ovenbird_info")} == set(site.lab.nodes), within_s=20
+            lambda: {one["host"] for one in query_labels(watcher, "ovenbird_info")} == set(site.lab.nodes), within_s=20
         )
         leader = site.status()["databases"]["nb"]["leader"]
         lost = next(name for name in CENTRALS if name not in (leader, "c1"))
         standby = next(name for name in GATEWAYS if name != site.active("r1"))
         assert firing(watcher) == set()
-        asked_by = list(panels())
+        queries = list(dashboard_queries())
         eventually_sync(
-            lambda: {title for title, asks in asked_by if not asked(watcher, asks)} == EMPTY_WHEN_WELL, within_s=20
+            lambda: {query for query in queries if not query_labels(watcher, query)} == EMPTY_WHEN_HEALTHY,
+            within_s=20,
         )
         sockets = site.lab.central_sockets()
         assert sorted(ask(each, "GET", "/health/northd/active")[0] for each in sockets) == [200, 503, 503]
-        carried = ask(sockets[0], "GET", "/health/gateway/r1")
-        assert carried == (200, {"ok": True, "reason": f"r1 is carried by {site.active('r1')}"})
+        response = ask(sockets[0], "GET", "/health/gateway/r1")
+        assert response == (200, {"ok": True, "reason": f"r1 is active on {site.active('r1')}"})
 
         site.lab.power_off(lost)
         assert site.cli("gateway", "drain", standby, "--wait").status == 0
@@ -97,12 +98,12 @@ print(answer.status, answer.read().decode())
 
 
 def got(node: Node, path: str, token: str = "secret") -> str:
-    """Return status and text of what a host answers at its own address; "" if nobody listens."""
+    """Return the status and body of a GET request to a host's own address; "" if nothing listens."""
     assert node.spec is not None
     return node.run([sys.executable, "-c", GET, node.spec.address, path, token], timeout_s=20).stdout
 
 
-def test_a_host_that_is_not_central_tells_of_itself_also_when_it_is_cut_off(breakable: Site) -> None:
+def test_non_central_host_serves_its_own_metrics_even_when_isolated(breakable: Site) -> None:
     node = breakable.lab.node("n1")
     printed = node.run(["ovenbird", "metrics"], timeout_s=30).checked(subject="metrics").stdout
     assert 'ovenbird_daemon_up{daemon="ovn-controller",host="n1"} 1.0' in printed
@@ -118,5 +119,5 @@ def test_a_host_that_is_not_central_tells_of_itself_also_when_it_is_cut_off(brea
     Partition(lab=breakable.lab, nodes=("n1",)).inject()
     lost = 'ovenbird_host_connected{database="ovenbird",host="n1"} 0.0'
     eventually_sync(lambda: lost in got(node, "/metrics"), within_s=20, every_s=1)
-    assert re.match("503 .*n1 does not reach ovenbird", got(node, "/health/ready"))
+    assert re.match("503 .*n1 cannot reach ovenbird", got(node, "/health/ready"))
     assert got(node, "/health/live").startswith("200")

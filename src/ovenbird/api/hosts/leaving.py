@@ -1,8 +1,8 @@
-"""Takes a host out of the cluster: what it carries first, then its place.
+"""Removes a host from the cluster: drains its routers, then deletes its Host object.
 
-The rest follows from that: its agent ends its daemons, the others remove its members of the databases, and the acting
-controller removes its rows (`ovenbird.controller.reconcile.left_hosts`). The agents of all hosts begin anew with each
-such change, this API included, so that nothing can be waited for here. Only force takes a workload's host away.
+The rest follows automatically. Its agent stops its daemons, the other hosts remove its database members, and the active
+controller deletes its rows (`ovenbird.controller.reconcile.removed_hosts`). Every agent restarts after such a change,
+including this API, so this module cannot wait for those steps. A host with workloads is removed only with force.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
-from ovenbird.api.hosts.certificates import told_certificates
+from ovenbird.api.hosts.certificates import reported_certificates
 from ovenbird.api.hosts.removals import removing
-from ovenbird.api.running import require_safe
+from ovenbird.api.workload_guards import require_safe
 from ovenbird.controller.declared import joins
-from ovenbird.controller.declared.invitations import TABLE as INVITATION
-from ovenbird.controller.declared.journal import Deed
+from ovenbird.controller.declared.event_log import ChangeSummary
+from ovenbird.controller.declared.join_tokens import TABLE as TOKEN_TABLE
 from ovenbird.controller.declared.records import CLUSTER_UUID, gateway_uuid, object_uuid
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.unpacking import unpack_first
@@ -30,9 +30,9 @@ from ovenbird.model.errors import Refused, Timeout
 from ovenbird.model.objects import Host, Key
 from ovenbird.model.removed_hosts import MARK, with_removed
 from ovenbird.ovsdb import Transaction
-from ovenbird.pki.key_files import read_authority
+from ovenbird.pki.key_files import read_ca
 from ovenbird.plan.declared.rows import row_uuid
-from ovenbird.plan.workloads.cutting_off import removal_refusal
+from ovenbird.plan.workloads.workload_guard import removal_refusal
 
 HOST_LEFT = "host.left"
 DRAINED_S = 30.0
@@ -41,8 +41,8 @@ POLL_S = 0.2
 _log = logging.getLogger(__name__)
 
 
-async def leave(service: ControllerService, name: str, *, dry_run: bool, force: bool) -> dict[str, Any]:
-    """Take a host out; return what it carried. Raises Refused while workloads are on it, unless forced."""
+async def remove_host(service: ControllerService, name: str, *, dry_run: bool, force: bool) -> dict[str, Any]:
+    """Remove a host and return its routers and workloads. Without `force`, raises Refused if it has workloads."""
     store = service.store
     if not force:
         _check_ca_key(service, name)
@@ -50,43 +50,48 @@ async def leave(service: ControllerService, name: str, *, dry_run: bool, force: 
     workloads = [each.port for each in service.running.now().on(name)]
     operations = GatewayOperations(service)
     gateway = next((one for one in (await operations.view()).to_json()["gateways"] if one["name"] == name), None)
-    carried = list(gateway["carries"]) if gateway is not None else []
-    told = {"host": name, "routers": carried, "workloads": workloads, "dry_run": dry_run}
+    active_routers = list(gateway["carries"]) if gateway is not None else []
+    response = {"host": name, "routers": active_routers, "workloads": workloads, "dry_run": dry_run}
     async with nullcontext() if dry_run else removing(store, name, service.node):
         if gateway is not None:
-            await operations.drain(name, force=not carried, dry_run=dry_run)  # the last one may go if nobody needs it
+            await operations.drain(
+                name, force=not active_routers, dry_run=dry_run
+            )  # an idle last gateway may be removed
         if dry_run:
-            return told
-        await await_drained(operations, name)
-        await store.write(lambda: _forget(store.state, name))
-    _log.warning(HOST_LEFT, extra={"host": name, "routers": carried})
-    return told
+            return response
+        await wait_until_drained(operations, name)
+        await store.write(lambda: _propose_host_deletion(store.state, name))
+    _log.warning(HOST_LEFT, extra={"host": name, "routers": active_routers})
+    return response
 
 
 def _check_ca_key(service: ControllerService, name: str) -> None:
     """Raise Refused if no other host has the CA key: a removed host deletes its copy."""
-    holders = {host for host, certificate in told_certificates(service).items() if certificate.signs}
-    if holders == {name} and (name == service.node or read_authority(Path(service.cluster.tls)) is None):
+    holders = {host for host, certificate in reported_certificates(service).items() if certificate.signs}
+    if holders == {name} and (name == service.node or read_ca(Path(service.cluster.tls)) is None):
         raise Refused(
             f"only {name} has the CA key, and a removed host deletes it",
             code="last_ca_key",
             subject=name,
-            hint=f"wait until `ovenbird cert list` shows another host that signs; if {name} is lost, use --force",
+            hint=(
+                f"wait until `ovenbird cert list` shows another host with the CA key; if {name} is permanently "
+                "lost, use --force"
+            ),
         )
 
 
-async def await_drained(operations: GatewayOperations, name: str) -> None:
-    """Return once others carry all of a host's routers. Raises Timeout."""
+async def wait_until_drained(operations: GatewayOperations, name: str) -> None:
+    """Wait until no router is active on the host. Raises Timeout."""
     deadline_s = time.monotonic() + DRAINED_S
-    while any(router.carrier == name for router in (await operations.view()).routers):
+    while any(router.active == name for router in (await operations.view()).routers):
         if time.monotonic() > deadline_s:
-            hint = "`ovenbird gateway list` says why; the same command goes on from here"
-            raise Timeout(f"{name} still carries routers after {DRAINED_S:g} s", subject=name, hint=hint)
+            hint = "check `ovenbird gateway list`, then run the same command to resume"
+            raise Timeout(f"routers are still active on {name} after {DRAINED_S:g} s", subject=name, hint=hint)
         await asyncio.sleep(POLL_S)
 
 
-def _forget(state: DeclaredState, name: str) -> Proposal[None]:
-    """Propose that the host is no part of what is declared, nor anything that was wanted of it."""
+def _propose_host_deletion(state: DeclaredState, name: str) -> Proposal[None]:
+    """Propose to delete the Host object and every record that refers to the host."""
     key = Key("Host", name)
     host = state.inventory.spec(Host, name)
     if host is None:
@@ -94,12 +99,12 @@ def _forget(state: DeclaredState, name: str) -> Proposal[None]:
     if (first := unpack_first(state, None, key)) is not None:
         return first
     revision = state.revision + 1
-    txn = Transaction(f"{name} leaves: revision {revision}")
+    txn = Transaction(f"remove {name}: revision {revision}")
     txn.wait_exists("Cluster", uuid=CLUSTER_UUID, where=[("revision", "==", state.revision)])
     txn.delete("Object", uuid=object_uuid(key))
     txn.delete("Gateway", uuid=gateway_uuid(name))
     txn.delete("Attachment", where=[("node", "==", name)])
-    txn.delete(INVITATION, uuid=row_uuid(INVITATION, name))
+    txn.delete(TOKEN_TABLE, uuid=row_uuid(TOKEN_TABLE, name))
     joins.forget(txn, state, name)
     txn.update("Cluster", {"revision": revision}, uuid=CLUSTER_UUID)
     marks = state.cluster.marks if state.cluster is not None else None
@@ -107,5 +112,5 @@ def _forget(state: DeclaredState, name: str) -> Proposal[None]:
         txn.mutate("Cluster", "marks", "delete", (MARK,), uuid=CLUSTER_UUID)
         removed = with_removed(marks, host.address, time.time())
         txn.mutate("Cluster", "marks", "insert", {MARK: removed}, uuid=CLUSTER_UUID)
-    deed = Deed(text=f"removed {name} from the cluster", subject=str(key), revision=revision)
-    return Proposal(None, txn, lambda: state.inventory.get(key) is None, rows=4, deed=deed)
+    summary = ChangeSummary(text=f"removed {name} from the cluster", subject=str(key), revision=revision)
+    return Proposal(None, txn, lambda: state.inventory.get(key) is None, rows=4, summary=summary)

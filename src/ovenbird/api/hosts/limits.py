@@ -1,4 +1,4 @@
-"""Limits of the join, witness and renewal endpoints, which anybody on the network can reach."""
+"""Rate and size limits of the join, witness and renewal endpoints, which anyone on the network can reach."""
 
 from __future__ import annotations
 
@@ -9,64 +9,64 @@ from typing import Any
 
 from starlette.requests import Request
 
-from ovenbird.api.boundary import BAD_REQUEST, Handler, field, json_body, let_come
+from ovenbird.api.boundary import BAD_REQUEST, Handler, drain_body, field, json_body
 from ovenbird.api.connections import PEER
-from ovenbird.api.monitor_token import ADDRESS_BURST, ADDRESS_RATE, SLOWED_S, address_of
-from ovenbird.api.rates import Rates
-from ovenbird.controller.declared.journal import Asker, asker
+from ovenbird.api.monitor_token import ADDRESS_BURST, ADDRESS_RATE, REFUSAL_DELAY_S, client_address
+from ovenbird.api.rate_limit import RateLimiter
+from ovenbird.controller.declared.event_log import Requester, current_requester
 from ovenbird.model.errors import Refused, Unavailable, UserError
 from ovenbird.model.names import NAME_PATTERN
 
 HOST_NOT_CERTIFIED = "host.not_certified"
 MAX_BODY_BYTES = 64 * 1024
-"""The largest real request, a witness's with two certificates, has about 4 kB."""
+"""The largest legitimate request, from a witness with two certificates, is about 4 kB."""
 LOG_RATE, LOG_BURST = 0.1, 5
-"""Refusals of one address that are logged: per second, and at once after a pause."""
+"""Rate (per second) and burst at which refused requests from one address are logged."""
 _HOST_NAME = re.compile(NAME_PATTERN)
 
 _log = logging.getLogger(__name__)
 
 
 class Limits:
-    """Limits each address's requests, and slows down and logs those that are refused."""
+    """Rate-limits requests per address, and delays and logs refused requests."""
 
     def __init__(self) -> None:
-        self._requests = Rates(ADDRESS_RATE, ADDRESS_BURST)
-        self._logged = Rates(LOG_RATE, LOG_BURST)
+        self._requests = RateLimiter(ADDRESS_RATE, ADDRESS_BURST)
+        self._logged = RateLimiter(LOG_RATE, LOG_BURST)
 
-    def around(self, handler: Handler) -> Handler:
-        """Return a handler within the limits."""
+    def wrap(self, handler: Handler) -> Handler:
+        """Return the handler with the limits applied."""
 
         async def limited(request: Request) -> Any:
-            address = address_of(request)
-            asker.set(None)
+            address = client_address(request)
+            current_requester.set(None)
             try:
-                self._requests.take(address)
+                self._requests.acquire(address)
             except Unavailable:
-                await let_come(request)
+                await drain_body(request)
                 raise
             try:
                 return await handler(request)
             except Refused as error:
-                if (by := asker.get()) is not None:
-                    if self._logged.has(address):
+                if (by := current_requester.get()) is not None:
+                    if self._logged.try_acquire(address):
                         fields = {"host": by.name, "address": address, "shown": getattr(request.state, PEER)}
                         _log.warning(HOST_NOT_CERTIFIED, extra={**fields, "error": error.message})
-                    await asyncio.sleep(SLOWED_S)
+                    await asyncio.sleep(REFUSAL_DELAY_S)
                 raise
 
         return limited
 
 
 async def small_body(request: Request) -> dict[str, Any]:
-    """Return the JSON object of a request, which is too small to take a slot of the large ones."""
+    """Return the JSON body of a request. The size limit keeps it from using one of the slots for large requests."""
     return await json_body(request, max_bytes=MAX_BODY_BYTES)
 
 
 def claimed_host(request: Request, body: dict[str, Any]) -> str:
-    """Return the host that a request speaks for, and attribute changes to it. Raises UserError for an invalid name."""
+    """Return the host name in a request and attribute changes to that host. Raises UserError if it is invalid."""
     name: str = field(body, "host", str)
     if not _HOST_NAME.fullmatch(name):
-        raise UserError('"host" of the request is not a valid host name', code=BAD_REQUEST)
-    asker.set(Asker(name=name, address=address_of(request)))
+        raise UserError('"host" in the request is not a valid host name', code=BAD_REQUEST)
+    current_requester.set(Requester(name=name, address=client_address(request)))
     return name

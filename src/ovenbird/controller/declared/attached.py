@@ -1,35 +1,38 @@
-"""Workloads as their hosts' agents tell of them, beside what is declared of their ports."""
+"""Compares attached workloads, as their agents report them, with the desired state of their ports."""
 
 from __future__ import annotations
 
 from ovenbird.controller.declared.records import AttachmentRecord
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.model.cluster import Cluster
-from ovenbird.plan.admission.replugging import Plugged
+from ovenbird.plan.admission.attached_ports import PortLocation
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.port_settings import PortSettings, declared_settings, lacking
+from ovenbird.plan.declared.port_settings import PortSettings, declared_settings, describe_differences
 
 
-def where_plugged(state: DeclaredState, cluster: Cluster, port: str) -> Plugged | None:
-    """Return where a port is attached; None: nowhere."""
+def where_plugged(state: DeclaredState, cluster: Cluster, port: str) -> PortLocation | None:
+    """Return where a port is attached, or None if it is not attached."""
     each = state.attachments.get(port)
     if each is None:
         return None
     interface = str(each.spec.get("interface", "")) if is_machine(each) else ""
-    return Plugged(host=cluster.host(each.node), node=each.node, interface=interface)
+    return PortLocation(host=cluster.host(each.node), node=each.node, interface=interface)
 
 
 def is_machine(each: AttachmentRecord) -> bool:
-    """Whether a machine of its own is behind the port, and sets its interface itself."""
+    """Whether the port leads to a VM or another machine that configures its own interface."""
     return each.spec.get("type") == "interface"
 
 
-def still_lacks(each: AttachmentRecord, view: InventoryView, underlay_mtu: int) -> str:
-    """Return what a workload has not taken over yet of what is declared, in words.
+def pending_settings(each: AttachmentRecord, view: InventoryView, underlay_mtu: int) -> str:
+    """Describe the declared settings that have not been applied to a workload yet.
 
-    "" when it has everything, when its port has never been set up, or when an older agent does not tell.
+    Returns "" if all are applied, if the port was never set up, or if the agent is too old to report its settings.
     """
     has, wanted = PortSettings.from_json(each.status.get("settings")), declared_settings(each.port, view, underlay_mtu)
     if has is None or wanted is None or has == wanted:
         return ""
-    return lacking(has, wanted) or f"its place in Network/{wanted.network} (it is set up for Network/{has.network})"
+    return (
+        describe_differences(has, wanted)
+        or f"the move to Network/{wanted.network} (it is configured for Network/{has.network})"
+    )

@@ -1,6 +1,6 @@
-"""The declared state as this process knows it: an inventory and records, kept by deltas of the replica.
+"""The in-memory desired state: the inventory and other records, updated incrementally from the replica.
 
-It must never write, nor wait: the pump of the store feeds it one change set at a time, whole.
+It must never write or wait. The store's pump task feeds it one complete change set at a time.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from ovenbird.controller.declared.records import (
     EventRecord,
     GatewayChangeRecord,
     HandoverRecord,
-    HomeRecord,
-    InvitationRecord,
+    JoinTokenRecord,
     NodeRecord,
+    PreferredGatewayRecord,
     UnreadableRow,
     read_access,
     read_attachment,
@@ -28,9 +28,9 @@ from ovenbird.controller.declared.records import (
     read_event,
     read_gateway_change,
     read_handover,
-    read_home,
-    read_invitation,
+    read_join_token,
     read_node,
+    read_preferred_gateway,
 )
 from ovenbird.model.objects import Declared, Key
 from ovenbird.plan.declared.inventory import Inventory
@@ -41,75 +41,75 @@ RowChange = tuple[str, Mapping[str, Any] | None, Mapping[str, Any] | None]
 
 @dataclass(slots=True)
 class StateChange:
-    """What one change set changed."""
+    """The effect of one change set."""
 
     objects: dict[Key, Declared | None] = field(default_factory=dict)
-    """Changed objects as they were before; None: not there."""
+    """The previous value of each changed object, or None if it is new."""
     nodes: set[str] = field(default_factory=set)
     """Hosts whose record changed in more than its heartbeat."""
     attachments: set[str] = field(default_factory=set)
     cluster: bool = False
     gateways: bool = False
-    """Whether operators want anything else of gateways."""
+    """Whether drained gateways or preferred gateways changed."""
     events: list[EventRecord] = field(default_factory=list)
-    """New ones."""
+    """New entries in the event log."""
 
     def __bool__(self) -> bool:
         return bool(self.objects or self.nodes or self.attachments or self.cluster or self.gateways)
 
 
 class DeclaredState:
-    """Inventory, nodes, attachments and the cluster's singleton."""
+    """The inventory, nodes, attachments and other records of the cluster."""
 
     def __init__(self, version: int = 0) -> None:
         self.inventory = Inventory()
         self.version = version
-        """Grows with every change set."""
+        """Increases with every change set."""
         self.cluster: ClusterRecord | None = None
         self.nodes: dict[str, NodeRecord] = {}
         self.attachments: dict[str, AttachmentRecord] = {}
-        self.invitations: dict[str, InvitationRecord] = {}
+        self.join_tokens: dict[str, JoinTokenRecord] = {}
         """By host."""
         self.drained: set[str] = set()
-        """Gateways that operators want nothing carried by."""
-        self.homes: dict[str, HomeRecord] = {}
-        """By router: homes that operators asked for."""
+        """Names of the drained gateways."""
+        self.homes: dict[str, PreferredGatewayRecord] = {}
+        """The preferred gateways that operators requested, by router."""
         self.handovers: dict[tuple[str, int], HandoverRecord] = {}
-        """By gateway and request: what its agent says of going on with what it loses until that is taken over."""
+        """Agents' acknowledgments of handover requests, by gateway and request number."""
         self.gateway_changes: dict[tuple[int, str], GatewayChangeRecord] = {}
-        """By time and router: the latest changes of active gateways."""
+        """The latest changes of active gateways, by time and router."""
         self.access: dict[str, AccessRecord] = {}
-        """By person."""
+        """By user."""
         self.events: list[EventRecord] = []
-        """The latest events, in the order in which they came here."""
+        """The latest events, in order of arrival."""
         self.unreadable: dict[Key, str] = {}
-        """Stored objects that this version cannot read, and why."""
+        """Stored objects that this version cannot read, with the reason."""
         self.batches = Batches()
-        """Great changes whose objects have no rows of their own yet; they are declared all the same."""
+        """Large changes that are not unpacked into Object rows yet. Their objects are part of the desired state."""
         self._expected: dict[Key, tuple[Declared, Mapping[str, Any]]] = {}
 
     @property
     def revision(self) -> int:
-        """Revision of the declared state; 0 before anything was declared."""
+        """Revision of the desired state, or 0 if nothing has been declared yet."""
         return self.cluster.revision if self.cluster else 0
 
     @property
     def epoch(self) -> int | None:
-        """Epoch of the acting controller; None while unknown."""
+        """Epoch of the active controller, or None while it is unknown."""
         return self.cluster.epoch if self.cluster else None
 
     @property
     def marks(self) -> Mapping[str, str]:
-        """What the cluster is told; nothing where its database is of an older version, and has no place for that."""
+        """The content of `Cluster.marks`. Empty if the schema is too old to have that column."""
         return (self.cluster.marks or {}) if self.cluster else {}
 
     def expect(self, writing: Mapping[Key, tuple[Declared, Mapping[str, Any]]], batches: Iterable[Batch] = ()) -> None:
-        """Say what is being written, as object and as row, so that it need not be parsed when it comes back."""
+        """Register the objects and rows being written, so that they need no parsing when the server sends them back."""
         self._expected = dict(writing)
         self.batches.expect(batches)
 
     def feed(self, changes: Iterable[RowChange]) -> StateChange:
-        """Take in the row changes of one transaction (or of the first content); return what they changed."""
+        """Apply the row changes of one transaction, or the initial content, and return their effect."""
         change = StateChange()
         self.version += 1
         batches = list[tuple[Mapping[str, Any] | None, Mapping[str, Any] | None]]()
@@ -122,7 +122,7 @@ class DeclaredState:
                 case "Node":
                     self._feed_node(old, new, change)
                 case "Invitation" | "Access" | "Event":
-                    self._feed_people(table, old, new, change)
+                    self._feed_tokens_and_events(table, old, new, change)
                 case "Attachment":
                     self._feed_attachment(old, new, change)
                 case "Gateway" | "Home" | "Handover" | "GatewayChange":
@@ -135,29 +135,29 @@ class DeclaredState:
 
     def _feed_object(self, old: Mapping[str, Any] | None, new: Mapping[str, Any] | None, change: StateChange) -> None:
         if new is None or (old is not None and _key(old) != _key(new)):
-            self._take(_key(old), None, change)
+            self._apply_row(_key(old), None, change)
         if new is not None:
-            self._take(_key(new), new, change)
+            self._apply_row(_key(new), new, change)
 
-    def _take(self, key: Key, row: Mapping[str, Any] | None, change: StateChange) -> None:
-        """Take in what an object's row says; a batch that is laid over it counts more."""
+    def _apply_row(self, key: Key, row: Mapping[str, Any] | None, change: StateChange) -> None:
+        """Apply an Object row. A batch that overlays the object takes precedence."""
         if key in self.batches:
             self.batches.note_row(key, row)
         else:
-            self._show(key, self._read(key, row) if row is not None else None, change)
+            self._set_object(key, self._read(key, row) if row is not None else None, change)
 
     def _feed_batches(
         self, rows: Iterable[tuple[Mapping[str, Any] | None, Mapping[str, Any] | None]], change: StateChange
     ) -> None:
-        """Take batches away, then lay new ones over the rows: after all of these, whose order says nothing."""
+        """Remove deleted batches, then overlay new ones. Runs after all Object rows, whose order is arbitrary."""
         rows = list(rows)
         for old, _ in rows:
             if old is None:
                 continue
             self.unreadable.pop(_batch_key(old), None)
-            for key, said, stored in self.batches.lift(batch_id(old)):
-                if stored is not said:
-                    self._show(key, stored, change)
+            for key, batched, stored in self.batches.remove(batch_id(old)):
+                if stored is not batched:
+                    self._set_object(key, stored, change)
         for _, new in rows:
             if new is None:
                 continue
@@ -166,18 +166,18 @@ class DeclaredState:
             except UnreadableRow as error:
                 self.unreadable[_batch_key(new)] = str(error)
                 continue
-            self.batches.lay(batch, [self._stored(entry.key) for entry in batch.entries])
+            self.batches.overlay(batch, [self._stored(entry.key) for entry in batch.entries])
             for entry in batch.entries:
-                self._show(entry.key, entry.stored, change)
+                self._set_object(entry.key, entry.stored, change)
 
     def _stored(self, key: Key) -> Stored:
         why = self.unreadable.get(key)
         return self.inventory.get(key) if why is None else UnreadableRow(why)
 
-    def _show(self, key: Key, stored: Stored, change: StateChange) -> None:
-        """Have it said of an object."""
+    def _set_object(self, key: Key, stored: Stored, change: StateChange) -> None:
+        """Set the current value of an object."""
         if isinstance(stored, UnreadableRow):
-            # It stays as it was last understood; nobody acts until it can be read (`Leadership`).
+            # Keep the last readable value. This controller does not lead until the object is readable (`Leadership`).
             self.unreadable[key] = str(stored)
         else:
             self._put(key, stored, change)
@@ -198,15 +198,15 @@ class DeclaredState:
                 written["spec"],
                 written["assigned"],
             ):
-                return declared  # its kind and name are the key
+                return declared  # kind and name match, because they are the key
         return read_stored(row)
 
     def _feed_node(self, old: Mapping[str, Any] | None, new: Mapping[str, Any] | None, change: StateChange) -> None:
         before = self.nodes.pop(old["name"], None) if old is not None else None
         if new is not None:
-            self.nodes[new["name"]] = _timed(read_node(new), before)
+            self.nodes[new["name"]] = _with_arrival_time(read_node(new), before)
         for row in (old, new):
-            if row is not None and (old is None or new is None or _substance(old) != _substance(new)):
+            if row is not None and (old is None or new is None or _without_heartbeat(old) != _without_heartbeat(new)):
                 change.nodes.add(row["name"])
 
     def _feed_gateways(
@@ -222,7 +222,7 @@ class DeclaredState:
                 case "Home":
                     self.homes.pop(row["router"], None)
                     if is_there:
-                        self.homes[row["router"]] = read_home(row)
+                        self.homes[row["router"]] = read_preferred_gateway(row)
                 case "Handover":
                     self.handovers.pop((row["gateway"], row["request"]), None)
                     if is_there:
@@ -232,14 +232,14 @@ class DeclaredState:
                     if is_there:
                         self.gateway_changes[row["at_ms"], row["router"]] = read_gateway_change(row)
 
-    def _feed_people(
+    def _feed_tokens_and_events(
         self, table: str, old: Mapping[str, Any] | None, new: Mapping[str, Any] | None, change: StateChange
     ) -> None:
-        """Take in who may come, and what was done."""
+        """Apply a change of a join token, a user's access or an event."""
         if old is not None:
             match table:
                 case "Invitation":
-                    self.invitations.pop(old["host"], None)
+                    self.join_tokens.pop(old["host"], None)
                 case "Access":
                     self.access.pop(old["name"], None)
                 case _:
@@ -247,7 +247,7 @@ class DeclaredState:
         if new is not None:
             match table:
                 case "Invitation":
-                    self.invitations[new["host"]] = read_invitation(new)
+                    self.join_tokens[new["host"]] = read_join_token(new)
                 case "Access":
                     self.access[new["name"]] = read_access(new)
                 case _:
@@ -274,8 +274,8 @@ def _batch_key(row: Mapping[str, Any]) -> Key:
     return Key("Batch", f"{row['revision']}/{row['part']}")
 
 
-def _timed(node: NodeRecord, before: NodeRecord | None) -> NodeRecord:
-    """Return a host's record with the time at which its heartbeat came."""
+def _with_arrival_time(node: NodeRecord, before: NodeRecord | None) -> NodeRecord:
+    """Return a host's record with the arrival time of its heartbeat."""
     if before is None:
         return node
     if before.heartbeat_s == node.heartbeat_s:
@@ -283,5 +283,5 @@ def _timed(node: NodeRecord, before: NodeRecord | None) -> NodeRecord:
     return replace(node, came_s=time.monotonic(), clock_ahead_s=node.heartbeat_s - time.time())
 
 
-def _substance(row: Mapping[str, Any]) -> dict[str, Any]:
+def _without_heartbeat(row: Mapping[str, Any]) -> dict[str, Any]:
     return {column: value for column, value in row.items() if column != "heartbeat_s"}

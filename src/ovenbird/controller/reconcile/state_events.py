@@ -1,8 +1,8 @@
-"""Tells in the journal what has changed by itself: who leads and acts, which hosts are lost, what was put right.
+"""Writes system events to the event log: leader changes, unreachable hosts, repairs and other state changes.
 
-The acting controller sees all of that in copies that it has anyway. It looks from time to time, and writes when
-something differs from what was told (`plan.health.state_changes`), which is stored in the same transaction. Routers'
-changes of gateways are told by `controller.gateways.history`. It must never hold up anything.
+The active controller sees all of this in the replicas that it already has. It periodically compares the current state
+with the last logged state (`plan.health.state_changes`), and writes the events and the new state in one transaction.
+`controller.gateways.history` logs changes of active gateways. This task must never block anything else.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
-from ovenbird.controller.declared import journal
-from ovenbird.controller.declared.orders import put_mark
+from ovenbird.controller.declared import event_log
+from ovenbird.controller.declared.maintenance_requests import put_mark
 from ovenbird.controller.declared.records import EventRecord
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.store import Store
@@ -36,37 +36,49 @@ from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.controller.reconcile.reconcile import Reconciler
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.problems import first_few
-from ovenbird.plan.health.health import HEARTBEAT_STALE_S
+from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
 from ovenbird.plan.health.state_changes import (
     CONTROLLER,
     Holder,
-    HostSight,
-    Known,
+    HostView,
+    ReportedState,
     changes,
-    few,
     holders_of,
-    read_known,
-    untold,
+    limit_per_kind,
+    read_reported_state,
+    unreported_repairs,
 )
 
 MARK = ":told"
-"""Mark in the row `Cluster`: the state of which changes were told. No host has such a name."""
-LOOK_S = 2.0
+"""Key in `Cluster.marks` for the last logged state. It is not a valid host name."""
+CHECK_INTERVAL_S = 2.0
 HOST_REPAIRED = "host.repaired"
 CHANGES_LOST = "changes.lost"
 REPAIRS_EVERY_S = 60.0
-"""Who fights over rows with us is told of once a minute."""
-_TOLD: Mapping[str, Callable[[Mapping[str, Any]], tuple[str, str]]] = {
-    HOST_FORGOTTEN: lambda told: (told["host"], f"{told['host']} has left, and what it left in the databases is gone"),
-    HOST_UPGRADED: lambda told: (told["host"], f"{told['host']} has booted for its upgrade, and is back in service"),
-    DATABASE_CONVERTED: lambda told: ("", f"{told['database']} has schema {told['now']}, no longer {told['was']}"),
-    ACCESS_CHANGED: lambda told: ("", f"what hosts may write is now decided {told['now']}, no longer {told['was']}"),
+"""Drift repairs are logged at most once a minute, in case another writer keeps changing our rows."""
+_EVENT_TEXTS: Mapping[str, Callable[[Mapping[str, Any]], tuple[str, str]]] = {
+    HOST_FORGOTTEN: lambda fields: (
+        fields["host"],
+        f"{fields['host']} has left the cluster, and its database rows were deleted",
+    ),
+    HOST_UPGRADED: lambda fields: (
+        fields["host"],
+        f"{fields['host']} has rebooted for its upgrade and is back in service",
+    ),
+    DATABASE_CONVERTED: lambda fields: (
+        "",
+        f"the schema of {fields['database']} was upgraded from {fields['was']} to {fields['now']}",
+    ),
+    ACCESS_CHANGED: lambda fields: (
+        "",
+        f"database access control for hosts changed from {fields['was']} to {fields['now']}",
+    ),
 }
-"""Event -> what it is about, and its text."""
+"""Event name -> function that returns the subject and the text."""
 
 
 class StateEvents:
-    """Tells while this process leads; `run` until cancelled."""
+    """Runs until cancelled, and logs events only while this process is the active controller."""
 
     def __init__(
         self,
@@ -78,128 +90,132 @@ class StateEvents:
         *,
         silent_s: Callable[[str], float | None],
     ) -> None:
-        """`silent_s`: how long ago a host's agent was heard; None when that is not known."""
+        """`silent_s` returns the age of a host's last heartbeat, or None if it is unknown."""
         self._store = store
         self._leadership = leadership
         self._gateways = gateways
         self._reconciler = reconciler
         self._silent_s = silent_s
         self._since_s: Mapping[object, float] = {}
-        self._news: list[EventRecord] = []
-        """What happened at one time, and is not written yet."""
+        self._pending: list[EventRecord] = []
+        """One-time events that have not been written yet."""
         self._repairs: list[Mapping[str, Any]] = []
         self._repaired_s = -math.inf
         self._node = events.node
-        events.subscribe(self._note)
+        events.subscribe(self._on_event)
 
-    def _note(self, event: Event) -> None:
+    def _on_event(self, event: Event) -> None:
         if event.name == DRIFT_REPAIRED:
             self._repairs.append(event.fields)
-        elif event.name in _TOLD:
-            subject, text = _TOLD[event.name](event.fields)
-            self._news.append(journal.happened(event.name, subject, text, self._node, int(1000 * event.at_s)))
+        elif event.name in _EVENT_TEXTS:
+            subject, text = _EVENT_TEXTS[event.name](event.fields)
+            self._pending.append(event_log.system_event(event.name, subject, text, self._node, int(1000 * event.at_s)))
 
     async def run(self) -> None:
-        """Look for ever."""
+        """Check periodically until cancelled."""
         while True:
-            await asyncio.sleep(LOOK_S)
-            if self._reconciler.knows and self._store.synced and self._store.keeps_access:
+            await asyncio.sleep(CHECK_INTERVAL_S)
+            if self._reconciler.has_taken_over and self._store.synced and self._store.keeps_access:
                 try:
-                    await self._look()
+                    await self._check()
                 except OvenbirdError:
-                    continue  # the next look finds it again
+                    continue  # the next check retries
             elif not self._leadership.is_leader:
                 self._since_s = {}
-                self._news.clear()
+                self._pending.clear()
                 self._repairs.clear()
 
-    async def _look(self) -> None:
+    async def _check(self) -> None:
         state, now_s = self._store.state, time.monotonic()
-        before = _mark(state)
+        before = _logged_state(state)
         if before is None:
             return
         hosts = self._hosts()
-        now = Known(holders=self._holders(hosts), troubles=few(self._troubles()), members=self._members())
-        known = read_known(before)
-        found, told, self._since_s = changes(known, now, hosts, self._since_s, now_s)
+        now = ReportedState(
+            holders=self._holders(hosts), troubles=limit_per_kind(self._problems()), members=self._members()
+        )
+        known = read_reported_state(before)
+        found, logged, self._since_s = changes(known, now, hosts, self._since_s, now_s)
         at_ms = int(1000 * time.time())
-        news, repairs = tuple(self._news), len(self._repairs)
-        events = [journal.happened(each.kind, each.subject, each.text, self._node, at_ms) for each in found]
+        news, repairs = tuple(self._pending), len(self._repairs)
+        events = [event_log.system_event(each.kind, each.subject, each.text, self._node, at_ms) for each in found]
         events += news
         events += [
-            journal.happened(
+            event_log.system_event(
                 CHANGES_LOST if each.is_loss else HOST_REPAIRED,
                 host,
                 f"{host}: {each.text}",
                 host,
                 min(each.at_ms, at_ms),
             )
-            for host, repairs_there in untold(known.repairs, hosts).items()
+            for host, repairs_there in unreported_repairs(known.repairs, hosts).items()
             for each in repairs_there
         ]
         if repairs and now_s - self._repaired_s >= REPAIRS_EVERY_S:
-            events.append(journal.happened(DRIFT_REPAIRED, "", _repaired(self._repairs), self._node, at_ms))
+            events.append(
+                event_log.system_event(DRIFT_REPAIRED, "", _describe_repairs(self._repairs), self._node, at_ms)
+            )
         else:
             repairs = 0
         if events:
-            await self._write(before, told.to_text(), events)
-            del self._news[: len(news)], self._repairs[:repairs]
+            await self._write(before, logged.to_text(), events)
+            del self._pending[: len(news)], self._repairs[:repairs]
             self._repaired_s = now_s if repairs else self._repaired_s
 
     async def _write(self, before: str, text: str, events: Sequence[EventRecord]) -> None:
         def propose() -> Proposal[None]:
             state = self._store.state
-            if _mark(state) != before or not self._leadership.is_leader:
-                return Proposal(None, None)  # another controller has told it
-            proposal = put_mark(state, MARK, text, "changes of state")
+            if _logged_state(state) != before or not self._leadership.is_leader:
+                return Proposal(None, None)  # another controller has logged it
+            proposal = put_mark(state, MARK, text, "state changes")
             if proposal.txn is not None:
-                journal.tell(proposal.txn, events, state.events)
+                event_log.append(proposal.txn, events, state.events)
             return proposal
 
         await self._store.write(propose)
 
-    def _hosts(self) -> dict[str, HostSight]:
+    def _hosts(self) -> dict[str, HostView]:
         nodes = self._store.state.nodes
-        return {name: HostSight(node.facts, self._silent_s(name)) for name, node in nodes.items()}
+        return {name: HostView(node.facts, self._silent_s(name)) for name, node in nodes.items()}
 
     def _members(self) -> frozenset[str]:
         cluster = self._store.cluster
         declared = self._store.inventory.of_kind("Host") if cluster.declared else {}
         return frozenset(declared or (host.name for host in cluster.hosts))
 
-    def _holders(self, hosts: Mapping[str, HostSight]) -> dict[str, Holder]:
+    def _holders(self, hosts: Mapping[str, HostView]) -> dict[str, Holder]:
         found, epoch = holders_of(hosts), self._leadership.epoch
         return found if epoch is None else {**found, CONTROLLER: Holder(self._node, epoch)}
 
-    def _troubles(self) -> Iterator[tuple[tuple[str, str], str]]:
-        """Yield what is wrong, as far as it concerns hosts, gateways and what is declared."""
-        away = self._gateways.away()
+    def _problems(self) -> Iterator[tuple[tuple[str, str], str]]:
+        """Yield the current problems of hosts, gateways and declared objects."""
+        away = self._gateways.unreachable()
         for host in self._store.cluster.hosts:
             age_s = self._silent_s(host.name)
             if host.name in away:
                 yield ("host.lost", host.name), away[host.name]
             elif age_s is not None and age_s > HEARTBEAT_STALE_S:
-                yield ("host.lost", host.name), f"its agent is silent for {age_s:.0f} s"
+                yield ("host.lost", host.name), f"no heartbeat from its agent for {age_s:.0f} s"
             elif (node := self._store.state.nodes.get(host.name)) is not None and node.facts.disks:
                 yield ("disk.bad", host.name), "; ".join(f"{where}: {why}" for where, why in node.facts.disks.items())
-        for (gateway, physnet), verdict in self._reconciler.fitness.verdicts.items():
-            if not verdict.is_fit:
+        for (gateway, physnet), verdict in self._reconciler.gateway_health.statuses.items():
+            if not verdict.is_healthy:
                 yield (GATEWAY_UNFIT, f"{gateway} ({physnet})"), verdict.why
         for pair, partition in self._reconciler.partition_watch.partitions.items():
-            why = f"{partition.lost} is dead" if partition.lost else "both work, and do not see each other"
+            why = f"{partition.lost} is down" if partition.lost else "both are up but cannot reach each other"
             yield (GATEWAYS_APART, " and ".join(sorted(pair))), why
-        for key, troubles in self._reconciler.problems.items():
-            yield (PROBLEM_RAISED, str(key)), "; ".join(each.detail for each in troubles)
+        for key, problems in self._reconciler.problems.items():
+            yield (PROBLEM_RAISED, str(key)), "; ".join(each.detail for each in problems)
 
 
-def _mark(state: DeclaredState) -> str | None:
-    """Return the state of which changes were told, as it is stored; None where there is no room for it."""
+def _logged_state(state: DeclaredState) -> str | None:
+    """Return the last logged state in its stored form, or None if the schema cannot store it."""
     marks = state.cluster.marks if state.cluster is not None else None
     return None if marks is None else marks.get(MARK, "")
 
 
-def _repaired(repairs: Sequence[Mapping[str, Any]]) -> str:
-    """Return what was put right in NB."""
+def _describe_repairs(repairs: Sequence[Mapping[str, Any]]) -> str:
+    """Return the event text for drift repairs in NB."""
     objects = sorted({name for each in repairs for name in each["objects"]})
     rows = sum(each["count"] for each in repairs)
-    return f"put right in NB what was not as declared: {rows} rows of {first_few(objects)}"
+    return f"repaired drift in NB: {rows} rows of {first_few(objects)}"

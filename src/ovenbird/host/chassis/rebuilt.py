@@ -1,7 +1,7 @@
-"""Tells when a SB that was built anew may be given to ovn-controller.
+"""Decides when ovn-controller may connect to a recreated SB database.
 
-After the loss of all central hosts the new databases are empty until somebody restores a backup. ovn-controller would
-take away every flow for which it finds nothing there; left alone, it goes on with those of the old SB.
+After the loss of all central hosts, the new databases are empty until a backup is restored. If ovn-controller connected
+then, it would delete every flow that the new SB lacks. While it stays disconnected, it keeps the old flows.
 """
 
 from __future__ import annotations
@@ -11,28 +11,28 @@ from collections.abc import Callable, Collection
 
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
 
-ASKED_FOR = 20
-"""Any of so many ports is enough: they come back together."""
-GONE_S = 60.0
-"""What is newer than the backup never comes back: then any content will do, after so long."""
+MAX_PORTS_CHECKED = 20
+"""Finding any one of this many ports is enough, because they are restored together."""
+PORTS_TIMEOUT_S = 60.0
+"""Ports that are newer than the backup never reappear. After this time, an SB with any network is accepted."""
 QUERY_S = 2.0
 
 
-class Rebuilt:
-    """A SB that was built anew, as one host sees it."""
+class RebuiltSouthbound:
+    """One host's view of a recreated SB database."""
 
     def __init__(self, served: Callable[[], Collection[str]]) -> None:
-        """Take in `served`: the logical ports that this host forwards for."""
+        """Take `served`, which returns the logical ports that this host forwards for."""
         self._served = served
         self._filled_s: float | None = None
-        """Since when it has had networks."""
+        """When the new SB was first seen to contain networks."""
 
-    async def has_what_is_served(self, client: Client) -> bool:
-        """Whether ovn-controller loses nothing by it."""
-        if not await is_filled(client):
+    async def has_local_ports(self, client: Client) -> bool:
+        """Return whether ovn-controller can switch to the new SB without losing flows."""
+        if not await has_sb_global(client):
             self._filled_s = None
             return False
-        served = list(self._served())[:ASKED_FOR]
+        served = list(self._served())[:MAX_PORTS_CHECKED]
         if not served:
             return True
         txn = Transaction()
@@ -49,11 +49,11 @@ class Rebuilt:
             self._filled_s = None
             return False
         self._filled_s = self._filled_s or time.monotonic()
-        return time.monotonic() - self._filled_s > GONE_S
+        return time.monotonic() - self._filled_s > PORTS_TIMEOUT_S
 
 
-async def is_filled(client: Client) -> bool:
-    """Whether ovn-northd has made SB_Global: ovn-controller 23.03.1 dies of SIGSEGV on a SB without that row."""
+async def has_sb_global(client: Client) -> bool:
+    """Return whether ovn-northd has created SB_Global. Without it, ovn-controller 23.03.1 crashes with SIGSEGV."""
     txn = Transaction()
     txn.select("SB_Global", columns=["nb_cfg"])
     try:

@@ -1,10 +1,10 @@
-"""Announces on the physical networks what this gateway carries: at once when it takes it, repeatedly, and for good.
+"""Announces the addresses that this gateway serves: immediately after a takeover, then periodically.
 
-OVN announces by itself, a second later; without this process everything works as with stock OVN. Frames enter the
-provider bridge where routers' own packets do, so the bridge learns from them as well: ovs-vswitchd otherwise notes an
-address that came back from another gateway only with its next statistics, up to half a second late, and drops what
-comes in for it meanwhile. A stale announcement is worse than none: right before each sending it is made sure that this
-host answers for the address at that moment.
+OVN sends its own gratuitous ARPs a second later, so without the agent everything works as in stock OVN. Frames are
+injected into the provider bridge at the routers' patch port, so the bridge learns from them too. Otherwise ovs-vswitchd
+would notice that a MAC address has returned from another gateway only at its next statistics pass, and drop inbound
+traffic for up to half a second. A stale announcement is worse than none, so the flows are checked immediately before
+each send.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound_rows import SouthboundRows
+from ovenbird.host.gateway.admission_flows import AdmissionFlows
 from ovenbird.host.gateway.bridge_rules import BridgeRules
-from ovenbird.host.gateway.carried import Carried
 from ovenbird.host.gateway.next_hop_confirmation import NextHopConfirmation
 from ovenbird.host.wire.announcement import frame
 from ovenbird.host.wire.openflow import Connection
@@ -28,7 +28,15 @@ from ovenbird.model.errors import Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Row
 from ovenbird.plan.declared.rows import ANNOUNCED6
-from ovenbird.plan.host.announcing import REASSERTED_S, Announcement, Binding, Held, Owner, Schedule, announcements
+from ovenbird.plan.host.announcing import (
+    REANNOUNCE_OFFSETS_S,
+    Announcement,
+    Binding,
+    Owner,
+    Schedule,
+    ServedAddresses,
+    announcements,
+)
 from ovenbird.plan.host.switch import INTEGRATION_BRIDGE, provider_bridge
 
 if TYPE_CHECKING:
@@ -36,19 +44,22 @@ if TYPE_CHECKING:
 
 ANNOUNCED = "announce.taken"
 UNSENT = "announce.not_sent"
-AT_ONCE = 256
-"""Frames sent before other work of this process gets its turn."""
+BATCH_SIZE = 256
+"""The number of frames to send before yielding to other tasks."""
 RETRY_S = 0.1
-SILENT_S = 2.5
-"""What is still carried so long after it should have been lost is announced again."""
-HANDED_OVER_S = 0.05
-"""A route goes so long after others were to begin with it: they are told of this gateway's silence only then."""
+SUPPRESS_S = 2.5
+"""If an address is still served here this long after it should have moved, announcements resume."""
+WITHDRAW_DELAY_S = 0.05
+"""Delay before withdrawing a route once suppression starts.
+
+The new gateway advertises it only after it learns of that.
+"""
 
 _log = logging.getLogger(__name__)
 
 
 class Announcer:
-    """Announces what one host carries."""
+    """Announces the addresses that one host serves."""
 
     def __init__(
         self,
@@ -58,13 +69,13 @@ class Announcer:
         rows: SouthboundRows,
         trusted: Callable[[], bool],
         early: Callable[[], bool],
-        outside: NextHopConfirmation,
+        confirmation: NextHopConfirmation,
         rules: BridgeRules,
     ) -> None:
-        """Take in whom to ask.
+        """Create the announcer.
 
-        `trusted`: whether the flows say what is carried; those of an ovn-controller that hangs do not. `early`: whether
-        hosts still send to the gateway that carried before, so that answers should go there as well.
+        `trusted` returns whether the flows are current, which they are not while ovn-controller hangs. `early` returns
+        whether hosts still send to the previous gateway, in which case replies should go there too.
         """
         self._host = host
         self._chassis = chassis
@@ -72,28 +83,28 @@ class Announcer:
         self._rows = rows
         self._trusted = trusted
         self._is_early = early
-        self._outside = outside
+        self._confirmation = confirmation
         self._rules = rules
         self._routed: Routed | None = None
         self._has_read = False
         self._woken = asyncio.Event()
         self._known: Mapping[Announcement, Owner] = {}
         self._schedule = Schedule()
-        self._carried = Carried(layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt", self._woken.set)
+        self._admission = AdmissionFlows(layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt", self._woken.set)
         self._bridges: dict[str, Connection] = {}
-        self._led_in: frozenset[Announcement] = frozenset()
-        self._silent: dict[Announcement, float] = {}
-        """What others announce now -> when this gateway speaks of it again, if it still carries it (monotonic)."""
+        self._steered: frozenset[Announcement] = frozenset()
+        self._suppressed: dict[Announcement, float] = {}
+        """Addresses that another gateway now announces -> when to resume if still served here (monotonic)."""
 
     @property
     def known(self) -> frozenset[Announcement]:
-        """All that this host would announce if it carried it."""
+        """All addresses on this host's physical networks, whether or not it serves them."""
         return frozenset(one for one in self._known if one.physnet in self._host.physnets)
 
     @property
-    def carried(self) -> frozenset[Announcement]:
-        """What this host answers for, by the flows that there are."""
-        return frozenset(one for one in self.known if self._carried.holds(self._known[one].answering))
+    def served(self) -> frozenset[Announcement]:
+        """The addresses that this host answers for, according to its current flows."""
+        return frozenset(one for one in self.known if self._admission.admits(self._known[one].answering))
 
     @property
     def active(self) -> dict[Announcement, Owner]:
@@ -101,20 +112,20 @@ class Announcer:
         return {
             one: owner
             for one, owner in self._known.items()
-            if self._carried.holds(owner.gateway) and (one.localnet, one.mac) not in self._rules.muted
+            if self._admission.admits(owner.gateway) and (one.localnet, one.mac) not in self._rules.muted
         }
 
     @property
-    def why_unsure(self) -> str:
-        """Why it is not known which routers are active here; "" if it is."""
-        if not self._carried.is_connected:
+    def unknown_reason(self) -> str:
+        """Why the routers that are active here are unknown; "" if they are known."""
+        if not self._admission.is_connected:
             return f"the flows of {INTEGRATION_BRIDGE} cannot be read"
-        return "" if self._has_read else "its agent has not read SB"
+        return "" if self._has_read else "the agent has not read SB yet"
 
-    def announce_again(self, those: Collection[Announcement]) -> None:
+    def announce_again(self, addresses: Collection[Announcement]) -> None:
         """Announce these once more, if this host still answers for them."""
-        if those:
-            self._schedule.again(time.monotonic(), those)
+        if addresses:
+            self._schedule.send_now(time.monotonic(), addresses)
             self._woken.set()
 
     def gateway_port(self, one: Announcement) -> str:
@@ -122,44 +133,44 @@ class Announcer:
         owner = self._known[one]
         return "" if owner.is_distributed else owner.port
 
-    def look(self) -> None:
-        """See again what is carried, and announce what is new."""
+    def wake(self) -> None:
+        """Recheck which addresses are served, and announce new ones."""
         self._woken.set()
 
     def repeat(self) -> None:
-        """Announce once more what was taken lately: only now is it this gateway's alone."""
-        self._led_in = frozenset()
-        self._schedule.repeat(time.monotonic())
-        self._outside.doubt()
+        """Restart the announcements of recently acquired addresses, now that the previous gateway has released them."""
+        self._steered = frozenset()
+        self._schedule.restart_recent(time.monotonic())
+        self._confirmation.reconfirm()
         self._woken.set()
 
-    async def lead_in(self) -> None:
-        """Have what comes for all that this host carries handed in while others announce it as well."""
-        await self._rules.lead_in(self._held())
+    async def steer_inbound(self) -> None:
+        """Steer inbound traffic for all served addresses to OVN while another gateway also announces them."""
+        await self._rules.steer_inbound(self._announceable())
 
-    async def silence(self, macs: Collection[str]) -> None:
-        """Tell nobody outside of these addresses any more: another gateway does, and this one is about to lose them."""
+    async def suppress(self, macs: Collection[str]) -> None:
+        """Stop announcing these MAC addresses, because they are moving to another gateway that announces them."""
         lost = [one for one in self._known if one.mac in macs]
-        await self._rules.quieten(lost)
-        self._silent |= dict.fromkeys(lost, time.monotonic() + SILENT_S)
+        await self._rules.suppress_learning(lost)
+        self._suppressed |= dict.fromkeys(lost, time.monotonic() + SUPPRESS_S)
         self._woken.set()
 
     async def run(self, routed: Routed | None = None) -> None:
         """Announce until cancelled.
 
-        `routed` tells of what is on physical networks that this host routes to: there are no frames to tell by.
+        `routed` advertises the addresses on routed physical networks, where no frames can be sent.
         """
         self._routed = routed
         await self._chassis.settled.wait()
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._carried.run())
-            group.create_task(self._outside.run())
+            group.create_task(self._admission.run())
+            group.create_task(self._confirmation.run())
             group.create_task(self._watch_addresses())
             group.create_task(self._announce())
-            group.create_task(self._reassert())
+            group.create_task(self._reannounce())
 
     async def _watch_addresses(self) -> None:
-        """Keep what is to be announced that of SB; while SB is away, what it was at last."""
+        """Track the addresses to announce in SB. While SB is unreachable, keep the last known set."""
         async for replica in self._rows.changes("Port_Binding", "Datapath_Binding"):
             keys = {uuid: row["tunnel_key"] for uuid, row in replica.table("Datapath_Binding").items()}
             known = announcements([_binding(row, keys) for row in replica.table("Port_Binding").values()])
@@ -167,49 +178,53 @@ class Announcer:
             if known != self._known:
                 gone, self._known = self._known.keys() - known.keys(), known
                 self._woken.set()
-                await self._rules.forget(gone)
+                await self._rules.stop_steering(gone)
 
     async def _announce(self) -> None:
         while True:
             now_s = time.monotonic()
-            held = self._held()
-            await self._speak_again(held)
-            self._outside.carry(held)
+            served = self._announceable()
+            await self._end_suppression(served)
+            self._confirmation.set_served(served)
             if self._routed is not None:
-                held = self._by_frames(held)
-                routes = self._held() - held - self._handed_over(now_s)
-                self._routed.carry(Held(those=routes, is_sure=self._has_read and self._carried.is_followed))
-            new = self._schedule.want(held - self._silent.keys(), now_s)
+                served = self._on_uplinks(served)
+                routes = self._announceable() - served - self._handed_over(now_s)
+                self._routed.set_served(
+                    ServedAddresses(addresses=routes, is_known=self._has_read and self._admission.is_followed)
+                )
+            new = self._schedule.set_addresses(served - self._suppressed.keys(), now_s)
             if new:
                 _log.info(ANNOUNCED, extra={"addresses": len(new), "first": min(new).address})
             if self._schedule.next_s <= now_s:
                 await self._send()
             handed_s = (
-                at_s for until_s in self._silent.values() if (at_s := until_s - SILENT_S + HANDED_OVER_S) > now_s
+                at_s
+                for until_s in self._suppressed.values()
+                if (at_s := until_s - SUPPRESS_S + WITHDRAW_DELAY_S) > now_s
             )
-            next_s = min((self._schedule.next_s, *self._silent.values(), *handed_s))
+            next_s = min((self._schedule.next_s, *self._suppressed.values(), *handed_s))
             await self._until_woken(max(0.0, next_s - time.monotonic()))
 
-    async def _speak_again(self, held: frozenset[Announcement]) -> None:
-        """End the silence about what is lost, and about what stays here after all: others have announced that."""
+    async def _end_suppression(self, served: frozenset[Announcement]) -> None:
+        """End the suppression of addresses that have moved, or that stayed here although others announced them."""
         now_s = time.monotonic()
-        ended = {one for one, until_s in self._silent.items() if one not in held or until_s <= now_s}
+        ended = {one for one, until_s in self._suppressed.items() if one not in served or until_s <= now_s}
         if ended:
-            await self._rules.speak(ended)
+            await self._rules.restore_learning(ended)
             for one in ended:
-                del self._silent[one]
+                del self._suppressed[one]
 
-    async def _reassert(self) -> None:
-        """Announce all again whenever another gateway was lost or is back: it may have announced the same."""
+    async def _reannounce(self) -> None:
+        """Announce again whenever another gateway fails or recovers: it may have announced the same addresses."""
         while True:
-            await self._outside.sight.wait()
+            await self._confirmation.peers_changed.wait()
             began_s = time.monotonic()
-            self._outside.sight.clear()
-            for offset_s in REASSERTED_S:
+            self._confirmation.peers_changed.clear()
+            for offset_s in REANNOUNCE_OFFSETS_S:
                 await asyncio.sleep(max(0.0, began_s + offset_s - time.monotonic()))
-                self._schedule.again(time.monotonic())
+                self._schedule.send_now(time.monotonic())
                 self._woken.set()
-                if self._outside.sight.is_set():
+                if self._confirmation.peers_changed.is_set():
                     break
 
     async def _until_woken(self, timeout_s: float) -> None:
@@ -218,54 +233,54 @@ class Announcer:
             async with asyncio.timeout(timeout_s):
                 await self._woken.wait()
 
-    def _held(self) -> frozenset[Announcement]:
-        return frozenset(one for one in self.carried if (one.localnet, one.mac) not in self._rules.muted)
+    def _announceable(self) -> frozenset[Announcement]:
+        return frozenset(one for one in self.served if (one.localnet, one.mac) not in self._rules.muted)
 
     def _handed_over(self, now_s: float) -> set[Announcement]:
-        """Return what others tell by now, and this gateway goes on forwarding for a moment."""
-        return {one for one, until_s in self._silent.items() if now_s >= until_s - SILENT_S + HANDED_OVER_S}
+        """Return the addresses that another gateway now advertises, and that this one forwards a little longer."""
+        return {one for one, until_s in self._suppressed.items() if now_s >= until_s - SUPPRESS_S + WITHDRAW_DELAY_S}
 
-    def _by_frames(self, those: frozenset[Announcement]) -> frozenset[Announcement]:
-        """Return what frames tell of: what is on physical networks that this host has an uplink to."""
-        return frozenset(one for one in those if one.physnet in self._host.uplinks) if self._routed else those
+    def _on_uplinks(self, addresses: frozenset[Announcement]) -> frozenset[Announcement]:
+        """Return the addresses that are announced with frames: those on physical networks with a local uplink."""
+        return frozenset(one for one in addresses if one.physnet in self._host.uplinks) if self._routed else addresses
 
     async def _send(self) -> None:
-        """Send what is due, of what this host still carries at this moment."""
-        if not await self._carried.refresh() or not self._trusted():
+        """Send the announcements that are due for addresses that this host still serves."""
+        if not await self._admission.refresh() or not self._trusted():
             await asyncio.sleep(RETRY_S)
             return
         now_s = time.monotonic()
-        # What is taken while another gateway is lost waits for nobody: nobody else carries it.
-        if self._is_early() and not self._outside.lost_gateway(now_s):
+        # In a failover there is no reason to wait, because no other gateway serves these addresses.
+        if self._is_early() and not self._confirmation.lost_gateway(now_s):
             await self._prepare()
             return
-        self._schedule.want(self._by_frames(self._held()) - self._silent.keys(), now_s)
-        ready = self._schedule.due(now_s, self._outside.unlearnt)
-        for start in range(0, len(ready), AT_ONCE):
+        self._schedule.set_addresses(self._on_uplinks(self._announceable()) - self._suppressed.keys(), now_s)
+        ready = self._schedule.due(now_s, self._confirmation.unconfirmed)
+        for start in range(0, len(ready), BATCH_SIZE):
             if start:
                 await asyncio.sleep(0)
-                await self._carried.refresh()
-            held = self._held() - self._silent.keys() if start else frozenset(ready)
+                await self._admission.refresh()
+            served = self._announceable() - self._suppressed.keys() if start else frozenset(ready)
             by_bridge: dict[str, list[tuple[int, bytes]]] = {}
-            for one in ready[start : start + AT_ONCE]:
+            for one in ready[start : start + BATCH_SIZE]:
                 port = self._chassis.patch_number(one.localnet)
-                if port and one in held:
+                if port and one in served:
                     frames = by_bridge.setdefault(provider_bridge(one.physnet), [])
                     frames.append((port, frame(one)))
-                    if (question := self._outside.question(one, now_s)) is not None:
-                        frames.append((port, question))
+                    if (request := self._confirmation.arp_request(one, now_s)) is not None:
+                        frames.append((port, request))
             for bridge, frames in by_bridge.items():
                 await self._send_to(bridge, frames)
 
     async def _prepare(self) -> None:
-        """Be ready for what comes in as soon as it is announced; that is soon."""
-        taken = self._schedule.fresh(time.monotonic())
-        new, self._led_in = taken - self._led_in, taken
-        await self._rules.lead_in(new)
+        """Steer inbound traffic for newly acquired addresses, which will be announced shortly."""
+        taken = self._schedule.recent(time.monotonic())
+        new, self._steered = taken - self._steered, taken
+        await self._rules.steer_inbound(new)
         await self._until_woken(RETRY_S)
 
     async def _send_to(self, bridge: str, frames: list[tuple[int, bytes]]) -> None:
-        # A connection of before ends with the ovs-vswitchd that it was to: a second one is tried at once.
+        # The cached connection is dead if ovs-vswitchd has restarted, so retry once immediately.
         for is_last in (False, True):
             try:
                 await (await self._connected(bridge)).send(frames)

@@ -1,9 +1,9 @@
-"""Silences a gateway host that is cut off; and one that has no ovn-controller, for what others carry by now.
+"""Stops an isolated gateway, or one without a working ovn-controller, from answering for other gateways' addresses.
 
-Cut off: wholly, if its ovn-controller cannot take its routers away from it, and else for what it does not carry, until
-it sees the other gateways again. What routers send into a provider network is dropped on that network's bridge, by
-flows that end by themselves if this agent does. Nothing else of the host is touched. Whether to do so is
-decided in `ovenbird.plan.host.isolation`.
+An isolated gateway is blocked completely if its ovn-controller cannot release its routers. Otherwise only the addresses
+that it does not serve are muted, until it sees the other gateways again. Traffic from the routers is dropped on the
+provider bridge, by flows that expire if the agent dies. The host's other traffic is not affected.
+`ovenbird.plan.host.isolation` makes the decisions.
 """
 
 from __future__ import annotations
@@ -17,29 +17,29 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound import Southbound
 from ovenbird.host.gateway.announcer import Announcer
 from ovenbird.host.gateway.bridge_rules import BridgeRules
-from ovenbird.host.gateway.left_behind import LeftBehind
+from ovenbird.host.gateway.stale_flows import StaleFlows
 from ovenbird.model.cluster import Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.host.announcing import Announcement
-from ovenbird.plan.host.isolation import Isolation, is_alone, judge, muted
+from ovenbird.plan.host.isolation import Isolation, evaluate, is_isolated, muted
 from ovenbird.process import daemon
 
-SILENCED = "isolation.silenced"
+BLOCKED = "isolation.silenced"
 RELEASED = "isolation.released"
-WARY = "isolation.wary"
-TRUSTING = "isolation.trusting"
-LEFT_BEHIND = "isolation.left_behind"
-NOT_SILENCED = "isolation.not_silenced"
-LOOK_S = 0.5
-RETURNING_LOOK_S = 0.1
-ANSWER_S = 0.5
+RESTRICTED = "isolation.wary"
+UNRESTRICTED = "isolation.trusting"
+STALE_FLOWS = "isolation.left_behind"
+BLOCK_FAILED = "isolation.not_silenced"
+POLL_S = 0.5
+RECOVERY_POLL_S = 0.1
+QUERY_TIMEOUT_S = 0.5
 
 _log = logging.getLogger(__name__)
 
 
-class Isolated:
-    """Watches one gateway host for it."""
+class IsolationGuard:
+    """Detects the isolation of one gateway, and applies the resulting rules."""
 
     def __init__(
         self,
@@ -49,70 +49,70 @@ class Isolated:
         announcer: Announcer,
         rules: BridgeRules,
         gateways: Collection[str],
-        left_behind: LeftBehind,
+        stale_flows: StaleFlows,
     ) -> None:
-        """`announcer` knows what this host carries; `gateways`: all of the cluster."""
-        self._left_behind = left_behind
+        """`announcer` knows which addresses this host serves. `gateways` names all gateways of the cluster."""
+        self._stale_flows = stale_flows
         self._chassis = chassis
         self._southbound = southbound
         self._announcer = announcer
         self._rules = rules
         self._gateways = frozenset(gateways) - {host.name}
         self._known = Isolation()
-        self._quiet: frozenset[Announcement] = frozenset()
-        self._carried: frozenset[Announcement] = frozenset()
+        self._muted: frozenset[Announcement] = frozenset()
+        self._served: frozenset[Announcement] = frozenset()
 
     @property
-    def is_silent(self) -> bool:
-        """Whether this host is to say nothing at all."""
-        return self._known.silent
+    def is_blocked(self) -> bool:
+        """Whether all of OVN's traffic to the provider networks must be blocked."""
+        return self._known.blocked
 
     async def run(self) -> None:
         """Watch until cancelled."""
         await self._chassis.settled.wait()
         while True:
-            await self._look()
-            await asyncio.sleep(RETURNING_LOOK_S if self._known.returning else LOOK_S)
+            await self._check()
+            await asyncio.sleep(RECOVERY_POLL_S if self._known.recovering else POLL_S)
 
-    async def _look(self) -> None:
+    async def _check(self) -> None:
         sessions = self._sessions()
-        # ovn-controller is asked only when it matters.
-        works = await self._works() if is_alone(sessions) or self._known.wary else None
+        # Query ovn-controller only when the result matters.
+        works = await self._controller_works() if is_isolated(sessions) or self._known.restricted else None
         fresh = self._southbound.on_members
         before, now_s = self._known, time.monotonic()
-        now = self._known = judge(sessions, self._gateways, works, before, now_s, fresh=fresh)
+        now = self._known = evaluate(sessions, self._gateways, works, before, now_s, fresh=fresh)
         try:
-            if now.silent:
-                await self._rules.close()
-            left = self._left_behind.look()
-            if left or now.wary or now.alone_since_s is not None or self._rules.muted:
-                await self._mute(now, left)
-            if before.silent and not now.silent:
-                await self._rules.open()
+            if now.blocked:
+                await self._rules.block_all()
+            stale = self._stale_flows.addresses_to_mute()
+            if stale or now.restricted or now.alone_since_s is not None or self._rules.muted:
+                await self._mute(now, stale)
+            if before.blocked and not now.blocked:
+                await self._rules.unblock_all()
         except OvenbirdError as error:
-            _log.error(NOT_SILENCED, extra={"error": str(error)})
-        if now.silent != before.silent:
-            _log.warning(SILENCED if now.silent else RELEASED)
-            self._announcer.look()
-        if now.wary != before.wary:
-            _log.info(WARY if now.wary else TRUSTING, extra={"addresses": len(self._quiet)})
+            _log.error(BLOCK_FAILED, extra={"error": str(error)})
+        if now.blocked != before.blocked:
+            _log.warning(BLOCKED if now.blocked else RELEASED)
+            self._announcer.wake()
+        if now.restricted != before.restricted:
+            _log.info(RESTRICTED if now.restricted else UNRESTRICTED, extra={"addresses": len(self._muted)})
 
-    async def _mute(self, now: Isolation, left: frozenset[Announcement]) -> None:
-        """Say nothing for what was not carried at this look and the one before: the flows may be newer than BFD."""
-        known, carried = self._announcer.known, self._announcer.carried
-        steady, self._carried = carried & self._carried, carried
-        self._quiet = muted(known, steady, self._quiet, now)
-        quiet = self._quiet | left
-        if quiet or self._rules.muted:
+    async def _mute(self, now: Isolation, stale: frozenset[Announcement]) -> None:
+        """Mute addresses that were not served in both this check and the previous one: flows may be ahead of BFD."""
+        known, served = self._announcer.known, self._announcer.served
+        steady, self._served = served & self._served, served
+        self._muted = muted(known, steady, self._muted, now)
+        to_mute = self._muted | stale
+        if to_mute or self._rules.muted:
             before = self._rules.muted
-            await self._rules.mute(quiet)
+            await self._rules.mute(to_mute)
             if self._rules.muted != before:
-                self._announcer.look()
-                if left:
-                    _log.warning(LEFT_BEHIND, extra={"addresses": len(left)})
+                self._announcer.wake()
+                if stale:
+                    _log.warning(STALE_FLOWS, extra={"addresses": len(stale)})
 
     def _sessions(self) -> dict[str, bool | None]:
-        """Return this host's ends of BFD by peer; none while it is held, which has its own way of letting go."""
+        """Return the BFD session states by peer; empty while the startup gate, which has its own logic, is closed."""
         replica = self._chassis.replica
         if replica is None or not replica.synced or self._chassis.held:
             return {}
@@ -126,15 +126,15 @@ class Isolated:
                     found[peer] = True if found.get(peer) else up
         return found
 
-    async def _works(self) -> bool:
-        """Whether ovn-controller answers and has a SB to work with.
+    async def _controller_works(self) -> bool:
+        """Return whether ovn-controller responds and has a working SB connection.
 
-        It takes a member that fell silent for a live one for ten seconds, and does nothing while a commit hangs there.
+        It takes ten seconds to notice an unresponsive member, and does nothing while a commit is pending there.
         """
         if not self._southbound.is_alive:
             return False
         try:
-            status = await daemon.ask(self._chassis.controller_spec, "connection-status", timeout_s=ANSWER_S)
+            status = await daemon.appctl(self._chassis.controller_spec, "connection-status", timeout_s=QUERY_TIMEOUT_S)
         except (OvsdbError, OSError):
             return False
         return status.strip() == "connected"

@@ -1,6 +1,6 @@
-"""Has this gateway go on forwarding what a planned move takes from it, and this host sending there, until all may turn.
+"""Pauses ovn-controller during a planned move, so that the old gateway keeps forwarding and senders keep using it.
 
-ovn-controller is paused meanwhile (`host.chassis.pause`): for seconds at most, whatever becomes of whoever asked.
+The pause (`host.chassis.pause`) lasts a few seconds at most, even if the controller that requested it fails.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.chassis.pause import paused, resume_old
+from ovenbird.host.chassis.pause import paused, resume_if_paused
 from ovenbird.model.cluster import Host
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Transaction
 
@@ -23,11 +23,11 @@ if TYPE_CHECKING:
     from ovenbird.host.gateway.announcer import Announcer
 
 HELD = "handover.held"
-LET_GO = "handover.let_go"
+RESUMED = "handover.let_go"
 NOT_HELD = "handover.not_held"
-LONGEST_S = 3.5
+MAX_PAUSE_S = 3.5
 EARLY_S = 1.8
-"""Hosts that send are let go within that time, or nobody waits for it."""
+"""Senders are resumed within this time. If not, the new gateway stops waiting for them."""
 WRITE_S = 1.0
 TABLES = {"Handover": ("gateway", "request", "held", "silence", "silent")}
 
@@ -35,16 +35,16 @@ _log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
-class _Asked:
-    """What a row asks of this host."""
+class _Request:
+    """A pause request for this host: one Handover row."""
 
     uuid: str
     silence: frozenset[str]
-    """MAC addresses of routers that it should tell nobody outside of any more."""
+    """The router MAC addresses that this host must stop announcing."""
 
 
 class MovePause:
-    """Watches what is asked of one gateway, and does it."""
+    """Watches for pause requests to one host, and executes them."""
 
     def __init__(
         self,
@@ -54,58 +54,61 @@ class MovePause:
         *,
         gateways: Collection[str] = (),
     ) -> None:
-        """`gateways`: the hosts that do not only send."""
+        """`gateways` names the gateway hosts; any other paused host is a sender."""
         self._name = host.name
         self._gateways = frozenset(gateways)
         self._announcer: Announcer | None = None
         self._chassis = chassis
         self._client = client
-        self._wanted: dict[int, _Asked] = {}
-        """By request."""
+        self._wanted: dict[int, _Request] = {}
+        """The requests by number."""
         self._changed = asyncio.Event()
         self.holding = False
-        """Whether others may answer already for what this gateway still forwards."""
+        """Whether this host is paused, so that another gateway may already answer for its routers."""
         self._early_until_s = -math.inf
 
     @property
     def senders_wait(self) -> bool:
-        """Whether hosts that send to gateways still send to those that are to lose routers. Soon they do not."""
+        """Whether senders are still paused, and therefore still send to the old gateways."""
         return time.monotonic() < self._early_until_s
 
     async def run(self, announcer: Announcer | None = None) -> None:
-        """Watch until cancelled. `announcer` is the one of a gateway."""
+        """Handle requests until cancelled. Only gateways pass an `announcer`."""
         self._announcer = announcer
         await self._chassis.settled.wait()
-        await resume_old(self._chassis.controller_spec)
+        await resume_if_paused(self._chassis.controller_spec)
         async with asyncio.TaskGroup() as group:
             group.create_task(self._watch())
-            group.create_task(self._act())
+            group.create_task(self._handle_requests())
 
     async def _watch(self) -> None:
         others: set[str] = set()
-        silent: set[str] = set()
+        suppressed: set[str] = set()
         async with Replica(self._client, TABLES) as replica:
             async for _ in replica.changes():
                 rows = replica.table("Handover")
-                # Columns that a database of an older version does not have.
+                # The database of an older version lacks these columns.
                 knows = replica.has("Handover", "silent")
                 self._wanted = {
-                    int(row["request"]): _Asked(uuid, frozenset(row["silence"] if knows else ()))
+                    int(row["request"]): _Request(uuid, frozenset(row["silence"] if knows else ()))
                     for uuid, row in rows.items()
                     if row["gateway"] == self._name
                 }
                 self._changed.set()
                 before, others = others, {uuid for uuid, row in rows.items() if row["gateway"] != self._name}
-                spoke, silent = others - silent, {uuid for uuid in others if knows and rows[uuid]["silent"]}
-                if before - others or spoke & silent:
+                announcing, suppressed = (
+                    others - suppressed,
+                    {uuid for uuid in others if knows and rows[uuid]["silent"]},
+                )
+                if before - others or announcing & suppressed:
                     self._early_until_s = -math.inf
                     if self._announcer is not None:
                         self._announcer.repeat()
                 if any(rows[uuid]["gateway"] not in self._gateways for uuid in others - before):
                     self._early_until_s = time.monotonic() + EARLY_S
 
-    async def _act(self) -> None:
-        """Hold once for each request; what was asked before this agent started is over."""
+    async def _handle_requests(self) -> None:
+        """Pause once for each request, ignoring requests from before this agent started."""
         await self._changed.wait()
         done = self._wanted.keys()
         while True:
@@ -113,11 +116,11 @@ class MovePause:
             new = self._wanted.keys() - done
             done = self._wanted.keys()
             if new:
-                await self._hold(max(new))
+                await self._pause(max(new))
             else:
                 await self._changed.wait()
 
-    async def _hold(self, request: int) -> None:
+    async def _pause(self, request: int) -> None:
         began_s = time.monotonic()
         try:
             async with paused(self._chassis.controller_spec) as is_paused:
@@ -127,34 +130,34 @@ class MovePause:
                     await self._wait(request)
         finally:
             self.holding = False
-        _log.info(LET_GO, extra={"request": request, "took_ms": round(1000 * (time.monotonic() - began_s))})
+        _log.info(RESUMED, extra={"request": request, "took_ms": round(1000 * (time.monotonic() - began_s))})
 
     async def _wait(self, request: int) -> None:
-        """Tell that this gateway goes on forwarding, and wait until that is wanted no more, but not too long."""
+        """Acknowledge the pause, and wait until the request is withdrawn or the time is up."""
         try:
             if self._announcer is not None:
-                await self._announcer.lead_in()
+                await self._announcer.steer_inbound()
             if request in self._wanted:
-                await self._tell(request, "held")
+                await self._acknowledge(request, "held")
             with suppress(TimeoutError):
-                async with asyncio.timeout_at(asyncio.get_running_loop().time() + LONGEST_S):
+                async with asyncio.timeout_at(asyncio.get_running_loop().time() + MAX_PAUSE_S):
                     await self._until_released(request)
         except (OvsdbError, OSError) as error:
             _log.warning(NOT_HELD, extra={"request": request, "error": str(error)})
 
     async def _until_released(self, request: int) -> None:
-        is_silent = False
-        while (asked := self._wanted.get(request)) is not None:
+        is_suppressed = False
+        while (wanted := self._wanted.get(request)) is not None:
             self._changed.clear()
-            if asked.silence and not is_silent:
-                is_silent = True
+            if wanted.silence and not is_suppressed:
+                is_suppressed = True
                 if self._announcer is not None:
-                    await self._announcer.silence(asked.silence)
+                    await self._announcer.suppress(wanted.silence)
                 if request in self._wanted:
-                    await self._tell(request, "silent")
+                    await self._acknowledge(request, "silent")
             await self._changed.wait()
 
-    async def _tell(self, request: int, what: str) -> None:
+    async def _acknowledge(self, request: int, what: str) -> None:
         txn = Transaction(f"ovenbird agent: {what}")
         txn.update("Handover", {what: True}, uuid=self._wanted[request].uuid)
         await self._client.transact(txn, timeout_s=WRITE_S)

@@ -1,8 +1,8 @@
-"""Tells upstream what this gateway carries, where it shares no layer 2 with it: by routes of the kernel.
+"""Advertises this gateway's addresses on routed physical networks by installing kernel routes for BIRD.
 
-As soon as the flows say that an address is carried here its route is there, and BIRD tells the neighbors; as soon as
-it is not, the route goes. What is known of it is kept when this agent starts anew: no route is taken away because
-nobody could be asked yet. It must never add a route while others still send to the gateway that carried before.
+A route is added as soon as the flows show that its address is served here, and removed as soon as they do not. Routes
+survive an agent restart: none is removed just because the state is not known yet. A route is never added while hosts
+still send to the previous gateway.
 """
 
 from __future__ import annotations
@@ -21,32 +21,32 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.gateway import routed_links
 from ovenbird.model.cluster import Bgp, Cluster
 from ovenbird.model.errors import OvenbirdError
-from ovenbird.model.foreign_json import read_object
 from ovenbird.model.layout import Layout
 from ovenbird.model.objects import KINDS, Assigned, Declared
+from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import Client, Replica
-from ovenbird.plan.host.announcing import Held
+from ovenbird.plan.host.announcing import ServedAddresses
 from ovenbird.plan.host.routed import (
-    CarriedRoute,
+    AdvertisedRoute,
     RoutedNetwork,
-    carried_routes,
+    advertised_routes,
     changes,
     filter_chains,
     routed_networks,
 )
 from ovenbird.plan.host.switch import provider_bridge
 from ovenbird.process import daemon
-from ovenbird.process.ruleset import KeptTable, RulesetNews
+from ovenbird.process.ruleset import ManagedTable, RulesetMonitor
 
 ROUTES_SET = "routed.set"
 NOT_SET = "routed.not_set"
 READY = "routed.ready"
-LOOK_S = 2.0
+POLL_S = 2.0
 RETRY_S = 0.05
-"""While something is not to be told yet."""
+"""Retry interval while a route is being held back."""
 LINKS_S = 0.2
 UNSURE_S = 15.0
-"""After this agent's start: what is there stays until it is known what is carried, but no longer than this."""
+"""After the agent starts, existing routes are kept until the served addresses are known, but at most this long."""
 _OBJECTS = {"Object": ("kind", "name", "spec", "assigned", "revision")}
 _WHERE = {"Object": [("kind", "==", kind) for kind in ("ExternalNetwork", "Network", "Router")]}
 
@@ -65,30 +65,30 @@ class Routed:
         client: Client,
         *,
         may_add: Callable[[], bool],
-        is_silent: Callable[[], bool],
+        is_blocked: Callable[[], bool],
     ) -> None:
-        """`may_add`: whether what is new may be told; `is_silent`: whether nothing may be told at all."""
+        """`may_add` returns whether new routes may be advertised, and `is_blocked` whether all must be withdrawn."""
         self._bgp = bgp
         self._filter_chains = filter_chains(bgp.physnets, [host.address for host in cluster.hosts])
-        self._filter = KeptTable("ip", routed_links.NFT_TABLE)
+        self._filter = ManagedTable("ip", routed_links.NFT_TABLE)
         self._chassis = chassis
         self._layout = layout
         self._client = client
         self._may_add = may_add
-        self._is_silent = is_silent
-        self._held = Held()
+        self._is_blocked = is_blocked
+        self._served = ServedAddresses()
         self._woken = asyncio.Event()
         self._networks: tuple[RoutedNetwork, ...] = _remembered(layout.routed_networks)
-        self._there: frozenset[CarriedRoute] = frozenset()
-        self._told = ""
+        self._installed: frozenset[AdvertisedRoute] = frozenset()
+        self._last_error = ""
 
-    def carry(self, held: Held) -> None:
-        """Take in what is carried from now on."""
-        self._held = held
+    def set_served(self, served: ServedAddresses) -> None:
+        """Update the addresses that this host serves."""
+        self._served = served
         self._woken.set()
 
     async def run(self) -> None:
-        """Keep the routes, and what they need, until cancelled."""
+        """Maintain the routes and their prerequisites until cancelled."""
         await self._chassis.settled.wait()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._watch_networks())
@@ -110,18 +110,18 @@ class Routed:
     # Links.
 
     async def _keep_links(self) -> None:
-        """Have the bridges' ports ready: at once when ovs-vswitchd has made them anew, and else now and then."""
+        """Configure the bridges' internal ports: immediately when ovs-vswitchd recreates them, and periodically."""
         seen: tuple[object, ...] = ()
-        looked_s = 0.0
-        with RulesetNews() as news:
+        checked_s = 0.0
+        with RulesetMonitor() as changes:
             while True:
                 now = (self._networks, daemon.find(self._chassis.vswitchd_spec), *map(_index, self._bgp.physnets))
-                if now != seen or time.monotonic() - looked_s >= LOOK_S:
-                    done = await self._try(self._ready_links, first=now != seen, is_filtered=not news.heard())
+                if now != seen or time.monotonic() - checked_s >= POLL_S:
+                    done = await self._try(self._ready_links, first=now != seen, is_filtered=not changes.has_changed())
                     if done and now != seen:
                         _log.info(READY, extra={"physnets": list(self._bgp.physnets)})
                         self._woken.set()
-                    seen, looked_s = (now if done else ()), time.monotonic()
+                    seen, checked_s = (now if done else ()), time.monotonic()
                 await asyncio.sleep(LINKS_S)
 
     async def _ready_links(self, *, first: bool, is_filtered: bool) -> None:
@@ -129,76 +129,76 @@ class Routed:
         by_physnet: dict[str, set[str]] = {physnet: set() for physnet in physnets}
         for network in self._networks:
             by_physnet[network.physnet].add(network.gateway)
-        await routed_links.keep_settings(physnets, [each.address for each in self._bgp.neighbors])
-        await routed_links.keep_rules(physnets, self._networks)
-        await routed_links.keep_addresses(by_physnet)
+        await routed_links.ensure_sysctls(physnets, [each.address for each in self._bgp.neighbors])
+        await routed_links.ensure_rules(physnets, self._networks)
+        await routed_links.ensure_addresses(by_physnet)
         if first or not is_filtered:
-            await self._filter.keep(self._filter_chains)
+            await self._filter.ensure(self._filter_chains)
         if first:
-            await routed_links.keep_flows(self._layout, physnets)
+            await routed_links.ensure_flows(self._layout, physnets)
 
     # Routes.
 
     async def _keep_routes(self) -> None:
         began_s = time.monotonic()
-        looked_s = -LOOK_S
+        checked_s = -POLL_S
         while True:
             self._woken.clear()
-            if time.monotonic() - looked_s >= LOOK_S and await self._try(self._read):
-                looked_s = time.monotonic()
+            if time.monotonic() - checked_s >= POLL_S and await self._try(self._read):
+                checked_s = time.monotonic()
             wanted, waits = self._wanted(time.monotonic() - began_s)
-            lines = changes(wanted, self._there)
+            lines = changes(wanted, self._installed)
             if lines and not await self._try(self._change, lines=lines, wanted=wanted):
-                looked_s, waits = -LOOK_S, True
+                checked_s, waits = -POLL_S, True
             with suppress(TimeoutError):
-                async with asyncio.timeout(RETRY_S if waits else LOOK_S):
+                async with asyncio.timeout(RETRY_S if waits else POLL_S):
                     await self._woken.wait()
 
-    def _wanted(self, running_s: float) -> tuple[frozenset[CarriedRoute], bool]:
-        """Return the routes to have, and whether there are more that are to be looked at again soon."""
-        if self._is_silent():
+    def _wanted(self, running_s: float) -> tuple[frozenset[AdvertisedRoute], bool]:
+        """Return the desired routes, and whether others are being held back and need a check soon."""
+        if self._is_blocked():
             return frozenset(), False
-        if not self._held.is_sure and running_s < UNSURE_S:
-            return self._there, False
-        routes = carried_routes(self._held.those, self._networks)
-        if routes <= self._there or self._may_add():
+        if not self._served.is_known and running_s < UNSURE_S:
+            return self._installed, False
+        routes = advertised_routes(self._served.addresses, self._networks)
+        if routes <= self._installed or self._may_add():
             return routes, False
-        return routes & self._there, True
+        return routes & self._installed, True
 
     async def _read(self) -> None:
-        self._there = await routed_links.read_routes()
+        self._installed = await routed_links.read_routes()
 
-    async def _change(self, lines: tuple[str, ...], wanted: frozenset[CarriedRoute]) -> None:
+    async def _change(self, lines: tuple[str, ...], wanted: frozenset[AdvertisedRoute]) -> None:
         began_s = time.monotonic()
         await routed_links.change_routes(lines)
-        new, gone = len(wanted - self._there), len(self._there - wanted)
-        self._there = wanted
+        new, gone = len(wanted - self._installed), len(self._installed - wanted)
+        self._installed = wanted
         took_ms = round(1000 * (time.monotonic() - began_s))
         _log.info(ROUTES_SET, extra={"new": new, "gone": gone, "routes": len(wanted), "took_ms": took_ms})
 
     async def _try(self, act: Callable[..., Awaitable[None]], **options: Any) -> bool:
-        """Do something of the kernel's or Open vSwitch's; what fails is told once, and done again later."""
+        """Run a kernel or Open vSwitch operation and return whether it succeeded. Each error is logged only once."""
         try:
             await act(**options)
         except (OvenbirdError, OSError, ValueError) as error:
-            if str(error) != self._told:
-                self._told = str(error)
-                _log.warning(NOT_SET, extra={"error": self._told})
+            if str(error) != self._last_error:
+                self._last_error = str(error)
+                _log.warning(NOT_SET, extra={"error": self._last_error})
             return False
-        self._told = ""
+        self._last_error = ""
         return True
 
 
 def _index(physnet: str) -> str:
-    """Return the number of a bridge's port, another one each time that it is made; "" while there is none."""
+    """Return the index of a bridge's internal port, which changes when it is recreated; "" if it does not exist."""
     try:
-        return daemon.small_file(f"/sys/class/net/{provider_bridge(physnet)}/ifindex")
+        return daemon.read_small_file(f"/sys/class/net/{provider_bridge(physnet)}/ifindex")
     except OSError:
         return ""
 
 
 def _declared(row: Any) -> Declared | None:
-    """Return a stored object; None for one that cannot be read, which others tell of."""
+    """Parse a stored object. Return None if it is unreadable, which is reported elsewhere."""
     try:
         assigned = read_object(row["assigned"])
         others = tuple(assigned.pop("others", ()))

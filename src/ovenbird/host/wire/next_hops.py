@@ -1,8 +1,7 @@
-"""The upstream next hops on one physical network: asked a few times per second whether they are still there.
+"""Probes the next hops on one physical network a few times per second.
 
-How often each is asked follows from what is known of it (`plan.gateways.probing`). Must never have more than one
-question on its way to a next hop, nor ask one that answers more often than that says because of another one; nor hold
-against it what a switch that is too busy to forward has kept.
+Each next hop's interval depends only on its own state (`plan.gateways.probing`), and it has at most one probe
+outstanding. A probe that a stalled ovs-vswitchd did not forward does not count as missed.
 """
 
 from __future__ import annotations
@@ -13,30 +12,30 @@ from dataclasses import dataclass, field
 
 from ovenbird.host.wire.arp_probe import BROADCAST, ArpSocket, Target
 from ovenbird.model.facts import Finding, State
-from ovenbird.plan.gateways.probing import CLOSE_S, TRIES_TO_LEAVE, USUAL_S, Probing
+from ovenbird.plan.gateways.probing import FAILURE_THRESHOLD, FAST_INTERVAL_S, NORMAL_INTERVAL_S, ProbeState
 
 EARLY_S = 0.005
-"""A tick may come this much before a question is due."""
+"""A tick may send a probe this much before it is due."""
 
 
 @dataclass(slots=True)
 class _NextHop:
     target: Target
-    probing: Probing = field(default_factory=Probing)
+    probing: ProbeState = field(default_factory=ProbeState)
     mac: bytes = BROADCAST
-    """Where it is asked."""
-    heard: str = ""
-    """Hardware address of its last answer."""
-    asked: bool = False
-    """A probe is on its way."""
+    """The destination of the next probe."""
+    last_mac: str = ""
+    """The MAC address in its last reply."""
+    is_pending: bool = False
+    """Whether a probe is outstanding."""
     due_s: float = 0.0
-    """When it is asked again, and the answer to the last probe has been waited for (monotonic)."""
+    """When the last probe times out and the next one is due (monotonic)."""
     sent_s: float = 0.0
-    """When the last probe left (monotonic)."""
+    """When the last probe was sent (monotonic)."""
 
 
 class NextHops:
-    """The next hops behind one provider bridge, by the name of their measurement."""
+    """The next hops behind one provider bridge, by measurement name."""
 
     def __init__(self, bridge: str) -> None:
         self._bridge = bridge
@@ -44,80 +43,84 @@ class NextHops:
         self._hops: dict[str, _NextHop] = {}
 
     def macs(self) -> dict[str, str]:
-        """Return the hardware addresses of those that answer."""
-        return {name: hop.heard for name, hop in self._hops.items() if hop.probing.state is State.OK}
+        """Return the MAC addresses of the next hops that respond."""
+        return {name: hop.last_mac for name, hop in self._hops.items() if hop.probing.state is State.OK}
 
     def mac(self, name: str) -> str:
-        """Return the hardware address of one, "" as soon as it leaves a question unanswered."""
+        """Return a next hop's MAC address, or "" as soon as it misses a probe."""
         mac = self._hops[name].mac if name in self._hops else BROADCAST
         return mac.hex(":") if mac != BROADCAST else ""
 
     def missed(self, name: str) -> int:
-        """Return how many questions in a row one has left unanswered."""
+        """Return how many consecutive probes a next hop has missed."""
         return self._hops[name].probing.missed
 
-    def want(self, wanted: Mapping[str, Target]) -> None:
-        """Ask these from now on. One that stays keeps what is known of it."""
+    def set_targets(self, wanted: Mapping[str, Target]) -> None:
+        """Set the next hops to probe. Unchanged ones keep their state."""
         self._hops = {
             name: hop if (hop := self._hops.get(name)) is not None and hop.target == target else _NextHop(target)
             for name, target in wanted.items()
         }
 
     def close(self) -> None:
-        """Stop asking."""
+        """Stop probing."""
         if self._socket is not None:
             self._socket.close()
             self._socket = None
 
     @property
     def pause_s(self) -> float:
-        """Time until `tick` should be called again, seconds: shorter while a next hop is in doubt."""
-        return CLOSE_S if any(hop.probing.pause_s == CLOSE_S for hop in self._hops.values()) else USUAL_S
+        """The seconds until the next `tick`; shorter while a next hop is suspect."""
+        return (
+            FAST_INTERVAL_S
+            if any(hop.probing.pause_s == FAST_INTERVAL_S for hop in self._hops.values())
+            else NORMAL_INTERVAL_S
+        )
 
     @property
-    def doubts(self) -> bool:
-        """Whether one has missed a probe, and not yet so many that it counts as silent."""
+    def has_suspect(self) -> bool:
+        """Whether a next hop has missed a probe, but not yet enough to be declared down."""
         probings = (hop.probing for hop in self._hops.values())
-        return any(each.state is not State.BAD and 0 < each.missed < TRIES_TO_LEAVE for each in probings)
+        return any(each.state is not State.BAD and 0 < each.missed < FAILURE_THRESHOLD for each in probings)
 
-    def tick(self, *, count_silence: bool, switch_turned_s: float) -> dict[str, Finding]:
-        """Read the answers, ask those that are due, and return what is known. To be called every `pause_s`.
+    def tick(self, *, count_misses: bool, switch_alive_s: float) -> dict[str, Finding]:
+        """Read the replies, send the probes that are due, and return the results. Call it every `pause_s`.
 
-        `switch_turned_s` is the latest moment (monotonic) of which it is known that ovs-vswitchd worked after it: once
-        there is doubt, silence counts only if it did after the probe had left.
+        `switch_alive_s` is the latest time (monotonic) after which ovs-vswitchd is known to have run. After a first
+        miss, further misses count only if ovs-vswitchd ran after the probe was sent.
         """
         if not self._hops:
             self.close()
             return {}
         try:
-            self._exchange(count_silence=count_silence, switch_turned_s=switch_turned_s)
+            self._exchange(count_misses=count_misses, switch_alive_s=switch_alive_s)
         except OSError as error:
-            # The bridge is not there or was made anew: nobody could be asked, which says nothing of the next hop.
+            # The bridge is missing or was recreated. No probe could be sent, so the next hop's state is unknown.
             self.close()
             return {name: Finding(State.UNKNOWN, f"{self._bridge}: {error.strerror}") for name in self._hops}
         return {name: _finding(hop) for name, hop in self._hops.items()}
 
-    def _exchange(self, *, count_silence: bool, switch_turned_s: float) -> None:
+    def _exchange(self, *, count_misses: bool, switch_alive_s: float) -> None:
         ipv6 = any(hop.target.is_ipv6 for hop in self._hops.values())
         if self._socket is not None and self._socket.ipv6 != ipv6:
             self.close()
         if self._socket is None:
             self._socket = ArpSocket(self._bridge, ipv6=ipv6)
             for hop in self._hops.values():
-                hop.asked = False
-        answers, now_s = dict(self._socket.answers()), time.monotonic()
+                hop.is_pending = False
+        replies, now_s = dict(self._socket.answers()), time.monotonic()
         for hop in self._hops.values():
-            if (mac := answers.get(hop.target)) is not None:
-                hop.probing, hop.mac, hop.heard, hop.asked = hop.probing.heard(), mac, mac.hex(":"), False
+            if (mac := replies.get(hop.target)) is not None:
+                hop.probing, hop.mac, hop.last_mac, hop.is_pending = hop.probing.after_reply(), mac, mac.hex(":"), False
             if now_s < hop.due_s - EARLY_S:
                 continue
-            if hop.asked:
-                if count_silence and (not hop.probing.missed or switch_turned_s >= hop.sent_s):
-                    hop.probing = hop.probing.silence()
-                # Its hardware address may have changed, as when another router took over there.
+            if hop.is_pending:
+                if count_misses and (not hop.probing.missed or switch_alive_s >= hop.sent_s):
+                    hop.probing = hop.probing.after_timeout()
+                # Its MAC address may have changed, for example after an upstream failover.
                 hop.mac = BROADCAST
             self._socket.send(hop.target, hop.mac)
-            hop.asked, hop.sent_s, hop.due_s = True, now_s, now_s + hop.probing.pause_s
+            hop.is_pending, hop.sent_s, hop.due_s = True, now_s, now_s + hop.probing.pause_s
 
 
 def _finding(hop: _NextHop) -> Finding:
@@ -129,5 +132,5 @@ def _finding(hop: _NextHop) -> Finding:
         case State.BAD:
             return Finding(State.BAD, f"{address} does not answer {how}")
         case _:
-            unanswered = TRIES_TO_LEAVE if hop.probing.missed >= TRIES_TO_LEAVE else None
+            unanswered = FAILURE_THRESHOLD if hop.probing.missed >= FAILURE_THRESHOLD else None
             return Finding(State.UNKNOWN, f"{address} has never answered {how}", unanswered_probes=unanswered)

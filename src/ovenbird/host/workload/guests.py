@@ -1,8 +1,8 @@
-"""Binds guests that nobody attached, by setting `iface-id` on interfaces of br-int that name a declared Port.
+"""Binds guests that have no Attachment, by setting `iface-id` on br-int interfaces that name a declared Port.
 
 libvirt writes the name into Open vSwitch as `port-profile`, because it accepts only a UUID for `iface-id`. Incus and
-LXC give only the interface's name. Other managers of OVN share br-int and set `iface-id` themselves, often just after
-adding the port: their interfaces are left alone, and no write here replaces a value other than the one that was read.
+LXC provide only the interface name. Other OVN managers share br-int and set `iface-id` themselves, often just after
+adding the port. Their interfaces are left alone, and a write here replaces only the value that was read.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Row, Transaction
 from ovenbird.plan.host.guests import IFACE_ID, binding_keys, claimed_port
 from ovenbird.plan.host.switch import INTEGRATION_BRIDGE
-from ovenbird.process.hands_off import hands_off
+from ovenbird.process.repair_pause import repair_pause
 
 DATABASE = "Open_vSwitch"
 GUEST_BOUND = "guest.bound"
 GUEST_NOT_BOUND = "guest.not_bound"
 WRITE_S = 5.0
 LOOKUP_S = 1.0
-"""The longest that a starting guest waits for the Ovenbird database."""
+"""The maximum time that a starting guest waits for the Ovenbird database."""
 RETRY_S = 1.0
 COLUMNS = {"Bridge": ("name", "ports"), "Port": ("interfaces",), "Interface": ("name", "type", "external_ids")}
 REVISIONS = {"Cluster": ("revision",), "Batch": ("revision", "part")}
@@ -33,14 +33,14 @@ REVISIONS = {"Cluster": ("revision",), "Batch": ("revision", "part")}
 _log = logging.getLogger(__name__)
 
 
-class Guests:
-    """Follows the interfaces of br-int and the declared Ports; `run` until cancelled."""
+class GuestBinder:
+    """Watches the interfaces of br-int and the declared Ports, and binds matching guests."""
 
     def __init__(self, layout: Layout, client: Client) -> None:
         self._client = client
         self._remotes = [layout.ovs_socket]
         self._undeclared: dict[str, int] = {}
-        """Claimed names that are no Port -> version of the replica of `REVISIONS` when that was last so."""
+        """Claimed name that is not a Port -> the version of the `REVISIONS` replica at the last lookup."""
 
     async def run(self) -> None:
         """Bind guests until cancelled."""
@@ -57,7 +57,7 @@ class Guests:
             with suppress(OvsdbError):
                 await revisions.ready(timeout_s=LOOKUP_S)
             while True:
-                await hands_off.over()
+                await repair_pause.wait_until_over()
                 changed.clear()
                 is_done = await self._bind(client, switch, revisions)
                 with suppress(TimeoutError):
@@ -65,7 +65,7 @@ class Guests:
                         await changed.wait()
 
     async def _bind(self, client: Client, switch: Replica, revisions: Replica) -> bool:
-        """Bind the guests that are waiting; return False if a database did not answer."""
+        """Bind the waiting guests; return False if a database did not respond."""
         claims = [
             (row, port)
             for row in plugged_in(switch)
@@ -83,14 +83,14 @@ class Guests:
         return all(declared.get(port) for port in self._outdated(ports, revisions))
 
     async def _look_up(self, ports: set[str], revisions: Replica) -> dict[str, bool]:
-        """Return whether each name is a declared Port; names for which there is no answer are left out."""
+        """Return whether each name is a declared Port, omitting names that could not be looked up."""
         self._undeclared = {port: version for port, version in self._undeclared.items() if port in ports}
-        asked, version = self._outdated(ports, revisions), revisions.version
+        outdated, version = self._outdated(ports, revisions), revisions.version
         found: frozenset[str] = frozenset()
-        if asked and revisions.synced:
+        if outdated and revisions.synced:
             with suppress(OvsdbError):
-                found = await declared_among(self._client, asked, timeout_s=LOOKUP_S)
-                self._undeclared |= dict.fromkeys(asked - found, version)
+                found = await declared_among(self._client, outdated, timeout_s=LOOKUP_S)
+                self._undeclared |= dict.fromkeys(outdated - found, version)
         return dict.fromkeys(self._undeclared, False) | dict.fromkeys(found, True)
 
     def _outdated(self, ports: set[str], revisions: Replica) -> set[str]:

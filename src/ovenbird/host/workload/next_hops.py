@@ -1,8 +1,8 @@
-"""Asks those of this host's workloads that are next hops whether they are still there, at their own interface.
+"""Probes the workloads on this host that are next hops of ECMP routes, directly on their interfaces.
 
-By ARP, or by neighbor solicitations where only their IPv6 address is a next hop. Only where another next hop leads to
-the same prefix: else nothing would follow from it. Who takes a dead one out is the acting controller
-(`plan.gateways.silent_hops`).
+It uses ARP, or neighbor solicitations if only a workload's IPv6 address is a next hop. A prefix's only next hop is not
+probed, because there is no alternative to it. The active controller withdraws dead next hops
+(`plan.gateways.dead_hops`).
 """
 
 from __future__ import annotations
@@ -18,22 +18,22 @@ from ovenbird.host.wire.next_hops import NextHops
 from ovenbird.host.workload.declared_port import read_ports
 from ovenbird.model.addresses6 import derived_address6
 from ovenbird.model.facts import Finding, State
-from ovenbird.model.foreign_json import read_object
+from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import Client, OvsdbError, Replica
 from ovenbird.plan.declared.port_settings import PortSettings
 from ovenbird.plan.gateways.next_hops import shared_vias
-from ovenbird.plan.gateways.probing import TRIES_TO_LEAVE, USUAL_S
+from ovenbird.plan.gateways.probing import FAILURE_THRESHOLD, NORMAL_INTERVAL_S
 
 TABLES = {"Object": ("kind", "spec"), "Cluster": ("revision",)}
 WHERE = {"Object": [("kind", "==", "Router")]}
 IDLE_S = 1.0
-"""How often it is looked whether a next hop has come to this host."""
+"""The interval for checking whether a next hop has appeared on this host."""
 GONE_S = 5.0
-"""How long a workload may be without an interface: one that moves to another host is asked there before."""
+"""How long a workload may have no interface. One that migrates is probed on its new host within this time."""
 
 
 class WorkloadHops:
-    """The next hops among one host's workloads. `report` is for its facts."""
+    """Probes the next hops among one host's workloads. `report` is for the host report."""
 
     def __init__(self, chassis: Chassis, client: Client, underlay_mtu: int) -> None:
         self._chassis = chassis
@@ -41,22 +41,22 @@ class WorkloadHops:
         self._underlay_mtu = underlay_mtu
         self._vias: frozenset[str] = frozenset()
         self._is_known = False
-        """Whether `_wanted` follows from what is declared now."""
-        self._there: Mapping[str, str] = {}
+        """Whether `_wanted` reflects the current desired state."""
+        self._local: Mapping[str, str] = {}
         self._wanted: Mapping[str, Target] = {}
-        """Port -> what it is asked for."""
-        self._asked: dict[str, tuple[str, NextHops]] = {}
-        """Port -> its interface, and who asks there."""
+        """Port -> the address to probe."""
+        self._probers: dict[str, tuple[str, NextHops]] = {}
+        """Port -> its interface and its prober."""
         self._gone_s: dict[str, float] = {}
-        """Port that answered -> since when it has no interface (monotonic)."""
+        """Port that used to respond -> when its interface disappeared (monotonic)."""
         self.report: Mapping[str, Finding] = {}
 
     async def run(self) -> None:
-        """Ask until cancelled."""
+        """Probe until cancelled."""
         await self._chassis.settled.wait()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._watch_routes())
-            group.create_task(self._ask())
+            group.create_task(self._probe())
 
     async def _watch_routes(self) -> None:
         async with Replica(self._client, TABLES, where=WHERE) as replica:
@@ -64,73 +64,73 @@ class WorkloadHops:
                 self._vias = shared_vias(read_object(row["spec"]) for row in replica.table("Object").values())
                 self._is_known = False
 
-    async def _ask(self) -> None:
+    async def _probe(self) -> None:
         last_s = time.monotonic()
         try:
             while True:
-                there = self._interfaces()
-                if not self._is_known or there != self._there:
-                    with suppress(OvsdbError):  # while nobody can be asked, what is known goes on
-                        await self._choose(there)
-                late = time.monotonic() - last_s > 2 * USUAL_S + IDLE_S
+                local = self._interfaces()
+                if not self._is_known or local != self._local:
+                    with suppress(OvsdbError):  # while the database is unreachable, keep the current targets
+                        await self._select_targets(local)
+                late = time.monotonic() - last_s > 2 * NORMAL_INTERVAL_S + IDLE_S
                 last_s = time.monotonic()
-                self._tell({port: self._found(port, late=late) for port in self._wanted})
-                await asyncio.sleep(min((hops.pause_s for _, hops in self._asked.values()), default=IDLE_S))
+                self._set_report({port: self._finding(port, late=late) for port in self._wanted})
+                await asyncio.sleep(min((hops.pause_s for _, hops in self._probers.values()), default=IDLE_S))
         finally:
-            for _, hops in self._asked.values():
+            for _, hops in self._probers.values():
                 hops.close()
 
-    async def _choose(self, there: Mapping[str, str]) -> None:
-        """Find out which workloads are next hops: those here, and those that were here."""
+    async def _select_targets(self, local: Mapping[str, str]) -> None:
+        """Determine which workloads are next hops, among those that are or were on this host."""
         vias, self._is_known = self._vias, True
-        ports = {*there, *self._wanted} if vias else set[str]()
+        ports = {*local, *self._wanted} if vias else set[str]()
         try:
             settings = await read_ports(self._client, ports, self._underlay_mtu) if ports else {}
         except OvsdbError:
             self._is_known = False
             raise
-        asked = {port: _target(one, vias) for port, one in settings.items() if isinstance(one, PortSettings)}
-        self._there = there
-        self._wanted = {port: target for port, target in asked.items() if target is not None}
-        for port, (interface, hops) in list(self._asked.items()):
-            if port not in self._wanted or there.get(port, interface) != interface:
+        targets = {port: _target(one, vias) for port, one in settings.items() if isinstance(one, PortSettings)}
+        self._local = local
+        self._wanted = {port: target for port, target in targets.items() if target is not None}
+        for port, (interface, hops) in list(self._probers.items()):
+            if port not in self._wanted or local.get(port, interface) != interface:
                 hops.close()
-                del self._asked[port]
+                del self._probers[port]
         for port, target in self._wanted.items():
-            if port in there and port not in self._asked:
-                self._asked[port] = (there[port], NextHops(there[port]))
-            if port in self._asked:
-                self._asked[port][1].want({port: target})
+            if port in local and port not in self._probers:
+                self._probers[port] = (local[port], NextHops(local[port]))
+            if port in self._probers:
+                self._probers[port][1].set_targets({port: target})
 
-    def _found(self, port: str, *, late: bool) -> Finding:
+    def _finding(self, port: str, *, late: bool) -> Finding:
         before = self.report.get(port, Finding())
-        if port in self._there:
+        if port in self._local:
             self._gone_s.pop(port, None)
-            hops = self._asked[port][1]
-            # Questions and answers pass no switch, so nothing of the switch excuses silence.
-            found = hops.tick(count_silence=not late, switch_turned_s=time.monotonic())[port]
-            # Nor does anything between them: unlike one outside, a workload that never answered is dead, too.
-            is_dead = found.state is State.UNKNOWN and hops.missed(port) >= TRIES_TO_LEAVE
+            hops = self._probers[port][1]
+            # Probes and replies do not pass through the switch, so its state cannot explain a missing reply.
+            found = hops.tick(count_misses=not late, switch_alive_s=time.monotonic())[port]
+            # For the same reason, a workload that has never replied counts as dead, unlike an external next hop.
+            is_dead = found.state is State.UNKNOWN and hops.missed(port) >= FAILURE_THRESHOLD
             return Finding(State.BAD, found.evidence) if is_dead else found
         gone_s = time.monotonic() - self._gone_s.setdefault(port, time.monotonic())
         if before.state is State.UNKNOWN or gone_s < GONE_S:
             return before
-        return Finding(State.BAD, "it has no interface any more")
+        return Finding(State.BAD, "its interface no longer exists")
 
-    def _tell(self, found: Mapping[str, Finding]) -> None:
+    def _set_report(self, found: Mapping[str, Finding]) -> None:
         if found != self.report:
             self.report = found
             self._chassis.news.set()
 
     def _interfaces(self) -> Mapping[str, str]:
-        """Return the interface of each port that is plugged in here, as far as it matters."""
+        """Return the interface of each port that is plugged in here; empty if there are no ECMP routes."""
         if not self._vias:
             return {}
         is_known = self._chassis.replica is not None and self._chassis.replica.synced
-        return self._chassis.workloads() if is_known else self._there
+        return self._chassis.workloads() if is_known else self._local
 
 
 def _target(has: PortSettings, vias: Collection[str]) -> Target | None:
-    """Return the address by which a workload is asked; None if it is no next hop."""
+    """Return the address to probe a workload at, or None if it is not a next hop."""
     own = [has.address.partition("/")[0], *([derived_address6(has.prefix6, has.mac)] if has.prefix6 else [])]
     return next((Target(address) for address in own if address in vias), None)

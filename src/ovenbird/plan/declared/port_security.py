@@ -1,7 +1,7 @@
-"""What port security lets a workload send from and receive for: its own addresses, and what is routed through it. Pure.
+"""The prefixes that port security must allow for a workload that is the next hop of a static route. Pure.
 
-A router's static route whose next hop is a workload leads to addresses that this workload forwards for. OVN's port
-security drops packets from them, and packets to them, unless they are listed (ovn-nb(5), `port_security`).
+Such a workload forwards traffic for the route's destination. OVN's port security drops packets from and to these
+addresses unless they are listed (ovn-nb(5), `port_security`).
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Network, IPv6Network
 
 from ovenbird.model.addresses import parse_address, parse_subnet
-from ovenbird.model.addresses6 import is_within, number6
+from ovenbird.model.addresses6 import address6_to_int, is_within
 from ovenbird.model.objects import Key, Network, Port, Route, Router
 from ovenbird.plan.declared.inventory import InventoryView
 
@@ -18,32 +18,32 @@ _LINK_LOCAL = IPv6Network("fe80::/10")
 
 
 def routed_prefixes(network: Network, own: Iterable[str], inventory: InventoryView) -> list[str]:
-    """Return the prefixes that a network's router sends to a port in it, which has these addresses."""
+    """Return the prefixes that a network's router routes to the port with the addresses `own`."""
     router = inventory.spec(Router, network.router)
     if router is None or not router.routes:
         return []
     hops = frozenset(own)
     found = dict.fromkeys(route.to for route in router.routes if route.via in hops)
-    return [prefix for to in found for prefix in _without_neighbours(to, network)]
+    return [prefix for to in found for prefix in _without_local_subnet(to, network)]
 
 
-def _without_neighbours(to: str, network: Network) -> list[str]:
-    """Return a prefix without the next hop's own network, which no router sends there.
+def _without_local_subnet(to: str, network: Network) -> list[str]:
+    """Return a prefix minus the next hop's own subnet, which a router never sends to that next hop.
 
-    A workload that a default route leads to must neither answer for its neighbours nor speak as their router.
+    Otherwise the next hop of a default route could impersonate its neighbors or their router.
     """
     if ":" in to:
         whole6 = IPv6Network(to)
-        beside = [_LINK_LOCAL, *([IPv6Network(network.cidr6)] if network.cidr6 else [])]
+        excluded = [_LINK_LOCAL, *([IPv6Network(network.cidr6)] if network.cidr6 else [])]
         parts6 = [whole6]
-        for each in beside:
+        for each in excluded:
             parts6 = [part for one in parts6 for part in (one.address_exclude(each) if each.subnet_of(one) else (one,))]
         return [str(part) for part in sorted(parts6)]
     whole, own = IPv4Network(to), IPv4Network(network.cidr)
     return [str(part) for part in sorted(whole.address_exclude(own))] if own.subnet_of(whole) else [to]
 
 
-def ports_on_the_way(routes: Iterable[Route], networks: Iterable[Key], view: InventoryView) -> Iterator[Key]:
+def next_hop_ports(routes: Iterable[Route], networks: Iterable[Key], view: InventoryView) -> Iterator[Key]:
     """Yield the ports in these networks that are next hops of these routes."""
     found = [(key, spec) for key in networks if (spec := view.spec(Network, key.name)) is not None]
     for route in routes:
@@ -52,7 +52,7 @@ def ports_on_the_way(routes: Iterable[Route], networks: Iterable[Key], view: Inv
                 number = parse_address(route.via)
                 owners = view.address_owners(key, number) if number in parse_subnet(network.cidr) else ()
             elif network.cidr6 and is_within(route.via, network.cidr6):
-                owners = view.mac_owners(_mac_behind(route.via))
+                owners = view.mac_owners(_mac_from_eui64(route.via))
             else:
                 continue
             for owner in owners:
@@ -60,7 +60,7 @@ def ports_on_the_way(routes: Iterable[Route], networks: Iterable[Key], view: Inv
                     yield from (owner, *(Key("Port", holder) for holder in port.holders))
 
 
-def _mac_behind(address: str) -> str:
-    """Return the MAC that an IPv6 address follows from (RFC 4291 appendix A)."""
-    octets = (number6(address) & 0xFFFFFFFFFFFFFFFF).to_bytes(8)
+def _mac_from_eui64(address: str) -> str:
+    """Return the MAC address from which an EUI-64 IPv6 address is derived (RFC 4291 appendix A)."""
+    octets = (address6_to_int(address) & 0xFFFFFFFFFFFFFFFF).to_bytes(8)
     return (bytes((octets[0] ^ 0x02,)) + octets[1:3] + octets[5:]).hex(":")

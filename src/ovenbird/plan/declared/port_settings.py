@@ -1,6 +1,6 @@
-"""What a workload must have on its interface to be a declared port, worked out from what is declared. Pure.
+"""Computes the interface settings that a workload needs for a declared port. Pure.
 
-A host's agent sets it, and controllers compare with it what an agent says that it has set.
+The agent applies these settings, and controllers compare them with the settings that the agent reports.
 """
 
 from __future__ import annotations
@@ -9,33 +9,33 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, fields
 from typing import Any, Self
 
-from ovenbird.model.addresses import gateway_of
+from ovenbird.model.addresses import gateway_address
 from ovenbird.model.objects import Declared, Key, Network, Port, Router
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.packet_sizes import CompileContext, network_mtu
+from ovenbird.plan.declared.mtu import CompileContext, network_mtu
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PortSettings:
-    """What the interface of a declared port has."""
+    """The interface settings of a declared port."""
 
     network: str
     mac: str
     address: str
-    """With the length of its prefix."""
+    """The IPv4 address with its prefix length."""
     gateway: str
-    """"" when the network has no router."""
+    """"" if the network has no router."""
     mtu: int
     prefix6: str
-    """Prefix of which the workload makes its IPv6 address; "" for none."""
+    """The prefix for the workload's SLAAC address, or ""."""
 
     def to_json(self) -> dict[str, Any]:
-        """Return it as agents tell and remember it."""
+        """Return the settings in the form that agents report and store."""
         return asdict(self)
 
     @classmethod
     def from_json(cls, stored: object) -> Self | None:
-        """Return what was told or remembered; None when it is not there, or not whole."""
+        """Parse reported or stored settings. Return None if they are absent or incomplete."""
         if not isinstance(stored, Mapping):
             return None
         known = {field.name: stored.get(field.name) for field in fields(cls)}
@@ -45,8 +45,8 @@ class PortSettings:
         return cls(mtu=mtu, **{name: str(text) for name, text in known.items()})
 
 
-def lacking(has: PortSettings, wanted: PortSettings) -> str:
-    """Return what an interface must take over to be as declared, in words; "" when there is nothing."""
+def describe_differences(has: PortSettings, wanted: PortSettings) -> str:
+    """Describe the settings that an interface must change to match the desired state, or return ""."""
     pairs = [
         ("the MAC address", has.mac, wanted.mac),
         ("the address", has.address, wanted.address),
@@ -54,25 +54,25 @@ def lacking(has: PortSettings, wanted: PortSettings) -> str:
         ("the MTU", has.mtu, wanted.mtu),
         ("the IPv6 prefix", has.prefix6 or "none", wanted.prefix6 or "none"),
     ]
-    return ", ".join(f"{what} {new} (it has {old})" for what, old, new in pairs if old != new)
+    return ", ".join(f"{what} {new} (currently {old})" for what, old, new in pairs if old != new)
 
 
 def settings_for(port: Declared, network: Declared, router: Router | None, underlay_mtu: int) -> PortSettings:
-    """Return the settings of a port; `network` is its Network, `router` that network's router as far as it is known."""
+    """Return the settings of a port, given its Network and, if known, that network's Router."""
     spec = network.spec
     assert isinstance(spec, Network)
     return PortSettings(
         network=network.name,
         mac=port.assigned.mac,
         address=f"{port.assigned.address}/{spec.cidr.partition('/')[2]}",
-        gateway=gateway_of(spec.cidr, spec.gateway) if spec.router else "",
+        gateway=gateway_address(spec.cidr, spec.gateway) if spec.router else "",
         mtu=network_mtu(spec, router, CompileContext(underlay_mtu=underlay_mtu)),
         prefix6=spec.cidr6 or "",
     )
 
 
 def declared_settings(port: str, view: InventoryView, underlay_mtu: int) -> PortSettings | None:
-    """Return the settings of a declared port; None when there is none, or no network for it."""
+    """Return the settings of a declared port, or None if the port or its network does not exist."""
     declared = view.get(Key("Port", port))
     if declared is None or not isinstance(declared.spec, Port) or not declared.assigned.address:
         return None

@@ -1,9 +1,8 @@
-"""From single answers to a state with hysteresis: what one measurement says after so many good and bad tries.
+"""Derives a measurement's state from individual probe results, with hysteresis. Pure.
 
-Pure: whoever measures feeds outcomes in. What never answered was never good, so its silence proves nothing: unknown.
-
-One unanswered try raises a doubt, and doubt is settled quickly: the next tries follow closely, until it has answered
-or is bad, and some more after that, so that what answers again at once is good again before anybody has acted.
+A target that has never replied stays unknown, because its silence proves nothing. After one missed probe, probing
+speeds up until the target replies or is declared down. A few more fast probes follow, so a target that returns
+immediately is healthy again before any router moves.
 """
 
 from __future__ import annotations
@@ -12,50 +11,50 @@ from dataclasses import dataclass
 
 from ovenbird.model.facts import State
 
-TRIES_TO_LEAVE = 5
-TRIES_TO_RETURN = 3
-USUAL_S = 0.15
-CLOSE_S = 0.05
-SLOW_S = 1.05
-"""Times between tries: of what answers; of what is in doubt; of what is silent."""
-CLOSE_TRIES_WHEN_BAD = 6
+FAILURE_THRESHOLD = 5
+SUCCESS_THRESHOLD = 3
+NORMAL_INTERVAL_S = 0.15
+FAST_INTERVAL_S = 0.05
+SLOW_INTERVAL_S = 1.05
+"""The probe intervals for a target that replies, for a suspect one, and for one that is down or unknown."""
+FAST_PROBES_AFTER_FAILURE = 6
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Probing:
-    """A row of tries of the same kind."""
+class ProbeState:
+    """The state of a series of probes to one target."""
 
     state: State = State.UNKNOWN
     missed: int = 0
-    """In a row."""
+    """Consecutive missed probes."""
     answered: int = 0
-    """In a row."""
+    """Consecutive replies."""
     tries: int = 0
-    """Since it became what it is."""
+    """Probes since the last state change."""
 
     @property
     def pause_s(self) -> float:
-        """Time from one try to the next, seconds: also how long the answer to a try is waited for."""
+        """The seconds until the next probe, which is also the reply timeout."""
         match self.state:
             case State.OK:
-                return CLOSE_S if self.missed else USUAL_S
+                return FAST_INTERVAL_S if self.missed else NORMAL_INTERVAL_S
             case State.BAD:
-                return CLOSE_S if self.tries < CLOSE_TRIES_WHEN_BAD else SLOW_S
+                return FAST_INTERVAL_S if self.tries < FAST_PROBES_AFTER_FAILURE else SLOW_INTERVAL_S
             case _:
-                return SLOW_S
+                return SLOW_INTERVAL_S
 
-    def heard(self) -> Probing:
-        """Return what is known after an answer."""
+    def after_reply(self) -> ProbeState:
+        """Return the state after a reply."""
         answered = self.answered + 1
-        good = self.state is not State.BAD or answered >= TRIES_TO_RETURN
-        return self._after(State.OK if good else State.BAD, missed=0, answered=answered)
+        is_up = self.state is not State.BAD or answered >= SUCCESS_THRESHOLD
+        return self._after(State.OK if is_up else State.BAD, missed=0, answered=answered)
 
-    def silence(self) -> Probing:
-        """Return what is known after a try without an answer."""
+    def after_timeout(self) -> ProbeState:
+        """Return the state after a missed probe."""
         missed = self.missed + 1
-        bad = self.state is State.OK and missed >= TRIES_TO_LEAVE
+        bad = self.state is State.OK and missed >= FAILURE_THRESHOLD
         return self._after(State.BAD if bad else self.state, missed=missed, answered=0)
 
-    def _after(self, state: State, *, missed: int, answered: int) -> Probing:
+    def _after(self, state: State, *, missed: int, answered: int) -> ProbeState:
         tries = self.tries + 1 if state is self.state else 0
-        return Probing(state=state, missed=missed, answered=answered, tries=tries)
+        return ProbeState(state=state, missed=missed, answered=answered, tries=tries)

@@ -1,29 +1,32 @@
-"""Rows of a load balancer: one Load_Balancer in the group of its router.
+"""Rows of a load balancer: one Load_Balancer in its router's Load_Balancer_Group.
 
-The group hangs on the router, whose active gateway balances what comes from outside, and on the switches of all its
-networks, which balance for their own workloads where these run (`compile_router.py`, `compile_network.py`). So a new
-network needs no change of any load balancer, and a load balancer none of any network.
+The group is attached to the router, whose active gateway balances external traffic. It is also attached to the switches
+of all the router's networks, which balance their workloads' traffic on the client's host (`router.py`, `network.py`).
+Adding a network therefore changes no load balancer, and vice versa.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
-from ovenbird.model.addresses6 import address_beside
+from ovenbird.model.addresses6 import embed_ipv4
 from ovenbird.model.cluster import bracketed
 from ovenbird.model.objects import BalancedPort, Declared, Key, LoadBalancer, Network, Port
 from ovenbird.model.targets import Listener, TargetView
 from ovenbird.plan.declared import names
-from ovenbird.plan.declared.index_terms import asking_addresses, target_ports
+from ovenbird.plan.declared.index_terms import probe_sources, target_ports
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.reach import router_between
+from ovenbird.plan.declared.reachability import router_between
 from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
 from ovenbird.plan.northbound.pinning import load_balancer_pins, target_address
 
-_SAME_CLIENT = frozenset(("ip_src", "ip_dst"))
-_SAME_CLIENT6 = frozenset(("ipv6_src", "ipv6_dst"))
-"""Fields to choose the target by. `options:affinity_timeout` keeps clients together too, but OVN 23.03 loses the first
-packet of each client for it (measured), and what it learnt is lost with the gateway."""
+_AFFINITY_FIELDS = frozenset(("ip_src", "ip_dst"))
+_AFFINITY_FIELDS6 = frozenset(("ipv6_src", "ipv6_dst"))
+"""The selection fields for client affinity.
+
+`options:affinity_timeout` also provides affinity, but with it OVN 23.03 loses the first packet of each client
+(measured), and the learned state is lost in a failover.
+"""
 
 
 def router_and_listeners(
@@ -59,11 +62,11 @@ def load_balancer_rows(declared: Declared, spec: LoadBalancer, inventory: Invent
                 "name": declared.name,
                 "vips": vips,
                 "protocol": spec.protocol,
-                "selection_fields": _chosen_by(spec),
-                # A UDP client that goes on sending never notices that its target was taken away: its conntrack entry
-                # must be flushed. A TCP connection may come to its end on the target that it began with.
+                "selection_fields": _selection_fields(spec),
+                # A UDP client that keeps sending never notices that its target was removed, so its conntrack entry must
+                # be flushed. A TCP connection may finish on its original target.
                 "options": {"ct_flush": "true"} if spec.protocol == "udp" else {},
-                **({"ip_port_mappings": _asked(declared, spec, inventory)} if checks else {}),
+                **({"ip_port_mappings": _ip_port_mappings(declared, spec, inventory)} if checks else {}),
                 "external_ids": {OWNER: str(declared.key)},
             },
             declared.key,
@@ -74,14 +77,14 @@ def load_balancer_rows(declared: Declared, spec: LoadBalancer, inventory: Invent
     )
 
 
-def _chosen_by(spec: LoadBalancer) -> frozenset[str]:
+def _selection_fields(spec: LoadBalancer) -> frozenset[str]:
     if spec.affinity != "client":
         return frozenset()
-    return _SAME_CLIENT | _SAME_CLIENT6 if spec.address6 else _SAME_CLIENT
+    return _AFFINITY_FIELDS | _AFFINITY_FIELDS6 if spec.address6 else _AFFINITY_FIELDS
 
 
 def _health_checks(declared: Declared, spec: LoadBalancer, parent: str, vips: Iterable[str]) -> list[NbRow]:
-    """Return what has the targets of each outside address and port asked."""
+    """Return a health check row for each external address and port."""
     check = spec.health_check
     if check is None:
         return []
@@ -103,25 +106,25 @@ def _health_checks(declared: Declared, spec: LoadBalancer, parent: str, vips: It
     ]
 
 
-def _asked(declared: Declared, spec: LoadBalancer, inventory: InventoryView) -> dict[str, str]:
-    """Return, per address of a target, its port and the address that it is asked from."""
-    asking, found = asking_addresses(declared), {}
+def _ip_port_mappings(declared: Declared, spec: LoadBalancer, inventory: InventoryView) -> dict[str, str]:
+    """Map each target's address to its logical port and the health check source address."""
+    sources, found = probe_sources(declared), {}
     for name in target_ports(spec):
         port = inventory.get(Key("Port", name))
         name_of_network = port.spec.network if port and isinstance(port.spec, Port) else ""
-        network, source = inventory.spec(Network, name_of_network), asking.get(name_of_network)
+        network, source = inventory.spec(Network, name_of_network), sources.get(name_of_network)
         if port is None or network is None or not source:
             continue
         found[port.assigned.address] = f"{name}:{source}"
         if spec.address6 and network.cidr6 and (address6 := target_address(port, inventory, ipv6=True)):
-            found[f"[{address6}]"] = f"{name}:[{address_beside(network.cidr6, source)}]"
+            found[f"[{address6}]"] = f"{name}:[{embed_ipv4(network.cidr6, source)}]"
     return found
 
 
 def _backends(
     listener: BalancedPort, external: str, router: str, inventory: InventoryView, *, ipv6: bool
 ) -> tuple[TargetView, ...]:
-    """Return the targets in the order in which they are declared."""
+    """Return the targets in declaration order."""
     found = []
     for target in listener.targets:
         port = inventory.get(Key("Port", target.port))

@@ -1,22 +1,22 @@
-"""Which keys of NB's maps are ours. All others are other people's, in rows of ours too: they stay as they are.
+"""Defines which keys of NB map columns Ovenbird owns. All other keys are preserved, even in Ovenbird's own rows.
 
-A key of OURS says what is declared: it is kept so, and goes when it is no longer wanted. A key of DEFAULTS is written
-where nobody has set it; whoever sets another value wants that one.
-A map that is in neither table is ours as a whole: what it maps is itself declared (a load balancer's `vips`).
+A key in OWNED_KEYS reflects the desired state: it is reconciled, and removed when no longer needed. A key in DEFAULTS
+is written only if it is unset, so an operator can override it. A map that is in neither table is owned entirely,
+because its keys are themselves declared (such as a load balancer's `vips`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 
-from ovenbird.plan.northbound.gateway_router import FORGETS, ON_SHARED_SWITCH
-from ovenbird.plan.northbound.network import ADVERTISED_EVERY_S, DHCP_LEASE_S
+from ovenbird.plan.northbound.gateway_router import MAC_BINDING_AGING, SHARED_SWITCH_OPTIONS
+from ovenbird.plan.northbound.network import DHCP_LEASE_S, RA_MAX_INTERVAL_S
 
 IDS = "external_ids"
 PREFIX = "ovenbird-"
-"""Of our keys in every row's external_ids."""
+"""The prefix of Ovenbird's keys in the external_ids of every row."""
 
-OURS: Mapping[tuple[str, str], frozenset[str]] = {
+OWNED_KEYS: Mapping[tuple[str, str], frozenset[str]] = {
     ("Logical_Router", "options"): frozenset({"chassis"}),
     ("Logical_Router_Port", "options"): frozenset({"gateway_mtu", "redirect-type"}),
     ("Logical_Router_Port", "ipv6_ra_configs"): frozenset({"address_mode", "send_periodic", "mtu", "rdnss"}),
@@ -39,22 +39,22 @@ OURS: Mapping[tuple[str, str], frozenset[str]] = {
 }
 
 DEFAULTS: Mapping[tuple[str, str], Mapping[str, str]] = {
-    ("Logical_Router", "options"): {**ON_SHARED_SWITCH, **FORGETS},
-    ("Logical_Router_Port", "ipv6_ra_configs"): {"max_interval": ADVERTISED_EVERY_S},
+    ("Logical_Router", "options"): {**SHARED_SWITCH_OPTIONS, **MAC_BINDING_AGING},
+    ("Logical_Router_Port", "ipv6_ra_configs"): {"max_interval": RA_MAX_INTERVAL_S},
     ("DHCP_Options", "options"): {"lease_time": str(DHCP_LEASE_S)},
 }
 
 
 def merged(table: str, column: str, wanted: Mapping[str, str], have: Mapping[str, str]) -> Mapping[str, str]:
-    """Return what a map should hold: what is wanted, and what others have put there."""
+    """Return the desired keys of a map merged with the keys that other clients have set."""
     place = (table, column)
-    if column != IDS and place not in OURS:
+    if column != IDS and place not in OWNED_KEYS:
         return wanted
     defaults = DEFAULTS.get(place, {})
 
     def is_theirs(key: str, value: str) -> bool:
         if column == IDS:
             return not key.startswith(PREFIX)
-        return key not in OURS[place] and defaults.get(key) != value
+        return key not in OWNED_KEYS[place] and defaults.get(key) != value
 
     return {**wanted, **{key: value for key, value in have.items() if is_theirs(key, value)}}

@@ -1,4 +1,4 @@
-"""Which pings show whether workloads reach each other and the outside: few, over all networks, hosts and addresses."""
+"""Selects a small set of connectivity probes that covers all networks, hosts and types of address."""
 
 from __future__ import annotations
 
@@ -10,20 +10,20 @@ from itertools import chain, zip_longest
 from ovenbird.model.addresses6 import is_link_local
 from ovenbird.model.objects import ExternalNetwork, FloatingIP, Key, Network, Port, Router
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.packet_sizes import CompileContext, network_mtu
-from ovenbird.plan.northbound.further import default_network
+from ovenbird.plan.declared.mtu import CompileContext, network_mtu
+from ovenbird.plan.northbound.multi_external import default_network
 from ovenbird.plan.northbound.pinning import target_address
-from ovenbird.plan.packet.ends import End
-from ovenbird.plan.packet.flow import Flow, Protocol, Stop, flow_of
+from ovenbird.plan.packet.endpoints import Endpoint
+from ovenbird.plan.packet.flow import DropReason, Flow, Protocol, flow_of
 
-MOST_WORKLOADS = 30
-"""That ping; of more, some of every network on every host."""
-SMALL = 84
-"""Size of what ping(8) sends."""
-OPENING, OPENING6 = 40, 60
-"""Size of what begins a connection of TCP."""
+MAX_WORKLOADS = 30
+"""Maximum number of workloads that send probes. Above that, each network on each host is sampled."""
+DEFAULT_PING_BYTES = 84
+"""The packet size that ping(8) uses by default."""
+SYN_BYTES, SYN6_BYTES = 40, 60
+"""The size of a TCP SYN packet over IPv4 and IPv6."""
 _LOCAL = IPv6Network("fc00::/7")
-"""Unique local addresses: nobody outside leads back to them."""
+"""Unique local addresses, to which external networks have no return route."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -31,26 +31,26 @@ class Ping:
     """One ping that should be answered."""
 
     about: str
-    """What it shows: network, router, outside, floating IP, or named."""
-    source: End
-    target: End
+    """What the ping tests: network, router, outside, floating IP, or named."""
+    source: Endpoint
+    target: Endpoint
     host: str
     """Host of the source."""
     mtu: int
-    """Size of the greatest packet that should pass; of datagrams, which are short, 0."""
+    """The largest packet size that should pass; 0 for UDP probes, which are short."""
     flow: Flow
     receiver: str = ""
-    """Port of the workload that gets it, if it is one."""
+    """The Port of the receiver, if it is a workload."""
 
 
-def chosen(places: Mapping[str, str], view: InventoryView) -> list[str]:
-    """Return the ports that ping: one of each network on each host, then a second one, and so on."""
+def sample_ports(places: Mapping[str, str], view: InventoryView) -> list[str]:
+    """Select the ports that send probes: one per network and host, then a second one, and so on."""
     groups: dict[tuple[str, str], list[str]] = {}
     for port, host in sorted(places.items()):
         if spec := view.spec(Port, port):
             groups.setdefault((spec.network, host), []).append(port)
     turns = zip_longest(*(groups[key] for key in sorted(groups)))
-    return [port for port in chain.from_iterable(turns) if port is not None][:MOST_WORKLOADS]
+    return [port for port in chain.from_iterable(turns) if port is not None][:MAX_WORKLOADS]
 
 
 def pings_of(
@@ -60,9 +60,9 @@ def pings_of(
     context: CompileContext,
     protocol: Protocol = Protocol(),  # noqa: B008 - it is frozen
 ) -> list[Ping]:
-    """Return the pings of these ports, by both families; `places` says which host each attached port is on.
+    """Return the IPv4 and IPv6 probes of these ports. `places` maps each attached port to its host.
 
-    With TCP and UDP it is other workloads that are asked: routers outside need not answer.
+    TCP and UDP probes go only to other workloads, because upstream routers need not answer them.
     """
     found = []
     for port in ports:
@@ -77,21 +77,21 @@ def pings_of(
 
 def ping_to(
     port: str,
-    target: End,
+    target: Endpoint,
     about: str,
     places: Mapping[str, str],
     view: InventoryView,
     context: CompileContext,
     protocol: Protocol,
-) -> Ping | Stop:
-    """Return one port's ping of somebody, or why there cannot be one."""
-    source = End(Key("Port", port))
+) -> Ping | DropReason:
+    """Return the probe from a port to a target, or the reason why it cannot be sent."""
+    source = Endpoint(Key("Port", port))
     flow = flow_of(source, target, protocol, view)
-    if isinstance(flow, Stop):
+    if isinstance(flow, DropReason):
         return flow
     mtu = min(_mtu(port, view, context), _mtu_of(target, port, view, context))
     if protocol.port:
-        mtu = 0 if protocol.name == "udp" else OPENING6 if ":" in target.address else OPENING
+        mtu = 0 if protocol.name == "udp" else SYN6_BYTES if ":" in target.address else SYN_BYTES
     return Ping(
         about=about,
         source=source,
@@ -105,13 +105,13 @@ def ping_to(
 
 def _targets(
     port: str, others: Sequence[str], places: Mapping[str, str], view: InventoryView, *, ipv6: bool
-) -> Iterator[tuple[str, End]]:
-    """Yield whom a port pings: a neighbor, somebody behind its router, the upstream router, and a floating IP."""
+) -> Iterator[tuple[str, Endpoint]]:
+    """Yield a port's targets: a neighbor, a port behind the same router, the upstream router, and a floating IP."""
     spec = view.spec(Port, port)
     network = view.spec(Network, spec.network) if spec else None
     if spec is None or network is None or not (own := _address(port, view, ipv6=ipv6)):
         return
-    elsewhere = sorted(others, key=lambda other: places[other] == places[port])  # first those on other hosts
+    elsewhere = sorted(others, key=lambda other: places[other] == places[port])  # prefer other hosts
     networks = {
         other: found.network
         for other in elsewhere
@@ -119,7 +119,7 @@ def _targets(
     }
     near = next((other for other, name in networks.items() if name == spec.network), None)
     if near:
-        yield "network", End(Key("Port", near), _address(near, view, ipv6=ipv6))
+        yield "network", Endpoint(Key("Port", near), _address(near, view, ipv6=ipv6))
     if network.router is None:
         return
     behind = [
@@ -127,19 +127,21 @@ def _targets(
     ]
     routed = next((other for other in behind if networks[other] != spec.network), None)
     if routed:
-        yield "router", End(Key("Port", routed), _address(routed, view, ipv6=ipv6))
+        yield "router", Endpoint(Key("Port", routed), _address(routed, view, ipv6=ipv6))
     router = view.spec(Router, network.router)
-    way_out = default_network(router, view, ipv6=ipv6) if router else None
+    default_external = default_network(router, view, ipv6=ipv6) if router else None
     own_fips: list[str | None] = [each.network for _, each in _floating_ips(port, view, ipv6=ipv6)]
     is_translated = bool(own_fips) or any(
-        leg.snat6 if ipv6 else leg.snat for leg in (router.externals if router else ()) if leg.network == way_out
+        gateway_port.snat6 if ipv6 else gateway_port.snat
+        for gateway_port in (router.externals if router else ())
+        if gateway_port.network == default_external
     )
-    if upstream := _upstream(own, way_out, view, is_translated=is_translated):
-        yield "outside", End(None, upstream)
+    if upstream := _upstream(own, default_external, view, is_translated=is_translated):
+        yield "outside", Endpoint(None, upstream)
     if not is_translated:
-        return  # a workload behind the same router would answer from its own address, which no program takes
-    # Who has a floating IP leaves by its network, and only what is there is reached without routers outside.
-    reached = set(own_fips) or {way_out}
+        return  # the target would reply from its internal address, which no client accepts
+    # A port with a floating IP leaves through that IP's network. Only addresses there need no upstream router.
+    reached = set(own_fips) or {default_external}
     leading = (
         end for other in behind for end, each in _floating_ips(other, view, ipv6=ipv6) if each.network in reached
     )
@@ -147,9 +149,9 @@ def _targets(
         yield "floating IP", floating
 
 
-def _upstream(own: str, way_out: str | None, view: InventoryView, *, is_translated: bool) -> str:
-    """Return the address of the upstream router, "" if none is known that could answer this sender."""
-    external = view.spec(ExternalNetwork, way_out)
+def _upstream(own: str, default_external: str | None, view: InventoryView, *, is_translated: bool) -> str:
+    """Return the upstream router's address, or "" if none is known that could reply to this sender."""
+    external = view.spec(ExternalNetwork, default_external)
     if external is None or ":" not in own:
         return external.gateway or "" if external else ""
     upstream = external.gateway6 or ""
@@ -159,14 +161,14 @@ def _upstream(own: str, way_out: str | None, view: InventoryView, *, is_translat
     return upstream if is_known or IPv6Address(upstream) in _LOCAL else ""
 
 
-def _floating_ips(port: str, view: InventoryView, *, ipv6: bool) -> Iterator[tuple[End, FloatingIP]]:
-    """Yield the floating IPs that lead to a port."""
+def _floating_ips(port: str, view: InventoryView, *, ipv6: bool) -> Iterator[tuple[Endpoint, FloatingIP]]:
+    """Yield the floating IPs of a port."""
     for user in sorted(view.users(Key("Port", port))):
         found = view.get(user)
         if found is not None and isinstance(found.spec, FloatingIP):
             address = found.spec.address6 if ipv6 else found.assigned.address
             if address:
-                yield End(user, address), found.spec
+                yield Endpoint(user, address), found.spec
 
 
 def _address(port: str, view: InventoryView, *, ipv6: bool) -> str:
@@ -174,8 +176,8 @@ def _address(port: str, view: InventoryView, *, ipv6: bool) -> str:
     return target_address(declared, view, ipv6=ipv6) if declared else ""
 
 
-def _receiver(target: End, view: InventoryView) -> str:
-    """Return the port that packets to somebody come to, "" if it is not known to be a certain one."""
+def _receiver(target: Endpoint, view: InventoryView) -> str:
+    """Return the port that receives packets for a target, or "" if it is not one specific port."""
     declared = view.get(target.key) if target.key is not None else None
     match declared.spec if declared else None:
         case FloatingIP(port=port):
@@ -188,15 +190,15 @@ def _receiver(target: End, view: InventoryView) -> str:
 def _mtu(port: str, view: InventoryView, context: CompileContext) -> int:
     spec = view.spec(Port, port)
     network = view.spec(Network, spec.network) if spec else None
-    return network_mtu(network, view.spec(Router, network.router), context) if network else SMALL
+    return network_mtu(network, view.spec(Router, network.router), context) if network else DEFAULT_PING_BYTES
 
 
-def _mtu_of(target: End, port: str, view: InventoryView, context: CompileContext) -> int:
-    """Return what a target takes: a workload by its network, others by the external network on the way from a port."""
+def _mtu_of(target: Endpoint, port: str, view: InventoryView, context: CompileContext) -> int:
+    """Return the MTU of a target: that of a workload's network, otherwise that of the source's external network."""
     if receiver := _receiver(target, view):
         return _mtu(receiver, view, context)
     spec = view.spec(Port, port)
     network = view.spec(Network, spec.network) if spec else None
     router = view.spec(Router, network.router) if network else None
     external = view.spec(ExternalNetwork, default_network(router, view, ipv6=":" in target.address)) if router else None
-    return external.mtu if external else SMALL
+    return external.mtu if external else DEFAULT_PING_BYTES

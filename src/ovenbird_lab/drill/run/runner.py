@@ -1,8 +1,7 @@
-"""Runs one drill on a lab: testbed, load, faults by the script, return, and the record of all of it.
+"""Runs one drill on a lab: sets up the testbed, starts the load, injects the faults, and waits for recovery.
 
-The runner decides nothing about the outcome: it records, and `judge` concludes. Nothing may stay broken when it ends,
-however it ends: faults are in the lab's state file with a time limit, and every run first heals what an earlier one
-left behind.
+The runner only records; `judge` decides the outcome. No fault may remain however a run ends: faults are stored in the
+lab's state file with a time limit, and every run first heals the leftovers of earlier runs.
 """
 
 from __future__ import annotations
@@ -18,23 +17,23 @@ from typing import Any
 
 from ovenbird.model.cluster import Role
 from ovenbird.model.errors import OvenbirdError, Refused
-from ovenbird.process import precedence
+from ovenbird.process import cpu_priority
 from ovenbird_lab.drill.catalogue.script import Detector, Drill
 from ovenbird_lab.drill.load import modes, sessions
 from ovenbird_lab.drill.load import testbed as testbeds
-from ovenbird_lab.drill.load.bearable import begin
+from ovenbird_lab.drill.load.adaptive_rate import start_load
 from ovenbird_lab.drill.load.load import Load, Stream
 from ovenbird_lab.drill.load.many_routers import more_routers
 from ovenbird_lab.drill.load.testbed import Api
 from ovenbird_lab.drill.record.commits import commits
-from ovenbird_lab.drill.record.forbidden import tried
+from ovenbird_lab.drill.record.forbidden import split_forbidden
 from ovenbird_lab.drill.record.record import LOAD_STARTED, LOAD_STOPPED, Final, Meta, RunRecord
 from ovenbird_lab.drill.run.baseline import Baseline
 from ovenbird_lab.drill.run.final import collect_final
 from ovenbird_lab.drill.run.phases import Phases
 from ovenbird_lab.drill.run.script_run import Progress, ScriptRun
 from ovenbird_lab.drill.run.setup import Setup
-from ovenbird_lab.drill.run.switch_queues import kept_deep
+from ovenbird_lab.drill.run.switch_queues import enlarged_queues
 from ovenbird_lab.drill.watch.observers import Observers
 from ovenbird_lab.drill.watch.queue_drops import queue_drops, since
 from ovenbird_lab.drill.watch.status_watch import status_sampled
@@ -42,11 +41,11 @@ from ovenbird_lab.lab import faults as lab_faults
 from ovenbird_lab.lab.lab import Lab
 
 WARM_UP_S = 1.5
-"""Load before the fault: what the noise and the floor are taken from. A random phase of up to a second comes on top."""
-LONGEST_CALM_S, CALM_EVERY_S = 65.0, 1.0
-"""How long hosts may take to calm down: an agent remembers for a minute how busy its host was."""
+"""Duration of the load before the fault, used to measure noise and delivery. A random delay of up to 1 s is added."""
+BFD_WAIT_S, BFD_POLL_S = 65.0, 1.0
+"""How long to wait for normal BFD timers. An agent remembers CPU pressure on its host for one minute."""
 ELECTION_JITTER_MS = 1000
-"""ovsdb-server waits up to this much longer than its election timer before it stands (ovsdb-server(1))."""
+"""ovsdb-server adds a random delay of up to this much to its election timer (ovsdb-server(1))."""
 
 
 async def run(
@@ -59,10 +58,10 @@ async def run(
     progress: Progress,
     setup: Setup | None = None,
 ) -> RunRecord:
-    """Run a drill once and return its record. Raises `Refused` when the lab cannot carry it.
+    """Run a drill once and return its record. Raises `Refused` if the lab does not meet its requirements.
 
-    `same_timers`: a baseline keeps the cluster's BFD timers.
-    `setup`: a testbed that stands already and stays; without one, one is set up and removed for this run alone.
+    With `same_timers`, a baseline run keeps the cluster's BFD timers. `setup` is an existing testbed, which is kept;
+    without it, a testbed is created and removed for this run.
     """
     require(lab, drill, baseline)
     chosen = random.randrange(2**31) if seed is None else seed
@@ -70,8 +69,8 @@ async def run(
     stock = Baseline(lab, same_timers=same_timers) if baseline else None
     own = setup or Setup(lab, progress)
     try:
-        with precedence.behind_all():
-            record = await _on(own, drill, chosen, stock, progress)
+        with cpu_priority.low_priority():
+            record = await _run_on_testbed(own, drill, chosen, stock, progress)
         if setup is None:
             record = replace(record, final=replace(record.final, residue=await own.close()))
         return record
@@ -82,14 +81,16 @@ async def run(
                 await own.close()
 
 
-async def _on(setup: Setup, drill: Drill, seed: int, stock: Baseline | None, progress: Progress) -> RunRecord:
-    """Run a drill on a lab that is set up, and leave that as it was."""
+async def _run_on_testbed(
+    setup: Setup, drill: Drill, seed: int, stock: Baseline | None, progress: Progress
+) -> RunRecord:
+    """Run a drill on the testbed of `setup`, and leave the testbed as it was."""
     phases = Phases()
-    await setup.begin(phases, forgetful=drill.expect.moves, idle=drill.is_idle)
+    await setup.begin(phases, fresh_controller=drill.expect.moves, idle=drill.is_idle)
     async with _streams(setup, drill, phases, stock is not None) as streams:
         if stock:
-            return await _stock(setup, drill, seed, stock, streams, phases, progress)
-        record = await _measured(setup, drill, seed, phases, None, streams, progress)
+            return await _run_baseline(setup, drill, seed, stock, streams, phases, progress)
+        record = await _measure(setup, drill, seed, phases, None, streams, progress)
     left = await setup.end(phases)
     meta = replace(record.meta, phases_s=phases.rounded())
     return replace(record, meta=meta, final=replace(record.final, residue=left))
@@ -97,10 +98,10 @@ async def _on(setup: Setup, drill: Drill, seed: int, stock: Baseline | None, pro
 
 @contextlib.asynccontextmanager
 async def _streams(setup: Setup, drill: Drill, phases: Phases, baseline: bool) -> AsyncIterator[tuple[Stream, ...]]:
-    """Provide the drill's streams, and what they need beside the testbed for as long."""
-    api, testbed = setup.api, setup.standing
+    """Yield the drill's streams, and keep the additional objects that they need until exit."""
+    api, testbed = setup.api, setup.current_testbed
     try:
-        with phases.of("set the stage"):
+        with phases.measure("set the stage"):
             if drill.has_sessions:
                 streams = await asyncio.to_thread(sessions.prepare, setup.lab, api, testbed)
             else:
@@ -110,13 +111,13 @@ async def _streams(setup: Setup, drill: Drill, phases: Phases, baseline: bool) -
         yield (*streams, *testbeds.forbidden(testbed))
     finally:
         if drill.mode and not baseline:
-            await asyncio.to_thread(modes.strike, setup.lab, api)
+            await asyncio.to_thread(modes.tear_down, setup.lab, api)
         if drill.has_sessions:
             with contextlib.suppress(OvenbirdError):
-                await asyncio.to_thread(sessions.strike, setup.lab, api)
+                await asyncio.to_thread(sessions.tear_down, setup.lab, api)
 
 
-async def _stock(
+async def _run_baseline(
     setup: Setup,
     drill: Drill,
     seed: int,
@@ -125,21 +126,21 @@ async def _stock(
     phases: Phases,
     progress: Progress,
 ) -> RunRecord:
-    """Run a drill on stock OVN: our agents are away meanwhile, whatever happens."""
+    """Run a drill on stock OVN. The agents are stopped during the run and restarted even after an error."""
     try:
-        with phases.of("end our agents"):
+        with phases.measure("end our agents"):
             await asyncio.to_thread(stock.begin)
-        record = await _measured(setup, drill, seed, phases, stock, streams, progress)
+        record = await _measure(setup, drill, seed, phases, stock, streams, progress)
     finally:
-        with phases.of("start our agents"):
+        with phases.measure("start our agents"):
             await asyncio.to_thread(lab_faults.heal, setup.lab)
             await asyncio.to_thread(stock.end)
-            await setup.healthy()
+            await setup.wait_healthy()
     return replace(record, meta=replace(record.meta, phases_s=phases.rounded()))
 
 
 def require(lab: Lab, drill: Drill, baseline: bool = False) -> None:
-    """Raise `Refused` unless the lab has what the drill needs and this machine can inject its faults."""
+    """Raise `Refused` unless the lab meets the drill's requirements and the drill supports the requested baseline."""
     hosts = lab.spec.cluster().hosts
     wanted = {
         Role.CENTRAL: drill.needs.centrals,
@@ -150,26 +151,26 @@ def require(lab: Lab, drill: Drill, baseline: bool = False) -> None:
         have = sum(role in host.roles for host in hosts)
         if have < count:
             raise Refused(
-                f"{drill.name} needs {count} {role.value} nodes, the lab has {have}",
+                f"{drill.name} requires {count} {role.value} nodes, but the lab has {have}",
                 code="lab_too_small",
                 subject=lab.name,
             )
-    if drill.needs.has_backups and not lab.spec.has_backups:
+    if drill.needs.active_backup and not lab.spec.is_active_backup:
         raise Refused(
-            f"{drill.name} needs active-backup databases, the lab has a RAFT cluster",
+            f"{drill.name} requires active-backup databases, but the lab uses Raft",
             code="other_databases",
             subject=lab.name,
-            hint="`ovenbird lab up --name pair --databases active-backup` makes such a lab",
+            hint="create such a lab with `ovenbird lab up --name pair --databases active-backup`",
         )
     if baseline and not drill.has_baseline:
         raise Refused(
-            f"{drill.name} has no baseline: stock OVN lacks what it breaks, or could show no other figure",
+            f"{drill.name} has no baseline: stock OVN lacks the failing component or would give the same result",
             code="no_baseline",
         )
 
 
-class _Beside(contextlib.ExitStack):
-    """What is declared for one run only."""
+class _RunResources(contextlib.ExitStack):
+    """An exit stack for the objects of a single run. It closes in a thread."""
 
     async def __aenter__(self) -> contextlib.ExitStack:
         return self
@@ -178,7 +179,7 @@ class _Beside(contextlib.ExitStack):
         await asyncio.to_thread(self.close)
 
 
-async def _measured(
+async def _measure(
     setup: Setup,
     drill: Drill,
     seed: int,
@@ -187,15 +188,17 @@ async def _measured(
     streams: tuple[Stream, ...],
     progress: Progress,
 ) -> RunRecord:
-    """Load the testbed, run the drill's script, and collect everything while the testbed still stands."""
-    lab, api, testbed = setup.lab, setup.api, setup.standing
+    """Start the load, run the drill's script, and collect the results before the testbed is removed."""
+    lab, api, testbed = setup.lab, setup.api, setup.current_testbed
     started_ns = time.time_ns()
-    async with _Beside() as stack, Observers(lab, testbed) as observers:
-        play = ScriptRun(lab, api, drill, random.Random(seed), progress, testbed, observers, is_stock=stock is not None)
+    async with _RunResources() as stack, Observers(lab, testbed) as observers:
+        script = ScriptRun(
+            lab, api, drill, random.Random(seed), progress, testbed, observers, is_stock=stock is not None
+        )
         more = await asyncio.to_thread(stack.enter_context, more_routers(api, testbed, drill.more_routers))
-        if drill.waits_for_calm and stock is None:
-            with phases.of("calm down"):
-                await calm(api, lab.spec.cluster().bfd.detect_ms)
+        if drill.waits_for_normal_bfd and stock is None:
+            with phases.measure("calm down"):
+                await wait_for_normal_bfd(api, lab.spec.cluster().bfd.detect_ms)
         limit_ms = stock.detect_limit_ms if stock else detect_limit_ms(lab, drill, await _status(api))
         writes_per_s = 0.0 if stock else drill.writes_per_s
 
@@ -203,17 +206,20 @@ async def _measured(
             return Load(lab, (*streams, *more), writes_per_s, interval_ms=spacing_ms)
 
         with contextlib.ExitStack() as loads:
-            with phases.of("warm up"):
-                load, silent = await asyncio.to_thread(begin, loads, load_of, drill.spacing_ms, progress)
-            async with kept_deep(lab), contextlib.nullcontext() if stock else status_sampled(load, api, play.events):
-                meta = await _script_run(play, silent, phases)
-            with phases.of("stop the load"):
+            with phases.measure("warm up"):
+                load, silent = await asyncio.to_thread(start_load, loads, load_of, drill.spacing_ms, progress)
+            async with (
+                enlarged_queues(lab),
+                contextlib.nullcontext() if stock else status_sampled(load, api, script.events),
+            ):
+                meta = await _script_run(script, silent, phases)
+            with phases.measure("stop the load"):
                 records, writes = await asyncio.to_thread(load.stop)
             sent, acked = load.writer.counted() if load.writer else (None, None)
-            play.note(LOAD_STOPPED, "load", "load stopped", meta.ended_ns)
+            script.note(LOAD_STOPPED, "load", "load stopped", meta.ended_ns)
         final = Final() if stock else await asyncio.to_thread(collect_final, lab, api, testbed, phases=phases)
-    records, attempts = tried(records, {one.name for one in streams if one.is_forbidden}, meta.ended_ns)
-    timeline = sorted([*play.events, *observers.events, *attempts], key=lambda event: event.at_ns)
+    records, attempts = split_forbidden(records, {one.name for one in streams if one.is_forbidden}, meta.ended_ns)
+    timeline = sorted([*script.events, *observers.events, *attempts], key=lambda event: event.at_ns)
     if writes:
         records = [*records, commits(writes, timeline)]
     meta = replace(
@@ -232,23 +238,25 @@ async def _measured(
     return RunRecord(meta=meta, timeline=timeline, streams=records, writes=writes, final=final)
 
 
-async def _script_run(play: ScriptRun, silent: Collection[str], phases: Phases) -> Meta:
-    """Let the load go on, carry out the script, wait for the return; what is known of the run then.
+async def _script_run(script: ScriptRun, silent: Collection[str], phases: Phases) -> Meta:
+    """Run the script under load, wait for recovery, and return the run's metadata so far.
 
-    `silent`: the streams that had no answer yet.
+    `silent` lists the streams that have had no reply yet.
     """
-    lab, drill = play.lab, play.drill
-    with phases.of("warm up"):
+    lab, drill = script.lab, script.drill
+    with phases.measure("warm up"):
         dropped = await asyncio.to_thread(queue_drops, lab)
         load_started_ns = time.time_ns()
-        play.note(LOAD_STARTED, "load", "all streams flow" if not silent else f"silent: {', '.join(silent)}")
-        # The phase: a fault must not always meet the same moment of a timer.
-        await asyncio.gather(play.steady(), asyncio.sleep(WARM_UP_S + play.random.uniform(0, 1)))
-    with phases.of("fault"):
-        await play.run_script(drill.steps)
-    with phases.of("return"):
-        back_ns = await play.returned()
-    with phases.of("settle"):
+        script.note(
+            LOAD_STARTED, "load", "all streams are flowing" if not silent else f"no reply on: {', '.join(silent)}"
+        )
+        # The random delay keeps the fault from always hitting the same phase of a timer.
+        await asyncio.gather(script.wait_steady(), asyncio.sleep(WARM_UP_S + script.random.uniform(0, 1)))
+    with phases.measure("fault"):
+        await script.run_script(drill.steps)
+    with phases.measure("return"):
+        back_ns = await script.wait_recovered()
+    with phases.measure("settle"):
         await asyncio.sleep(drill.settle_s)
     ended_ns = time.time_ns()
     return Meta(
@@ -259,7 +267,7 @@ async def _script_run(play: ScriptRun, silent: Collection[str], phases: Phases) 
         started_ns=load_started_ns,
         load_started_ns=load_started_ns,
         ended_ns=ended_ns,
-        windows=play.windows,
+        windows=script.windows,
         back_ns=back_ns,
         announced=drill.announced,
         overlap_ms=drill.overlap_ms,
@@ -268,26 +276,26 @@ async def _script_run(play: ScriptRun, silent: Collection[str], phases: Phases) 
 
 
 def detect_limit_ms(lab: Lab, drill: Drill, status: Mapping[str, Any]) -> float:
-    """Return the time that whoever must notice needs by its timers; BFD's are slowed on busy hosts."""
+    """Return the detection time that follows from the drill's detector. BFD timers are slowed on busy hosts."""
     cluster = lab.spec.cluster()
     if drill.detector is Detector.BFD:
         return float(status.get("bfd_detect_ms") or cluster.bfd.detect_ms)
     return float(cluster.election_timer_ms + ELECTION_JITTER_MS) if drill.detector is Detector.ELECTION else 0.0
 
 
-async def calm(api: Api, detect_ms: float) -> None:
-    """Wait until BFD notices a loss within that time: many new routers make hosts busy, which slows it down.
+async def wait_for_normal_bfd(api: Api, detect_ms: float) -> None:
+    """Wait until the BFD detection time is at most `detect_ms`. Adding many routers loads the hosts and slows BFD.
 
-    A lab that stays too busy is measured as it is: the record says how fast BFD was.
+    If the lab stays busy, the drill runs anyway, and the record stores the actual detection time.
     """
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(LONGEST_CALM_S):
+        async with asyncio.timeout(BFD_WAIT_S):
             while float((await _status(api)).get("bfd_detect_ms") or math.inf) > detect_ms:
-                await asyncio.sleep(CALM_EVERY_S)
+                await asyncio.sleep(BFD_POLL_S)
 
 
 async def _status(api: Api) -> Mapping[str, Any]:
-    """Return the status; empty when nobody could be asked."""
+    """Return the cluster status, or an empty mapping if no API server responds."""
     with contextlib.suppress(OvenbirdError):
         return await asyncio.to_thread(api.get, "/v1/status")
     return {}

@@ -3,11 +3,11 @@
 | rule | triggers when |
 |---|---|
 | load_balancer.no_target | a listener has no live target, and one of its targets is lost |
-| load_balancer.target_lost | a target is lost, and others are left |
+| load_balancer.target_lost | a target is lost, and others remain |
 | load_balancer.unknown | a running target has had no health check result for longer than the check needs |
 
-A target is lost when its host is dead or the cluster cannot give it its port. A guest that is stopped, or whose
-service fails the check, is a warning and leaves the verdict alone.
+A target is lost when its host is down or the cluster fails to provide its port. A guest that is stopped, or whose
+service fails the check, is a warning and does not change the health status.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from enum import Enum
 
 from ovenbird.model.problems import first_few
 from ovenbird.model.targets import Listener, TargetView
-from ovenbird.plan.health.bfd_sessions import unheard
-from ovenbird.plan.health.load_balancers import LoadBalancerView
+from ovenbird.plan.health.bfd_sessions import down_by_bfd
+from ovenbird.plan.health.load_balancer_view import LoadBalancerView
 from ovenbird.plan.health.observation import Snapshot
-from ovenbird.plan.health.verdict import UNKNOWN_GRACE_S, Reason, degraded, unknown
+from ovenbird.plan.health.reason import UNKNOWN_GRACE_S, Reason, degraded, unknown
 
-MOST_WARNINGS = 20
+MAX_WARNINGS = 20
 
 
 class TargetState(Enum):
@@ -31,13 +31,13 @@ class TargetState(Enum):
 
     UP = "up"
     FAILING = "failing"
-    """Its guest runs and fails the health check."""
+    """Its guest is running and fails the health check."""
     STOPPED = "stopped"
-    """Its port is bound on no host."""
+    """Its port is not bound on any host."""
     LOST = "lost"
     UNKNOWN = "unknown"
     UNCHECKED = "unchecked"
-    """Its guest runs, and there is no health check."""
+    """Its guest is running, and there is no health check."""
 
 
 _DEAD = frozenset((TargetState.FAILING, TargetState.STOPPED, TargetState.LOST))
@@ -50,7 +50,7 @@ class TargetHealth:
     state: TargetState
     why: str = ""
     is_overdue: bool = False
-    """Whether its host should have had a health check result long ago."""
+    """Whether its host should have reported a health check result long ago."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +66,7 @@ class LoadBalancerHealth:
         return f"LoadBalancer/{self.view.name}"
 
     def dead_listeners(self, *, by_cluster: bool) -> list[Listener]:
-        """Return the listeners without a live target: those that have lost one, or those that have not."""
+        """Return the listeners without a live target: those with a lost target if `by_cluster`, else the rest."""
         found = ((each, self._states(each)) for each in self.view.listeners)
         return [each for each, states in found if states <= _DEAD and (TargetState.LOST in states) == by_cluster]
 
@@ -80,12 +80,12 @@ class LoadBalancerHealth:
 
 
 def load_balancer_health(snapshot: Snapshot) -> tuple[LoadBalancerHealth, ...]:
-    """Return the state of every target; the verdict, the warnings, the metrics and the web UI all use it."""
+    """Return the state of every target, for the health status, the warnings, the metrics and the web UI."""
     if not snapshot.load_balancers:
         return ()
     lost, stale = _lost_ports(snapshot), _stale_hosts(snapshot)
 
-    def judged(view: LoadBalancerView, target: TargetView) -> TargetHealth:
+    def evaluate(view: LoadBalancerView, target: TargetView) -> TargetHealth:
         host = snapshot.running.bound.get(target.port)
         if snapshot.running.unreadable:
             return TargetHealth(TargetState.UNKNOWN, "SB cannot be read")
@@ -98,7 +98,7 @@ def load_balancer_health(snapshot: Snapshot) -> tuple[LoadBalancerHealth, ...]:
         return _by_check(view, target, host)
 
     return tuple(
-        LoadBalancerHealth(view, {target: judged(view, target) for target in view.targets})
+        LoadBalancerHealth(view, {target: evaluate(view, target) for target in view.targets})
         for view in snapshot.load_balancers
     )
 
@@ -112,28 +112,28 @@ def _by_check(view: LoadBalancerView, target: TargetView, host: str) -> TargetHe
         return TargetHealth(TargetState.UNKNOWN, f"no health check result from {host} yet", is_overdue)
     if monitor.is_online:
         return TargetHealth(TargetState.UP)
-    return TargetHealth(TargetState.FAILING, f"{target.socket} does not answer")
+    return TargetHealth(TargetState.FAILING, f"{target.socket} is not responding")
 
 
 def _lost_ports(snapshot: Snapshot) -> dict[str, str]:
-    """Return the ports that the cluster has failed, each with the cause."""
+    """Return the ports that are down because of a fault in the cluster, each with the cause."""
     running = snapshot.running
-    # A silent agent is not a dead host while BFD to that host is up.
-    heard = {one.peer for one in snapshot.bfd if one.up and one.host in snapshot.reports} - unheard(snapshot)
-    dead = {host: f"{host} is down" for host in running.down if host not in heard}
+    # A host whose agent does not report is not down as long as BFD to it is up.
+    bfd_up = {one.peer for one in snapshot.bfd if one.up and one.host in snapshot.reports} - down_by_bfd(snapshot)
+    dead = {host: f"{host} is down" for host in running.down if host not in bfd_up}
     found = {port: dead[host] for port, host in running.bound.items() if host in dead}
     for each in running.workloads():
         if running.bound.get(each.port, each.host) != each.host:
             continue
         if each.host in dead:
             found[each.port] = dead[each.host]
-        elif each.fault is not None and not each.fault.is_guests_own:
+        elif each.fault is not None and not each.fault.is_guest_error:
             found[each.port] = f"on {each.host}, {each.detail}"
     return found
 
 
 def _stale_hosts(snapshot: Snapshot) -> set[str]:
-    """Return the hosts whose last results may be old, because only a working ovn-controller renews them."""
+    """Return the hosts whose last results may be stale, because only a working ovn-controller updates them."""
     return {
         *snapshot.running.down,
         *(one.name for one in snapshot.chassis if one.dead_daemons or one.connected is False),
@@ -141,43 +141,45 @@ def _stale_hosts(snapshot: Snapshot) -> set[str]:
 
 
 def load_balancer_rules(snapshot: Snapshot) -> Iterator[Reason]:
-    """Judge the load balancers."""
+    """Check the load balancers."""
     for each in load_balancer_health(snapshot):
-        subject, hint = each.subject, f"`ovenbird describe lb {each.view.name}` lists its targets"
-        lost = _named({one: health for one, health in each.targets.items() if health.state is TargetState.LOST})
+        subject, hint = each.subject, f"run `ovenbird describe lb {each.view.name}` to list its targets"
+        lost = _describe_targets(
+            {one: health for one, health in each.targets.items() if health.state is TargetState.LOST}
+        )
         if dead := each.dead_listeners(by_cluster=True):
-            message = f"{subject} has no live target for {first_few([one.socket for one in dead])}: it lost {lost}"
+            message = f"{subject} has no live target for {first_few([one.socket for one in dead])} after losing {lost}"
             yield degraded("load_balancer.no_target", subject, message, hint)
         elif lost:
-            effect = "" if each.view.is_checked else "; without a health check, connections still go there"
+            effect = "" if each.view.is_checked else "; it has no health check, so it still sends connections there"
             yield degraded("load_balancer.target_lost", subject, f"{subject} lost {lost}{effect}", hint)
-        if overdue := _named({one: health for one, health in each.targets.items() if health.is_overdue}):
-            message = f"{subject} sends connections to {overdue}"
+        if overdue := _describe_targets({one: health for one, health in each.targets.items() if health.is_overdue}):
+            message = f"{subject} sends connections to targets of unknown health: {overdue}"
             yield unknown("load_balancer.unknown", subject, message, f"see ovn-controller.log on that host; {hint}")
 
 
-def _named(targets: Mapping[TargetView, TargetHealth]) -> str:
+def _describe_targets(targets: Mapping[TargetView, TargetHealth]) -> str:
     return first_few(list(dict.fromkeys(f"Port/{one.port} ({health.why})" for one, health in targets.items())))
 
 
 def target_warnings(snapshot: Snapshot) -> list[str]:
-    """Return what the guests' own failures mean for load balancers; of many, those without a live target first."""
+    """Return warnings about failed guests behind load balancers, those without a live target first."""
     balancers = load_balancer_health(snapshot)
     found = [
         f"{each.subject} has no live target for {first_few([one.socket for one in dead])}"
         for each in balancers
         if (dead := each.dead_listeners(by_cluster=False))
     ]
-    found += dict.fromkeys(line for each in balancers for line in _left_out(each))
-    more = len(found) - MOST_WARNINGS
-    return found if more <= 1 else [*found[:MOST_WARNINGS], f"and {more} more warnings about load balancers"]
+    found += dict.fromkeys(line for each in balancers for line in _excluded_targets(each))
+    more = len(found) - MAX_WARNINGS
+    return found if more <= 1 else [*found[:MAX_WARNINGS], f"and {more} more warnings about load balancers"]
 
 
-def _left_out(each: LoadBalancerHealth) -> Iterator[str]:
+def _excluded_targets(each: LoadBalancerHealth) -> Iterator[str]:
     for target, health in each.targets.items():
         if health.state not in _DEAD:
             continue
         if target.monitor is not None and target.monitor.is_online is False:
-            yield f"{each.subject} leads nobody to Port/{target.port}: {health.why}"
+            yield f"{each.subject} sends no connections to Port/{target.port}: {health.why}"
         elif health.state is TargetState.STOPPED and not each.view.is_checked:
             yield f"{each.subject} has no health check and still sends connections to Port/{target.port}: {health.why}"

@@ -1,0 +1,89 @@
+"""Creates the gateway-only tasks of an agent: address announcements, handover and release of gateway ports.
+
+This module is imported late, because starting the daemons does not need it.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING
+
+from ovenbird.agent.address_tasks import address_section
+from ovenbird.agent.sections import Section
+from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.chassis.southbound import Southbound
+from ovenbird.host.chassis.southbound_rows import SouthboundRows
+from ovenbird.host.gateway.announcer import Announcer
+from ovenbird.host.gateway.bridge_rules import BridgeRules
+from ovenbird.host.gateway.health_checks import GatewayHealthChecks
+from ovenbird.host.gateway.isolation import IsolationGuard
+from ovenbird.host.gateway.move_pause import MovePause
+from ovenbird.host.gateway.next_hop_confirmation import NextHopConfirmation
+from ovenbird.host.gateway.recompute import Recompute
+from ovenbird.host.gateway.stale_flows import StaleFlows
+from ovenbird.model.cluster import Cluster, Host, Role
+from ovenbird.model.layout import Layout
+from ovenbird.ovsdb import Client
+
+if TYPE_CHECKING:
+    from ovenbird.host.gateway.bird import Bird
+
+
+@dataclass(frozen=True, slots=True)
+class GatewayTasks:
+    """The tasks by name, and the sources of the gateway's report."""
+
+    tasks: dict[str, Callable[[], Awaitable[None]]]
+    next_hops: NextHopConfirmation
+    active_ports: Callable[[], int]
+    """Counts the gateway ports that are active on this gateway, or for which it still forwards."""
+    addresses: Section
+
+
+def gateway_tasks(
+    cluster: Cluster,
+    host: Host,
+    layout: Layout,
+    chassis: Chassis,
+    southbound: Southbound,
+    gateway_health: GatewayHealthChecks,
+    client: Client,
+    bird: Bird | None,
+) -> GatewayTasks:
+    """Return the tasks that announce active gateway ports, hand them over without an outage, and release them."""
+    gateways = [each.name for each in cluster.hosts if Role.GATEWAY in each.roles]
+    rows = SouthboundRows(cluster)
+    outside = NextHopConfirmation(host, chassis, gateway_health.upstreams, gateways)
+    rules = BridgeRules(host, chassis, layout)
+    moves = MovePause(host, chassis, client, gateways=gateways)
+
+    def is_ours() -> bool:
+        return not (gateway_health.controller_is_bad or moves.holding)
+
+    def may_add() -> bool:
+        early = moves.senders_wait and not outside.lost_gateway(time.monotonic())
+        return is_ours() and not early and chassis.held is not True
+
+    announcer = Announcer(host, chassis, layout, rows, is_ours, lambda: moves.senders_wait, outside, rules)
+    left_behind = StaleFlows(host.name, rows, announcer, lambda: not gateway_health.controller_is_bad)
+    isolated = IsolationGuard(host, chassis, southbound, announcer, rules, gateways, left_behind)
+    tasks: dict[str, Callable[[], Awaitable[None]]] = {}
+    routed = None
+    if host.bgp is not None and bird is not None:
+        from ovenbird.host.gateway.routed import Routed
+
+        arguments = (host.bgp, cluster, chassis, layout, client)
+        routed = Routed(*arguments, may_add=may_add, is_blocked=lambda: isolated.is_blocked)
+        tasks |= {"routed": routed.run, "bird": bird.run}
+    tasks |= {
+        "southbound-rows": rows.run,
+        "announcer": partial(announcer.run, routed),
+        "isolation": isolated.run,
+        "recompute": Recompute(host.name, chassis, rows, announcer).run,
+        "handover": partial(moves.run, announcer),
+    }
+    addresses = address_section(host, chassis, client, announcer, lambda: is_ours() and not isolated.is_blocked)
+    return GatewayTasks(tasks, outside, lambda: len(rows.claimed_by(host.name)) + moves.holding, addresses)

@@ -1,0 +1,93 @@
+"""Sends a request to several hosts at once and collects their responses.
+
+The request is a record in `Cluster.marks` that the agents watch. Each agent responds in its host report.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass
+from typing import Protocol, TypeVar
+from uuid import uuid4
+
+from ovenbird.controller.declared.event_log import current_requester
+from ovenbird.controller.declared.maintenance_requests import drop_mark, put_mark
+from ovenbird.controller.declared.store import Store
+from ovenbird.controller.declared.writer import Proposal
+from ovenbird.model.errors import Refused
+from ovenbird.model.facts import HostFacts
+from ovenbird.model.host_requests import HostRequest, read_request
+
+
+class Report(Protocol):
+    """A host's response to a request."""
+
+    @property
+    def id(self) -> str:
+        """The id of the request."""
+
+    @property
+    def trouble(self) -> str:
+        """Why the host could not execute the request; "" on success."""
+
+
+R = TypeVar("R", bound=Report)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RequestKind:
+    """One kind of request. Only one request of each kind runs at a time."""
+
+    mark: str
+    started_text: str
+    """Event text for the start of the request, in the past tense."""
+    finished_text: str
+    busy_message: str
+    """Error message for when another request of this kind is running."""
+
+
+async def request_from_hosts(
+    store: Store,
+    kind: RequestKind,
+    make: Callable[..., HostRequest],
+    hosts: Collection[str],
+    report_of: Callable[[HostFacts], R | None],
+    *,
+    timeout_s: float,
+) -> Mapping[str, R | None]:
+    """Return each host's response, or None for a host that does not respond in time.
+
+    `make` builds the request from the fields that all requests share. Raises Refused while another request of this kind
+    is running.
+    """
+    order = make(id=uuid4().hex[:12], until_s=int(time.time() + 2 * timeout_s))
+
+    def reports() -> dict[str, R | None]:
+        found = {host: report_of(store.state.nodes[host].facts) for host in hosts if host in store.state.nodes}
+        mine = {host: each for host, each in found.items() if each is not None and each.id == order.id}
+        return {host: mine.get(host) for host in hosts}
+
+    await store.write(lambda: _propose_request(store, kind, order))
+    current_requester.set(None)  # the cleanup below is not the user's change
+    try:
+        async with asyncio.timeout(timeout_s):
+            await store.wait_for(lambda: None not in reports().values(), timeout_s=timeout_s)
+    except TimeoutError:
+        pass
+    finally:
+        found = reports()
+        await asyncio.shield(store.write(lambda: drop_mark(store.state, kind.mark, kind.finished_text)))
+    return found
+
+
+def _propose_request(store: Store, kind: RequestKind, order: HostRequest) -> Proposal[None]:
+    marks = store.state.cluster.marks if store.state.cluster is not None else None
+    if marks is None:
+        message = "the schema of this cluster's Ovenbird database is too old to store requests to hosts"
+        raise Refused(message, code="older_database", hint="upgrade Ovenbird on all central hosts")
+    running = read_request(HostRequest, marks.get(kind.mark, ""))
+    if running is not None and running.id != order.id and running.until_s > time.time():
+        raise Refused(kind.busy_message, code="busy", hint="try again in a moment")
+    return put_mark(store.state, kind.mark, order.to_text(), kind.started_text)

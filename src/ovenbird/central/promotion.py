@@ -1,0 +1,290 @@
+"""Keeps this host's active-backup replicas in sync, and sets its promotion score in Pacemaker.
+
+Hosts exchange their state through Pacemaker node attributes, which disappear when a host leaves.
+`plan.pacemaker.promotion` makes the decisions. This module must never promote a host: the OCF agent does that when
+Pacemaker requests it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import fcntl
+import json
+import logging
+import re
+import shutil
+import time
+from collections.abc import Collection, Mapping, Sequence
+from pathlib import Path
+from typing import Protocol
+
+from ovenbird.model.cluster import Database
+from ovenbird.model.errors import OvenbirdError, Refused
+from ovenbird.model.layout import Layout
+from ovenbird.ovsdb import OvsdbError
+from ovenbird.pki.key_files import write_public
+from ovenbird.plan.pacemaker.promotion import (
+    PromotionDecision,
+    PromotionState,
+    ReplicaStatus,
+    Term,
+    decide_promotion,
+    force_promotion,
+    read_replica_status,
+    read_term,
+)
+from ovenbird.process.command import CommandFailed, run
+
+FORMER_KEPT = "databases.former_copy_kept"
+FOLLOWING = "databases.following"
+SCORE_CHANGED = "databases.may_lead"
+LOOK_FAILED = "databases.look_failed"
+
+CHECK_INTERVAL_S = 1.0
+MAX_ARCHIVES = 3
+"""Number of archived copies kept from terms in which this host was active."""
+SETTLED_S = 30.0
+"""Longer than a host can wrongly believe that it has quorum: corosync-qdevice(8) needs up to 20 s."""
+STANDING = "ovenbird-standing"
+TAKEN_OVER = "ovenbird-taken-over"
+SCORE = "master-ovenbird-databases"
+"""The attribute in which crm_master(8) stores the resource's promotion score."""
+_NO_QUORUM = 106
+"""Exit status of crm_node(8)."""
+_VALUE = re.compile(r'host="([^"]*)" value="([^"]*)"')
+
+_log = logging.getLogger(__name__)
+
+
+class Follower(Protocol):
+    """The replication interface of one database server."""
+
+    @property
+    def file(self) -> Path:
+        """Return its database file."""
+
+    @property
+    def followed(self) -> int:
+        """Return the term that it has been set to replicate from since it started, or 0 if there is none."""
+
+    async def follow(self, number: int, host: str) -> None:
+        """Start replicating from `host`, the active host of term `number`."""
+
+    async def replicates(self) -> bool:
+        """Whether it is an in-sync replica of the active database."""
+
+
+class PeerAttributes:
+    """The state that hosts exchange through Pacemaker node attributes."""
+
+    async def standings(self) -> dict[str, ReplicaStatus]:
+        """Return the published state of each online host. Raises `OvenbirdError`."""
+        output = await run("attrd_updater", f"--name={STANDING}", "--query", "--all")
+        return {host: read_replica_status(value) for host, value in _VALUE.findall(output)}
+
+    async def taken_over(self, number: int) -> int | None:
+        """Return the desired-state revision at the start of a term, or None if unknown. Raises `OvenbirdError`."""
+        output = await run("attrd_updater", f"--name={TAKEN_OVER}", "--query", "--all")
+        begun = dict(value.split() for _, value in _VALUE.findall(output) if len(value.split()) == 2)
+        return int(begun[str(number)]) if str(number) in begun else None
+
+    async def publish_taken_over(self, words: str) -> None:
+        """Publish the revision at which this host's term began. Raises `OvenbirdError`."""
+        await _set_private_attribute(TAKEN_OVER, words)
+
+    async def has_majority(self) -> bool:
+        """Whether this host has Corosync quorum. Raises `OvenbirdError`."""
+        try:
+            return (await run("crm_node", "--quorum")).strip() == "1"
+        except CommandFailed as error:
+            if error.status != _NO_QUORUM:
+                raise
+            return False
+
+    async def cancel_wait_for_all(self) -> None:
+        """Cancel Corosync's wait_for_all after a cold start, so that this host gets quorum without the others."""
+        await run("corosync-cmapctl", "-s", "quorum.cancel_wait_for_all", "u8", "1")
+
+    async def publish(self, standing: ReplicaStatus) -> None:
+        """Publish this host's state to the other hosts. Raises `OvenbirdError`."""
+        await _set_private_attribute(STANDING, str(standing))
+
+    async def scores(self) -> dict[str, int]:
+        """Return the promotion score of each host that may be promoted. Raises `OvenbirdError`."""
+        output = await run("attrd_updater", f"--name={SCORE}", "--query", "--all")
+        return {host: int(value) for host, value in _VALUE.findall(output) if value}
+
+    async def set_score(self, score: int | None) -> None:
+        """Set this host's promotion score, or delete it to forbid promotion. Raises `OvenbirdError`."""
+        await run("attrd_updater", f"--name={SCORE}", *(("--delete",) if score is None else (f"--update={score}",)))
+
+
+async def _set_private_attribute(name: str, value: str) -> None:
+    """Set a private node attribute. Unlike a normal attribute, it does not trigger Pacemaker's scheduler."""
+    await run("attrd_updater", f"--name={name}", f"--update={value}", "--private")
+
+
+class Promotion:
+    """The agent task that manages replication and the promotion score on a central host."""
+
+    def __init__(
+        self, host: str, servers: Sequence[Follower], layout: Layout, peers: PeerAttributes | None = None
+    ) -> None:
+        self._host = host
+        self._servers = servers
+        self._layout = layout
+        self._peers = peers or PeerAttributes()
+        self._step: PromotionDecision | None = None
+        self._begun = 0
+        self._together: tuple[frozenset[str], float] = frozenset(), time.monotonic()
+
+    async def run(self) -> None:
+        """Check periodically until cancelled. Survives restarts of Pacemaker."""
+        last_error = ""
+        while True:
+            self._step = None
+            await self._announce()
+            try:
+                while True:
+                    await self._check()
+                    last_error = ""
+                    await asyncio.sleep(CHECK_INTERVAL_S)
+            except OvenbirdError as error:
+                if str(error) != last_error:
+                    _log.warning(LOOK_FAILED, extra={"error": str(error)})
+                last_error = str(error)
+            await asyncio.sleep(CHECK_INTERVAL_S)
+
+    async def _announce(self) -> None:
+        """Wait for Pacemaker and publish this host's initial state."""
+        while True:
+            try:
+                return await self._peers.publish(ReplicaStatus(term=read_term(_read(self._layout.term_file))))
+            except OvenbirdError:
+                await asyncio.sleep(CHECK_INTERVAL_S)
+
+    async def _check(self) -> None:
+        before = _read(self._layout.term_file)
+        # Check this first: it corrects `followed`, and the peers' state read afterwards explains a failure.
+        replicates = await self._replicate()
+        others = await self._peers.standings()
+        others.pop(self._host, None)
+        has_majority = await self._peers.has_majority()  # read last: a host that left may have cost the quorum
+        seen = PromotionState(
+            host=self._host,
+            record=read_term(before),
+            others=others,
+            is_active=self._layout.databases_active.exists(),
+            followed=min(server.followed for server in self._servers),
+            replicates=replicates,
+            has_majority=has_majority,
+            is_settled=self._is_settled(others, has_majority=has_majority),
+        )
+        step = decide_promotion(seen, was_successor=self._step is not None and self._step.is_successor)
+        if step.status.is_active and self._begun != step.status.term.number:
+            await self._peers.publish_taken_over(_read(self._layout.taken_over).strip())
+            self._begun = step.status.term.number
+        if step.follow and step.follow != seen.followed:
+            active = next(name for name, one in others.items() if one.is_active and one.term.number == step.follow)
+            await self._follow(step.follow, active, seen.record)
+        if _write_term_if_unchanged(self._layout.term_file, before, step.status.term):
+            await self._publish(step)
+        if step.score is not None and not others and not has_majority:
+            await self._peers.cancel_wait_for_all()
+
+    def _is_settled(self, others: Mapping[str, ReplicaStatus], *, has_majority: bool) -> bool:
+        together, since_s = self._together
+        if not has_majority or together != frozenset(others):
+            self._together = frozenset(others), time.monotonic()
+            return False
+        return time.monotonic() - since_s > SETTLED_S
+
+    async def _replicate(self) -> bool:
+        try:
+            return all(await asyncio.gather(*(server.replicates() for server in self._servers)))
+        except (OvsdbError, OSError):
+            return False
+
+    async def _follow(self, number: int, active: str, record: Term) -> None:
+        """Replicate from the active host of a term. If this host was active before, archive its data first."""
+        if record.active == self._host:
+            await self._archive_former(record, number)
+        try:
+            for server in self._servers:
+                await server.follow(number, active)
+        except (OvsdbError, OSError):
+            return  # a server is still starting; the next check retries
+        _log.info(FOLLOWING, extra={"term": number})
+
+    async def _archive_former(self, record: Term, number: int) -> None:
+        """Archive the data from this host's last active term, and log the changes that were never replicated."""
+        mark = f"former-{record.number}"
+        for server in self._servers:
+            archive = server.file.with_name(f"{server.file.name}.{mark}")
+            if not archive.exists():
+                temporary = archive.with_suffix(".half")
+                temporary.unlink(missing_ok=True)
+                temporary.touch(mode=0o600)  # the Ovenbird database contains BGP passwords
+                await asyncio.to_thread(shutil.copyfile, server.file, temporary)
+                temporary.rename(archive)
+            for older in sorted(server.file.parent.glob(f"{server.file.name}.former-*"), key=_age_s)[MAX_ARCHIVES:]:
+                older.unlink()
+        began_with = await self._peers.taken_over(number)
+        copy = self._layout.database_file(Database.OVENBIRD)
+        lost, count = await _changes_after(copy.with_name(f"{copy.name}.{mark}"), began_with)
+        extra = {"term": record.number, "files": f"*.{mark}", "changes_lost": count, "objects": lost}
+        (_log.warning if count != 0 else _log.info)(FORMER_KEPT, extra=extra)
+
+    async def _publish(self, step: PromotionDecision) -> None:
+        last, self._step = self._step, step
+        if last is None or last.why != step.why:
+            self._layout.databases_held.write_text(step.why, encoding="utf-8")
+        try:
+            if last is None or last.status != step.status:
+                await self._peers.publish(step.status)
+            if last is None or last.score != step.score:
+                await self._peers.set_score(step.score)
+                _log.info(SCORE_CHANGED, extra={"score": step.score, "why_not": step.why})
+        except OvenbirdError:
+            self._step = None  # publish again at the next check
+            raise
+
+
+async def force_local_promotion(host: str, gone: Collection[str], layout: Layout) -> None:
+    """Allow this host's replicas to be promoted although other hosts may have had newer data. Raises Refused."""
+    before = _read(layout.term_file)
+    others = {name: one for name, one in (await PeerAttributes().standings()).items() if name != host}
+    if not _write_term_if_unchanged(layout.term_file, before, force_promotion(host, read_term(before), others, gone)):
+        raise Refused(
+            "the databases are being promoted right now", code="is_active", subject=host, hint="check `ovenbird status`"
+        )
+
+
+async def _changes_after(copy: Path, revision: int | None) -> tuple[list[str], int | None]:
+    """Return the objects in a copy that are newer than a revision, and the number of changes (None if unknown)."""
+    if revision is None:
+        return [], None
+    objects = {"op": "select", "table": "Object", "where": [["revision", ">", revision]], "columns": ["kind", "name"]}
+    cluster = {"op": "select", "table": "Cluster", "where": [], "columns": ["revision"]}
+    found, last = json.loads(await run("ovsdb-tool", "query", str(copy), json.dumps(["Ovenbird", objects, cluster])))
+    newest = max((row["revision"] for row in last["rows"]), default=0)
+    return sorted(f"{row['kind']}/{row['name']}" for row in found["rows"]), max(0, newest - revision)
+
+
+def _age_s(file: Path) -> float:
+    return -file.stat().st_mtime
+
+
+def _read(file: Path) -> str:
+    return file.read_text(encoding="ascii") if file.exists() else ""
+
+
+def _write_term_if_unchanged(file: Path, before: str, term: Term) -> bool:
+    """Write the term record unless the OCF agent has changed it meanwhile. Return False if it has."""
+    with file.with_name(f"{file.name}.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if _read(file) != before:
+            return False
+        if str(term) != before.strip():
+            write_public(file, f"{term}\n")
+        return True

@@ -1,0 +1,112 @@
+"""The current database maintenance request and its progress, stored in `Cluster.marks`.
+
+The cluster has one request at a time, because two hosts that restart together could lose quorum. A request expires if
+it makes no progress, so that a host that was down does not execute it a day later.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass
+from typing import Any
+
+from ovenbird.controller.declared.records import CLUSTER_UUID
+from ovenbird.controller.declared.state import DeclaredState
+from ovenbird.controller.declared.writer import Proposal
+from ovenbird.model.errors import Refused
+from ovenbird.ovsdb import Transaction
+
+MARK = ":order"
+"""Not a valid host name, so it cannot collide with the keys that are host names."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MaintenanceRequest:
+    """A request to restart one host's databases or to transfer their leadership."""
+
+    id: str
+    host: str
+    restarts: bool
+    """Whether to restart the daemons. If false, only leadership is transferred."""
+    databases: tuple[str, ...]
+    until_s: int
+    """Expiry time in Unix seconds."""
+    done: tuple[Mapping[str, Any], ...] = ()
+    """The completed steps, in order."""
+    error: Mapping[str, Any] | None = None
+    is_over: bool = False
+
+
+def latest_request(state: DeclaredState) -> MaintenanceRequest | None:
+    """Return the latest request, or None if there is none that this version can parse."""
+    marks = state.cluster.marks if state.cluster is not None else None
+    try:
+        stored = json.loads((marks or {}).get(MARK, "null"))
+        return MaintenanceRequest(**{**stored, "databases": tuple(stored["databases"]), "done": tuple(stored["done"])})
+    except (ValueError, TypeError, KeyError):
+        return None
+
+
+def propose_request(state: DeclaredState, request: MaintenanceRequest, now_s: float) -> Proposal[None]:
+    """Propose a request. Raises Refused while another one is in progress."""
+    current = latest_request(state)
+    if state.cluster is None or state.cluster.marks is None:
+        raise Refused(
+            "the schema of the Ovenbird database is too old to store maintenance requests",
+            code="older_database",
+            subject=request.host,
+            hint=f"`systemctl reboot` on {request.host} also transfers leadership first",
+        )
+    if current is not None and current.id != request.id and not current.is_over and current.until_s > now_s:
+        raise Refused(
+            f"database maintenance is in progress on {current.host}",
+            code="busy",
+            subject=current.host,
+            hint="only one host can be in maintenance at a time; try again shortly",
+        )
+    verb = "restarted" if request.restarts else "transferred leadership of"
+    return _put(state, request, f"{verb} {', '.join(request.databases)} on {request.host}")
+
+
+def propose_progress(state: DeclaredState, request: MaintenanceRequest) -> Proposal[None]:
+    """Propose to record the progress of a request, unless another request has replaced it."""
+    current = latest_request(state)
+    return _put(state, request, "") if current is not None and current.id == request.id else Proposal(None, None)
+
+
+def _put(state: DeclaredState, request: MaintenanceRequest, comment: str) -> Proposal[None]:
+    comment = comment or f"database maintenance on {request.host}: request {request.id}"
+    return put_mark(state, MARK, json.dumps(asdict(request)), comment)
+
+
+def put_mark(state: DeclaredState, mark: str, text: str, comment: str) -> Proposal[None]:
+    """Propose to set a key in `Cluster.marks` by compare-and-swap. On a conflict, the writer proposes it again."""
+
+    def there() -> str | None:
+        return (state.cluster.marks or {}).get(mark) if state.cluster is not None else None
+
+    before = there()
+    if before == text:
+        return Proposal(None, None)
+    txn = Transaction(comment)
+    if before is not None:
+        txn.wait_exists("Cluster", uuid=CLUSTER_UUID, where=[("marks", "includes", {mark: before})])
+        txn.mutate("Cluster", "marks", "delete", (mark,), uuid=CLUSTER_UUID)
+    txn.mutate("Cluster", "marks", "insert", {mark: text}, uuid=CLUSTER_UUID)
+    # An insert does not overwrite a key that another writer has added meanwhile, so check the result.
+    txn.wait_exists("Cluster", uuid=CLUSTER_UUID, where=[("marks", "includes", {mark: text})])
+    return Proposal(None, txn, lambda: there() == text)
+
+
+def drop_mark(state: DeclaredState, mark: str, comment: str) -> Proposal[None]:
+    """Propose to delete a key from `Cluster.marks`, whatever its value."""
+
+    def is_gone() -> bool:
+        return state.cluster is None or mark not in (state.cluster.marks or {})
+
+    if is_gone():
+        return Proposal(None, None)
+    txn = Transaction(comment)
+    txn.mutate("Cluster", "marks", "delete", (mark,), uuid=CLUSTER_UUID)
+    return Proposal(None, txn, is_gone)

@@ -1,0 +1,50 @@
+"""Executes each cluster-wide request (`model.host_requests`) once, and caches its result for the host report.
+
+The result is discarded when the request is withdrawn.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from abc import ABC, abstractmethod
+from typing import Generic, Protocol, TypeVar
+
+from ovenbird.model.host_requests import HostRequest, read_request
+
+
+class Report(Protocol):
+    """The result of a request."""
+
+    @property
+    def id(self) -> str:
+        """The ID of the request."""
+
+
+O = TypeVar("O", bound=HostRequest)  # noqa: E741 - the request type
+R = TypeVar("R", bound=Report)
+
+
+class RequestHandler(ABC, Generic[O, R]):
+    """Handles one kind of request."""
+
+    def __init__(self, kind: type[O], news: asyncio.Event) -> None:
+        """`news` is set when the result changes."""
+        self._kind = kind
+        self._news = news
+        self.report: R | None = None
+
+    async def handle(self, text: str) -> None:
+        """Execute the request unless it was already executed. If there is no request, discard the last result."""
+        request = read_request(self._kind, text)
+        if request is not None and request.until_s < time.time():
+            request = None  # expired; the requester is no longer waiting
+        if request is not None and self.report is not None and self.report.id == request.id:
+            return
+        before, self.report = self.report, await self._execute(request) if request else None
+        if self.report != before:
+            self._news.set()
+
+    @abstractmethod
+    async def _execute(self, request: O) -> R | None:
+        """Execute a request. Return None if it does not concern this host."""

@@ -1,0 +1,33 @@
+"""One-time requests to hosts, stored as records in `Cluster.marks`.
+
+A record exists only while a client waits for the results, which hosts return in their host reports.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from typing import TypeVar
+
+from ovenbird.model.lenient_json import from_json, to_json
+from ovenbird.model.untrusted_json import read_object
+
+O = TypeVar("O", bound="HostRequest")  # noqa: E741 - short type variable
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HostRequest:
+    """The fields common to all requests."""
+
+    id: str
+    until_s: int
+    """Unix time in seconds at which the request expires."""
+
+    def to_text(self) -> str:
+        """Serialize the request for `Cluster.marks`."""
+        return json.dumps(to_json(self), separators=(",", ":"))
+
+
+def read_request(kind: type[O], text: str) -> O | None:
+    """Parse a request from `Cluster.marks`. Return None if the text is not a valid request."""
+    return from_json(kind, read_object(text))

@@ -1,0 +1,123 @@
+"""Client for a cluster's join endpoints, for a host that has a join token but no certificate.
+
+The first request is sent without verifying the server. The CA certificate in the response is trusted only if it matches
+the fingerprint in the token. All later requests verify the server against that CA.
+"""
+
+from __future__ import annotations
+
+import http.client
+import json
+import ssl
+import time
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from ovenbird.model.cluster import JOIN_PORT
+from ovenbird.model.errors import Problem, Unavailable, UserError, from_json
+from ovenbird.pki.ca import fingerprint
+from ovenbird.pki.token import Token
+
+MAX_CLOCK_SKEW_S = 60.0
+"""Maximum clock difference to the cluster. Beyond it, the cluster's timestamps are meaningless to this host."""
+RESPONSE_TIMEOUT_S = 40.0
+WITNESS_S = 300.0
+"""A central host may have to install Corosync's tools first."""
+_TRY_NEXT_CODES = ("no_authority", "not_found")
+"""Errors from a host that has no CA key yet or runs an older version; another host may succeed."""
+
+
+def clock_problem(time_s: float) -> Problem | None:
+    """Return a problem if this host's clock is too far from the cluster's time, `time_s`."""
+    ahead_s = time.time() - time_s
+    if abs(ahead_s) <= MAX_CLOCK_SKEW_S:
+        return None
+    message = f"this host's clock is {abs(ahead_s):.0f} s {'ahead of' if ahead_s > 0 else 'behind'} the cluster's"
+    return Problem(message=message, hint="synchronize it: run `timedatectl set-ntp true`, or install chrony")
+
+
+class JoinClient:
+    """Sends requests to the first responding central host named in a join token."""
+
+    def __init__(self, token: Token) -> None:
+        self.token = token
+        self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self._context.check_hostname = False
+        self._context.verify_mode = ssl.CERT_NONE
+
+    def verify_cluster(self) -> dict[str, Any]:
+        """Return the cluster's public information. Raises UserError if its CA does not match the token."""
+        greeting = self._request("GET", "/v1/authority", None)
+        certificate = str(greeting.get("certificate", ""))
+        try:
+            known = fingerprint(certificate) == self.token.authority
+        except ValueError:
+            known = False
+        if not known:
+            raise UserError(
+                f"the hosts at {', '.join(self.token.doors)} do not have the CA that this token was issued for",
+                code="another_cluster",
+                subject=self.token.cluster,
+                hint=f"run `ovenbird host add {self.token.host}` on a central host to get a new token",
+            )
+        self._context = ssl.create_default_context(cadata=certificate)
+        return greeting
+
+    def join(self, request: str, settings: Mapping[str, Any]) -> dict[str, Any]:
+        """Join the cluster. Return this host's certificate and the cluster configuration."""
+        own = {"host": self.token.host, "secret": self.token.secret}
+        return self._request("POST", "/v1/join", {**own, "request": request, "settings": dict(settings)})
+
+    def certificate(self, request: str) -> dict[str, Any]:
+        """Request a new certificate for a host that is already in the cluster."""
+        own = {"host": self.token.host, "secret": self.token.secret}
+        return self._request("POST", "/v1/certificate", {**own, "request": request})
+
+    def witness(self, address: str, authority: str, certificate: str = "") -> dict[str, Any]:
+        """Register a witness. The first call returns the cluster's signing request; the second delivers the result."""
+        own = {"host": self.token.host, "secret": self.token.secret, "address": address, "authority": authority}
+        return self._request("POST", "/v1/witness", {**own, "certificate": certificate}, timeout_s=WITNESS_S)
+
+    def _request(self, method: str, path: str, body: Any, *, timeout_s: float = RESPONSE_TIMEOUT_S) -> dict[str, Any]:
+        return request_central(
+            self.token.cluster, self.token.doors, self._context, method, path, body, timeout_s=timeout_s
+        )
+
+
+def request_central(
+    cluster: str,
+    addresses: Sequence[str],
+    context: ssl.SSLContext,
+    method: str,
+    path: str,
+    body: Any,
+    *,
+    timeout_s: float = RESPONSE_TIMEOUT_S,
+) -> dict[str, Any]:
+    """Return the response of the first central host that gives one. Raises its error, or Unavailable."""
+    failures, refusals = [], []
+    for address in addresses:
+        connection = http.client.HTTPSConnection(address, JOIN_PORT, timeout=timeout_s, context=context)
+        try:
+            connection.request(method, path, None if body is None else json.dumps(body))
+            answer = json.loads(connection.getresponse().read())
+        except (OSError, http.client.HTTPException, ValueError) as error:
+            failures.append(f"{address}: {error}")
+            continue
+        finally:
+            connection.close()
+        if "error" not in answer:
+            return dict(answer)
+        remote_error = from_json(answer["error"])
+        if not isinstance(remote_error, Unavailable) and remote_error.code not in _TRY_NEXT_CODES:
+            raise remote_error
+        failures.append(f"{address}: {remote_error.message}")
+        refusals += [remote_error] if remote_error.code in _TRY_NEXT_CODES else []
+    if refusals and len(refusals) == len(addresses):
+        raise refusals[-1]
+    raise Unavailable(
+        f"no central host of cluster {cluster} could serve the request",
+        subject=cluster,
+        evidence="; ".join(failures),
+        hint=f"check that this host can reach them on TCP port {JOIN_PORT}, then run the command again",
+    )

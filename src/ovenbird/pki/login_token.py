@@ -1,0 +1,34 @@
+"""Login tokens: the central hosts' addresses, the CA fingerprints and a user's secret.
+
+They are encoded like join tokens (`ovenbird.pki.token`), but with another prefix, so the two cannot be confused.
+"""
+
+from __future__ import annotations
+
+from dataclasses import asdict, dataclass, field
+
+from ovenbird.pki.token import LOGIN_PREFIX, decode_token, encode_token
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LoginToken:
+    """One user's token for one cluster."""
+
+    cluster: str
+    name: str
+    """The user's name."""
+    doors: tuple[str, ...]
+    """Addresses of the central hosts."""
+    authorities: tuple[str, ...]
+    """The `fingerprint` of each CA certificate that the cluster trusts; there are two during a rotation."""
+    secret: str = field(repr=False)
+
+    def text(self) -> str:
+        """Return the encoded token."""
+        return encode_token(LOGIN_PREFIX, asdict(self))
+
+
+def read_login(text: str) -> LoginToken:
+    """Decode a login token. Raises UserError if it is invalid or truncated."""
+    hint = "copy the complete token that `ovenbird access add` printed"
+    return decode_token(LOGIN_PREFIX, text, LoginToken, hint)

@@ -1,0 +1,320 @@
+"""Evaluates gateway health from the agents' checks, which cover failures that tunnel BFD cannot detect.
+
+The result is a pure function of the measurements, the previous result and the given time. Each router is evaluated
+against its own `Requirements`, not against those of other routers on the same network. The rules, by precedence:
+
+1. Unknown state moves nothing.
+2. A router leaves a gateway only for one with fewer or less severe failures.
+3. A failure counts once it has persisted. A recovery counts after a hold-down that grows with every relapse.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from ovenbird.model.cluster import GatewayTimes
+from ovenbird.model.facts import Finding, State
+from ovenbird.plan.gateways.hold_down import HoldDown
+
+OVN_CONTROLLER = "ovn-controller"
+OVS_VSWITCHD = "ovs-vswitchd"
+UPLINK = "uplink"
+BRIDGE = "bridge"
+NEXT_HOP = "next hop of "
+BY_IPV6 = " by IPv6"
+"""The suffix after a network's name for its IPv6 next hop."""
+ROUTE = "route via "
+FRESH_S = 12.0
+"""An agent's report is ignored after this long without a heartbeat (a little over two intervals)."""
+
+_CUT_OFF = frozenset({UPLINK, BRIDGE, OVS_VSWITCHD})
+"""If one of these checks fails, no traffic passes."""
+_ALWAYS = _CUT_OFF | {OVN_CONTROLLER}
+
+
+def hop_name(network: str, gateways: Collection[str | None], address: str) -> str:
+    """Return the measurement name of a next hop in an ExternalNetwork. `gateways` are the network's own next hops."""
+    if address in gateways:
+        return f"{NEXT_HOP}{network}{BY_IPV6 if ':' in address else ''}"
+    return f"{ROUTE}{address} in {network}"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Measurements:
+    """The health check results of one gateway."""
+
+    name: str
+    is_fresh: bool
+    """Whether its agent has a recent heartbeat. Otherwise the results are ignored."""
+    physnets: Mapping[str, Mapping[str, Finding]] = field(default_factory=dict)
+    """Physical network -> measurement -> result. Host-wide measurements appear under every network."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Requirements:
+    """What a gateway port requires of its active gateway, in addition to working daemons."""
+
+    physnets: frozenset[str]
+    """The physical networks that need a working uplink and bridge."""
+    next_hops: frozenset[str] = frozenset()
+    """The measurements of the default next hops in its external network."""
+    routes: frozenset[str] = frozenset()
+    """The measurements of its static routes' next hops."""
+
+    def __or__(self, other: Requirements) -> Requirements:
+        """Return the combined requirements of routers that move together."""
+        return Requirements(
+            physnets=self.physnets | other.physnets,
+            next_hops=self.next_hops | other.next_hops,
+            routes=self.routes | other.routes,
+        )
+
+    @property
+    def measured(self) -> frozenset[str]:
+        """All relevant measurements."""
+        return _ALWAYS | self.next_hops | self.routes
+
+    def weight(self, what: str) -> int:
+        """Return the severity of a failed measurement; 0 is the most severe."""
+        if what in _CUT_OFF:
+            return 0
+        if what == OVN_CONTROLLER:
+            return 3  # its installed flows keep working
+        return 1 if what in self.next_hops else 2
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HealthPolicy:
+    """How long a change in health must persist before it counts, in seconds."""
+
+    grace_s: Mapping[str, float] = field(default_factory=lambda: {OVN_CONTROLLER: 2.0})
+    """Time for the local agent to repair a failure. Other checks count immediately, because agents debounce them."""
+    next_hop_s: float = 0.2
+    """Gateways notice a dead next hop at slightly different times, so wait until all could have reported it."""
+    settle_s: float = 1.5
+    """If most gateways report the same failure, the cause is probably external, so wait to see whether all do."""
+    hold_down: HoldDown = field(default_factory=lambda: HoldDown.of(GatewayTimes()))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HealthStatus:
+    """The health of one gateway for one set of requirements."""
+
+    cause: str = ""
+    """The measurement that made it unhealthy; "" if it is healthy."""
+    why: str = ""
+    """The cause and its evidence, as text for users."""
+    failing_since_s: Mapping[str, float] = field(default_factory=dict)
+    """Failing measurement -> when it was first reported."""
+    recovered_since_s: float | None = None
+    """While it is unhealthy: since when it has been no worse than the healthy gateways."""
+    failures_s: tuple[float, ...] = ()
+    """The recent times at which it became unhealthy."""
+
+    @property
+    def is_healthy(self) -> bool:
+        """Whether routers may be active on it."""
+        return not self.cause
+
+
+HealthKey = tuple[str, Requirements]
+"""(gateway, requirements)"""
+HealthStatuses = Mapping[HealthKey, HealthStatus]
+Findings = Mapping[str, Mapping[str, Finding]]
+"""Gateway -> relevant measurement -> result. Empty for a gateway without a recent heartbeat."""
+_HEALTHY = HealthStatus()
+
+
+def corroborated(gateways: Sequence[Measurements]) -> tuple[Measurements, ...]:
+    """Mark a next hop that has never answered a gateway as failed there, if it answers another gateway.
+
+    Alone, the missing reply proves nothing, because the next hop may ignore probes. If another gateway gets replies, it
+    shows a miswired uplink.
+    """
+    answered = {
+        (physnet, what): gateway.name
+        for gateway in gateways
+        for physnet, findings in gateway.physnets.items()
+        for what, finding in findings.items()
+        if gateway.is_fresh and finding.state is State.OK
+    }
+
+    def judged(physnet: str, what: str, finding: Finding) -> Finding:
+        if finding.unanswered_probes is None or (physnet, what) not in answered:
+            return finding
+        return Finding(State.BAD, f"{finding.evidence}, but answers {answered[physnet, what]}", finding.since_s)
+
+    def of(gateway: Measurements) -> dict[str, dict[str, Finding]]:
+        return {
+            net: {what: judged(net, what, one) for what, one in all_.items()} for net, all_ in gateway.physnets.items()
+        }
+
+    return tuple(replace(gateway, physnets=of(gateway)) for gateway in gateways)
+
+
+def evaluate(
+    gateways: Sequence[Measurements],
+    needs: Iterable[Requirements],
+    before: HealthStatuses,
+    now_s: float,
+    policy: HealthPolicy | None = None,
+) -> dict[HealthKey, HealthStatus]:
+    """Return each gateway's status for each set of requirements, omitting gateways without recent failures.
+
+    `now_s` is from any monotonic clock.
+    """
+    policy = policy or HealthPolicy()
+    bad = {what for gateway in gateways for findings in gateway.physnets.values() for what in _failing(findings)}
+    remembered = {need for _, need in before}
+    found: dict[HealthKey, HealthStatus] = {}
+    for need in needs:
+        if need not in remembered and need.measured.isdisjoint(bad):
+            continue
+        reported = {
+            gateway.name: _relevant_findings(gateway, need)
+            for gateway in gateways
+            if need.physnets <= gateway.physnets.keys()
+        }
+        evaluated = _evaluate_all(
+            reported, {name: before.get((name, need), _HEALTHY) for name in reported}, need, now_s, policy
+        )
+        found |= {(name, need): status for name, status in evaluated.items() if status != _HEALTHY}
+    return found
+
+
+def unhealthy_gateways(statuses: HealthStatuses) -> dict[Requirements, frozenset[str]]:
+    """Return, for each set of requirements, the gateways to avoid while another one is available."""
+    found: dict[Requirements, set[str]] = {}
+    for (name, need), status in statuses.items():
+        if not status.is_healthy:
+            found.setdefault(need, set()).add(name)
+    return {need: frozenset(names) for need, names in found.items()}
+
+
+def failed_checks(gateway: Measurements, need: Requirements) -> tuple[str, ...]:
+    """Return a gateway's failed checks for these requirements, most severe first, each with its evidence."""
+    reported = _relevant_findings(gateway, need)
+    return tuple(
+        f"{what}: {reported[what].evidence}" for what in sorted(_failing(reported), key=lambda what: _order(need, what))
+    )
+
+
+def is_waiting(statuses: HealthStatuses, now_s: float, policy: HealthPolicy) -> bool:
+    """Return whether a recent failure may not have persisted long enough yet, so that a recheck is due soon."""
+    longest_s = 1.0 + max(policy.settle_s, policy.next_hop_s, *policy.grace_s.values())
+    return any(
+        status.is_healthy and any(now_s - seen_s < longest_s for seen_s in status.failing_since_s.values())
+        for status in statuses.values()
+    )
+
+
+def _relevant_findings(gateway: Measurements, need: Requirements) -> dict[str, Finding]:
+    """Return the relevant results. If a measurement exists on several physical networks, return the worst."""
+    found: dict[str, Finding] = {}
+    for physnet in sorted(need.physnets) if gateway.is_fresh else ():
+        findings = gateway.physnets.get(physnet, {})
+        for what in need.measured & findings.keys():
+            if what not in found or found[what].state is not State.BAD:
+                found[what] = findings[what]
+    return found
+
+
+def _failing(findings: Mapping[str, Finding]) -> list[str]:
+    return [what for what, finding in findings.items() if finding.state is State.BAD]
+
+
+def _order(need: Requirements, what: str) -> tuple[int, str]:
+    return (need.weight(what), what)
+
+
+Score = tuple[int, int, int, int]
+"""The number of failed measurements of each severity. The gateway with the lower score is better."""
+
+
+def _score(need: Requirements, bad: Iterable[str]) -> Score:
+    weights = [need.weight(what) for what in bad]
+    return (min(1, weights.count(0)), weights.count(1), weights.count(2), weights.count(3))
+
+
+def _evaluate_all(
+    reported: Findings, before: Mapping[str, HealthStatus], need: Requirements, now_s: float, policy: HealthPolicy
+) -> dict[str, HealthStatus]:
+    scores = {name: _score(need, _failing(findings)) for name, findings in reported.items()}
+    least = min((scores[name] for name, status in before.items() if status.is_healthy), default=(9, 0, 0, 0))
+    evaluated = {}
+    for name, status in before.items():
+        # A failure that all other gateways share does not keep a gateway in hold-down.
+        noted = _update_timestamps(status, reported[name], now_s, policy, is_no_worse=scores[name] <= least)
+        evaluated[name] = _recover(noted, reported[name], now_s, policy, is_best=scores[name] < least)
+    return _mark_unhealthy(reported, evaluated, need, now_s, policy)
+
+
+def _update_timestamps(
+    status: HealthStatus, findings: Mapping[str, Finding], now_s: float, policy: HealthPolicy, *, is_no_worse: bool
+) -> HealthStatus:
+    """Record since when each check has failed, and since when an unhealthy gateway has been as good as the others."""
+    seen = {what: status.failing_since_s.get(what, now_s) for what in _failing(findings)}
+    failures_s = tuple(at_s for at_s in status.failures_s if at_s > now_s - policy.hold_down.memory_s)
+    # A measurement that no longer exists (its network was deleted) counts as recovered; an unknown one does not.
+    cause = findings.get(status.cause, Finding(State.OK))
+    recovering = not status.is_healthy and bool(findings) and is_no_worse and cause.state is not State.UNKNOWN
+    since_s = (now_s if status.recovered_since_s is None else status.recovered_since_s) if recovering else None
+    return replace(status, failing_since_s=seen, failures_s=failures_s, recovered_since_s=since_s)
+
+
+def _recover(
+    status: HealthStatus, findings: Mapping[str, Finding], now_s: float, policy: HealthPolicy, *, is_best: bool
+) -> HealthStatus:
+    """Mark a gateway healthy after its hold-down, or immediately if all others are worse."""
+    if status.is_healthy or not findings:
+        return status
+    known = findings.get(status.cause, Finding(State.OK)).state is not State.UNKNOWN
+    hold_down_s = policy.hold_down.duration_s(status.failures_s, now_s)
+    persistent = status.recovered_since_s is not None and now_s - status.recovered_since_s >= hold_down_s
+    if persistent or (is_best and known and OVN_CONTROLLER not in _failing(findings)):
+        return replace(status, cause="", why="", recovered_since_s=None)
+    return status
+
+
+def _mark_unhealthy(
+    reported: Findings, evaluated: Mapping[str, HealthStatus], need: Requirements, now_s: float, policy: HealthPolicy
+) -> dict[str, HealthStatus]:
+    """Mark gateways with persistent failures unhealthy, provided that a better gateway remains."""
+    found = dict(evaluated)
+    for name in sorted(evaluated, key=lambda name: min(evaluated[name].failing_since_s.values(), default=now_s)):
+        status = evaluated[name]
+        if not status.is_healthy:
+            continue
+        persistent = [
+            what for what in status.failing_since_s if _has_persisted(what, need, status, reported, now_s, policy)
+        ]
+        others = [
+            reported[other] for other, its in found.items() if other != name and its.is_healthy and reported[other]
+        ]
+        if cause := next(filter(None, (_reason(need, persistent, other) for other in others)), ""):
+            why = f"{cause}: {reported[name][cause].evidence}"
+            failures_s = policy.hold_down.add_failure(status.failures_s, now_s)
+            found[name] = replace(status, cause=cause, why=why, failures_s=failures_s, recovered_since_s=None)
+    return found
+
+
+def _reason(need: Requirements, persistent: Sequence[str], other: Mapping[str, Finding]) -> str:
+    """Return the worst failed check that passes on another gateway, or "" if that gateway is no better."""
+    bad = _failing(other)
+    if OVN_CONTROLLER in bad or _score(need, bad) >= _score(need, persistent):
+        return ""
+    better = [what for what in persistent if other.get(what, Finding()).state is State.OK]
+    return min(better, key=lambda what: _order(need, what), default="")
+
+
+def _has_persisted(
+    what: str, need: Requirements, status: HealthStatus, reported: Findings, now_s: float, policy: HealthPolicy
+) -> bool:
+    """Return whether a failure has lasted long enough for a move. The wait is longer if most gateways report it."""
+    states = [finding.state for findings in reported.values() if (finding := findings.get(what)) is not None]
+    own_s = policy.next_hop_s if what in need.next_hops else policy.grace_s.get(what, 0.0)
+    if what in need.routes:
+        own_s = policy.settle_s  # by then, the route is withdrawn if an alternative exists
+    wait_s = max(own_s, policy.settle_s if states.count(State.BAD) > states.count(State.OK) else 0.0)
+    return now_s - status.failing_since_s[what] >= wait_s

@@ -1,0 +1,180 @@
+"""Decides which replica of the active-backup databases may be promoted: never one that is older than another host's.
+
+Each host stores a record: the latest term that it knows, the host that was active in it, and the term's successors,
+which are the hosts whose replicas were in sync. Only a successor can start the next term. So if all successors of the
+latest known term are online and none knows a later term, there is no later term, and the last active host resumes. A
+host becomes a successor only after the active host has recorded that, and is promoted only if it replicated until the
+active host left.
+
+The record is one line, which the OCF agent also reads and writes. `7 h1 h1 h2` means term 7, active host h1, successors
+h1 and h2.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass, replace
+
+from ovenbird.model.errors import Refused, UserError
+
+ACTIVE_SCORE = 100
+"""Promotion score of the last active host, which may have changes that were not replicated."""
+SUCCESSOR_SCORE = 50
+_ACTIVE, _IN_SYNC = "acts", "in-sync"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Term:
+    """The period during which one host was active, as known to some host."""
+
+    number: int = 0
+    """0: no host has ever been active."""
+    active: str = ""
+    successors: frozenset[str] = frozenset()
+
+    def __str__(self) -> str:
+        return " ".join((str(self.number), self.active or "-", *sorted(self.successors)))
+
+
+def read_term(text: str) -> Term:
+    """Parse a record. An invalid one counts as empty."""
+    words = text.split()
+    if len(words) < 2 or not words[0].isdecimal():
+        return Term()
+    return Term(number=int(words[0]), active=words[1].strip("-"), successors=frozenset(words[2:]))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ReplicaStatus:
+    """The database status that a host publishes to the others."""
+
+    term: Term = Term()
+    is_active: bool = False
+    """Whether its databases are the active ones."""
+    in_sync: bool = False
+    """Whether its databases replicate the active ones and are complete."""
+
+    def __str__(self) -> str:
+        return f"{_ACTIVE if self.is_active else _IN_SYNC if self.in_sync else '-'} {self.term}"
+
+
+def read_replica_status(text: str) -> ReplicaStatus:
+    """Parse the status that a host has published."""
+    word, _, term = text.partition(" ")
+    return ReplicaStatus(term=read_term(term), is_active=word == _ACTIVE, in_sync=word == _IN_SYNC)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PromotionState:
+    """A host's view of the cluster at one moment."""
+
+    host: str
+    record: Term
+    others: Mapping[str, ReplicaStatus]
+    """The status of the other hosts that are online."""
+    is_active: bool
+    """Whether this host's databases are the active ones."""
+    followed: int
+    """The term whose active host the local databases were last configured to replicate."""
+    replicates: bool
+    """Whether all local databases report that they are replicating."""
+    has_majority: bool
+    is_settled: bool
+    """Whether it has had quorum with the same hosts for so long that no other host can have been promoted."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PromotionDecision:
+    """The decision for one host."""
+
+    status: ReplicaStatus
+    """The status to publish, including the record to store."""
+    follow: int = 0
+    """The term whose active host to replicate; 0: there is none."""
+    is_successor: bool = False
+    """Whether this replica was in sync until now, or until the active host left. Pass it to the next decision."""
+    score: int | None = None
+    """The score with which this replica may become or stay active; None: it must not."""
+    why: str = ""
+    """Why it must not be active."""
+
+
+def decide_promotion(seen: PromotionState, *, was_successor: bool) -> PromotionDecision:
+    """Return the decision for a host. `was_successor` is `is_successor` of the previous decision."""
+    if seen.is_active:
+        return PromotionDecision(status=ReplicaStatus(term=_updated_record(seen), is_active=True), score=ACTIVE_SCORE)
+    record = latest_term({**seen.others, seen.host: ReplicaStatus(term=seen.record)})
+    follow = max((one.term.number for one in seen.others.values() if one.is_active), default=0)
+    in_sync = bool(follow) and follow == seen.followed == record.number and seen.replicates
+    is_successor = in_sync or (was_successor and not follow and seen.has_majority)
+    standing = ReplicaStatus(term=record, in_sync=in_sync)
+    why = _promotion_blocker(seen.host, record, seen.others, is_heir=is_successor)
+    score = None if why else ACTIVE_SCORE if seen.host == record.active else SUCCESSOR_SCORE
+    return PromotionDecision(status=standing, follow=follow, is_successor=is_successor, score=score, why=why)
+
+
+def force_promotion(host: str, record: Term, others: Mapping[str, ReplicaStatus], gone: Collection[str]) -> Term:
+    """Return the record that promotes a host although lost hosts may have had newer data.
+
+    The operator confirms that the hosts in `gone` are permanently lost. Raises `Refused` or `UserError` with the
+    reason.
+    """
+    if acting := next((name for name, one in others.items() if one.is_active), ""):
+        raise Refused(f"{acting} has the active databases: there is nothing to recover", code="is_active", subject=host)
+    if alive := sorted(others.keys() & set(gone)):
+        raise UserError(f"{alive[0]} is not lost: its Pacemaker responds", subject=alive[0])
+    newest = latest_term({**others, host: ReplicaStatus(term=record)})
+    if newest != record or (record.active in others and record.active != host):
+        better = newest.active if newest.active in others else _names(others.keys())
+        hint = f"run the same command on {better}"
+        raise Refused(f"{better} has a newer copy", code="not_the_newest", subject=host, hint=hint)
+    if left := (record.successors | {record.active}) - others.keys() - {host} - set(gone) - {""}:
+        words = " ".join(f"--without {name}" for name in sorted(left | set(gone)))
+        raise Refused(
+            f"{_names(left)} may have newer data: nothing was changed",
+            code="may_come_back",
+            subject=min(left),
+            hint=(
+                "power it on, and the databases resume automatically. Only if it is permanently lost, run "
+                f"`ovenbird db recover {words}`"
+            ),
+        )
+    return Term(number=record.number + 1, active=host, successors=frozenset({host}))
+
+
+def latest_term(standings: Mapping[str, ReplicaStatus]) -> Term:
+    """Return the latest term that any host knows, preferring the record of that term's active host."""
+    newest = max((one.term.number for one in standings.values()), default=0)
+    knowing = {host: one.term for host, one in standings.items() if one.term.number == newest}
+    return next((term for host, term in knowing.items() if term.active == host), next(iter(knowing.values()), Term()))
+
+
+def _updated_record(seen: PromotionState) -> Term:
+    """Return the active host's updated record. A successor that left is kept for a while: it may have been promoted.
+
+    After a split brain, Pacemaker has chosen this host, so it starts a new term that is later than the other host's.
+    """
+    number = seen.record.number
+    rival = max((one.term.number for one in seen.others.values() if one.term.active != seen.host), default=0)
+    if rival >= number:
+        return Term(number=rival + 1, active=seen.host, successors=frozenset({seen.host}))
+    following = {host for host, one in seen.others.items() if one.in_sync and one.term.number == number}
+    former = frozenset[str]() if seen.is_settled else seen.record.successors
+    return replace(seen.record, successors=frozenset({seen.host, *following, *former}))
+
+
+def _promotion_blocker(host: str, record: Term, there: Mapping[str, ReplicaStatus], *, is_heir: bool) -> str:
+    if not record.number:
+        return "no host has ever been active"
+    if host not in record.successors:
+        return f"its replica is not in sync: the latest data was on {_names(record.successors)}"
+    if is_heir:
+        return ""
+    if host != record.active:
+        return f"{record.active} may have newer data"
+    away = record.successors - there.keys() - {host}
+    return f"{_names(away)} may have newer data" if away else ""
+
+
+def _names(hosts: Iterable[str]) -> str:
+    return ", ".join(sorted(hosts))

@@ -1,0 +1,88 @@
+"""Chooses a database's election timer: long enough for the longest time that its servers block, and no longer.
+
+ovsdb-server is single-threaded, including Raft. While the leader processes a large transaction or sends its whole
+database to clients, it sends no heartbeats. With a short timer the others then elect a new leader, which is just as
+busy. But a failed leader is replaced only after the timer, so a small database should keep a short one.
+
+Three inputs predict how long a server will block: how long it blocked recently; the size of its database, which every
+client downloads after an election; and recent writes to upstream databases, which are about to reach it. Clients block
+for similar reasons. The timer must never go below the configured value.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from ovenbird.model.cluster import Database
+
+UPSTREAM = {Database.OVENBIRD: (), Database.NB: (Database.OVENBIRD,), Database.SB: (Database.OVENBIRD, Database.NB)}
+"""The databases from which each database's content is derived."""
+BUSY_FACTOR = 3
+"""A leader sends three heartbeats per timer, and on a busy machine the followers are delayed too."""
+CELLS_PER_MS = 250
+"""Stored values per millisecond of the timer."""
+UPSTREAM_BYTES_PER_MS = 100
+"""Bytes of sudden growth in an upstream log per millisecond of the timer. 10,000 ports are 1.5 MB in the Ovenbird
+database and 3.6 MB in NB. They block the SB leader for up to 11 s of CPU time, which took 33 s with a third of a
+CPU.
+"""
+MIN_UPSTREAM_BYTES = 100_000
+"""Host reports and single changes are smaller than this."""
+MAX_TIMER_MS = 64_000
+"""The longest acceptable time to detect a failed leader. Traffic continues meanwhile, but changes are blocked."""
+MIN_INACTIVITY_MS = 10_000
+"""By default, ovsdb-server lets a hung client keep its locks for this long."""
+MEMORY_S = 300.0
+"""A server that was busy is expected to be busy again for this long."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Sample:
+    """One measurement of a server and its upstream logs."""
+
+    at_s: float
+    busy_ms: int = 0
+    """The longest time that the server blocked since the previous sample."""
+    upstream_bytes: int = 0
+    """Growth of an upstream log since the previous sample."""
+
+
+def needed_ms(cells: int, samples: Iterable[Sample]) -> float:
+    """Return the election timer that a server needs, given its number of stored values and its recent samples."""
+    busy_ms = upstream_bytes = 0
+    for sample in samples:
+        busy_ms, upstream_bytes = max(busy_ms, sample.busy_ms), max(upstream_bytes, sample.upstream_bytes)
+    upstream_ms = upstream_bytes / UPSTREAM_BYTES_PER_MS if upstream_bytes >= MIN_UPSTREAM_BYTES else 0.0
+    return max(BUSY_FACTOR * busy_ms, cells / CELLS_PER_MS, upstream_ms)
+
+
+def wanted_timer_ms(needed: float, now_ms: int, least_ms: int) -> int:
+    """Return the target timer: the configured minimum, doubled as often as needed.
+
+    A longer timer is kept while the need is only a little below half of it, because each change is a log entry.
+    """
+    wanted = _doubled(needed, least_ms)
+    return now_ms if wanted < now_ms == _doubled(1.5 * needed, least_ms) else wanted
+
+
+def _doubled(needed: float, least_ms: int) -> int:
+    timer_ms = least_ms
+    while timer_ms < needed and 2 * timer_ms <= MAX_TIMER_MS:
+        timer_ms *= 2
+    return timer_ms
+
+
+def client_inactivity_ms(timers_ms: Iterable[int]) -> int:
+    """Return how long a client of these databases may be inactive: as long as their leaders, whose load it shares."""
+    return max((MIN_INACTIVITY_MS, *timers_ms))
+
+
+def next_election_timer_ms(now_ms: int, wanted_ms: int) -> int | None:
+    """Return the next value to request from the leader, which allows the timer to at most double per step.
+
+    Return None if no change is needed or the current value is unknown.
+    """
+    if now_ms <= 0 or now_ms == wanted_ms:
+        return None
+    return min(wanted_ms, 2 * now_ms)

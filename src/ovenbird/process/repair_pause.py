@@ -1,0 +1,32 @@
+"""Whether automatic repairs are suspended because the cluster is paused. There is one instance per agent process.
+
+The pause expires by the local clock, even if the databases are unreachable.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+
+POLL_S = 0.5
+
+
+class RepairPause:
+    """A period during which the agent repairs nothing."""
+
+    def __init__(self) -> None:
+        self.until_s = 0
+        """Unix seconds."""
+
+    @property
+    def is_active(self) -> bool:
+        """Whether the pause is in effect."""
+        return time.time() < self.until_s
+
+    async def wait_until_over(self) -> None:
+        """Return when the pause is over."""
+        while self.is_active:
+            await asyncio.sleep(POLL_S)
+
+
+repair_pause = RepairPause()

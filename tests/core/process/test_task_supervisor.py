@@ -1,0 +1,26 @@
+"""The agent's tasks are restarted after any kind of failure."""
+
+from __future__ import annotations
+
+import asyncio
+
+from ovenbird.agent.task_supervisor import supervise_task
+
+
+async def test_task_survives_a_timeout_after_its_task_group_failed() -> None:
+    tries = []
+
+    async def fail() -> None:
+        raise OSError("one of its loops failed")
+
+    async def task() -> None:
+        tries.append(len(tries))
+        if len(tries) == 1:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(fail())
+        if len(tries) == 2:
+            async with asyncio.timeout(0):
+                await asyncio.Event().wait()
+
+    await asyncio.wait([asyncio.create_task(supervise_task("task", task))], timeout=30)
+    assert tries == [0, 1, 2]
