@@ -51,7 +51,7 @@ def test_flap_is_attributed_to_the_host_only_if_it_was_busy() -> None:
     assert bfd_timers(FAST, {"g1": pressure}, NOW_S).detect_ms == 300
     _, text = warnings(FAST, {"g1": pressure}, NOW_S)
     assert "between g1 and n1 flapped 1 times" in text
-    assert "150 ms" in text
+    assert "ovs-vswitchd on g1 waited up to 150 ms" in text
 
 
 def test_flap_during_cpu_steal_is_attributed_to_the_hypervisor() -> None:
@@ -61,7 +61,7 @@ def test_flap_during_cpu_steal_is_attributed_to_the_hypervisor() -> None:
     slowed, text = warnings(FAST, {"g1": pressure}, NOW_S)
     assert "hypervisor of g1" in slowed
     assert "between g1 and n1 flapped 1 times" in text
-    assert "hypervisor withheld a CPU for up to 150 ms" in text
+    assert "hypervisor of g1 withheld a CPU for up to 150 ms" in text
 
 
 @given(st.floats(min_value=0, max_value=5000), st.floats(min_value=0, max_value=5000))

@@ -154,7 +154,7 @@ def _check_uplinks(
 def _check_settings(key: Key, old: Settings, new: Settings, found: Findings, centrals: int) -> None:
     """Reject changes to cluster-wide settings that running hosts cannot follow."""
     if old.tls != new.tls:
-        found.problem("'tls' cannot be changed on a running cluster", FieldRef(key, ("tls",)))
+        found.problem("'tls' cannot be changed after the cluster has been created", FieldRef(key, ("tls",)))
     if old.databases != new.databases and centrals > 1:
         hint = f"run `ovenbird db convert {new.databases}` to convert them step by step"
         found.problem(

@@ -68,7 +68,7 @@ def warnings(cluster: Cluster, pressures: Mapping[str, CpuPressureReport], now_s
         late = [flap for flap in _recent_flaps(pressure, now_s) if 2 * flap.late_ms >= cluster.bfd.detect_ms]
         if late:
             peers = ", ".join(sorted({flap.peer for flap in late}))
-            yield f"BFD between {host} and {peers} flapped {len(late)} times while {_why_late(late)}"
+            yield f"BFD between {host} and {peers} flapped {len(late)} times while {_why_late(host, late)}"
 
 
 def _why_slow(host: str, busy: CpuPressureReport, now_s: float) -> str:
@@ -78,10 +78,12 @@ def _why_slow(host: str, busy: CpuPressureReport, now_s: float) -> str:
     return f"the hypervisor of {host} withheld a CPU for up to {stolen_ms} ms, and BFD flapped"
 
 
-def _why_late(flaps: Sequence[Flap]) -> str:
+def _why_late(host: str, flaps: Sequence[Flap]) -> str:
     worst = max(flaps, key=lambda flap: flap.late_ms)
     if worst.stolen_ms > worst.waited_ms:
         stolen_ms = worst.stolen_ms
-        return f"the hypervisor withheld a CPU for up to {stolen_ms} ms: the cause is CPU steal, not the network"
+        return (
+            f"the hypervisor of {host} withheld a CPU for up to {stolen_ms} ms: the cause is CPU steal, not the network"
+        )
     waited_ms = worst.waited_ms
-    return f"ovs-vswitchd waited up to {waited_ms} ms for a CPU: the cause is a busy host, not the network"
+    return f"ovs-vswitchd on {host} waited up to {waited_ms} ms for a CPU: the cause is a busy host, not the network"

@@ -70,7 +70,7 @@ def _database(view: DatabaseView, host: str) -> Consequence:
     left = f"{len(others)} of {len(view.voters)} members remain"
     if len(others) < view.quorum:
         return Consequence(
-            Impact.STOPS, f"{left}, which is no quorum: changes are blocked until it returns; traffic is not affected"
+            Impact.STOPS, f"{left}, too few for quorum: changes are blocked until it returns; traffic is not affected"
         )
     if len(others) == view.quorum:
         return Consequence(Impact.LOSES_REDUNDANCY, f"{left}, the minimum for quorum; no acknowledged change is lost")

@@ -331,7 +331,7 @@ def access_rules(topology: Topology) -> Iterator[Finding]:
     for name, report in sorted(topology.access.items()):
         if report is not None and report.access is Access.BY_ROLE and report.unreached:
             message = f"{name} cannot reach {', '.join(report.unreached)}: central hosts accept only declared addresses"
-            hint = f"on {name}, set that source address on the route with `ip route change ... src`"
+            hint = f"on {name}, make its declared address the source of the route with `ip route change ... src`"
             yield _unsafe("access.other_address", name, message, hint)
         if report is not None and report.trouble:
             message = (
