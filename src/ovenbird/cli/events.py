@@ -51,8 +51,8 @@ def events(servers: Servers, since_s: int | None, last: int, follow: bool, outpu
     """Show the event log, newest first.
 
     The log records state changes, such as elections, gateway failovers, hosts going down or recovering, and repaired
-    drift. It is also the audit log: it records every change that a user or host made or was refused, and who requested
-    it. The latest 3,000 such changes and the latest 2,000 other events are kept.
+    drift. It is also the audit log: it records the changes that users and hosts made through Ovenbird or that a safety
+    check refused, and who requested them. The latest 3,000 such changes and the latest 2,000 other events are kept.
 
     With --follow, -o json prints one event per line.
     """
