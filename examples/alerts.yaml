@@ -188,7 +188,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The cluster is still paused. Run `ovenbird status` to see why, and `ovenbird resume` to end the pause."
-          description: "Changes are not applied, nothing is repaired, and gateway routers and active-active routers do not fail over."
+          description: "Changes are not applied, nothing is repaired, and only failover by BFD works, which excludes gateway routers and active-active routers."
           page: docs/runbooks/OvenbirdPaused.md
 
       - alert: OvenbirdBackupOld

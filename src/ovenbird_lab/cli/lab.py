@@ -14,6 +14,7 @@ import click
 from click.core import ParameterSource
 
 from ovenbird.cli.completion import complete_labs
+from ovenbird.cli.help_text import example_list
 from ovenbird.cli.output import emit, output_option, say, table
 from ovenbird.cli.tables import wrapped_table
 from ovenbird.cli.words import WORD
@@ -125,7 +126,7 @@ def _requested_spec(name: str, sizes: dict[str, Any], file: Path | None) -> LabS
     return existing.spec if existing is not None else sized(name, **sizes)
 
 
-@lab.command(epilog="Examples: ovenbird lab down demo · ovenbird lab down --all")
+@lab.command(epilog=example_list("ovenbird lab down demo", "ovenbird lab down --all"))
 @click.argument("lab_names", metavar="[NAME]...", nargs=-1, type=WORD, shell_complete=complete_labs)
 @name_option
 @click.option("--all", "every", is_flag=True, help="Remove every lab on this machine.")
