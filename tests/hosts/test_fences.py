@@ -57,6 +57,7 @@ def balancer(wires: Wires, disks: Path) -> Iterator[subprocess.Popen[bytes]]:
     yield running
     running.terminate()
     running.wait(timeout=20)
+    wires.remove_underlay_address(ADDRESS)  # later tests use it as their virtual IP
 
 
 @pytest.fixture(scope="module")

@@ -79,6 +79,10 @@ class Wires:
         # Earlier tests have left addresses there, and the first one would remain the source address.
         ip("-n", self._name, "route", "replace", f"{address.rpartition('.')[0]}.0/24", "dev", "under", "src", address)
 
+    def remove_underlay_address(self, address: str) -> None:
+        """Undo `add_underlay_address`."""
+        ip("-n", self._name, "address", "delete", f"{address}/24", "dev", "under")
+
     def outside(self, *words: str, given: str = "", timeout_s: float = 60) -> subprocess.CompletedProcess[str]:
         """Run a command on the upstream host."""
         inside = ["ip", "netns", "exec", self._name, *words]
