@@ -24,6 +24,12 @@ def pages() -> dict[str, Path]:
     return {str(path.relative_to(folder).with_suffix("")): path for path in found}
 
 
+def _pages_by_any_name() -> dict[str, Path]:
+    """Return the pages by their path, and also by their file name alone."""
+    by_path = pages()
+    return {path.stem: path for path in by_path.values()} | by_path
+
+
 def sections(text: str) -> dict[str, str]:
     """Return a page's sections, each with its subsections, by anchor."""
     headings = [found for found in _HEADING_OR_CODE.finditer(text) if found[1]]
@@ -38,7 +44,7 @@ def read(reference: str) -> str:
     """Return a page or a section: `backup`, `how-to/backup#steps` or `docs/how-to/backup.md#steps`."""
     name, _, anchor = reference.removeprefix("docs/").partition("#")
     name = name.removesuffix(".md")
-    known = {path.stem: path for path in pages().values()} | pages()
+    known = _pages_by_any_name()
     if name not in known:
         similar = difflib.get_close_matches(name, known, n=1)
         hint = f'did you mean "{similar[0]}"?' if similar else "`ovenbird docs` lists the pages"
@@ -52,7 +58,7 @@ def read(reference: str) -> str:
 
 
 def _complete(_ctx: click.Context, _param: click.Parameter, incomplete: str) -> list[str]:
-    return sorted({name for key, path in pages().items() for name in (key, path.stem) if name.startswith(incomplete)})
+    return sorted(name for name in _pages_by_any_name() if name.startswith(incomplete))
 
 
 @click.command(epilog="Example: ovenbird docs disaster-recovery")
