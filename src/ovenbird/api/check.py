@@ -16,8 +16,10 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.facts import AccessReport
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Row, Transaction
+from ovenbird.plan.admission.concerns import Site
+from ovenbird.plan.admission.review import stored_concerns
 from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
-from ovenbird.plan.health.topology import ChassisView, GatewayPort, SwitchView, Topology, findings
+from ovenbird.plan.health.topology import ChassisView, Finding, GatewayPort, Severity, SwitchView, Topology, findings
 
 READ_TIMEOUT_S = 3.0
 MAPPINGS = "ovn-bridge-mappings"
@@ -58,6 +60,7 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
         next_hops=_next_hops(service),
         access=_access(service),
     )
+    site = Site(view=service.store.inventory, capabilities=service.nb.capabilities)
     found = [
         {
             "severity": one.severity.value,
@@ -66,9 +69,20 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
             "message": one.message,
             "hint": one.hint,
         }
-        for one in findings(topology)
+        for one in (*findings(topology), *object_findings(site))
     ]
     return {"cluster": service.cluster.name, "observer": service.node, "findings": found, "unknown": unknown}
+
+
+def object_findings(site: Site) -> list[Finding]:
+    """Return a warning for everything that `apply` would warn about or refuse if the stored objects were new."""
+    found = (
+        Finding(
+            severity=Severity.WARNING, rule=one.rule, subject=str(one.places[0].key), message=one.message, hint=one.hint
+        )
+        for one in stored_concerns(site)
+    )
+    return sorted(found, key=lambda one: (one.rule, one.subject))
 
 
 SB_TABLES: Selects = (("Chassis", (), ("name", "other_config", "encaps")), ("Encap", (), ("type",)))

@@ -26,11 +26,13 @@ from ovenbird.plan.admission.allocation import (
     pool_of,
     retained_assignment,
 )
+from ovenbird.plan.admission.concerns import Site
 from ovenbird.plan.admission.findings import FieldRef, Findings
 from ovenbird.plan.admission.gateways import GatewayChecks
 from ovenbird.plan.admission.hosts import deletion_problems
 from ovenbird.plan.admission.objects import ObjectChecks
 from ovenbird.plan.admission.probed import ProbeResults, check, prepare
+from ovenbird.plan.admission.review import review
 from ovenbird.plan.admission.routed import RoutedChecks, RoutedPhysnets
 from ovenbird.plan.admission.topology import TopologyChecks
 from ovenbird.plan.capabilities import BASELINE, Capabilities
@@ -107,6 +109,8 @@ def admit(
     if found.problems:
         raise bad_input(file, found.problems)
     allocated = _allocate(draft, (*changing, *reassigned), found, around.probed)
+    if not found.problems:
+        review(base, Site(view=draft, capabilities=around.capabilities), changing, found)
     if found.problems:
         raise bad_input(file, found.problems)
     changes = tuple(change_of(key, base.get(key), draft.get(key)) for key in (*requested, *reassigned))

@@ -1,0 +1,42 @@
+"""What a rule of `ovenbird.plan.admission.review` receives and returns."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+
+from ovenbird.model.objects import Declared
+from ovenbird.plan.admission.findings import FieldRef
+from ovenbird.plan.capabilities import BASELINE, Capabilities
+from ovenbird.plan.declared.inventory import InventoryView
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Site:
+    """What an object is reviewed against."""
+
+    view: InventoryView
+    capabilities: Capabilities = BASELINE
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Concern:
+    """Something about a declared object that does not work as its author probably expects."""
+
+    rule: str
+    """The identifier that `ovenbird check` shows, such as "route.untranslated"."""
+    message: str
+    places: tuple[FieldRef, ...]
+    """The field of the reviewed object, followed by the fields of other objects that contribute."""
+    hint: str = ""
+    is_refused: bool = False
+    """Whether a request that introduces the concern is refused. If it already exists, it is only a warning."""
+
+    @property
+    def identity(self) -> tuple[str, str]:
+        """What identifies the concern within its object, even if list items move."""
+        return self.rule, self.message
+
+
+Rule = Callable[[Declared, Site], Iterable[Concern]]
+"""Reviews one object. The other admission checks have passed, and addresses are allocated."""

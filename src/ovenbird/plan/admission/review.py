@@ -1,0 +1,62 @@
+"""The rules that both `apply` and `ovenbird check` use, so that stored objects get the same warnings as new ones. Pure.
+
+A request is told about every concern of the objects that it changes, and about the concerns that it causes in related
+objects. Only a new concern can refuse a request, so an object that an older version accepted never blocks a change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import replace
+
+from ovenbird.model.objects import Declared, Key
+from ovenbird.plan.admission.concerns import Concern, Rule, Site
+from ovenbird.plan.admission.findings import Findings
+from ovenbird.plan.declared.index_terms import references
+from ovenbird.plan.declared.inventory import InventoryView
+
+RULES: Mapping[str, tuple[Rule, ...]] = {
+    "ExternalNetwork": (),
+    "SecurityGroup": (),
+    "Network": (),
+    "Router": (),
+    "Port": (),
+    "FloatingIP": (),
+    "LoadBalancer": (),
+}
+"""The rules for each kind."""
+
+
+def stored_concerns(site: Site) -> Iterator[Concern]:
+    """Yield the concerns of all objects."""
+    for kind in RULES:
+        for declared in site.view.of_kind(kind).values():
+            yield from _concerns(declared, site)
+
+
+def review(base: InventoryView, site: Site, changing: Collection[Key], found: Findings) -> None:
+    """Record the concerns of a request that turns `base` into `site.view`."""
+    before = replace(site, view=base)
+    for key in dict.fromkeys((*changing, *sorted(_related(base, site.view, changing)))):
+        concerns = _concerns(site.view.get(key), site)
+        known = {each.identity for each in _concerns(base.get(key), before)} if concerns else set()
+        for each in concerns:
+            is_new = each.identity not in known
+            if is_new or key in changing:
+                record = found.problem if is_new and each.is_refused else found.warn
+                record(each.message, *each.places, hint=each.hint)
+
+
+def _concerns(declared: Declared | None, site: Site) -> list[Concern]:
+    return [each for rule in RULES.get(declared.kind, ()) for each in rule(declared, site)] if declared else []
+
+
+def _related(base: InventoryView, view: InventoryView, changing: Collection[Key]) -> set[Key]:
+    """Return the objects that the changed ones refer to or referred to, and the objects that refer to them."""
+    related = set[Key]()
+    for key in changing:
+        old, new = base.get(key), view.get(key)
+        related.update(references(new) if new else ())
+        if old:
+            related.update(references(old), view.users(key))
+    return related
