@@ -31,7 +31,7 @@ COLUMNS: dict[str, dict[str, Cell]] = {
     },
     "SecurityGroup": {
         "in": lambda spec, _: _counted(spec.get("in")) or "replies only",
-        "out": lambda spec, _: _counted(spec.get("out")) or "everything",
+        "out": lambda spec, _: _counted(spec.get("out")) or ("replies only" if "out" in spec else "everything"),
     },
     "Network": {
         "cidr": lambda spec, _: spec.get("cidr"),
@@ -90,7 +90,7 @@ WIDE_COLUMNS: dict[str, dict[str, Cell]] = {
     },
     "SecurityGroup": {
         "rules in": lambda spec, _: "; ".join(_rule(rule, "from") for rule in spec.get("in") or ()),
-        "rules out": lambda spec, _: "; ".join(_rule(rule, "to") for rule in spec.get("out") or ()),
+        "rules out": lambda spec, _: "; ".join(_rule(rule, "to") for rule in _listed_rules(spec.get("out"))),
     },
     "Network": {
         "cidr6": lambda spec, _: spec.get("cidr6"),
@@ -124,7 +124,13 @@ WIDE_COLUMNS: dict[str, dict[str, Cell]] = {
 """The columns that `-o wide` adds."""
 
 
-def _counted(rules: Sequence[Any] | None) -> str:
+def _listed_rules(given: Any) -> Sequence[Any]:
+    """Return the rules of one direction, which may be absent or the word "none"."""
+    return given if isinstance(given, list) else ()
+
+
+def _counted(given: Any) -> str:
+    rules = _listed_rules(given)
     return f"{len(rules)} rule{'s' if len(rules) > 1 else ''}" if rules else ""
 
 

@@ -30,7 +30,7 @@ from ovenbird.model.load_balancer import BalancedPort, LoadBalancer, Target
 from ovenbird.model.names import Domain, Name
 from ovenbird.model.qos import Qos
 from ovenbird.model.router_external import RouterExternal
-from ovenbird.model.security_group import GroupRules
+from ovenbird.model.security_group import GroupNames, GroupRules
 from ovenbird.model.spec import Spec
 
 __all__ = [
@@ -143,8 +143,8 @@ class Network(Spec):
     """Whether workloads get their IPv6 address by DHCPv6 instead of SLAAC. The address is the same either way."""
     dns6: tuple[Address6, ...] = ()
     """IPv6 DNS servers that DHCPv6 advertises to workloads. Router advertisements include only the first."""
-    security_groups: tuple[Name, ...] = ()
-    """Default SecurityGroups, for ports that do not set their own. If empty, all traffic is allowed."""
+    security_groups: GroupNames = ()
+    """Default SecurityGroups, for ports that do not set their own. With "none", all traffic is allowed."""
 
     @model_validator(mode="after")
     def _require_cidr6(self) -> Self:
@@ -316,8 +316,8 @@ class Port(Spec):
     """MAC address of the port. Derived from the port's name by default."""
     port_security: bool = True
     """Whether the workload is restricted to its own IP and MAC addresses (anti-spoofing)."""
-    security_groups: tuple[Name, ...] | None = None
-    """SecurityGroups of the port. Defaults to those of the network. An empty list allows all traffic."""
+    security_groups: GroupNames | None = None
+    """SecurityGroups of the port. Defaults to those of the network. With "none", all traffic is allowed."""
     qos: Qos | None = None
     """Rate limits and DSCP marking for all traffic of the workload."""
     holders: tuple[Name, ...] = ()

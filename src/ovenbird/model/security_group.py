@@ -6,13 +6,16 @@ other groups, and `ovenbird.plan.northbound.security_group` compiles the rules i
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Literal, Self
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Annotated, Any, Final, Literal, Self
 
-from pydantic import BaseModel, ConfigDict, Field, model_validator
+from pydantic import BaseModel, ConfigDict, Field, GetCoreSchemaHandler, GetJsonSchemaHandler, model_validator
+from pydantic_core import CoreSchema, core_schema
 
 from ovenbird.model.address_fields import L4Ports, Peers
 from ovenbird.model.names import Name
+from ovenbird.model.protocols import WITH_PORTS, WITH_TYPES, IpProtocol
 from ovenbird.model.spec import Spec
 
 IcmpType = Literal["echo-request", "echo-reply", "destination-unreachable", "time-exceeded", "parameter-problem"]
@@ -25,6 +28,36 @@ ICMP_TYPES: Mapping[IcmpType, tuple[int, int]] = {
 }
 """The type numbers in ICMP and ICMPv6 (RFC 792, RFC 4443)."""
 
+NONE: Final = "none"
+"""Says on purpose that a list has no items. Lowercase only, because templates print a missing value as "None"."""
+
+
+@dataclass(frozen=True, slots=True)
+class _OrNone:
+    """Lets a list field take the word `none`. A union would add the names of its members to the paths of errors."""
+
+    listed: Any
+    """The type of the list."""
+    means: tuple[()] | Literal["none"] = ()
+
+    def __get_pydantic_core_schema__(self, _: Any, handler: GetCoreSchemaHandler) -> CoreSchema:
+        def read(given: Any, as_list: Callable[[Any], Any]) -> Any:
+            return self.means if given == NONE else as_list(given)
+
+        def write(value: Any, as_list: Callable[[Any], Any]) -> Any:
+            return value if value == NONE else as_list(value)
+
+        listed = handler.generate_schema(self.listed)
+        written = core_schema.wrap_serializer_function_ser_schema(write, schema=listed)
+        return core_schema.no_info_wrap_validator_function(read, listed, serialization=written)
+
+    def __get_pydantic_json_schema__(self, schema: CoreSchema, handler: GetJsonSchemaHandler) -> dict[str, Any]:
+        return {"anyOf": [handler(schema), {"const": NONE}]}
+
+
+GroupNames = Annotated[tuple[Name, ...], _OrNone(tuple[Name, ...])]
+"""The security groups of a port or a network."""
+
 
 class Rule(Spec):
     """The fields that inbound and outbound rules have in common."""
@@ -32,10 +65,10 @@ class Rule(Spec):
     # `in` and `from` are Python keywords, so these fields use aliases.
     model_config = ConfigDict(serialize_by_alias=True)
 
-    protocol: Literal["any", "tcp", "udp", "icmp"] = "any"
-    """Protocol to allow. "icmp" includes ICMPv6."""
+    protocol: IpProtocol = "any"
+    """IP protocol to allow, by name or number. "icmp" includes ICMPv6."""
     ports: tuple[L4Ports, ...] = ()
-    """TCP or UDP destination ports, each a number or "first-last". If empty, all ports are allowed."""
+    """TCP, UDP or SCTP destination ports, each a number or "first-last". If empty, all ports are allowed."""
     types: tuple[IcmpType, ...] = ()
     """ICMP message types. If empty, all are allowed. Replies and errors for allowed traffic always pass."""
     peers: tuple[Peers, ...] = ()
@@ -45,9 +78,9 @@ class Rule(Spec):
 
     @model_validator(mode="after")
     def _fits_its_protocol(self) -> Self:
-        if self.ports and self.protocol not in ("tcp", "udp"):
-            raise ValueError(f'ports applies only to protocol "tcp" or "udp", not "{self.protocol}"')
-        if self.types and self.protocol != "icmp":
+        if self.ports and self.protocol not in WITH_PORTS:
+            raise ValueError(f'ports applies only to protocol "tcp", "udp" or "sctp", not "{self.protocol}"')
+        if self.types and self.protocol not in WITH_TYPES:
             raise ValueError(f'types applies only to protocol "icmp", not "{self.protocol}"')
         return self
 
@@ -75,13 +108,23 @@ class GroupRules(BaseModel):
 
     model_config = ConfigDict(serialize_by_alias=True)
 
-    inward: tuple[InRule, ...] = Field((), alias="in")
-    """Ingress rules. Replies to allowed connections also pass; all other inbound traffic is dropped."""
-    outward: tuple[OutRule, ...] = Field((), alias="out")
-    """Egress rules. Replies to allowed connections also pass. If empty, all outbound traffic is allowed."""
+    inward: Annotated[tuple[InRule, ...], _OrNone(tuple[InRule, ...])] = Field((), alias="in")
+    """Ingress rules, or "none". Replies to allowed connections also pass; all other inbound traffic is dropped."""
+    out: Annotated[tuple[OutRule, ...] | Literal["none"], _OrNone(tuple[OutRule, ...], means=NONE)] = ()
+    """Egress rules, or "none" to allow only DHCP and replies. If omitted, all outbound traffic is allowed."""
 
     log_dropped: bool = False
     """Whether packets that no rule allows are logged, in the ovn-controller log of the port's host."""
+
+    @property
+    def outward(self) -> tuple[OutRule, ...]:
+        """The egress rules. If there are none, `restricts_outward` says what that means."""
+        return () if isinstance(self.out, str) else self.out
+
+    @property
+    def restricts_outward(self) -> bool:
+        """Whether outbound traffic that no rule allows is dropped."""
+        return bool(self.out)
 
     @property
     def logs(self) -> bool:

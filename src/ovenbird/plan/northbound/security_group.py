@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from ovenbird.model.objects import Declared, SecurityGroup
+from ovenbird.model.protocols import protocol_number
 from ovenbird.model.security_group import ICMP_TYPES, Rule
 from ovenbird.plan.declared import names
 from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
@@ -27,6 +28,8 @@ LOG_RATE_PPS = 10
 """Limit on logged packets per rule and host, so that a packet flood does not flood the log."""
 _DHCP = ("udp.src == 68 && udp.dst == 67", "ip6.dst == ff02::1:2 && udp.src == 546 && udp.dst == 547")
 """Matches DHCP requests. ovn-northd itself allows DHCP replies, ARP, neighbor discovery and router advertisements."""
+_PREDICATES = {"any": "ip", "tcp": "tcp", "udp": "udp", "icmp": "icmp", "icmpv4": "icmp4", "icmpv6": "icmp6"}
+"""OVN's names for protocols. All others are matched by number."""
 
 
 def security_group_rows(declared: Declared, spec: SecurityGroup) -> tuple[NbRow, ...]:
@@ -107,7 +110,7 @@ def _each_acl(spec: SecurityGroup, name: str) -> Iterator[_Acl]:
     for number, rule in enumerate(spec.inward, 1):
         for match in matches((rule,), "src"):
             yield _Acl(_IN, _ALLOWED, f"{to_ports} && {match}", f"in {number}", rule.log)
-    if not spec.outward:
+    if not spec.restricts_outward:
         # Allow explicitly, so that connection tracking recognizes the replies to outbound traffic.
         yield _Acl(_OUT, _OTHERWISE, f"{from_ports} && ip")
         return
@@ -135,9 +138,10 @@ def _protocol_match(rule: Rule) -> str:
     """Return the match for a rule's protocol and its ports or ICMP types."""
     if rule.types:
         old, new = (_set([str(ICMP_TYPES[each][at]) for each in rule.types]) for at in (0, 1))
-        return f"(icmp4.type == {old} || icmp6.type == {new})"
+        ipv4, ipv6 = f"icmp4.type == {old}", f"icmp6.type == {new}"
+        return {"icmpv4": ipv4, "icmpv6": ipv6}.get(rule.protocol, f"({ipv4} || {ipv6})")
     if not rule.ports:
-        return "ip" if rule.protocol == "any" else rule.protocol
+        return _PREDICATES.get(rule.protocol) or f"ip.proto == {protocol_number(rule.protocol)}"
     field = f"{rule.protocol}.dst"
     ranges = [str(ports).split("-") for ports in rule.ports if isinstance(ports, str)]
     parts = [f"({field} >= {first} && {field} <= {last})" for first, last in ranges]

@@ -71,13 +71,14 @@ def describe_rules(spec: SecurityGroup) -> Iterator[tuple[str, str]]:
     """
     for direction, rules in (("in", spec.inward), ("out", spec.outward)):
         yield from ((f"{direction} {number}", rule_text(rule)) for number, rule in enumerate(rules, 1))
-        if direction == "in" or rules:
+        if direction == "in" or spec.restricts_outward:
             yield f"{direction} dropped", "traffic that no rule allows"
 
 
 def rule_text(rule: Rule) -> str:
     """Summarize a rule, e.g. "tcp 80, 443 with web-servers"."""
     which = ", ".join(map(str, rule.ports or rule.types))
-    what = "anything" if rule.protocol == "any" else f"{rule.protocol} {which}".strip()
+    protocol = f"protocol {rule.protocol}" if rule.protocol.isdigit() else rule.protocol
+    what = "anything" if protocol == "any" else f"{protocol} {which}".strip()
     peers = ", ".join((*rule.peers, *rule.groups))
     return f"{what} with {peers}" if peers else what
