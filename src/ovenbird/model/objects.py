@@ -188,7 +188,7 @@ class RouterGateways(Spec):
     active: Annotated[int, Field(ge=2, le=5)] | None = None
     """Number of gateways that are active at the same time. Only for mode "active-active"; defaults to 2."""
     count: Annotated[int, Field(ge=1, le=5)] = 5
-    """Maximum number of gateways for the router, including standbys."""
+    """Maximum number of gateways for each gateway port, including standbys."""
     zones: tuple[Name, ...] = ()
     """Availability zones that the router's gateways must be in (the `zone` of a host).
 
@@ -232,6 +232,11 @@ class Route(Spec):
     """Destination prefix, IPv4 or IPv6."""
     via: Hop
     """Next hop, in the same address family as `to` and in one of the router's networks. Must not be IPv6 link-local."""
+    snat: bool | None = None
+    """Whether outbound traffic from `to` is translated (SNAT), to the same address as the next hop's network.
+
+    If unset, it is not translated, and there is a warning if the next hop's network is.
+    """
 
     @model_validator(mode="after")
     def _require_same_family(self) -> Self:

@@ -133,7 +133,7 @@ def test_workload_next_hops_of_ecmp_routes_are_identified_by_port():
         return workload_hops(Inventory([*others, blue, changed]))
 
     assert found("active-standby") == {("r1", "192.168.1.11"): "vm1", ("r1", by_ipv6): "vm2"}
-    assert found("gateway-router") == {}, "its routes are the same on every gateway"
+    assert found("gateway-router") == found("active-standby")
 
 
 def test_workload_state_comes_from_its_host_and_is_bad_if_the_host_is_dead() -> None:

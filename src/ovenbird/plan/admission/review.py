@@ -1,6 +1,6 @@
 """The rules that both `apply` and `ovenbird check` use, so that stored objects get the same warnings as new ones. Pure.
 
-A request is told about every concern of the objects that it changes, and about the concerns that it causes in related
+A request is warned about each concern of the objects that it changes, and about those that it causes in related
 objects. Only a new concern can refuse a request, so an object that an older version accepted never blocks a change.
 """
 
@@ -12,6 +12,7 @@ from dataclasses import replace
 from ovenbird.model.objects import Declared, Key
 from ovenbird.plan.admission.concerns import Concern, Rule, Site
 from ovenbird.plan.admission.findings import Findings
+from ovenbird.plan.admission.route_rules import route_concerns
 from ovenbird.plan.declared.index_terms import references
 from ovenbird.plan.declared.inventory import InventoryView
 
@@ -19,7 +20,7 @@ RULES: Mapping[str, tuple[Rule, ...]] = {
     "ExternalNetwork": (),
     "SecurityGroup": (),
     "Network": (),
-    "Router": (),
+    "Router": (route_concerns,),
     "Port": (),
     "FloatingIP": (),
     "LoadBalancer": (),

@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 
 from ovenbird.model.facts import State
 from ovenbird.model.objects import ExternalNetwork, Route, Router
-from ovenbird.plan.declared.gateway_ports import gateway_port_names, gateway_port_networks, is_pinned
+from ovenbird.plan.declared.gateway_ports import gateway_port_names, gateway_port_networks
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.port_security import next_hop_ports
 from ovenbird.plan.gateways.hold_down import HoldDown
@@ -74,9 +74,12 @@ def installed(routes: Iterable[RouteKey], dead: frozenset[str]) -> tuple[RouteKe
 
 def dead_hops_of(router: str, spec: Router, dead: Mapping[str, frozenset[str]]) -> frozenset[str]:
     """Return the next hops that are withdrawn for any of a router's gateway ports."""
-    return frozenset[str]().union(
-        *(dead.get(gateway_port, frozenset()) for gateway_port in gateway_port_names(router, spec))
-    )
+    return frozenset[str]().union(*(dead.get(owner, frozenset()) for owner in _hop_owners(router, spec)))
+
+
+def _hop_owners(router: str, spec: Router) -> tuple[str, ...]:
+    """Return the names under which next hops are withdrawn: the gateway ports, or the router if it has none."""
+    return gateway_port_names(router, spec) or (router,)
 
 
 def shared_hops(inventory: InventoryView) -> dict[HopKey, str]:
@@ -98,13 +101,13 @@ def workload_hops(inventory: InventoryView) -> dict[HopKey, str]:
     found: dict[HopKey, str] = {}
     for name, declared in inventory.of_kind("Router").items():
         spec, several = declared.spec, _ecmp_prefixes(declared.spec)
-        if not several or not isinstance(spec, Router) or not spec.externals or is_pinned(spec):
+        if not several or not isinstance(spec, Router):
             continue
         networks = [network.key for network in inventory.networks_of(name)]
         for route in spec.routes:
             port = next(next_hop_ports((route,), networks, inventory), None) if route.to in several else None
             if port is not None:
-                found[gateway_port_names(name, spec)[0], route.via] = port.name
+                found[_hop_owners(name, spec)[0], route.via] = port.name
     return found
 
 

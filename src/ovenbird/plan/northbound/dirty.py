@@ -99,7 +99,7 @@ def _dependents(key: Key, before: Declared | None, after: Declared | None, view:
             # The port security of a next hop includes the prefixes that are routed to it.
             networks = [user for user in view.users(key) if user.kind == "Network"]
             yield from next_hop_ports(_routes(before) ^ _routes(after), networks, view)
-            yield from (Key("Port", name) for name, _ in _outgoing(before).items() ^ _outgoing(after).items())
+            yield from (Key("Port", name) for name, *_ in _outgoing(before) ^ _outgoing(after))
             if _router_inputs(before) != _router_inputs(after):
                 yield from networks
                 if _router_inputs(before)[:3] != _router_inputs(after)[:3]:
@@ -121,7 +121,9 @@ def _network_dependents(
         routers = {each.router for each in (old, new) if each is not None}
         routes = {route for name in routers if (router := view.spec(Router, name)) for route in router.routes}
         yield from next_hop_ports(routes, (key,), view)
-        chosen = {name for router in routers if router for name in _outgoing(view.get(Key("Router", router)))}
+        if any(route.snat for route in routes):  # a routed prefix uses the outgoing address of its next hop's network
+            yield from (Key("Router", name) for name in routers if name)
+        chosen = {name for router in routers if router for name, *_ in _outgoing(view.get(Key("Router", router)))}
         yield from (port for name in sorted(chosen) if (port := Key("Port", name)) in view.users(key))
     ports_differ = not same_place or (old and new and _port_inputs(old) != _port_inputs(new))
     fips_differ = not same_place or (old and new and (old.router, old.cidr6) != (new.router, new.cidr6))
@@ -159,11 +161,11 @@ def _router_inputs(declared: Declared | None) -> tuple[object, ...]:
     return (True, networks, gateway_routers, snat, snat6, assigned, outgoing, is_bridged(declared.spec))
 
 
-def _outgoing(declared: Declared | None) -> dict[str, tuple[str, str]]:
-    """Map each port that has an outgoing address to the external network and that address."""
+def _outgoing(declared: Declared | None) -> set[tuple[str, str, str]]:
+    """Return each port that has an outgoing address, with the external network and that address."""
     gateway_routers = declared.spec.externals if declared is not None and isinstance(declared.spec, Router) else ()
     return {
-        name: (gateway_port.network, each.address)
+        (name, gateway_port.network, gateway_port.outgoing_address("Port", name))
         for gateway_port in gateway_routers
         for each in gateway_port.outgoing
         for name in each.ports

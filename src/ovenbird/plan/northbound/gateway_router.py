@@ -19,6 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from ipaddress import ip_network
 from typing import Any
 
 from ovenbird.model.addresses import derived_mac, parse_address, parse_subnet
@@ -109,17 +110,18 @@ def network_gateway_rows(
         parent, identity = names.gateway_router(gateway_port.name), f"{gateway_port.name} {declared.name}"
         yield _route(declared, parent, identity, spec.cidr, DISTRIBUTED_ADDRESS, None)
         if outward and outward.snat and gateway_port.address:
-            yield _snat(
+            yield snat_on(
                 declared, parent, f"Network/{declared.name} {gateway_port.name}", spec.cidr, gateway_port.address
             )
         if prefix6 and external:
             yield _route(declared, parent, f"{identity} IPv6", prefix6, DISTRIBUTED_ADDRESS6, None)
             if outward and outward.snat6 and gateway_port.address:
                 address6 = gateway_port_address6(gateway_port, router_spec, external)
-                yield _snat(declared, parent, f"Network/{declared.name} {gateway_port.name} IPv6", prefix6, address6)
+                yield snat_on(declared, parent, f"Network/{declared.name} {gateway_port.name} IPv6", prefix6, address6)
 
 
-def _snat(declared: Declared, router: str, identity: str, inside: str, outside: str) -> NbRow:
+def snat_on(declared: Declared, router: str, identity: str, inside: str, outside: str) -> NbRow:
+    """Return a SNAT row of the Logical_Router with the UUID `router`."""
     columns = {
         "type": "snat",
         "external_ip": outside,
@@ -246,18 +248,17 @@ def _route_rows(
 ) -> Iterator[NbRow]:
     """Yield the static routes: external destinations via the gateway routers, internal ones via the main router."""
     distributed, port, outward = names.logical_router(declared.name), _transit_name(declared.name), family.outward
+    external = [(to, via) for to, via in family.routes if via in family.hops_outside]
+    # Gateway routers never send a destination with next hops on both sides back, because it would loop.
+    inward = list(dict.fromkeys(to for to, _ in family.routes if to not in outward))
     for gateway_port in gateway_ports:
         own = names.gateway_router(gateway_port.name)
-        for to, via in (
-            installed(family.routes, unreachable.get(gateway_port.name, frozenset())) if family.outside else ()
-        ):
-            is_outside = via in family.hops_outside
+        for to, via in installed(external, unreachable.get(gateway_port.name, frozenset())):
             # A link-local next hop needs an explicit output port.
-            leaves_by = (
-                names.pinned_port(gateway_port.name, gateway_port.network) if is_outside and ":" in via else None
-            )
-            hop = via if is_outside else family.distributed
-            yield _route(declared, own, f"{gateway_port.name} {to} via {via}", to, hop, leaves_by)
+            leaves_by = names.pinned_port(gateway_port.name, gateway_port.network) if ":" in via else None
+            yield _route(declared, own, f"{gateway_port.name} {to} via {via}", to, via, leaves_by)
+        for to in inward if family.outside else ():
+            yield _route(declared, own, f"{gateway_port.name} {to} inward", to, family.distributed, None)
         for to in outward:
             yield _route(
                 declared,
@@ -267,11 +268,17 @@ def _route_rows(
                 family.gateway_router_address(gateway_port.number),
                 port,
             )
-    for to, via in family.routes:
-        if to not in outward:
+    for to, via in installed(family.routes, unreachable.get(gateway_ports[0].name, frozenset())):
+        if via not in family.hops_outside and to != family.outside:
             yield _route(declared, distributed, f"{declared.name} {to} via {via}", to, via, None)
-            if to not in (ANYWHERE, ANYWHERE6):
-                yield from internal_traffic_policy(declared, declared, to)
+    for to in (to for to in inward if to not in (ANYWHERE, ANYWHERE6)):
+        within = [each for each in outward if _is_narrower(each, to)]
+        yield from internal_traffic_policy(declared, declared, to, within)
+
+
+def _is_narrower(prefix: str, other: str) -> bool:
+    inner, outer = ip_network(prefix), ip_network(other)
+    return inner.prefixlen > outer.prefixlen and inner.network_address in outer
 
 
 def _transit_switch(router: str) -> str:

@@ -8,7 +8,7 @@ address. A higher-priority policy for each of the router's own networks exempts 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 
 from ovenbird.model.objects import Declared, Key, LoadBalancer, Network, Port, Router
 from ovenbird.plan.declared import names
@@ -59,12 +59,18 @@ def target_address(port: Declared, inventory: InventoryView, *, ipv6: bool) -> s
     return port_address6(port, network) if network else ""
 
 
-def internal_traffic_policy(declared: Declared, router: Declared, cidr: str) -> Iterator[NbRow]:
-    """Yield the policy that exempts traffic to a prefix behind the router from pinning."""
+def internal_traffic_policy(
+    declared: Declared, router: Declared, cidr: str, outside: Sequence[str] = ()
+) -> Iterator[NbRow]:
+    """Yield the policy that exempts traffic to a prefix behind the router from pinning.
+
+    `outside` has the parts of the prefix that are routed to the external network.
+    """
     if _has_several_gateway_routers(router):
+        excluded = f" && {_ip(cidr)}.dst != {{{', '.join(outside)}}}" if outside else ""
         columns = {
             "priority": _INTERNAL_PRIORITY,
-            "match": f"{_ip(cidr)}.dst == {cidr}",
+            "match": f"{_ip(cidr)}.dst == {cidr}{excluded}",
             "action": "allow",
             "nexthops": frozenset[str](),
         }

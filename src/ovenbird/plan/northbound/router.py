@@ -7,6 +7,8 @@ port without any gateway is omitted, because every chassis would claim a router 
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from ovenbird.model.addresses6 import PREFIX_LEN
 from ovenbird.model.objects import Declared, ExternalNetwork, Router
 from ovenbird.plan.declared import names
@@ -14,6 +16,7 @@ from ovenbird.plan.declared.addressing6 import announced_addresses6, gateway_por
 from ovenbird.plan.declared.gateway_ports import GatewayPort, gateway_ports_of, is_pinned
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.mtu import CompileContext, external_gateway_mtu, is_bridged
+from ovenbird.plan.declared.route_snat import route_translation
 from ovenbird.plan.declared.rows import (
     ANNOUNCED6,
     OWNER,
@@ -32,6 +35,7 @@ from ovenbird.plan.northbound.gateway_router import (
     MAC_BINDING_AGING,
     SHARED_SWITCH_OPTIONS,
     pinned_rows,
+    snat_on,
     watch_rows,
 )
 from ovenbird.plan.northbound.multi_external import default_network
@@ -67,6 +71,7 @@ def router_rows(
     placed = [gateway_port for gateway_port in gateway_ports if context.placement.routers.get(gateway_port.name)]
     for gateway_port in placed:
         rows += _group_rows(declared, gateway_port.name, context)
+    rows += _route_snat_rows(declared, spec, gateway_ports, inventory)
     if external and pinned:
         rows += pinned_rows(declared, spec, external, inventory, context)
         rows += watch_rows(declared, placed)
@@ -86,6 +91,24 @@ def router_rows(
     routes = installed(((route.to, route.via) for route in spec.routes), unreachable)
     rows += [_route_row(declared, f"{to} via {via}", to, via) for to, via in routes]
     return tuple(rows)
+
+
+def _route_snat_rows(
+    declared: Declared, spec: Router, gateway_ports: list[GatewayPort], inventory: InventoryView
+) -> Iterator[NbRow]:
+    """Yield the SNAT rows of routed prefixes. ECMP routes share them, and they stay while a route is withdrawn."""
+    for route in {route.to: route for route in spec.routes if route.snat}.values():
+        translation = route_translation(declared.name, spec, route, inventory)
+        for gateway_port in gateway_ports:
+            external = inventory.spec(ExternalNetwork, gateway_port.network)
+            if external is None or gateway_port.network not in translation:
+                continue
+            own = gateway_port_address6(gateway_port, spec, external) if route.is_ipv6 else gateway_port.address
+            router = (
+                names.gateway_router(gateway_port.name) if gateway_port.pinned else names.logical_router(declared.name)
+            )
+            if address := translation[gateway_port.network] or own:
+                yield snat_on(declared, router, f"{declared.key} {gateway_port.binding} {route.to}", route.to, address)
 
 
 def _group_rows(declared: Declared, gateway_port: str, context: CompileContext) -> list[NbRow]:
