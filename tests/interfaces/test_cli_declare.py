@@ -109,6 +109,24 @@ def test_plan_shows_where_each_rule_of_a_list_ends(declared):
     assert "+ SecurityGroup/web\n    in: {protocol: tcp, ports: [80, 443]}, {protocol: icmp}\nPlan" in done.out
 
 
+def test_other_spellings_are_unchanged_and_a_default_health_check_is_shown(declared):
+    tier, _ = declared
+
+    def run(*words: str, given: str = ""):
+        return ovenbird(*words, server=tier.socket(), given=given)
+
+    text = "kind: LoadBalancer\nname: lb\nspec:\n  network: public\n  ports: {port: '80', targets: {port: vm1}}\n"
+    checked = f"{text}  protocol: TCP\n  health_check:\n"
+    assert "lb: 'address' has no value" in run("apply", "-f", "-", given=f"{text}  address:\n").err
+    assert "    health_check: - -> {}\n" in run("plan", "-f", "-", given=checked).out
+    assert run("apply", "-f", "-", given=checked).status == 0
+    assert "  health_check: {}\n" in run("describe", "lb", "lb").out
+    assert " true " in run("get", "lb", "-o", "wide").out
+    assert "    health_check: {} -> -\n" in run("plan", "-f", "-", given=text).out
+    for same in (checked, run("get", "lb", "-o", "yaml").out):
+        assert run("plan", "-f", "-", given=same).out.startswith("Plan: 1 unchanged")
+
+
 def test_plan_shows_whether_an_address_that_is_no_longer_declared_is_kept(declared):
     tier, _ = declared
     stays = ovenbird("plan", "-f", "-", server=tier.socket(), given="kind: Port\nname: vm1\nspec: {network: blue}\n")

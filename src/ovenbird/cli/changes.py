@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from ovenbird.cli.output import say, scalar
+from ovenbird.cli.output import say, scalar, with_empties
 from ovenbird.model.errors import Problem
 
 SIGNS = {"create": ("+", "green"), "update": ("~", "yellow"), "delete": ("-", "red")}
@@ -56,6 +56,7 @@ def _fields(action: str, fields: Mapping[str, Sequence[Any]]) -> Iterator[str]:
 
 
 def _transition(action: str, old: Any, new: Any) -> str:
+    old, new = with_empties(old), with_empties(new)
     if action == "create":
         return scalar(new)
     if action == "delete":

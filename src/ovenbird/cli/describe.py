@@ -9,7 +9,7 @@ import click
 
 from ovenbird.cli.help_text import example_list
 from ovenbird.cli.kinds import named, objects_argument
-from ovenbird.cli.output import emit, outline, output_option, scalar
+from ovenbird.cli.output import emit, outline, output_option, scalar, with_empties
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.workloads import described_port
 from ovenbird.client.client import Client, path_to
@@ -71,6 +71,7 @@ def as_text(answer: Mapping[str, Any]) -> str:
     rows = [f"{row['table']} {row['uuid']}  {_columns(row['columns'])}" for row in answer["rows"]]
     if "counters" in answer:
         answer = {**answer, "counters": _counted(answer["counters"])}
+    answer = {**answer, "spec": with_empties(answer["spec"])}
     first = {key: answer[key] for key in _FIRST if key in answer}
     return outline({**first, **{key: value for key, value in answer.items() if key not in first}, "rows": rows})
 

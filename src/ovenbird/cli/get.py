@@ -11,7 +11,7 @@ import click
 from ovenbird.cli.completion import complete_kind
 from ovenbird.cli.help_text import example_list
 from ovenbird.cli.kinds import ALIASES, named, objects_argument
-from ovenbird.cli.output import emit, say, scalar, table
+from ovenbird.cli.output import emit, say, scalar, table, with_empties
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.tables import WIDE, wide_output_option
 from ovenbird.cli.words import WORD
@@ -105,11 +105,12 @@ WIDE_COLUMNS: dict[str, dict[str, Cell]] = {
     },
     "Port": {
         "security": lambda spec, _: scalar(spec.get("port_security", True)),
-        "groups": lambda spec, _: scalar(spec.get("security_groups")),
+        "groups": lambda spec, _: scalar(with_empties(spec.get("security_groups"))),
     },
     "FloatingIP": {"address6": lambda spec, _: spec.get("address6")},
     "LoadBalancer": {
         "affinity": lambda spec, _: spec.get("affinity", "none"),
+        "health check": lambda spec, _: scalar("health_check" in spec),
         "targets": lambda spec, _: ", ".join(map(_listener, spec.get("ports") or ())),
     },
     "Host": {

@@ -155,6 +155,13 @@ def scalar(value: Any) -> str:
     return visible(str(value))
 
 
+def with_empties(value: Any) -> Any:
+    """Replace the empty mappings and lists in a field of a spec with `{}` and `[]`, because they differ from unset."""
+    if isinstance(value, Mapping):
+        return {key: with_empties(item) for key, item in value.items()} or "{}"
+    return ([with_empties(item) for item in value] or "[]") if isinstance(value, list | tuple) else value
+
+
 def _flow(value: Any) -> str:
     """Format a list item in flow style, so that its end is clear: {protocol: tcp, ports: [80, 443]}."""
     if isinstance(value, Mapping):

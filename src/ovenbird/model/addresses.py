@@ -124,19 +124,19 @@ def _is_ipv6(text: str) -> bool:
 
 
 @lru_cache(maxsize=16384)
-def parse_subnet(text: str) -> Subnet:
+def parse_subnet(text: str, *, may_be_host: bool = False) -> Subnet:
     """Parse an IPv4 network whose host bits are zero. Raises ValueError."""
     address_text, slash, length_text = text.partition("/")
     address = _parse_network_address(text, address_text)
     if not slash:
-        raise ValueError(f"{text!r} has no prefix length, e.g. {address_text}/24")
+        raise ValueError(f"{text!r} has no prefix length, e.g. {Subnet(address & ~255, 24)}")
     if not _is_number(length_text, 32):
         raise ValueError(f"{text!r}: the prefix length must be a number from 0 to 32")
     length = int(length_text)
     base = address & ~(0xFFFFFFFF >> length) & 0xFFFFFFFF
     if base != address:
-        meant = Subnet(base, length)
-        raise ValueError(f"{text!r} has host bits set; the network address is {meant}")
+        alone = f", and this address alone is {address_text}/32" if may_be_host else ""
+        raise ValueError(f"{text!r} has host bits set; the network address is {Subnet(base, length)}{alone}")
     return Subnet(base, length)
 
 
@@ -164,6 +164,11 @@ def _parse_network_address(whole: str, text: str) -> int:
 
 def parse_range(text: str) -> Range:
     """Parse "first-last" or a single address. Raises ValueError."""
+    if "/" in text and "-" not in text:
+        subnet = parse_subnet(text)
+        raise ValueError(
+            f"{text!r} is a subnet, but this field takes a range; write {Range(subnet.first, subnet.last)}"
+        )
     first_text, dash, last_text = text.partition("-")
     first = parse_address(first_text.strip())
     last = parse_address(last_text.strip()) if dash else first

@@ -73,8 +73,10 @@ def _any_prefix(text: str) -> IPv6Network:
         raise ValueError(f"{text!r} is not an IPv6 network, e.g. 2001:db8:7::/48") from error
     if "/" not in text:
         raise ValueError(f"{text!r} has no prefix length, e.g. {text}/128")
-    if IPv6Address(text.partition("/")[0]) != network.network_address:
-        raise ValueError(f"{text!r} has host bits set; the network address is {network}")
+    if (address := IPv6Address(text.partition("/")[0])) != network.network_address:
+        raise ValueError(
+            f"{text!r} has host bits set; the network address is {network}, and this address alone is {address}/128"
+        )
     return network
 
 
@@ -86,6 +88,11 @@ def _address(text: str) -> IPv6Address:
     if address.scope_id is not None:
         raise ValueError(f"{text!r}: remove the zone index {'%' + address.scope_id!r}")
     return address
+
+
+def parse_any_address6(text: str) -> int:
+    """Parse an address of any scope into a number. Raises ValueError."""
+    return int(_address(text))
 
 
 def address6_to_int(text: str) -> int:

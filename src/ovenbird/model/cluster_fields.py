@@ -13,6 +13,7 @@ from pydantic import AfterValidator, BaseModel, ConfigDict, Field
 from ovenbird.model.addresses import parse_address
 from ovenbird.model.cluster import GATEWAY_TIME_BOUNDS_S, Bfd, GatewayTimes
 from ovenbird.model.names import Name
+from ovenbird.model.spellings import Spelling
 
 _INTERFACE = re.compile(r"[^\s/]{1,15}")
 _DIRECTORY = re.compile(r"(/(?!\.\.?(/|$))[\w.+-]+)+")
@@ -116,7 +117,7 @@ class HostSettings(Fields):
 
     address: Annotated[str, AfterValidator(_checked_address)]
     """Underlay IPv4 address of the host, used for tunnels and database connections."""
-    roles: tuple[str, ...]
+    roles: tuple[Annotated[str, Spelling.KEYWORD], ...]
     """Roles of the host: one or more of central, gateway and compute."""
     uplinks: dict[Name, Interface] = {}
     """Maps each physical network to the host interface that is connected to it, e.g. {ext: eth1}."""

@@ -21,6 +21,7 @@ from ovenbird.model.errors import Problem
 from ovenbird.model.explain import did_you_mean, explain, name_hint
 from ovenbird.model.located_yaml import Located, Path, load
 from ovenbird.model.names import NAME_PATTERN
+from ovenbird.model.spellings import ignored_keys, normalized
 from ovenbird.model.yaml_text import yaml_text
 
 _HOST_NAME = re.compile(NAME_PATTERN)
@@ -118,8 +119,9 @@ class _Reader:
 
     def cluster(self) -> Cluster | None:
         """Return the cluster, or return None and record the reasons in `problems`."""
+        given = normalized(ClusterFields, self._located.value, (), self._located)
         try:
-            fields = ClusterFields.model_validate(self._located.value, strict=True)
+            fields = ClusterFields.model_validate(given, strict=True)
         except ValidationError as error:
             for path, message, hint in explain(error, ClusterFields, self._located.texts):
                 self.problems.append(self._problem(message, path, hint))
@@ -139,6 +141,7 @@ class _Reader:
         cluster = Cluster(**plain, hosts=hosts, timers=Timers(fields.timers), own_bfd=own_bfd, gateways=times)
         self.problems.extend(self._quorum(cluster))
         self.warnings.extend(self._warnings(cluster))
+        self.warnings.extend(self._problem(*found) for found in ignored_keys(given, (), self._located))
         return cluster
 
     def _problem(self, message: str, path: Path, hint: str = "") -> Problem:
@@ -179,7 +182,9 @@ class _Reader:
         if times.longest_hold_down_s < times.hold_down_s:
             message = f"longest_hold_down_s ({times.longest_hold_down_s} s) is less than hold_down_s"
             given = "longest_hold_down_s" if "longest_hold_down_s" in times.model_fields_set else "hold_down_s"
-            yield self._problem(message, ("gateways", given), f"set it to at least {times.hold_down_s} s")
+            yield self._problem(
+                message, ("gateways", given), f"set longest_hold_down_s to at least {times.hold_down_s}"
+            )
 
     def _address(self, fields: ClusterFields) -> Iterator[Problem]:
         if fields.databases == "raft":

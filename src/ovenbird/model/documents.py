@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from itertools import starmap
 from typing import Any
 
 from pydantic import ValidationError
@@ -19,6 +20,7 @@ from ovenbird.model.located_yaml import Located, Path, load
 from ovenbird.model.names import NAME_PATTERN
 from ovenbird.model.objects import KINDS, Declared, Key, Router, Spec
 from ovenbird.model.problems import collapse_similar, count_text
+from ovenbird.model.spellings import ignored_keys, normalized
 
 _NAME = re.compile(NAME_PATTERN)
 _FIELDS = frozenset({"kind", "name", "spec"})
@@ -45,6 +47,7 @@ class Document:
     located: Located | None = field(default=None, repr=False, compare=False)
     was: Declared | None = field(default=None, repr=False, compare=False)
     """An earlier state of the object, whose assigned addresses are to be restored."""
+    warnings: tuple[Problem, ...] = field(default=(), repr=False, compare=False)
 
     @property
     def key(self) -> Key:
@@ -140,12 +143,15 @@ class _Reader:
             self.key = Key(model.__name__, name)
         if not _FIELDS.issuperset(value):
             self._explain_fields(value)
+        given = normalized(model, value.get("spec"), ("spec",), self._located) if model else None
         if model is Router:
             _alias_external_paths(self._located.lines)
-        spec = self._spec(model, value.get("spec")) if model else None
+        spec = self._spec(model, given) if model else None
         if not spec or not self.key or self.problems:
             return None
-        return Document(self.key.kind, self.key.name, spec, self._file, self._located.line, self._located)
+        located = self._located
+        warnings = tuple(starmap(self.problem, ignored_keys(given, ("spec",), located))) if located.texts else ()
+        return Document(self.key.kind, self.key.name, spec, self._file, located.line, located, warnings=warnings)
 
     def _spec(self, model: type[Spec], value: Any) -> Spec | None:
         try:
@@ -164,7 +170,9 @@ class _Reader:
         if kind is None:
             self._report("'kind' is missing", ("kind",), f"known: {', '.join(KINDS)}")
         elif isinstance(kind, str):
-            self._report(f"unknown kind {kind!r}", ("kind",), did_you_mean(kind, KINDS))
+            is_vip = re.fullmatch("vip|virtual.?ip", kind.lower())
+            hint = "a virtual IP is a Port with 'holders', or a LoadBalancer" if is_vip else did_you_mean(kind, KINDS)
+            self._report(f"unknown kind {kind!r}", ("kind",), hint)
         else:
             self._report("'kind' must be a string", ("kind",), f"known: {', '.join(KINDS)}")
 

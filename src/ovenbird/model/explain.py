@@ -12,51 +12,13 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from pydantic import BaseModel, ValidationError
-from pydantic.fields import FieldInfo
 
 from ovenbird.model.characters import lookalike_hint
+from ovenbird.model.field_hints import SYNONYMS, fits, mapping_hint, unit_hint, unknown_field_hint
 from ovenbird.model.located_yaml import Path
+from ovenbird.model.spellings import fields_of
 
 NAME_RULE = "a name has 1 to 63 characters (a-z, 0-9, '-' and '.') and starts and ends with a letter or digit"
-
-_SYNONYMS = {
-    "subnet": ("cidr", "Network"),
-    "prefix": ("cidr", "to"),
-    "ip": ("address",),
-    "ip_address": ("address",),
-    "fixed_ip": ("address",),
-    "external_ip": ("address",),
-    "hwaddr": ("mac",),
-    "gw": ("gateway",),
-    "tag": ("vlan",),
-    "nameservers": ("dns",),
-    "allocation_pools": ("pool",),
-    "range": ("pool",),
-    "provider": ("physnet",),
-    "physical_network": ("physnet",),
-    "bridge": ("physnet",),
-    "backends": ("targets",),
-    "members": ("targets",),
-    "listeners": ("ports",),
-    "next_hop": ("via",),
-    "gateway": ("via", "external"),
-    "destination": ("to",),
-    "dst": ("to",),
-    "switch": ("network", "Network"),
-    "vip": ("address", "LoadBalancer"),
-    "vm": ("port", "Port"),
-    "interface": ("port", "Port"),
-    "ingress": ("in",),
-    "egress": ("out",),
-    "rules": ("in",),
-    "remote_ip_prefix": ("from", "to"),
-    "remote_group_id": ("from_groups", "to_groups"),
-    "port_range_min": ("ports",),
-    "port_range_max": ("ports",),
-    "groups": ("security_groups", "from_groups", "to_groups"),
-    "sg": ("SecurityGroup",),
-}
-"""A term used by other systems -> the fields or kinds that it may correspond to in Ovenbird."""
 
 Explained = tuple[Path, str, str]
 """Path of the field within the validated value, message, hint."""
@@ -73,7 +35,7 @@ def did_you_mean(word: str, known: Iterable[str]) -> str:
     by_lower = {each.lower(): each for each in known}
     if len(by_lower) > MAX_SUGGESTION_CANDIDATES:
         return f"{len(by_lower)} other names exist"
-    near = [each.lower() for each in _SYNONYMS.get(word.lower(), ()) if each.lower() in by_lower]
+    near = [each.lower() for each in SYNONYMS.get(word.lower(), ()) if each.lower() in by_lower]
     if near := near or difflib.get_close_matches(word.lower(), by_lower, n=1, cutoff=0.6):
         return f"did you mean {by_lower[near[0]]!r}?"
     words = sorted(by_lower.values())
@@ -107,13 +69,11 @@ def _explain(
         case "missing":
             return path, f"{field} is missing", _description(model, path)
         case "extra_forbidden":
-            return (
-                path,
-                f"unknown field {str(path[-1])!r}",
-                _unknown_field_hint(str(path[-1]), fields_at(model, path[:-1])),
-            )
+            parent = _model_at(model, path[:-1])
+            hint = unknown_field_hint(str(path[-1]), value, parent) if parent else ""
+            return path, f"unknown field {str(path[-1])!r}", hint
         case "string_pattern_mismatch":
-            return path, f"{field}: {value!r} is not a valid name", name_hint(value)
+            return path, f"{field}: {value!r} is not a valid name", _reference_hint(value)
         case "literal_error":
             return path, f"{field} must be {context['expected']}, not {_describe_value(value)}", ""
         case "greater_than_equal" | "less_than_equal" | "too_long":
@@ -121,14 +81,30 @@ def _explain(
         case "value_error":
             return path, f"{field}: {context['error']}" if path else str(context["error"]), ""
     wanted, hint = _EXPECTED_TYPES.get(kind, ("of a different type", ""))
-    if kind == "string_type" and isinstance(value, int | float):
-        written = written or str(value).lower()
-        return path, f"{field} must be {wanted}, not {written}", f'put it in quotes: "{written}"'
-    if kind == "model_type" and isinstance(value, str):
-        hint = _as_mapping(value, _model_at(model, path)) or hint
-    if (kind == "int_type" and _is_number(value)) or (kind == "bool_type" and value in ("true", "false")):
-        hint = f"write it without quotes: {value}"
-    return path, f"{field} must be {wanted}, not {_describe_value(value)}", hint
+    shown = written if written and isinstance(value, int | float) else _describe_value(value)
+    return path, f"{field} must be {wanted}, not {shown}", _type_hint(kind, path, value, model, shown) or hint
+
+
+def _type_hint(kind: str, path: Path, value: Any, model: type[BaseModel], shown: str) -> str:
+    """Return a hint that is specific to a value of the wrong type, or ""."""
+    if isinstance(value, bool) or not isinstance(value, str | int | float) or value == "":
+        return ""
+    if kind == "model_type":
+        nested = _model_at(model, path)
+        return mapping_hint(value, nested) if nested and not isinstance(value, float) else ""
+    at = max((at for at, part in enumerate(path) if isinstance(part, str)), default=0)
+    parent = _model_at(model, path[:at])
+    if parent is None or not path:
+        return ""
+    name = str(path[at])
+    if kind == "int_type":
+        return unit_hint(name, value, parent)
+    if kind != "string_type":
+        return ""
+    quote = f'put it in quotes: "{shown}"'
+    if name == "port" and "target_port" in fields_of(parent):
+        return f"'port' is the name of a Port, and 'target_port' is the TCP or UDP port; if it is a name, {quote}"
+    return quote if name not in fields_of(parent) or fits(parent, name, shown) else ""
 
 
 def _bound(context: Mapping[str, Any]) -> str:
@@ -150,21 +126,6 @@ _EXPECTED_TYPES = {
 }
 
 
-def _as_mapping(text: str, model: type[BaseModel] | None) -> str:
-    """Suggest the mapping that a single word probably stands for, e.g. app:22 for a target, or return ""."""
-    fields = list(_fields(model)) if model else []
-    if not fields or not text:
-        return ""
-    name, colon, port = text.partition(":")
-    if colon and port.isdigit() and "target_port" in fields:
-        return f"write {{port: {name}, target_port: {port}}}"
-    return f"write {{{fields[0]}: {text}}}"
-
-
-def _is_number(value: Any) -> bool:
-    return isinstance(value, str) and value.isascii() and value.isdigit()
-
-
 def field_text(path: Path) -> str:
     """Format a path for a message, with quotes: 'routes[0].via'."""
     text = "".join(f"[{part}]" if isinstance(part, int) else f".{part}" for part in path)
@@ -173,7 +134,7 @@ def field_text(path: Path) -> str:
 
 def _describe_value(value: Any) -> str:
     """Describe an invalid value for a message, truncated to 60 characters."""
-    if value is None:
+    if value is None or value == "":
         return "empty"
     if isinstance(value, tuple | list):
         return "a list" if value else "an empty list"
@@ -188,36 +149,28 @@ def name_hint(name: str) -> str:
     if odd := lookalike_hint(name):
         return odd
     plain = "".join(each for each in unicodedata.normalize("NFD", name.lower()) if not unicodedata.combining(each))
-    fixed = re.sub(r"[^a-z0-9.-]+", "-", plain).strip("-.")[:63]
+    fixed = re.sub(r"[^a-z0-9.-]+", "-", plain).strip("-.")[:63].rstrip("-.")
     return f"try {fixed!r}; {NAME_RULE}" if fixed else NAME_RULE
 
 
-def _unknown_field_hint(word: str, fields: Iterable[str]) -> str:
-    """Return the hint for an unknown field."""
-    if any(f"{other}_groups" in fields for given, other in _OPPOSITE.items() if word in (given, f"{given}_groups")):
-        return "rules under 'in' use 'from' and 'from_groups'; rules under 'out' use 'to' and 'to_groups'"
-    if word == "action" and any(name in fields for name in ("from_groups", "to_groups")):
-        return "rules have no action: every rule allows traffic, and all other traffic is dropped"
-    return did_you_mean(word, fields)
-
-
-_OPPOSITE = {"from": "to", "to": "from"}
+def _reference_hint(name: str) -> str:
+    """Return the hint for an invalid name of another object. A prefix does not resemble any name."""
+    if name == "None":
+        return "a template may have printed a missing value; give a name"
+    if re.match(r"[0-9.]+/|[0-9a-fA-F]*:", name):
+        return "this field takes a name, not an address"
+    return name_hint(re.sub(r"^[A-Za-z]+/", "", name))  # Network/blue
 
 
 def fields_at(model: type[BaseModel], path: Path) -> list[str]:
     """Return the field names of the nested model at a path."""
     found = _model_at(model, path)
-    return list(_fields(found)) if found else []
-
-
-def _fields(model: type[BaseModel]) -> dict[str, FieldInfo]:
-    """Return a model's fields, keyed by their names in YAML."""
-    return {field.alias or name: field for name, field in model.model_fields.items()}
+    return list(fields_of(found)) if found else []
 
 
 def _description(model: type[BaseModel], path: Path) -> str:
     found = _model_at(model, path[:-1])
-    field = _fields(found).get(str(path[-1])) if found else None
+    field = fields_of(found).get(str(path[-1])) if found else None
     return (field.description or "").split("\n")[0].rstrip(".") if field else ""
 
 
@@ -225,7 +178,7 @@ def _model_at(model: type[BaseModel], path: Path) -> type[BaseModel] | None:
     found: type[BaseModel] | None = model
     for part in path:
         if isinstance(part, str) and found:
-            field = _fields(found).get(part)
+            field = fields_of(found).get(part)
             found = _model_in(field.annotation) if field else None
     return found
 

@@ -9,6 +9,7 @@ from pydantic import Field
 from ovenbird.model.address_fields import Address, Address6, L4Port
 from ovenbird.model.names import Name
 from ovenbird.model.spec import Spec
+from ovenbird.model.spellings import Spelling
 
 
 class HealthCheck(Spec):
@@ -60,5 +61,5 @@ class LoadBalancer(Spec):
     """The listeners, each with a port and its targets."""
     affinity: Literal["none", "client"] = "none"
     """Session affinity. With "client", all connections from one client address go to the same target."""
-    health_check: HealthCheck | None = None
-    """Stops sending new connections to targets that do not answer. Disabled by default; `{}` uses default settings."""
+    health_check: Annotated[HealthCheck | None, Spelling.SWITCH] = None
+    """Stops sending new connections to targets that do not answer. Disabled by default; true uses default settings."""

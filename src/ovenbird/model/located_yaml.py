@@ -52,6 +52,9 @@ _FENCE = "```"
 _FENCE_LINE = re.compile(f"^{_FENCE}", re.MULTILINE)
 """A Markdown code fence that was copied along with the manifest. No YAML line starts like this."""
 _JSON_VALUE = re.compile(r"^(?=[{\[])", re.MULTILINE)
+_LEADING_COLONS = re.compile(r"(?<=[\s\[,])::(?=[0-9a-fA-F/])")
+"""The start of ::/0. YAML 1.2 allows it unquoted inside brackets, but libyaml does not, so it is masked for libyaml."""
+_MASKED_COLONS = "\ue000:"
 
 
 @dataclass(slots=True)
@@ -72,6 +75,15 @@ class Located:
                 return found
             path = path[:-1]
         return self.line
+
+    def copy(self, value: Any, old: Path, new: Path) -> None:
+        """Record that a value, with everything in it, is now at another path."""
+        self.lines[new] = self.line_of(old)
+        if old in self.texts:
+            self.texts[new] = self.texts[old]
+        if isinstance(value, dict | tuple):
+            for part, each in value.items() if isinstance(value, dict) else enumerate(value):
+                self.copy(each, (*old, part), (*new, part))
 
     def items(self, path: Path) -> list[Located]:
         """Return the items of the list at a path, each as a separate document."""
@@ -127,7 +139,16 @@ def load(text: str, file: str) -> tuple[list[Located], list[Problem]]:
 
 
 def _build_documents(text: str, file: str) -> tuple[list[Located], list[Problem]]:
-    builder = _Builder(yaml.CSafeLoader(text).get_event, file)
+    masked, count = _LEADING_COLONS.subn(_MASKED_COLONS, text) if "::" in text else (text, 0)
+    next_event: Callable[[], Any] = yaml.CSafeLoader(masked).get_event
+
+    def next_unmasked() -> Any:
+        event = next_event()
+        if event.__class__ is ScalarEvent:
+            event.value = event.value.replace(_MASKED_COLONS, "::")
+        return event
+
+    builder = _Builder(next_unmasked if count else next_event, file)
     return list(builder.documents()), builder.problems
 
 
@@ -146,6 +167,8 @@ def _hint(text: str, line: int) -> str:
     shown = lines[line - 1] if 0 < line <= len(lines) else ""
     if "\t" in shown:
         return "indent with spaces, not tabs"
+    if address := re.search(r"(?<![\w:\"'])[0-9a-fA-F:]{0,37}::(?=[\s,\]}]|$)", shown):
+        return f'put an IPv6 address that ends with a colon in quotes: "{address[0]}"'
     for at in range(min(line, len(lines)), 0, -1):  # the parser may report the error several lines later
         if odd := lookalike_hint(lines[at - 1].partition("#")[0]):
             return odd if at == line else f"line {at}: {odd}"

@@ -52,6 +52,6 @@ def test_error_about_very_many_objects_is_short() -> None:
     with pytest.raises(UserError) as error:
         admit_delete(Inventory(), [Key("Port", f"web{number}") for number in range(1500)])
     text = rendered(error.value)
-    assert "Port/web1000 and 1495 more does not exist" in text
+    assert "Port/web1000 and 1495 more do not exist" in text
     assert "and 1490 more like it" in text
     assert len(text) < 1000

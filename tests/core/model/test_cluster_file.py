@@ -61,7 +61,6 @@ def test_defaults_are_those_of_the_model():
         (with_line(4, "  addres: 10.0.0.1\n  address: 10.0.0.1"), 4, "unknown field 'addres'", "'address'"),
         (with_line(5, "  roles: [central, gatway]"), 5, "unknown role 'gatway'", "'gateway'"),
         (with_line(5, "  roles: []"), 5, "host a has no role", "central"),
-        (with_line(5, "  roles: central"), 5, "'hosts[0].roles' must be a list", ""),
         (with_line(5, "  roles: [gateway]"), 2, "no host has the role central", "1, 3 or 5"),
         (with_line(6, "  uplinks: {ext: eth/1}"), 6, "not a valid network interface name", ""),
         (
@@ -81,7 +80,7 @@ def test_defaults_are_those_of_the_model():
             GOOD + "gateways:\n  lost_after_s: 60\n  hold_down_s: 900\n",
             10,
             "longest_hold_down_s (600 s) is less than hold_down_s",
-            "at least 900 s",
+            "longest_hold_down_s to at least 900",
         ),
         (
             GOOD + "- {name: a, address: 10.0.0.2, roles: [compute]}\n",

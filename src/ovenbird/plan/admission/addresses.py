@@ -77,7 +77,8 @@ class AddressChecks:
             message = f"{address} is the gateway address of {first}"
         else:
             message = f"{address} is already used by {first}{self.found.line_note(first)}"
-        hint = "choose another address, or omit it to have a free one allocated"
+        is_allocated = space is not None and "outgoing" not in place.path
+        hint = "choose another address" + (", or omit it to have a free one allocated" if is_allocated else "")
         self.found.problem(message, place, FieldRef(space or key), hint=hint)
 
     def check_mac(self, declared: Declared) -> None:

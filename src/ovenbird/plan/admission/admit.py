@@ -17,7 +17,7 @@ from ovenbird.model.documents import Document, bad_input
 from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.explain import did_you_mean
 from ovenbird.model.objects import Declared, ExternalNetwork, Key, Network, Port, Router
-from ovenbird.model.problems import first_few
+from ovenbird.model.problems import collapse_similar, first_few
 from ovenbird.plan.admission.allocation import (
     allocate,
     allocation_ranges,
@@ -114,7 +114,8 @@ def admit(
     if found.problems:
         raise bad_input(file, found.problems)
     changes = tuple(change_of(key, base.get(key), draft.get(key)) for key in (*requested, *reassigned))
-    return Admission(changes=changes, warnings=(*found.warnings, *allocated), view=draft)
+    as_written = collapse_similar(warning for document in documents for warning in document.warnings)
+    return Admission(changes=changes, warnings=(*as_written, *found.warnings, *allocated), view=draft)
 
 
 def _allocate(draft: Draft, keys: Sequence[Key], found: Findings, probed: ProbeResults | None) -> list[Problem]:
@@ -134,7 +135,8 @@ def admit_delete(base: Inventory, keys: Iterable[Key]) -> Admission:
     unknown = sorted(key for key in deleted if base.get(key) is None)
     if unknown:
         problems = [_not_found(key, base if at < _SUGGESTIONS else None) for at, key in enumerate(unknown)]
-        raise UserError(f"{first_few(unknown)} does not exist", code="not_found", problems=problems)
+        verb = "does" if len(unknown) == 1 else "do"
+        raise UserError(f"{first_few(unknown)} {verb} not exist", code="not_found", problems=problems)
     if problems := deletion_problems(deleted):
         raise Refused("Host and Cluster objects cannot be deleted with this command", code="host", problems=problems)
     problems = [problem for key in sorted(deleted) if (problem := _in_use(key, deleted, base))]

@@ -144,7 +144,8 @@ class GatewayChecks:
         if spec.gateways.mode == ACTIVE_ACTIVE and there < wanted:
             message = f"needs {wanted} active gateways, but only {there} with an uplink to {physnet}"
             message += " exist" if there != 1 else " exists"
-            hint = f"set 'active' to at most {there}" if there > 1 else 'use mode "active-standby"'
+            other_mode = 'use mode "active-standby"' + (" and remove 'active'" if spec.gateways.active else "")
+            hint = f"set 'active' to at most {there}" if there > 1 else other_mode
             self.found.problem(message, FieldRef(key, ("gateways", "active")), FieldRef(key, _MODE), hint=hint)
         elif there == 1:
             message = f"only one gateway has an uplink to {physnet}, so the router cannot fail over"

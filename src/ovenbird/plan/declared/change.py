@@ -5,7 +5,7 @@ This module makes no decisions; see `ovenbird.plan.admission.admit`.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
@@ -32,7 +32,10 @@ class Change:
         """The fields that differ, computed on demand. Empty for a deleted object."""
         if self.action in ("unchanged", "delete"):
             return {}
-        before, after = _flat(self.old), _flat(self.new)
+        old, new = _given(self.old), _given(self.new)
+        # An empty mapping, such as a health check with default settings, has no fields to compare.
+        whole = {name for given in (old, new) for name, value in given.items() if value == {}}
+        before, after = _flat(self.old, old, whole), _flat(self.new, new, whole)
         names = (*after, *(name for name in before if name not in after))
         return {name: (before.get(name), after.get(name)) for name in names if before.get(name) != after.get(name)}
 
@@ -72,13 +75,17 @@ def change_of(key: Key, old: Declared | None, new: Declared | None) -> Change:
     return Change(action=action, key=key, old=old, new=new)
 
 
-def _flat(declared: Declared | None) -> dict[str, Any]:
-    """Return an object's non-default fields, with dotted names for nested fields."""
+def _given(declared: Declared | None) -> dict[str, Any]:
+    return declared.spec.model_dump(mode="json", exclude_defaults=True) if declared is not None else {}
+
+
+def _flat(declared: Declared | None, given: Mapping[str, Any], whole: Container[str]) -> dict[str, Any]:
+    """Return an object's non-default fields, with dotted names for nested fields except those of `whole`."""
     if declared is None:
         return {}
     found: dict[str, Any] = {}
-    for name, value in declared.spec.model_dump(mode="json", exclude_defaults=True).items():
-        if isinstance(value, dict):
+    for name, value in given.items():
+        if isinstance(value, dict) and name not in whole:
             found |= {f"{name}.{inner}": each for inner, each in value.items()}
         else:
             found[name] = value
