@@ -127,6 +127,29 @@ def test_other_spellings_are_unchanged_and_a_default_health_check_is_shown(decla
         assert run("plan", "-f", "-", given=same).out.startswith("Plan: 1 unchanged")
 
 
+def test_wider_access_is_shown_and_an_export_applies_without_warnings(declared):
+    tier, _ = declared
+
+    def run(*words: str, given: str = ""):
+        return ovenbird(*words, server=tier.socket(), given=given)
+
+    group = "{kind: SecurityGroup, name: g, spec: {in: [{protocol: tcp, from: [10.0.0.0/8]}], out: none}}"
+    port = "{kind: Port, name: p, spec: {network: blue, security_groups: [g]}}"
+    wider_group = group.replace(", from: [10.0.0.0/8]", "}, {from_groups: [g]")
+    wider = f"{wider_group}\n---\n{port.replace('[g]', 'none')}"
+    assert "widens" not in run("apply", "-f", "-", given=f"{group}\n---\n{port}").err
+    assert "replies only" in run("get", "sg", "-o", "wide").out
+    assert run("apply", "-f", "-", given=group.replace("10.0.0.0/8", "")).status == UserError.exit_status
+    assert "\nwidens access: Port/p: loses SecurityGroup/g" in run("plan", "-f", "-", given=wider).out
+    done = run("apply", "-f", "-", "-o", "json", given=wider)
+    assert [each["objects"] for each in done.json["widens"]] == [["SecurityGroup/g"], ["Port/p"]]
+    assert "widens access: SecurityGroup/g: its ports may now receive all tcp from any address" in done.err
+    exported = run("get", "-o", "yaml").out
+    assert run("delete", "port/p", "sg/g").status == 0
+    again = run("apply", "-f", "-", "-o", "json", given=exported).json
+    assert (again["warnings"], again["widens"]) == ([], [])
+
+
 def test_plan_shows_whether_an_address_that_is_no_longer_declared_is_kept(declared):
     tier, _ = declared
     stays = ovenbird("plan", "-f", "-", server=tier.socket(), given="kind: Port\nname: vm1\nspec: {network: blue}\n")

@@ -10,12 +10,14 @@ import click
 
 from ovenbird.cli.output import say, scalar, with_empties
 from ovenbird.model.errors import Problem
+from ovenbird.model.problems import first_few
 
 SIGNS = {"create": ("+", "green"), "update": ("~", "yellow"), "delete": ("-", "red")}
 PAST = {"create": "created", "update": "updated", "delete": "deleted", "unchanged": "unchanged"}
 _CHOSEN = ("address", "mac")
 """Fields that admission allocates if they are not declared."""
 ORDER = ("create", "update", "delete", "unchanged")
+_MAX_WIDENINGS = 20
 
 
 def subject(change: Mapping[str, Any]) -> str:
@@ -81,7 +83,17 @@ def summary(changes: Sequence[Mapping[str, Any]], *, planned: bool) -> str:
     return ", ".join(words) or "no objects"
 
 
-def warn(answer: Mapping[str, Any]) -> None:
-    """Print a response's warnings: input that was accepted but is probably a mistake."""
+def widenings(answer: Mapping[str, Any]) -> list[str]:
+    """Return one line for each way in which the changes of a response widen access."""
+    found = [f"{first_few(each['objects'])}: {each['message']}" for each in answer.get("widens", ())]
+    if len(found) > _MAX_WIDENINGS + 1:
+        found[_MAX_WIDENINGS:] = [f"and {len(found) - _MAX_WIDENINGS} more; -o json lists all"]
+    return [f"{click.style('widens access:', fg='yellow')} {line}" for line in found]
+
+
+def warn(answer: Mapping[str, Any], *, with_widenings: bool = True) -> None:
+    """Print how a response widens access, and its warnings: input that was accepted but is probably a mistake."""
+    for line in widenings(answer) if with_widenings else ():
+        say(line)
     for warning in answer.get("warnings", ()):
         say(f"{click.style('warning:', fg='yellow')} {Problem(**warning).render()}")

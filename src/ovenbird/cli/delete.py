@@ -93,7 +93,7 @@ def _simulated_response(client: Client, wanted: Wanted) -> dict[str, Any]:
     """Return the dry-run response as if the workloads were detached. Everything else has been validated."""
     revision = client.get(path_to("objects"), query={"kind": "Router"})["revision"]
     changes = [{"kind": kind, "name": name, "action": "delete", "fields": {}} for kind, name in wanted]
-    return {"revision": revision, "changes": changes, "warnings": []}
+    return {"revision": revision, "changes": changes, "widens": [], "warnings": []}
 
 
 def _attached(client: Client, body: dict[str, Any]) -> list[str]:

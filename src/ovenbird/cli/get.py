@@ -256,12 +256,23 @@ def follow(fetch: Callable[[], dict[str, Any]], *, wide: bool) -> None:
         time.sleep(POLL_S)
 
 
+def _explicit(spec: Mapping[str, Any]) -> dict[str, Any]:
+    """Spell out what `apply` would take for a mistake: an empty list of groups, and a rule that starts with a peer."""
+    found = dict(spec)
+    if found.get("security_groups") == []:
+        found["security_groups"] = "none"
+    for direction in ("in", "out"):
+        if len(rules := _listed_rules(found.get(direction))) > 1:
+            found[direction] = [{"protocol": "any", **rule} for rule in rules]
+    return found
+
+
 def show(answer: Any, objects: Sequence[Mapping[str, Any]], output: str) -> None:
     """Print objects. The YAML form is a manifest that can be applied again."""
     if output == "yaml":
         from ovenbird.model.yaml_text import yaml_documents
 
-        manifests = [{key: one[key] for key in ("kind", "name", "spec")} for one in objects]
+        manifests = [{"kind": one["kind"], "name": one["name"], "spec": _explicit(one["spec"])} for one in objects]
         click.echo(yaml_documents(manifests).rstrip("\n"))
     else:
         wide = output == WIDE

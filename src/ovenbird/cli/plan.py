@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from ovenbird.cli.apply import APPLY_TIMEOUT_S
-from ovenbird.cli.changes import as_diff, effective, summary, warn
+from ovenbird.cli.changes import as_diff, effective, summary, warn, widenings
 from ovenbird.cli.force import apply_force_option
 from ovenbird.cli.manifests import FilesCommand, documents, files_option
 from ovenbird.cli.output import emit, output_option
@@ -28,11 +28,11 @@ def plan(ctx: click.Context, files: tuple[str, ...], exit_code: bool, force: boo
     body = {"documents": documents(files), "dry_run": True, "force": force}
     answer = servers.client().post("/v1/apply", body, timeout_s=APPLY_TIMEOUT_S)
     changes = answer["changes"]
-    warn(answer)
+    warn(answer, with_widenings=False)  # they are part of the plan
 
     def render() -> str:
         end = f"Plan: {summary(changes, planned=True)} (against revision {answer['revision']})."
-        return "\n".join(filter(None, (as_diff(changes), end)))
+        return "\n".join(filter(None, (as_diff(changes), *widenings(answer), end)))
 
     emit(answer, output, render)
     if exit_code and effective(changes):

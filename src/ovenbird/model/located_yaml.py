@@ -67,6 +67,8 @@ class Located:
     """Path of keys and indexes -> line. The line of a field is the line of its key."""
     texts: dict[Path, str] = field(default_factory=dict)
     """Path -> source text of each value that was not parsed as a string, e.g. 007 for the number 7."""
+    braced: set[Path] = field(default_factory=set)
+    """Paths of the list items that are mappings in braces."""
 
     def line_of(self, path: Path) -> int:
         """Return the line of a field or, if the field is absent, of its closest existing parent."""
@@ -98,6 +100,9 @@ class Located:
         for at, text in self.texts.items():
             if len(at) > depth + 1 and at[:depth] == path:
                 parts[int(at[depth])].texts[at[depth + 1 :]] = text
+        for at in self.braced:
+            if len(at) > depth + 1 and at[:depth] == path:
+                parts[int(at[depth])].braced.add(at[depth + 1 :])
         return list(parts.values())
 
 
@@ -183,6 +188,7 @@ class _Builder:
         self._file = file
         self._lines: dict[Path, int] = {}
         self._texts: dict[Path, str] = {}
+        self._braced: set[Path] = set()
         self.problems: list[Problem] = []
 
     def documents(self) -> Iterator[Located]:
@@ -192,7 +198,7 @@ class _Builder:
                 continue
             first = self._next()
             located = Located(line=first.start_mark.line + 1)
-            self._lines, self._texts = located.lines, located.texts
+            self._lines, self._texts, self._braced = located.lines, located.texts, located.braced
             located.value = self._value(first, ())
             while self._next().__class__ is not DocumentEndEvent:
                 pass
@@ -243,6 +249,8 @@ class _Builder:
         while (event := self._next()).__class__ is not SequenceEndEvent:
             at = (*path, len(found))
             self._lines[at] = event.start_mark.line + 1
+            if event.__class__ is MappingStartEvent and _starts_with_brace(event):
+                self._braced.add(at)
             found.append(self._value(event, at))
         return tuple(found)
 
@@ -257,6 +265,11 @@ class _Builder:
     def _problem(self, event: Any, message: str, hint: str) -> None:
         line = event.start_mark.line + 1
         self.problems.append(Problem(message=message, file=self._file, line=line, hint=hint))
+
+
+def _starts_with_brace(event: Any) -> bool:
+    """Whether a mapping is in braces. The one in `[a: b]` also has flow style, but no character starts it."""
+    return bool(event.flow_style and event.end_mark.index > event.start_mark.index)
 
 
 def _scalar(text: str) -> Any:

@@ -33,3 +33,8 @@ def yaml_text(data: Any) -> str:
 def yaml_documents(documents: Iterable[Any], *, separated: bool = True) -> str:
     """Serialize several documents. With `separated`, each starts with a `---` line."""
     return yaml.dump_all(documents, Dumper=_Dumper, sort_keys=False, explicit_start=separated)
+
+
+def yaml_line(data: Any) -> str:
+    """Serialize a mapping or a list on one line."""
+    return yaml.dump(data, Dumper=_Dumper, sort_keys=False, default_flow_style=True, width=-1).strip()

@@ -51,7 +51,7 @@ CHANGES = [
     (BLUE, {"dns": ()}, {BLUE.key}),
     (BLUE, {"security_groups": ("guests",)}, {BLUE.key, VM1.key, VM2.key}),
     (BLUE, {"domain": "blue.example"}, {BLUE.key, VM1.key, VM2.key}),
-    (GUESTS, {"outward": (OutRule(),)}, {GUESTS.key}),
+    (GUESTS, {"out": (OutRule(),)}, {GUESTS.key}),
     (VM1, {"security_groups": ("guests",)}, {VM1.key, FIP1.key}),
     (VM1, {"port_security": False}, {VM1.key, FIP1.key}),
     (VM1, {"network": "green"}, {VM1.key, FIP1.key}),

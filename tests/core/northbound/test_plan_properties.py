@@ -93,12 +93,14 @@ networks = st.builds(
 rules = st.fixed_dictionaries(
     {},
     optional={
-        "protocol": st.sampled_from(["tcp", "icmp"]),
+        "protocol": st.sampled_from(["tcp", "icmp", "vrrp"]),
         "log": st.booleans(),
         "from_groups": st.lists(name, max_size=2),
     },
 )
-security_groups = st.builds(lambda rules: SecurityGroup.model_validate({"in": rules}), st.lists(rules, max_size=2))
+security_groups = st.fixed_dictionaries({"in": st.lists(rules, max_size=2), "out": st.sampled_from([(), "none"])}).map(
+    SecurityGroup.model_validate
+)
 
 
 def routers_of(*modes: str, outgoing: st.SearchStrategy[Any]) -> st.SearchStrategy[Router]:

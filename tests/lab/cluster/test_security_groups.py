@@ -58,7 +58,7 @@ spec: {{cidr: 192.168.71.0/24, cidr6: "fd00:71::/64", router: r1, security_group
 ---
 {{kind: Port, name: db1, spec: {{network: guarded, security_groups: [db]}}}}
 ---
-{{kind: Port, name: open1, spec: {{network: guarded, security_groups: []}}}}
+{{kind: Port, name: open1, spec: {{network: guarded, security_groups: none}}}}
 ---
 {{kind: FloatingIP, name: web1, spec: {{network: public, port: web1, address: {FLOATING}}}}}
 ---

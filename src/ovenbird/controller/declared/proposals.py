@@ -37,7 +37,7 @@ from ovenbird.plan.admission.hosts import check_hosts
 from ovenbird.plan.admission.probed import ProbeResults
 from ovenbird.plan.admission.routed import routed_physnets
 from ovenbird.plan.capabilities import BASELINE, Capabilities
-from ovenbird.plan.declared.change import Admission, Change
+from ovenbird.plan.declared.change import Admission, Change, Widening
 from ovenbird.plan.declared.gateway_ports import gateway_port_names, router_of
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.reachability import attachment_blocker
@@ -68,10 +68,12 @@ class ApplyOutcome:
     """Revision of the desired state that contains the changes."""
     changes: tuple[Change, ...]
     warnings: tuple[Problem, ...] = ()
+    widens: tuple[Widening, ...] = ()
 
     def to_json(self) -> dict[str, Any]:
         """Return the API representation."""
-        return {"revision": self.revision, "changes": [change.to_json() for change in self.changes]}
+        changes, widens = [each.to_json() for each in self.changes], [each.to_json() for each in self.widens]
+        return {"revision": self.revision, "changes": changes, "widens": widens}
 
 
 def apply(
@@ -181,7 +183,10 @@ def _propose_objects(
     changes = admission.effective
     revision = state.revision + bool(changes)
     outcome = ApplyOutcome(
-        revision=state.revision if dry_run else revision, changes=admission.changes, warnings=admission.warnings
+        revision=state.revision if dry_run else revision,
+        changes=admission.changes,
+        warnings=admission.warnings,
+        widens=admission.widens,
     )
     if dry_run or not changes:
         return Proposal(outcome, None)

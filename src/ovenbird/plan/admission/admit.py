@@ -27,6 +27,7 @@ from ovenbird.plan.admission.allocation import (
     retained_assignment,
 )
 from ovenbird.plan.admission.concerns import Site
+from ovenbird.plan.admission.empty_lists import check_empty_lists
 from ovenbird.plan.admission.findings import FieldRef, Findings
 from ovenbird.plan.admission.gateways import GatewayChecks
 from ovenbird.plan.admission.hosts import deletion_problems
@@ -34,6 +35,7 @@ from ovenbird.plan.admission.objects import ObjectChecks
 from ovenbird.plan.admission.probed import ProbeResults, check, prepare
 from ovenbird.plan.admission.review import review
 from ovenbird.plan.admission.routed import RoutedChecks, RoutedPhysnets
+from ovenbird.plan.admission.split_rules import check_split_rules
 from ovenbird.plan.admission.topology import TopologyChecks
 from ovenbird.plan.capabilities import BASELINE, Capabilities
 from ovenbird.plan.declared.change import Admission, Change, change_of
@@ -41,6 +43,7 @@ from ovenbird.plan.declared.gateway_ports import gateway_port_networks, is_pinne
 from ovenbird.plan.declared.health_checks import balancers_to_reassign
 from ovenbird.plan.declared.index_terms import probe_sources
 from ovenbird.plan.declared.inventory import Draft, Inventory
+from ovenbird.plan.declared.widening import widenings
 
 _SUGGESTIONS = 5
 """Number of missing objects for which a similar name is suggested. A long list of names is unlikely to be typos."""
@@ -97,6 +100,9 @@ def admit(
         draft.put(Declared(kind=key.kind, name=key.name, spec=spec, assigned=assigned, revision=revision))
     reassigned = _release_stale_assignments(base, draft, changing, revision)
     found = Findings(draft, changing)
+    check_empty_lists(base, changing, found)
+    check_split_rules(base, changing, found)
+    found.warnings = collapse_similar(found.warnings)  # a template repeats its mistake in every object
     objects = ObjectChecks(
         view=draft, found=found, physnets=physnets, underlay_mtu=underlay_mtu, capabilities=around.capabilities
     )
@@ -115,7 +121,8 @@ def admit(
         raise bad_input(file, found.problems)
     changes = tuple(change_of(key, base.get(key), draft.get(key)) for key in (*requested, *reassigned))
     as_written = collapse_similar(warning for document in documents for warning in document.warnings)
-    return Admission(changes=changes, warnings=(*as_written, *found.warnings, *allocated), view=draft)
+    warnings = (*as_written, *found.warnings, *allocated)
+    return Admission(changes=changes, warnings=warnings, widens=widenings(changes, base, draft), view=draft)
 
 
 def _allocate(draft: Draft, keys: Sequence[Key], found: Findings, probed: ProbeResults | None) -> list[Problem]:

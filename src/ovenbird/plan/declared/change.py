@@ -46,6 +46,18 @@ class Change:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Widening:
+    """One way in which a request widens access, with the changed objects that it applies to."""
+
+    objects: tuple[Key, ...]
+    message: str
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the widening as the API shows it."""
+        return {"objects": [str(key) for key in self.objects], "message": self.message}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Admission:
     """The result of an accepted request."""
 
@@ -53,6 +65,7 @@ class Admission:
     """In document order, including unchanged objects."""
     warnings: tuple[Problem, ...] = ()
     """Settings that are accepted but probably unintended."""
+    widens: tuple[Widening, ...] = ()
     view: InventoryView | None = field(default=None, compare=False, repr=False)
     """The resulting desired state, or None if it was not computed."""
 

@@ -236,7 +236,7 @@ def _documents(external: str, floating6: str, *, idle: bool, has_groups: bool) -
     floating = {"address6": floating6} if floating6 else {}
     served = {"in": [*ALLOW_ANY, {"protocol": "udp", "from": [CIDR]}], "out": ALLOW_ANY}
     groups = [document("SecurityGroup", CLOSED, {}), document("SecurityGroup", SERVED, served)]
-    closes, serves = ({"security_groups": [name] if has_groups else []} for name in (CLOSED, SERVED))
+    closes, serves = ({"security_groups": [name] if has_groups else "none"} for name in (CLOSED, SERVED))
     return [
         *alone,
         *(groups if has_groups else ()),
