@@ -19,7 +19,9 @@ from ovenbird.ovsdb import Client, OvsdbError, Row, Transaction
 from ovenbird.plan.admission.concerns import Site
 from ovenbird.plan.admission.review import stored_concerns
 from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
+from ovenbird.plan.health.fragments import fragment_findings
 from ovenbird.plan.health.topology import ChassisView, Finding, GatewayPort, Severity, SwitchView, Topology, findings
+from ovenbird.plan.host.switch import Datapath
 
 READ_TIMEOUT_S = 3.0
 MAPPINGS = "ovn-bridge-mappings"
@@ -61,6 +63,7 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
         access=_access(service),
     )
     site = Site(view=service.store.inventory, capabilities=service.nb.capabilities)
+    userspace = [node.name for node in service.store.nodes() if node.facts.datapath == Datapath.NETDEV.value]
     found = [
         {
             "severity": one.severity.value,
@@ -69,7 +72,7 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
             "message": one.message,
             "hint": one.hint,
         }
-        for one in (*findings(topology), *object_findings(site))
+        for one in (*findings(topology), *fragment_findings(site.view, userspace), *object_findings(site))
     ]
     return {"cluster": service.cluster.name, "observer": service.node, "findings": found, "unknown": unknown}
 

@@ -45,7 +45,7 @@ def acls(item: Declared) -> set[tuple[str, int, str, str]]:
         ({"protocol": "icmp", "types": ["echo-request"]}, ["(icmp4.type == 8 || icmp6.type == 128)"]),
         (
             {"protocol": "icmp", "types": ["echo-reply", "time-exceeded"], "from": ["10.0.0.0/8"]},
-            ["ip4.src == 10.0.0.0/8 && (icmp4.type == {0, 11} || icmp6.type == {129, 3})"],
+            ["ip4.src == 10.0.0.0/8 && ((icmp4.type == {0, 11} && !ip.is_frag) || icmp6.type == {129, 3})"],
         ),
         ({"protocol": "udp", "ports": [53]}, ["udp.dst == 53"]),
         (

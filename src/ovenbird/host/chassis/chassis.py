@@ -12,7 +12,7 @@ import logging
 import time
 
 from ovenbird.host.chassis import daemons, networkd
-from ovenbird.host.chassis.datapath import choose_datapath, remember_datapath
+from ovenbird.host.chassis.datapath import accept_small_fragments, choose_datapath, remember_datapath
 from ovenbird.host.chassis.host_addresses import HostAddresses
 from ovenbird.host.chassis.link import give_to_userspace, has_interface, interface_indexes, keep_in_userspace
 from ovenbird.host.chassis.provider_ports import ProviderPorts
@@ -319,6 +319,8 @@ class Chassis:
         if self._released not in (None, running):  # its monitor process has restarted it
             self._expect_flows(are_there=False)
         await self.replica.wait_until(is_settled, timeout_s=SETTLE_TIMEOUT_S)
+        if self.datapath is Datapath.NETDEV:
+            await accept_small_fragments(self.vswitchd_spec)
         if self._gate.is_serving(running):
             await self._ensure_links()
         else:

@@ -1,4 +1,4 @@
-"""Chooses the host's datapath (kernel or userspace) once per boot.
+"""Chooses the host's datapath (kernel or userspace) once per boot, and configures it.
 
 With the userspace datapath, the host's address is on a bridge and the kernel drops what arrives on the interface. Only
 a reboot undoes that, so changing the datapath at runtime would disconnect the host and its workloads. The first choice
@@ -13,11 +13,15 @@ from pathlib import Path
 from ovenbird.host.chassis import daemons
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
+from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.host.switch import Datapath
 from ovenbird.process import daemon
 from ovenbird.process.command import run
 
 KEPT = "datapath.kept"
+SMALL_FRAGMENTS_DROPPED = "datapath.small_fragments_dropped"
+MIN_FRAGMENT_BYTES = 400
+"""The lowest limit that Open vSwitch accepts. Its default, 1200, drops all fragments of networks with a smaller MTU."""
 KERNEL_MODULE = Path("/sys/module/openvswitch")
 
 _log = logging.getLogger(__name__)
@@ -39,6 +43,14 @@ def remember_datapath(datapath: Datapath, layout: Layout) -> None:
     file = _file(layout)
     file.parent.mkdir(parents=True, exist_ok=True)
     file.write_text(f"{datapath.value}\n", encoding="ascii")
+
+
+async def accept_small_fragments(vswitchd: daemon.DaemonSpec) -> None:
+    """Let the userspace connection tracker reassemble small IPv4 fragments. ovs-vswitchd forgets this on restart."""
+    try:
+        await daemon.appctl(vswitchd, "dpctl/ipf-set-min-frag", "netdev@ovs-netdev", "v4", str(MIN_FRAGMENT_BYTES))
+    except (OvsdbError, OSError) as error:  # not worth keeping the host out of service
+        _log.warning(SMALL_FRAGMENTS_DROPPED, extra={"error": str(error)})
 
 
 def _file(layout: Layout) -> Path:

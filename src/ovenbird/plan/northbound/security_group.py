@@ -139,6 +139,9 @@ def _protocol_match(rule: Rule) -> str:
     if rule.types:
         old, new = (_set([str(ICMP_TYPES[each][at]) for each in rule.types]) for at in (0, 1))
         ipv4, ipv6 = f"icmp4.type == {old}", f"icmp6.type == {new}"
+        if "echo-reply" in rule.types:
+            # With the userspace datapath, every ICMP fragment appears to have type 0, which is that of an echo reply.
+            ipv4 = f"({ipv4} && !ip.is_frag)"
         return {"icmpv4": ipv4, "icmpv6": ipv6}.get(rule.protocol, f"({ipv4} || {ipv6})")
     if not rule.ports:
         return _PREDICATES.get(rule.protocol) or f"ip.proto == {protocol_number(rule.protocol)}"
