@@ -13,7 +13,7 @@ from enum import Enum
 
 from ovenbird.model.versions import is_older
 
-NB_SCHEMAS = {"23.09": "7.1.0", "25.03": "7.11.0", "26.03": "7.18.0"}
+NB_SCHEMAS = {"23.09": "7.1.0", "24.03": "7.3.0", "25.03": "7.11.0", "26.03": "7.18.0"}
 """OVN release -> its NB schema version (ovn-nb.ovsschema)."""
 
 
@@ -31,6 +31,16 @@ class Capabilities:
     @property
     def supports_ipv6_affinity(self) -> bool:
         """Whether load balancers can select a target by the client's IPv6 address."""
+        return self.is_at_least("25.03")
+
+    @property
+    def answers_edns(self) -> bool:
+        """Whether internal DNS answers queries with EDNS. 23.03.3 does too, but 23.03.1 has the same schema."""
+        return self.is_at_least("24.03")
+
+    @property
+    def marks_dns_responses(self) -> bool:
+        """Whether only packets from the DNS responder are exempt from ACLs, instead of all from UDP port 53."""
         return self.is_at_least("25.03")
 
     @property

@@ -60,24 +60,6 @@ def test_group_in_use_cannot_be_deleted_but_self_references_do_not_count() -> No
     assert [change.key for change in admit_delete(inventory, [web, db, vm2]).changes] == [vm2, web, db]
 
 
-def test_domain_with_security_groups_gives_one_warning() -> None:
-    text = """\
-kind: Network
-name: green
-spec:
-  cidr: 10.0.0.0/24
-  domain: green.example
-  dns: [192.0.2.53]
-  security_groups: [web]
----
-{kind: Port, name: vm3, spec: {network: green, security_groups: [db]}}
-"""
-    (warning,) = ask(applied(BASE, GROUPS), text).warnings
-    assert (warning.name, warning.line) == ("green", 5)
-    assert "UDP packets from port 53 reach the workloads" in warning.message
-    assert not ask(applied(BASE, GROUPS), text.replace("  domain: green.example\n", "")).warnings
-
-
 def test_group_used_by_a_network_cannot_be_deleted() -> None:
     network = "{kind: Network, name: green, spec: {cidr: 10.0.0.0/24, security_groups: [db]}}"
     inventory = applied(BASE, GROUPS, network, "{kind: Port, name: vm2, spec: {network: blue}}")

@@ -9,7 +9,7 @@ from tests.core.model.test_documents import problems_of
 from tests.core.nb_memory import NbMemory
 from tests.core.samples import BLUE, CONTEXT, SAMPLE, VM1, declared
 
-from ovenbird.model.objects import Declared, Port
+from ovenbird.model.objects import Declared, Port, SecurityGroup
 from ovenbird.plan.declared.inventory import Inventory
 from ovenbird.plan.declared.names import network_switch
 from ovenbird.plan.declared.rows import Insert, Mutate, row_uuid
@@ -51,6 +51,19 @@ def test_adding_a_record_changes_no_other() -> None:
     assert list_of_names.delete == {row_uuid("DNS", "vm3")}, "the reference is removed explicitly: see diff.py"
     nb.execute(audit(Inventory(SAMPLE), CONTEXT, nb.index))
     assert nb.rows["DNS"] == {}
+
+
+def test_network_with_a_domain_stays_stateless_and_filters_only_while_a_port_has_groups() -> None:
+    def filtered(objects: tuple[Declared, ...]) -> list[int]:
+        nb.execute(audit(Inventory(objects), CONTEXT, nb.index))
+        return [len(row.get("ports", ())) for row in nb.rows["Port_Group"].values() if row["name"] == "dns_blue"]
+
+    nb, group = NbMemory(), declared("web", SecurityGroup())
+    assert filtered(named()) == [0]
+    assert {row["action"] for row in nb.rows["ACL"].values()} == {"drop"}
+    assert filtered((*named(security_groups=("web",)), group)) == [2]
+    assert filtered((*named(security_groups=("web",), domain=None), group)) == []
+    assert not nb.rows["Logical_Router_Policy"]
 
 
 def test_dhcp_advertises_the_domain() -> None:

@@ -118,7 +118,7 @@ class ObjectChecks:
             self.found.missing(Key("Router", spec.router), FieldRef(key, ("router",)))
         if spec.physnet is not None:
             self._physnet(key, spec.physnet)
-        self._groups(key, spec.security_groups, key)
+        self._groups(key, spec.security_groups)
         max_mtu = geneve_mtu(self.underlay_mtu)
         router = self.view.spec(Router, spec.router) if spec.router else None
         if spec.mtu and spec.mtu > max_mtu and is_tunnelled(spec, router):
@@ -128,14 +128,9 @@ class ObjectChecks:
             )
             self.found.problem(message, FieldRef(key, ("mtu",)), hint=f"use at most {max_mtu}, which is the default")
 
-    def _groups(self, key: Key, groups: Sequence[str], network: Key) -> None:
+    def _groups(self, key: Key, groups: Sequence[str]) -> None:
         for at, name in enumerate(groups):
             self._group(key, name, ("security_groups", at))
-        there = self.view.spec(Network, network.name)
-        if groups and there and there.domain and self.found.once("domain with security groups", network):
-            message = "with a domain, UDP packets from port 53 reach the workloads regardless of security groups"
-            hint = "OVN allows them as DNS responses; remove 'domain' if that is not acceptable"
-            self.found.warn(message, FieldRef(network, ("domain",)), FieldRef(key, ("security_groups",)), hint=hint)
 
     def _group(self, key: Key, name: str, path: tuple[str | int, ...]) -> None:
         if not self.view.get(Key("SecurityGroup", name)):
@@ -204,7 +199,7 @@ class ObjectChecks:
             self.addresses.check(declared, space, parse_subnet(network.cidr), ("address",))
         if declared.assigned.mac or spec.mac:
             self.addresses.check_mac(declared)
-        self._groups(declared.key, spec.security_groups or (), Key("Network", spec.network))
+        self._groups(declared.key, spec.security_groups or ())
         for at, name in enumerate(spec.holders):
             self._holder(declared.key, spec, name, FieldRef(declared.key, ("holders", at)))
 

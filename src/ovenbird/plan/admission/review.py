@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from ovenbird.model.objects import Declared, Key
 from ovenbird.plan.admission.concerns import Concern, Rule, Site
+from ovenbird.plan.admission.dns import domain_concerns
 from ovenbird.plan.admission.findings import Findings
 from ovenbird.plan.admission.route_rules import route_concerns
 from ovenbird.plan.declared.index_terms import references
@@ -19,7 +20,7 @@ from ovenbird.plan.declared.inventory import InventoryView
 RULES: Mapping[str, tuple[Rule, ...]] = {
     "ExternalNetwork": (),
     "SecurityGroup": (),
-    "Network": (),
+    "Network": (domain_concerns,),
     "Router": (route_concerns,),
     "Port": (),
     "FloatingIP": (),

@@ -2,7 +2,8 @@
 
     ExternalNetwork  Logical_Switch, localnet port; during a partition: HA_Chassis_Group, HA_Chassis, watch port
     SecurityGroup    Port_Group, ACLs
-    Network          Logical_Switch, DHCP_Options; on its router: router port, peer port, SNAT
+    Network          Logical_Switch, DHCP_Options; on its router: router port, peer port, SNAT; with a domain:
+                     Port_Group, ACL, router policies
     Router           Logical_Router, static routes, Load_Balancer_Group; per gateway port: HA_Chassis_Group,
                      HA_Chassis, router port, peer port, default route; or gateway routers instead
     Port             Logical_Switch_Port; in a network with a domain: DNS
@@ -19,7 +20,6 @@ rows that do not need them; rejecting such objects is the task of admission.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from ipaddress import ip_address
 
 from ovenbird.model.objects import (
     Declared,
@@ -41,6 +41,7 @@ from ovenbird.plan.declared.port_security import routed_prefixes
 from ovenbird.plan.declared.reachability import groups_of, router_between
 from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
 from ovenbird.plan.northbound.bfd_watch import watch_rows
+from ovenbird.plan.northbound.dns import filter_membership, record_rows, responder_rows
 from ovenbird.plan.northbound.load_balancer import load_balancer_rows
 from ovenbird.plan.northbound.multi_external import reroute_policy
 from ovenbird.plan.northbound.network import external_network_rows, network_rows, snat_row, uses_dhcpv6
@@ -63,7 +64,7 @@ def compile_object(key: Key, inventory: InventoryView, context: CompileContext) 
         case Port() as spec:
             rows = _port_rows(declared, spec, inventory)
         case Network() as spec:
-            rows = network_rows(declared, spec, inventory, context)
+            rows = (*network_rows(declared, spec, inventory, context), *responder_rows(declared, spec, inventory))
         case Router() as spec:
             rows = router_rows(declared, spec, inventory, context)
         case FloatingIP() as spec:
@@ -114,9 +115,9 @@ def _port_rows(declared: Declared, spec: Port, inventory: InventoryView) -> tupl
             Parent("Logical_Switch", names.network_switch(spec.network), "ports"),
             listed=frozenset(
                 Parent("Port_Group", names.port_group(group), "ports") for group in groups_of(spec, network)
-            ),
+            ).union(filter_membership(spec, network)),
         ),
-        *_dns_rows(declared, spec, network.domain, own),
+        *record_rows(declared, spec, network.domain, own),
         *qos_rows(declared, spec.qos, names.network_switch(spec.network), declared.name),
         *_outgoing_rows(declared, address, network, inventory),
     )
@@ -138,21 +139,6 @@ def _chassis_options(spec: Port) -> dict[str, str]:
     # Without this, the guest's address would be active on both hosts while its memory is being copied.
     moving = {"activation-strategy": "rarp"} if len(hosts) > 1 else {}
     return {"requested-chassis": ",".join(hosts), **moving}
-
-
-def _dns_rows(declared: Declared, spec: Port, domain: str | None, addresses: list[str]) -> Iterator[NbRow]:
-    """Yield the DNS row of a workload. Each port has its own row, so that adding a port changes no other row."""
-    if domain is None:
-        return
-    name = f"{declared.name}.{domain}"
-    records = {name: " ".join(addresses)} | {ip_address(address).reverse_pointer: name for address in addresses}
-    yield NbRow(
-        "DNS",
-        row_uuid("DNS", declared.name),
-        {"records": records, "external_ids": {OWNER: str(declared.key)}},
-        declared.key,
-        listed=frozenset((Parent("Logical_Switch", names.network_switch(spec.network), "dns_records"),)),
-    )
 
 
 def _dhcpv6(name: str, network: Network) -> str | None:

@@ -117,7 +117,7 @@ WATCHED_COLUMNS: dict[str, tuple[str, ...]] = {
         "external_ids",
     ),
     "Logical_Router_Static_Route": ("ip_prefix", "nexthop", "output_port", "policy", "external_ids"),
-    "Logical_Router_Policy": ("priority", "match", "action", "nexthops", "external_ids"),
+    "Logical_Router_Policy": ("priority", "match", "action", "nexthops", "options", "external_ids"),
     "NAT": ("type", "external_ip", "logical_ip", "external_mac", "logical_port", "options", "external_ids"),
     "HA_Chassis": ("chassis_name", "priority", "external_ids"),
     "Load_Balancer": (

@@ -1,0 +1,74 @@
+"""Rows for internal DNS: the records of ports, and the rules that keep OVN's DNS responder inside its network.
+
+A switch with DNS records looks up every query to UDP port 53, from any port and to any address, and sends the response
+back through that port. ovn-northd lets these responses pass at a priority above all `to-lport` ACLs, and recognizes
+them by little more than source port 53 (ovn-northd(8), "DNS Lookup"). Neither can be configured, so:
+
+- Packets from port 53 are dropped when they enter the switch, if they cannot be responses.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from ipaddress import ip_address
+from typing import Any
+
+from ovenbird.model.objects import Declared, Network, Port
+from ovenbird.plan.declared import names
+from ovenbird.plan.declared.inventory import InventoryView
+from ovenbird.plan.declared.reachability import groups_of
+from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
+
+FIRST_CLIENT_PORT = 1024
+"""Resolvers send their queries from this port or a higher one (RFC 5452)."""
+NOT_A_RESPONSE = f"udp.src == 53 && (ct.trk || eth.mcast || udp.dst < {FIRST_CLIENT_PORT})"
+"""Tracked replies never reach an ACL. Packets from a router or a VLAN are not tracked, so only their ports can tell."""
+_PRIORITY = 3000
+"""Above Ovenbird's other ACLs and router policies."""
+
+
+def record_rows(declared: Declared, spec: Port, domain: str | None, addresses: Sequence[str]) -> Iterator[NbRow]:
+    """Yield the DNS row of a workload. Each port has its own row, so that adding a port changes no other row."""
+    if domain is None:
+        return
+    name = f"{declared.name}.{domain}"
+    records = {name: " ".join(addresses)} | {ip_address(address).reverse_pointer: name for address in addresses}
+    yield NbRow(
+        "DNS",
+        row_uuid("DNS", declared.name),
+        {"records": records, "external_ids": {OWNER: str(declared.key)}},
+        declared.key,
+        listed=frozenset((Parent("Logical_Switch", names.network_switch(spec.network), "dns_records"),)),
+    )
+
+
+def filter_membership(spec: Port, network: Network) -> Iterator[Parent]:
+    """Yield the port group that filters source port 53, if the port has security groups that it could bypass."""
+    if network.domain and groups_of(spec, network):
+        yield Parent("Port_Group", _filter_group(spec.network), "ports")
+
+
+def responder_rows(declared: Declared, spec: Network, _inventory: InventoryView) -> Iterator[NbRow]:
+    """Yield the rules of a network with a domain."""
+    if spec.domain is None:
+        return
+    # The ACL of a port group applies to the whole switch, but only while the group has a port on it.
+    group = _filter_group(declared.name)
+    columns = {"name": f"dns_{declared.name.replace('-', '_')}", "external_ids": {OWNER: str(declared.key)}}
+    yield NbRow("Port_Group", group, columns, declared.key)
+    acl = {"direction": "from-lport", "match": NOT_A_RESPONSE, "action": "drop"}
+    yield _rule(declared, "ACL", acl, Parent("Port_Group", group, "acls"))
+
+
+def _filter_group(network: str) -> str:
+    return row_uuid("Port_Group", f"Network/{network} DNS")
+
+
+def _rule(declared: Declared, table: str, columns: dict[str, Any], parent: Parent) -> NbRow:
+    return NbRow(
+        table,
+        row_uuid(table, f"{declared.key} DNS {columns['match']}"),
+        {"priority": _PRIORITY, **columns, "external_ids": {OWNER: str(declared.key)}},
+        declared.key,
+        parent,
+    )
