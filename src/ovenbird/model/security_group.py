@@ -42,7 +42,11 @@ class _OrNone:
 
     def __get_pydantic_core_schema__(self, _: Any, handler: GetCoreSchemaHandler) -> CoreSchema:
         def read(given: Any, as_list: Callable[[Any], Any]) -> Any:
-            return self.means if given == NONE else as_list(given)
+            if given == NONE:
+                return self.means
+            if given and isinstance(given, str):
+                raise ValueError(f"{given!r} is not a list; for no items, write none, in lowercase")
+            return as_list(given)
 
         def write(value: Any, as_list: Callable[[Any], Any]) -> Any:
             return value if value == NONE else as_list(value)
@@ -78,6 +82,9 @@ class Rule(Spec):
 
     @model_validator(mode="after")
     def _fits_its_protocol(self) -> Self:
+        if (self.ports or self.types) and "protocol" not in self.model_fields_set:
+            field, example = ("ports", "tcp, ports: [22]") if self.ports else ("types", "icmp, types: [echo-request]")
+            raise ValueError(f"{field} requires protocol in the same rule, as in {{protocol: {example}}}")
         if self.ports and self.protocol not in WITH_PORTS:
             raise ValueError(f'ports applies only to protocol "tcp", "udp" or "sctp", not "{self.protocol}"')
         if self.types and self.protocol not in WITH_TYPES:

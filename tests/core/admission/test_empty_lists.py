@@ -111,6 +111,11 @@ def test_empty_security_groups_warn_only_when_they_are_new() -> None:
     assert ask(applied(BASE), many).warnings[-1].message == "and 90 more like it"
 
 
+def test_emptied_lists_are_refused_in_a_group_with_many_rules() -> None:
+    old, new = (", ".join(rule.replace("22", str(at)) for at in range(1, 201)) for rule in (SSH, OPEN_SSH))
+    assert refused(applied(group(f"in: [{old}]")), group(f"in: [{new}]"))[-1].message == "and 190 more like it"
+
+
 def test_emptied_placement_list_warns() -> None:
     base = applied(BASE, port("hosts: [n1]"))
     assert [each.name for each in ask(base, port("hosts: []")).warnings] == ["p"]

@@ -91,7 +91,7 @@ def test_missing_template_value_is_not_an_empty_list(nothing: str) -> None:
 
 MISTAKES = [
     ("in", "{protocol: icmp, ports: [8]}", 'ports applies only to protocol "tcp", "udp" or "sctp", not "icmp"', ""),
-    ("in", "{ports: [80]}", 'ports applies only to protocol "tcp", "udp" or "sctp", not "any"', ""),
+    ("in", "{ports: [80]}", "ports requires protocol in the same rule", ""),
     ("in", "{protocol: tcp, types: [echo-request]}", 'types applies only to protocol "icmp", not "tcp"', ""),
     ("in", "{protocol: icmp, types: [ping]}", "must be 'echo-request', 'echo-reply'", ""),
     ("in", "{protocol: tcp, ports: [90-80]}", "90-80 ends before it starts; write 80-90", ""),

@@ -47,18 +47,21 @@ def check_empty_lists(base: InventoryView, changing: Mapping[Key, Document], fou
 
 
 def _check_rules(place: FieldRef, before: Sequence[Rule], after: Sequence[Rule], found: Findings) -> None:
-    known = set(before)
+    suspects = [rule for rule in after if any(_empty_lists(rule))]
+    if not suspects:
+        return
+    edited, wider = predecessors(before, after), set(exceeding(suspects, before))
     for at, rule in enumerate(after):
-        for fields, what in () if rule in known else _empty_lists(rule):
+        for fields, what in _empty_lists(rule) if rule in edited else ():
             names = [type(rule).model_fields[each].alias or each for each in fields if each in rule.model_fields_set]
             named = " and ".join(f"'{name}'" for name in names)
             field = FieldRef(place.key, (*place.path, at, names[0]))
             hint = f"to allow {what}, omit {named}; to allow nothing, remove the rule"
             if isinstance(rule, OutRule) and len(after) == 1:
                 hint = f"to allow {what}, omit {named}; to allow nothing, write `out: none`"
-            limited = [old for old in predecessors(rule, before, after) if any(getattr(old, each) for each in fields)]
-            if limited and exceeding((rule,), before):
-                message = f"emptying {named} would allow {rule_phrase(rule)} instead of {rule_phrase(limited[0])}"
+            limited = next((old for old in edited[rule] if any(getattr(old, each) for each in fields)), None)
+            if limited and rule in wider:
+                message = f"emptying {named} would allow {rule_phrase(rule)} instead of {rule_phrase(limited)}"
                 found.problem(message, field, hint=hint)
             else:
                 found.warn(f"with empty {named}, the rule allows {rule_phrase(rule)}", field, hint=hint)

@@ -18,6 +18,8 @@ _PER_PROTOCOL = 65535
 """Number of services in one protocol: its ports from 1, or its ICMP types from 0."""
 _FIRST_IPV6 = 1 << 32
 _ANY_ADDRESS = ((0, _FIRST_IPV6 + (1 << 128)),)
+_MAX_PAIRS = 10_000
+"""Comparing this many pairs of rules takes 0.05 s, during which the agent is blocked."""
 ANY_PREFIXES = ("0.0.0.0/0", "::/0")
 
 
@@ -106,19 +108,23 @@ def _services(rule: Rule) -> list[Span]:
     return found
 
 
-def predecessors(rule: Rule, before: Sequence[Rule], after: Sequence[Rule]) -> list[Rule]:
-    """Return the rules of `before` that may have been edited into `rule`, which is one of `after`.
+def predecessors(before: Sequence[Rule], after: Sequence[Rule]) -> dict[Rule, Sequence[Rule]]:
+    """Map each new rule to the rules that may have been edited into it.
 
-    Rules have no identity, and positions shift. A rule that is gone counts if neither it nor `rule` has a closer match.
+    Rules have no identity, and positions shift. A rule that is gone counts if neither of the two has a closer match. If
+    there are too many pairs to compare, every rule that is gone counts.
     """
     old, new = set(before), set(after)
-    gone = [each for each in before if each not in new and _likeness(each, rule)]
-    best = max((_likeness(each, rule) for each in gone), default=0)
-    return [
-        each
-        for each in gone
-        if _likeness(each, rule) == best and all(_likeness(each, other) <= best for other in new - old)
-    ]
+    gone, added = [each for each in before if each not in new], [each for each in after if each not in old]
+    if len(gone) * len(added) > _MAX_PAIRS:
+        return dict.fromkeys(added, gone)
+    table = [[_likeness(each, rule) for each in gone] for rule in added]
+    closest = [max(column) for column in zip(*table, strict=True)]
+    return {
+        rule: [each for each, score, best in zip(gone, row, closest, strict=True) if 0 < score == best == top]
+        for rule, row in zip(added, table, strict=True)
+        for top in (max(row, default=0),)
+    }
 
 
 def _likeness(one: Rule, other: Rule) -> int:

@@ -64,7 +64,7 @@ class _Comparison:
 
     def _rules(self, verb: str, old: Sequence[Rule], new: Sequence[Rule]) -> Iterator[str]:
         if wider := exceeding(new, old, self._prefixes):
-            replaced = predecessors(wider[0], old, new) if len(wider) == 1 else ()
+            replaced = predecessors(old, new)[wider[0]] if len(wider) == 1 else ()
             was = f" (before: {rule_phrase(replaced[0])})" if len(replaced) == 1 else ""
             yield f"its ports may now {verb} {_phrases(wider)}{was}"
 
