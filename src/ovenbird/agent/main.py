@@ -15,6 +15,7 @@ import time
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from enum import Enum
+from functools import partial
 from typing import TYPE_CHECKING
 
 from ovenbird.agent.identity import check_address, is_local
@@ -307,12 +308,14 @@ class Agent:
             self._add("monitors", monitored.run_port)
 
     def _add_sections(self, client: Client) -> list[Section]:
-        """Add the tasks for this chassis' workloads and tunnels."""
+        """Add the tasks for this chassis' workloads, tunnels and conntrack table."""
         if self.chassis is None:
             return []
+        from ovenbird.agent.conntrack_tasks import follow_changes
         from ovenbird.agent.tunnel_tasks import tunnel_section
         from ovenbird.agent.workload_tasks import workload_section
 
+        self._add("conntrack", partial(follow_changes, self._cluster, self._host, self._layout, self.chassis))
         given = (self._cluster, self._host, self._layout, self.chassis, client)
         return [self._add_section(make(*given)) for make in (workload_section, tunnel_section)]
 
@@ -400,7 +403,7 @@ class Agent:
 
 def _import_slow_modules(*, central: bool, encrypted: bool) -> None:
     names = ["ovenbird.agent.facts", "ovenbird.agent.reporter"]
-    names += [f"ovenbird.agent.{each}_tasks" for each in ("workload", "tunnel", "health")]
+    names += [f"ovenbird.agent.{each}_tasks" for each in ("workload", "tunnel", "health", "conntrack")]
     if encrypted:
         names.append("ovenbird.agent.certificate")
     if central:

@@ -43,7 +43,7 @@ from ovenbird.api.rule_counts import RuleCounts
 from ovenbird.api.trace import CALL_S, Tracer
 from ovenbird.api.upgrade import upgrade_calls
 from ovenbird.api.web_ui import WebUi, web_ui_calls
-from ovenbird.api.workload_guards import guarded, reported_interfaces, require_no_guest
+from ovenbird.api.workload_guards import TrackingWarnings, guarded, reported_interfaces, require_no_guest
 from ovenbird.controller.declared.event_log import Requester, current_requester
 from ovenbird.controller.declared.proposals import Guard
 from ovenbird.controller.gateway_operations import GatewayOperations
@@ -83,12 +83,14 @@ class Api:
         quorum_warnings = await self._hosts.check_roles(documents)
         interfaces = None if force else reported_interfaces(self._service)
         apply = partial(self._store.apply, documents, dry_run=dry_run, interfaces=interfaces)
+        tracking = TrackingWarnings(self._service)
         outcome = await self._addresses.probing(
             lambda probed: guarded(
-                self._service, lambda guard: apply(guard=_authorized(guard), probed=probed), force=force
+                self._service, lambda guard: apply(guard=tracking.after(_authorized(guard)), probed=probed), force=force
             )
         )
-        return await asyncio.to_thread(outcome_json, replace(outcome, warnings=(*outcome.warnings, *quorum_warnings)))
+        warnings = (*outcome.warnings, *quorum_warnings, *tracking.found())
+        return await asyncio.to_thread(outcome_json, replace(outcome, warnings=warnings))
 
     async def restore(self, request: Request) -> Any:
         """Restore the objects in a backup."""

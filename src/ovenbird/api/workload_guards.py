@@ -10,11 +10,12 @@ from typing import TypeVar
 from ovenbird.controller.declared.attached import is_machine
 from ovenbird.controller.declared.proposals import Guard
 from ovenbird.controller.service import ControllerService
-from ovenbird.model.errors import Refused
+from ovenbird.model.errors import Problem, Refused
 from ovenbird.model.objects import Port
 from ovenbird.plan.declared.change import Admission
 from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
 from ovenbird.plan.workloads.disruptions import disruptions_of
+from ovenbird.plan.workloads.first_groups import newly_tracked, tracking_warnings
 from ovenbird.plan.workloads.workload_guard import Disruptions, attach_refusal, change_refusal
 from ovenbird.plan.workloads.workload_inventory import WorkloadInventory
 
@@ -54,6 +55,28 @@ async def guarded(service: ControllerService, change: Callable[[Guard | None], A
         threats = first.threats
     await require_safe(service, lambda running: change_refusal(threats, running, cluster))
     return await change(None)
+
+
+class TrackingWarnings:
+    """Collects the warnings about running connections for one apply, forced or not."""
+
+    def __init__(self, service: ControllerService) -> None:
+        self._service = service
+        self._ports: dict[str, str] = {}
+
+    def after(self, guard: Guard | None) -> Guard:
+        """Return a guard that runs another one, and then inspects the change."""
+
+        def inspect(admission: Admission) -> None:
+            if guard is not None:
+                guard(admission)
+            self._ports = newly_tracked(admission, self._service.store.state.inventory)
+
+        return inspect
+
+    def found(self) -> tuple[Problem, ...]:
+        """Return the warnings about the change that was inspected last."""
+        return tuple(tracking_warnings(self._ports, self._service.running.now())) if self._ports else ()
 
 
 async def require_no_guest(service: ControllerService, port: str, node: str) -> None:

@@ -1,4 +1,4 @@
-"""A minimal OpenFlow client that monitors one table, reads flow counters and sends packets. It never changes a flow.
+"""A minimal OpenFlow client that monitors flows, reads flow counters and sends packets. It never changes a flow.
 
 It uses OpenFlow 1.0 with Open vSwitch's flow monitor extension (ovs-ofctl(8), `monitor`; nicira-ext.h) over a bridge's
 management socket.
@@ -20,15 +20,15 @@ from ovenbird.model.errors import Unavailable
 from ovenbird.plan.host.announcing import Ingress
 
 VERSION = 1
-_HELLO, _ERROR, _ECHO_REQUEST, _ECHO_REPLY, _PACKET_OUT = 0, 1, 2, 3, 13
+_HELLO, _ERROR, _ECHO_REQUEST, _ECHO_REPLY, VENDOR, PACKET_OUT = 0, 1, 2, 3, 4, 13
 _STATS_REQUEST, _STATS_REPLY, _BARRIER_REQUEST, _BARRIER_REPLY = 16, 17, 18, 19
 _HEADER = struct.Struct("!BBHI")
-_VENDOR_STATS, _NICIRA, _AGGREGATE, _FLOW_MONITOR = 0xFFFF, 0x2320, 1, 2
+_VENDOR_STATS, NICIRA, _AGGREGATE, _FLOW_MONITOR = 0xFFFF, 0x2320, 1, 2
 _STATS = struct.Struct("!HHII4x")
 """The body of a vendor statistics message: type, flags, vendor, subtype."""
 _MONITOR = struct.Struct("!IHHHB5x")
 """nx_flow_monitor_request: id, flags, out_port, match_len, table_id."""
-_INITIAL, _ADDED, _DELETED = 1, 2, 4
+_INITIAL, _ADDED, _DELETED, _MODIFIED = 1, 2, 4, 8
 _UPDATE = struct.Struct("!HHHHHHHB9x")
 """nx_flow_update_full: length, event, reason, priority, idle and hard timeout, match_len, table_id, cookie."""
 _WITH_COOKIE = struct.Struct("!HHB3xIQ4x")
@@ -47,7 +47,11 @@ _INPORT = 0x00011C04
 """NXM_NX_REG14 without a mask: the logical input port (ovn-architecture(7))."""
 _DATAPATH = 0x80000408
 """OXM_OF_METADATA without a mask: the logical datapath."""
+REG0_MASKED, CT_MARK_MASKED = 0x00010108, 0x0001D708
+"""NXM_NX_REG0 and NXM_NX_CT_MARK with a mask."""
 HANDSHAKE_S = 2.0
+Message = tuple[int, bytes]
+"""A message's type and body."""
 
 
 class Change(Enum):
@@ -73,7 +77,7 @@ def flow_changes(body: bytes) -> Iterator[FlowChange]:
     if len(body) < _STATS.size:
         return
     kind, _flags, vendor, subtype = _STATS.unpack_from(body)
-    if (kind, vendor, subtype) != (_VENDOR_STATS, _NICIRA, _FLOW_MONITOR):
+    if (kind, vendor, subtype) != (_VENDOR_STATS, NICIRA, _FLOW_MONITOR):
         return
     at = _STATS.size
     while at + 4 <= len(body):
@@ -107,8 +111,12 @@ def packet_out(in_port: int, frame: bytes, rule: int = NORMAL) -> bytes:
 
     With NORMAL, the bridge learns the source MAC address as it would from a real packet.
     """
-    action = struct.pack("!HHHH", 0, 8, rule, 0)
-    return struct.pack("!IHH", _NO_BUFFER, in_port, len(action)) + action + frame
+    return packet_out_with(in_port, frame, struct.pack("!HHHH", 0, 8, rule, 0))
+
+
+def packet_out_with(in_port: int, frame: bytes, actions: bytes) -> bytes:
+    """Build the body of a packet-out message that applies actions to a frame."""
+    return struct.pack("!IHH", _NO_BUFFER, in_port, len(actions)) + actions + frame
 
 
 class Connection:
@@ -139,7 +147,16 @@ class Connection:
     def monitor_table(self, table: int) -> None:
         """Subscribe to a table's existing flows and to later additions and deletions. Read them with `next_changes`."""
         monitor = _MONITOR.pack(1, _INITIAL | _ADDED | _DELETED, _NO_PORT, 0, table)
-        self._send(_STATS_REQUEST, _STATS.pack(_VENDOR_STATS, 0, _NICIRA, _FLOW_MONITOR) + monitor)
+        self._send(_STATS_REQUEST, _STATS.pack(_VENDOR_STATS, 0, NICIRA, _FLOW_MONITOR) + monitor)
+
+    def monitor_bits(self, bits: Sequence[tuple[int, int]]) -> None:
+        """Subscribe to changes of the flows in any table that require one of these bits, each with its 32-bit field."""
+        monitors = b"".join(
+            _MONITOR.pack(number, _ADDED | _DELETED | _MODIFIED, _NO_PORT, 12, _ALL_TABLES)
+            + struct.pack("!III4x", field, bit, bit)
+            for number, (field, bit) in enumerate(bits, 1)
+        )
+        self._send(_STATS_REQUEST, _STATS.pack(_VENDOR_STATS, 0, NICIRA, _FLOW_MONITOR) + monitors)
 
     def send_barrier(self) -> int:
         """Send a barrier request, whose reply follows those to all earlier requests, and return its transaction ID."""
@@ -147,8 +164,12 @@ class Connection:
 
     async def send(self, frames: list[tuple[int, bytes]], rule: int = NORMAL) -> None:
         """Inject frames, each as if it had arrived on the given port number."""
-        for in_port, frame in frames:
-            self._send(_PACKET_OUT, packet_out(in_port, frame, rule))
+        await self.execute([(PACKET_OUT, packet_out(in_port, frame, rule)) for in_port, frame in frames])
+
+    async def execute(self, messages: Sequence[Message]) -> None:
+        """Send messages that have no reply, and wait until the bridge has processed them."""
+        for message in messages:
+            self._send(*message)
         number = self.send_barrier()
         async with asyncio.timeout(HANDSHAKE_S):
             while True:
@@ -156,14 +177,14 @@ class Connection:
                 if kind == _BARRIER_REPLY and answered == number:
                     return
                 if kind == _ERROR:
-                    raise Unavailable(f"{self._path} rejected a packet-out message", evidence=body[:4].hex())
+                    raise Unavailable(f"{self._path} rejected an OpenFlow message", evidence=body[:4].hex())
 
     async def count(self, cookies: Sequence[int]) -> list[tuple[int, int]]:
         """Return the packet and byte counts of all flows with each cookie. Recreated flows start at 0."""
         found = []
         for cookie in cookies:
             wanted = _WITH_COOKIE.pack(_NO_PORT, 4 + 8, _ALL_TABLES, _COOKIE, cookie)
-            number = self._send(_STATS_REQUEST, _STATS.pack(_VENDOR_STATS, 0, _NICIRA, _AGGREGATE) + wanted)
+            number = self._send(_STATS_REQUEST, _STATS.pack(_VENDOR_STATS, 0, NICIRA, _AGGREGATE) + wanted)
             async with asyncio.timeout(HANDSHAKE_S):
                 kind, answered, body = await self._next()
             if (kind, answered) != (_STATS_REPLY, number) or len(body) < _STATS.size + _COUNTED.size:

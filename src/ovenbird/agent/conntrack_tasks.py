@@ -1,0 +1,26 @@
+"""The task that makes a chassis' established connections follow changes of ACLs, NAT and load balancer targets."""
+
+from __future__ import annotations
+
+import asyncio
+
+from ovenbird.host.chassis.acl_sweep import AclSweep
+from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.chassis.conntrack import Conntrack
+from ovenbird.host.chassis.nat_sweep import NatSweep
+from ovenbird.model.cluster import Cluster, Database, Host
+from ovenbird.model.layout import Layout
+from ovenbird.ovsdb import Client
+from ovenbird.process.keys import tls_of
+
+
+async def follow_changes(cluster: Cluster, host: Host, layout: Layout, chassis: Chassis) -> None:
+    """Run until cancelled."""
+    await chassis.settled.wait()
+    conntrack, remotes = Conntrack(chassis, layout), cluster.remotes(Database.SB)
+    async with (
+        Client(Database.SB.value, remotes, tls=tls_of(cluster), leader_only=False) as southbound,
+        asyncio.TaskGroup() as group,
+    ):
+        group.create_task(AclSweep(host.name, chassis, conntrack, southbound).run())
+        group.create_task(NatSweep(conntrack, southbound).run())

@@ -1,0 +1,105 @@
+"""Which conntrack entries the agent flushes, and which it traces through the ACLs."""
+
+from __future__ import annotations
+
+import pytest
+
+from ovenbird.plan.host.acl_verdicts import is_untracked, local_port, probes_of
+from ovenbird.plan.host.conntrack_entries import Ends, Entry, parse_entries
+from ovenbird.plan.host.stale_translations import rule_of, stale_entries, with_companions
+
+DUMP = """\
+udp,orig=(src=10.0.0.1,dst=10.0.0.2,sport=1,dport=2),reply=(src=10.0.0.2,dst=10.0.0.1,sport=2,dport=1)
+47,orig=(src=fd00::1,dst=fd00::2,sport=0,dport=0),reply=(src=fd00::2,dst=fd00::1,sport=0,dport=0),zone=5,mark=1
+icmp,orig=(src=10.0.0.1,dst=10.0.0.2,id=7,type=8,code=0),reply=(src=10.0.0.2,dst=10.0.0.1,id=7,type=0,code=0),zone=5
+tcp,orig=(src=10.0.0.1,dst=10.0.0.9,sport=1,dport=2),reply=(src=10.0.0.2,dst=10.0.0.1,sport=2,dport=1),zone=5,\
+labels=0x2,protoinfo=(state=ESTABLISHED)
+udp,orig=(src=10.0.0.1,dst=10.0.0.2,sport=1,dport=2),reply=(src=10.0.0.2,dst=10.0.0.1,sport=2,dport=1),zone=55
+"""
+FAR, ROUTER, FLOATING, BALANCED = "203.0.113.1", "172.16.0.1", "172.16.0.2", "172.16.0.3"
+FLOWS = [
+    ('ip && ip4.src == 10.0.0.0/24 && outport == "r_public"', f"ct_snat_in_czone({ROUTER});"),
+    ('ip && ip4.src == 10.0.0.0/24 && outport == "r_other"', "ct_snat(172.17.0.1);"),
+    ('ip && ip4.src == 10.0.0.2 && outport == "r_public"', f"eth.src = 0a:00:00:00:00:01; ct_snat({FLOATING});"),
+    (f'ip && ip4.dst == {FLOATING} && inport == "r_public"', "ct_dnat(10.0.0.2);"),
+    ("ip && ip6.dst == 2001:db8:0::2", "flags.loopback = 1; ct_dnat(fd00:0::2);"),
+    (f"ct.new && ip4.dst == {BALANCED} && udp.dst == 53", 'ct_lb_mark(backends=10.0.0.5:53; hash_fields="ip_src");'),
+    (f"ct.new && ip4.dst == {BALANCED} && udp.dst == 54", "drop;"),
+    ("ct.new && ip6.dst == 2001:db8::3 && udp.dst == 53", "ct_lb_mark(backends=[fd00::5]:53,[fd00::6]:53);"),
+    ("ip", "ct_snat;"),
+]
+RULES = [rule for flow in FLOWS if (rule := rule_of("r", *flow))]
+ROUTERS = {1: "r", 2: "r", 3: "another"}
+TCP, UDP = 6, 17
+
+
+def outbound(inside: str, outside: str, protocol: int = UDP, zone: int = 1) -> Entry:
+    return Entry(zone=zone, protocol=protocol, original=Ends(inside, FAR, 9, 53), reply=Ends(FAR, outside, 53, 9))
+
+
+def inbound(outside: str, inside: str, protocol: int = UDP, port: int = 53, *, balanced: bool = False) -> Entry:
+    ends = {"original": Ends(FAR, outside, 9, port), "reply": Ends(inside, FAR, port, 9)}
+    return Entry(zone=1, protocol=protocol, is_balanced=balanced, **ends)
+
+
+def test_only_the_entries_of_the_requested_zones_are_read():
+    gre, ping, balanced = parse_entries(DUMP, {5})
+    assert (gre.protocol, gre.original, gre.is_blocked) == (47, Ends("fd00::1", "fd00::2"), True)
+    assert ping.original.icmp == (7, 8, 0)
+    assert (balanced.is_balanced, balanced.is_blocked, balanced.reply.source) == (True, False, "10.0.0.2")
+
+
+@pytest.mark.parametrize(
+    ("entry", "is_stale"),
+    [
+        (outbound("10.0.0.1", ROUTER), False),
+        (outbound("10.0.0.1", "10.0.0.1"), False),
+        (outbound("10.0.0.2", FLOATING), False),
+        (outbound("10.0.0.2", "172.17.0.1"), False),
+        (outbound("10.0.0.2", ROUTER), True),
+        (outbound("10.0.0.2", ROUTER, TCP), False),
+        (outbound("10.9.0.1", ROUTER), True),
+        (outbound("10.9.0.1", ROUTER, TCP), False),
+        (outbound("10.0.0.1", FLOATING, TCP), True),
+        (outbound("10.0.0.1", "172.16.0.99", TCP), True),
+        (outbound("10.0.0.1", ROUTER, zone=3), True),
+        (outbound("10.0.0.1", "172.16.0.99", zone=4), False),
+        (inbound(FLOATING, "10.0.0.2"), False),
+        (inbound("2001:db8::2", "fd00::2"), False),
+        (inbound(FLOATING, "10.0.0.1", TCP), True),
+        (inbound(BALANCED, "10.0.0.5", balanced=True), False),
+        (inbound(BALANCED, "10.0.0.6", balanced=True), True),
+        (inbound(BALANCED, "10.0.0.6", TCP, balanced=True), False),
+        (inbound(BALANCED, "10.0.0.6", port=54, balanced=True), False),
+        (inbound("2001:db8::3", "fd00::6", balanced=True), False),
+        (inbound("2001:db8::3", "fd00::7", balanced=True), True),
+    ],
+)
+def test_an_entry_is_stale_only_if_its_translation_is_not_in_force(entry: Entry, is_stale: bool):
+    assert list(stale_entries([entry], RULES, ROUTERS)) == [entry] * is_stale
+
+
+def test_an_inbound_connection_is_also_flushed_from_the_other_zone_of_its_router():
+    found = with_companions([inbound(FLOATING, "10.0.0.1")], ROUTERS)
+    assert [(each.zone, each.original.destination) for each in found] == [(1, FLOATING), (2, "10.0.0.1")]
+
+
+def test_the_direction_follows_from_the_addresses_and_tcp_and_dhcp_are_left_alone():
+    port = local_port(1, 2, 3, ["unknown", "0a:00:00:00:00:01 10.0.0.1 10.8.0.0/16"])
+    assert port is not None
+
+    def directions(ends: Ends, protocol: int = UDP) -> list[bool]:
+        entry = Entry(zone=3, protocol=protocol, original=ends, reply=ends.reversed())
+        return [each.is_outbound for each in probes_of(entry, port)]
+
+    assert directions(Ends("10.8.0.1", FAR, 9, 53)) == [True]
+    assert directions(Ends(FAR, "10.0.0.1"), 47) == [False]
+    assert directions(Ends(FAR, "10.7.0.1", 9, 53)) == [False, True]
+    assert directions(Ends(FAR, "10.0.0.1", 9, 53), TCP) == []
+    assert directions(Ends("10.0.0.254", "10.0.0.1", 67, 68)) == []
+
+
+def test_missing_flows_do_not_count_as_an_untracked_network():
+    assert is_untracked("Datapath actions: 5\n")
+    assert not is_untracked("Datapath actions: drop\n")
+    assert not is_untracked("Datapath actions: ct,recirc(0x1)\n")
