@@ -126,7 +126,7 @@ def table_after_conntrack(trace: str) -> int | None:
 def is_untracked(trace: str) -> bool:
     """Whether a packet reaches the port without conntrack. An incomplete pipeline drops it, which proves nothing."""
     actions = _ACTIONS.findall(trace)
-    return len(actions) == 1 and actions[0] != "drop" and "ct(" not in actions[0]
+    return len(actions) == 1 and actions[0] != "drop" and not re.search(r"\b(ct|recirc)\b", actions[0])
 
 
 def _packet_to(port: LocalPort, protocol: int, ends: Ends) -> str:
