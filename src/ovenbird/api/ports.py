@@ -12,7 +12,7 @@ from ovenbird.model.objects import FloatingIP, Key, Network, Port
 from ovenbird.ovsdb import OvsdbError, Transaction
 from ovenbird.plan.declared.addressing6 import addresses6_of
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.reachability import groups_of
+from ovenbird.plan.declared.virtual_ips import peer_groups
 from ovenbird.plan.workloads.workload_inventory import Fault, Kind, State, Workload, WorkloadInventory
 
 READ_S = 2.0
@@ -96,7 +96,7 @@ def port_json(service: ControllerService, name: str) -> dict[str, Any]:
     return {
         "attachment": {key: shown[key] for key in ("node", "spec", "status")} if shown else None,
         "floating_ips": floating_ips(name, inventory),
-        "security_groups": list(groups_of(port, network)) if port and network else [],
+        "security_groups": list(peer_groups(port, network, inventory)) if port and network else [],
     }
 
 

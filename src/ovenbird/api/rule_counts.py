@@ -26,6 +26,7 @@ from ovenbird.model.flow_counts import MARK, FlowCountReport, FlowCountRequest
 from ovenbird.model.host_requests import HostRequest, read_request
 from ovenbird.model.objects import Key, SecurityGroup
 from ovenbird.ovsdb import OvsdbError, Transaction
+from ovenbird.plan.northbound.hairpin import hairpin_rules_by_acl
 from ovenbird.plan.northbound.security_group import rules_by_acl
 from ovenbird.plan.packet.rules import describe_rules
 
@@ -56,7 +57,9 @@ class RuleCounts:
         if declared is None or not isinstance(declared.spec, SecurityGroup):
             hint = similar_name_hint(store.inventory.of_kind(key.kind), key)
             raise UserError(f"{key} does not exist", code=NOT_FOUND, subject=str(key), hint=hint)
-        cookies = await self._cookies(rules_by_acl(declared, declared.spec))
+        cookies = await self._cookies(
+            rules_by_acl(declared, declared.spec) | hairpin_rules_by_acl(key, store.inventory)
+        )
         current_requester.set(None)  # a read is not logged as a user's change
         away = self._service.gateways.unreachable()
         hosts = sorted(self._service.sb.chassis().keys() - away.keys())

@@ -20,7 +20,8 @@ Monitors = Mapping[tuple[str, str, int, str], ServiceMonitor]
 def targets_json(service: ControllerService, name: str) -> list[dict[str, Any]]:
     """Return the health check results for a load balancer's targets. `answers` is None while it is unknown."""
     declared = service.store.inventory.get(Key("LoadBalancer", name))
-    view = _view(declared, service.store.inventory, _monitors(service)) if declared else None
+    inventory = service.store.inventory
+    view = _view(declared, inventory, _monitors(service), service.sb.announced()) if declared else None
     return [
         {"port": one.port, "address": one.socket, "answers": one.monitor.is_online if one.monitor else None}
         for one in sorted(view.targets if view and view.is_checked else (), key=lambda one: (one.port, one.socket))
@@ -29,8 +30,9 @@ def targets_json(service: ControllerService, name: str) -> list[dict[str, Any]]:
 
 def load_balancer_views(service: ControllerService) -> tuple[LoadBalancerView, ...]:
     """Return all load balancers, sorted by name."""
-    inventory, monitors = service.store.inventory, _monitors(service)
-    return tuple(_view(each, inventory, monitors) for _, each in sorted(inventory.of_kind("LoadBalancer").items()))
+    inventory, monitors, announced = service.store.inventory, _monitors(service), service.sb.announced()
+    balancers = sorted(inventory.of_kind("LoadBalancer").items())
+    return tuple(_view(each, inventory, monitors, announced) for _, each in balancers)
 
 
 def _monitors(service: ControllerService) -> Monitors:
@@ -38,16 +40,18 @@ def _monitors(service: ControllerService) -> Monitors:
     return {(one.port, one.address, one.number, one.protocol): one for one in found}
 
 
-def _view(declared: Declared, inventory: InventoryView, monitors: Monitors) -> LoadBalancerView:
+def _view(
+    declared: Declared, inventory: InventoryView, monitors: Monitors, announced: Mapping[str, str]
+) -> LoadBalancerView:
     spec = declared.spec
     assert isinstance(spec, LoadBalancer)
-    router, listeners = router_and_listeners(declared, spec, inventory)
+    router, listeners = router_and_listeners(declared, spec, inventory, announced)
     check = spec.health_check
     if check is None:
         return LoadBalancerView(name=declared.name, router=router, listeners=listeners)
 
     def checked(one: TargetView) -> TargetView:
-        return replace(one, monitor=monitors.get((one.port, one.address, one.number, spec.protocol)))
+        return replace(one, monitor=monitors.get((one.served_by, one.address, one.number, spec.protocol)))
 
     return LoadBalancerView(
         name=declared.name,

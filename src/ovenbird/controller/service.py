@@ -29,6 +29,7 @@ from ovenbird.controller.gateways.history import GatewayHistory
 from ovenbird.controller.gateways.mac_bindings import MacBindingUpdater
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.controller.reconcile.dead_targets import DeadTargets
+from ovenbird.controller.reconcile.holders import Holders
 from ovenbird.controller.reconcile.realisation import Realisation
 from ovenbird.controller.reconcile.reconcile import AUDIT_EVERY_S, Reconciler
 from ovenbird.controller.reconcile.removed_hosts import RemovedHostCleanup
@@ -88,6 +89,7 @@ class ControllerService:
             self.gateways,
             self.gateway_health,
             self.realisation,
+            Holders(self.store, self.nb, self.sb),
             audit_every_s=audit_every_s,
         )
         self.gateway_estimates = GatewayEstimates(

@@ -29,8 +29,15 @@ class TargetView:
     """The Port that has the address."""
     address: str
     number: int
+    holder: str | None = None
+    """For a virtual IP, the Port that holds it, or "" if none does."""
     monitor: ServiceMonitor | None = None
     """None without a health check, before ovn-northd has created it, and while SB cannot be read."""
+
+    @property
+    def served_by(self) -> str:
+        """The Port that receives the connections and the probes."""
+        return self.holder or self.port
 
     @property
     def socket(self) -> str:

@@ -69,6 +69,7 @@ def test_match_for_each_type_of_rule(rule: dict[str, object], matches: list[str]
 
 def test_egress_rules_drop_everything_else_except_dhcp() -> None:
     found = acls(group("web-1", out=[{"protocol": "tcp", "to": ["10.0.0.0/8"]}]))
+    before_balancing = "((reg1 == 10.0.0.0/8 && reg4 == 0) || (reg4 == 10.0.0.0/8 && reg1 == 0))"
     outward = {(priority, match, action) for direction, priority, match, action in found if direction == "from-lport"}
     assert found - {NOTHING_ELSE_IN} == {("from-lport", *each) for each in outward}
     assert outward == {
@@ -76,6 +77,7 @@ def test_egress_rules_drop_everything_else_except_dhcp() -> None:
         (1002, "inport == @sg_web_1 && udp.src == 68 && udp.dst == 67", "allow-related"),
         (1002, "inport == @sg_web_1 && ip6.dst == ff02::1:2 && udp.src == 546 && udp.dst == 547", "allow-related"),
         (1002, "inport == @sg_web_1 && ip4.dst == 10.0.0.0/8 && tcp", "allow-related"),
+        (1002, f"inport == @sg_web_1 && ct_mark.natted == 1 && tcp && ip4 && {before_balancing}", "allow-related"),
     }
 
 

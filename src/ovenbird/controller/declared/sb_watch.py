@@ -1,4 +1,4 @@
-"""The controller's replica of SB: the chassis, their progress, and the active gateway of each router.
+"""The controller's replica of SB: the chassis, their progress, active gateways, and the holders of virtual IPs.
 
 It reads from any member, so that it keeps working without a leader. This module must never write.
 """
@@ -20,7 +20,7 @@ TABLES: Mapping[str, tuple[str, ...]] = {
     "SB_Global": ("nb_cfg",),
     "Chassis": ("name", "hostname", "nb_cfg", "encaps", "external_ids", "other_config"),
     "Chassis_Private": ("name", "chassis", "nb_cfg", "nb_cfg_timestamp"),
-    "Port_Binding": ("logical_port", "type", "chassis", "up"),
+    "Port_Binding": ("logical_port", "type", "chassis", "up", "virtual_parent"),
     "HA_Chassis_Group": ("name", "ref_chassis"),
     "Service_Monitor": ("ip", "port", "protocol", "logical_port", "status"),
 }
@@ -34,7 +34,7 @@ class SbWatch(Watch[[]]):
     def __init__(self, cluster: Cluster, events: Events, *, remotes: Sequence[str] | None = None) -> None:
         members = tuple(remotes or cluster.central_remotes(Database.SB))
         self.client = Client(Database.SB.value, members, tls=tls_of(cluster), leader_only=False)
-        where = {"Port_Binding": tuple(("type", "==", each) for each in GATEWAY_BINDING_TYPES)}
+        where = {"Port_Binding": tuple(("type", "==", each) for each in (*GATEWAY_BINDING_TYPES, "virtual"))}
         super().__init__("sb-pump", Replica(self.client, TABLES, where=where), events, owned=self.client)
         self.changing = ChangeNotifier()
         self._pending_since_s: dict[str, float] = {}
@@ -64,9 +64,15 @@ class SbWatch(Watch[[]]):
         chassis = self.replica.table("Chassis")
         found: dict[str, str | None] = {}
         for row in self.replica.table("Port_Binding").values():
-            there = chassis.get(row["chassis"] or "")
-            found[row["logical_port"]] = there["name"] if there is not None else None
+            if row["type"] in GATEWAY_BINDING_TYPES:
+                there = chassis.get(row["chassis"] or "")
+                found[row["logical_port"]] = there["name"] if there is not None else None
         return found
+
+    def announced(self) -> dict[str, str]:
+        """Return the holder that each bound virtual port follows."""
+        rows = self.replica.table("Port_Binding").values()
+        return {row["logical_port"]: row["virtual_parent"] for row in rows if row["virtual_parent"] and row["chassis"]}
 
     def service_monitors(self) -> dict[str, ServiceMonitor]:
         """Return the health checks of load balancer targets, by row UUID."""

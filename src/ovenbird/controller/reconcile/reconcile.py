@@ -28,6 +28,7 @@ from ovenbird.controller.gateways.planned_move import PlannedMove
 from ovenbird.controller.gateways.scheduler import GatewayScheduler, Observation
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.controller.reconcile.audit import differing, drift, whole_plan
+from ovenbird.controller.reconcile.holders import Holders
 from ovenbird.controller.reconcile.nb_options import missing_options, write_options
 from ovenbird.controller.reconcile.realisation import Realisation
 from ovenbird.controller.reconcile.steps import add_steps
@@ -53,7 +54,7 @@ RETRY_S = 0.5
 class Reconciler:
     """Reconciles NB while this process is the active controller."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913
         self,
         store: Store,
         nb: NbWatch,
@@ -62,6 +63,7 @@ class Reconciler:
         gateways: GatewayView,
         fitness: GatewayHealth,
         realisation: Realisation,
+        holders: Holders,
         *,
         audit_every_s: float = AUDIT_EVERY_S,
     ) -> None:
@@ -74,6 +76,7 @@ class Reconciler:
         self._events = events
         self._audit_every_s = audit_every_s
         self._gateways = gateways
+        self._holders = holders
         self._planned_move = PlannedMove(store, leadership, gateways, events, realisation.raised)
         self.gateway_health = fitness
         self.partition_watch = PartitionWatch(events, realisation.prompt, HoldDown.of(store.cluster.gateways))
@@ -178,6 +181,7 @@ class Reconciler:
         if self._epoch != self._leadership.epoch:
             await self._take_over()
         self._place()
+        self._work.again(self._holders.follow())
         self._work.again(self.problems.due(time.monotonic()))
         await self._process_worklist()
 
@@ -239,6 +243,7 @@ class Reconciler:
         self._epoch = epoch
         self.partition_watch.restore(parse_partitions(partitions_in_nb(self._store.inventory, self._nb.index)))
         self._placing.take_over(self._store.state, self._nb.index, self._observe(requirements_changed=True))
+        self._holders.take_over()
         complete = self._nb.last_control.revision == self._store.revision
         found = await self._audit()
         # Differences count as drift only if NB claims to contain exactly this revision.
@@ -247,7 +252,11 @@ class Reconciler:
     # Writing to NB.
 
     def _context(self) -> CompileContext:
-        return CompileContext(placement=self._placing.placement, underlay_mtu=self._store.cluster.underlay_mtu)
+        return CompileContext(
+            placement=self._placing.placement,
+            underlay_mtu=self._store.cluster.underlay_mtu,
+            announced=self._holders.announced,
+        )
 
     def _plan(self, owners: Collection[Key]) -> Plan:
         self._leadership.watchdog.mark()

@@ -31,6 +31,8 @@ class Concern:
     hint: str = ""
     is_refused: bool = False
     """Whether a request that introduces the concern is refused. If it already exists, it is only a warning."""
+    blocks_related: bool = True
+    """Whether that includes a request which leaves the reviewed object itself unchanged."""
 
     @property
     def identity(self) -> tuple[str, str]:

@@ -7,6 +7,7 @@ the smaller MTU, and routers answer packets that are still too large with ICMP "
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from ovenbird.model.addresses import PHYSICAL_MTU, geneve_mtu
@@ -20,10 +21,12 @@ VLAN_TAG_BYTES = 4
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CompileContext:
-    """The placement of routers on gateways, and the underlay MTU."""
+    """The placement of routers on gateways, the underlay MTU, and the holders of virtual IPs."""
 
     placement: Placement = field(default_factory=Placement)
     underlay_mtu: int = 1500
+    announced: Mapping[str, str] = field(default_factory=dict)
+    """Virtual IP -> the holder that announced it last."""
 
     @property
     def tunnel_mtu(self) -> int:

@@ -8,7 +8,7 @@
                      HA_Chassis, router port, peer port, default route; or gateway routers instead
     Port             Logical_Switch_Port; in a network with a domain: DNS
     FloatingIP       NAT
-    LoadBalancer     Load_Balancer
+    LoadBalancer     Load_Balancer; in the port groups of its targets: hairpin ACLs
 
 Ports, floating IPs and gateway ports with QoS settings also have QoS rows.
 
@@ -38,8 +38,9 @@ from ovenbird.plan.declared.gateway_ports import floating_ip_gateway_port, gatew
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.mtu import CompileContext
 from ovenbird.plan.declared.port_security import routed_prefixes
-from ovenbird.plan.declared.reachability import groups_of, router_between
+from ovenbird.plan.declared.reachability import router_between
 from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
+from ovenbird.plan.declared.virtual_ips import peer_groups
 from ovenbird.plan.northbound.bfd_watch import watch_rows
 from ovenbird.plan.northbound.dns import filter_membership, record_rows, responder_rows
 from ovenbird.plan.northbound.load_balancer import load_balancer_rows
@@ -70,7 +71,7 @@ def compile_object(key: Key, inventory: InventoryView, context: CompileContext) 
         case FloatingIP() as spec:
             rows = _floating_ip_rows(declared, spec, inventory)
         case LoadBalancer() as spec:
-            rows = load_balancer_rows(declared, spec, inventory)
+            rows = load_balancer_rows(declared, spec, inventory, context.announced)
         case SecurityGroup() as spec:
             rows = security_group_rows(declared, spec)
         case ExternalNetwork() as spec:
@@ -87,6 +88,9 @@ def _port_rows(declared: Declared, spec: Port, inventory: InventoryView) -> tupl
     own = [address, address6] if address6 else [address]
     addresses = {" ".join((mac, *own))}
     held, with_own_mac = held_addresses(declared.key, inventory)
+    if held:
+        # ovn-controller probes an address through a port only if the port lists it, or has an entry without addresses.
+        addresses.add(mac)
     if spec.holders:
         security = set()
     elif spec.port_security:
@@ -108,13 +112,18 @@ def _port_rows(declared: Declared, spec: Port, inventory: InventoryView) -> tupl
                 **(virtual_columns(declared, spec) if spec.holders else {"options": _chassis_options(spec)}),
                 "port_security": frozenset(security),
                 "dhcpv4_options": names.dhcp_options(spec.network) if network.dhcp and not spec.holders else None,
-                **({"dhcpv6_options": _dhcpv6(spec.network, network)} if network.cidr6 and not spec.holders else {}),
+                **(
+                    {"dhcpv6_options": None if spec.holders else _dhcpv6(spec.network, network)}
+                    if network.cidr6
+                    else {}
+                ),
                 "external_ids": {OWNER: f"Port/{declared.name}"},
             },
             declared.key,
             Parent("Logical_Switch", names.network_switch(spec.network), "ports"),
             listed=frozenset(
-                Parent("Port_Group", names.port_group(group), "ports") for group in groups_of(spec, network)
+                Parent("Port_Group", names.port_group(group), "ports")
+                for group in peer_groups(spec, network, inventory)
             ).union(filter_membership(spec, network)),
         ),
         *record_rows(declared, spec, network.domain, own),

@@ -18,6 +18,7 @@ from ovenbird.model.objects import (
     Port,
     Route,
     Router,
+    SecurityGroup,
 )
 from ovenbird.plan.declared.gateway_ports import gateway_port_count, is_pinned, router_of
 from ovenbird.plan.declared.index_terms import target_ports
@@ -26,6 +27,7 @@ from ovenbird.plan.declared.mtu import is_bridged
 from ovenbird.plan.declared.port_security import next_hop_ports
 from ovenbird.plan.declared.reachability import router_between
 from ovenbird.plan.declared.rows import Placement
+from ovenbird.plan.declared.virtual_ips import balancers_in_group, balancers_of
 from ovenbird.plan.northbound.virtual import holder_keys
 
 
@@ -85,16 +87,7 @@ def _dependents(key: Key, before: Declared | None, after: Declared | None, view:
     """Yield the objects in one of the two inventories whose rows depend on the changed fields of an object."""
     match (after or before, before, after):
         case (Declared(spec=ExternalNetwork()), _, _):
-            # Gateway ports depend on the prefix, default route and MTU. Floating IPs depend on which of several gateway
-            # ports has the default route.
-            for user in view.users(key):
-                router = view.spec(Router, user.name) if user.kind == "Router" else None
-                if router is not None:
-                    yield user
-                    if is_pinned(router) or any(gateway_port.snat6 for gateway_port in router.externals):
-                        behind = view.networks_of(user.name)
-                        yield from (each.key for each in behind if isinstance(each.spec, Network) and each.spec.cidr6)
-                    yield from (fip.key for fip in view.floating_ips_of(user.name)) if router.further else ()
+            yield from _external_dependents(key, view)
         case (Declared(spec=Router()), _, _):
             # The port security of a next hop includes the prefixes that are routed to it.
             networks = [user for user in view.users(key) if user.kind == "Network"]
@@ -107,9 +100,24 @@ def _dependents(key: Key, before: Declared | None, after: Declared | None, view:
                     yield from (balancer.key for balancer in view.load_balancers_of(key.name))
         case (Declared(spec=Port()), _, _):
             # The port security of a virtual IP's holders includes its address.
-            yield from (*view.users(key), *holder_keys(before), *holder_keys(after))
+            yield from (*view.users(key), *holder_keys(before), *holder_keys(after), *balancers_of(key, view))
+        case (Declared(spec=SecurityGroup()), _, _) if _inward(before) != _inward(after):
+            yield from balancers_in_group(key, view)  # their hairpin ACLs
         case (Declared(spec=Network()), _, _):
             yield from _network_dependents(key, before, after, view)
+
+
+def _external_dependents(key: Key, view: InventoryView) -> Iterator[Key]:
+    # Gateway ports depend on the prefix, default route and MTU. Floating IPs depend on which of several gateway ports
+    # has the default route.
+    for user in view.users(key):
+        router = view.spec(Router, user.name) if user.kind == "Router" else None
+        if router is not None:
+            yield user
+            if is_pinned(router) or any(gateway_port.snat6 for gateway_port in router.externals):
+                behind = view.networks_of(user.name)
+                yield from (each.key for each in behind if isinstance(each.spec, Network) and each.spec.cidr6)
+            yield from (fip.key for fip in view.floating_ips_of(user.name)) if router.further else ()
 
 
 def _network_dependents(
@@ -134,6 +142,12 @@ def _network_dependents(
             yield user
         if fips_differ:
             yield from view.users(user)
+        elif old and new and old.security_groups != new.security_groups:
+            yield from balancers_of(user, view)
+
+
+def _inward(declared: Declared | None) -> object:
+    return declared.spec.inward if declared and isinstance(declared.spec, SecurityGroup) else None
 
 
 def _router_inputs(declared: Declared | None) -> tuple[object, ...]:

@@ -7,7 +7,7 @@ Adding a network therefore changes no load balancer, and vice versa.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from ovenbird.model.addresses6 import embed_ipv4
 from ovenbird.model.cluster import bracketed
@@ -18,6 +18,8 @@ from ovenbird.plan.declared.index_terms import probe_sources, target_ports
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.reachability import router_between
 from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
+from ovenbird.plan.declared.virtual_ips import current_holder
+from ovenbird.plan.northbound.hairpin import hairpin_rows
 from ovenbird.plan.northbound.pinning import load_balancer_pins, target_address
 
 _AFFINITY_FIELDS = frozenset(("ip_src", "ip_dst"))
@@ -30,7 +32,7 @@ _AFFINITY_FIELDS6 = frozenset(("ipv6_src", "ipv6_dst"))
 
 
 def router_and_listeners(
-    declared: Declared, spec: LoadBalancer, inventory: InventoryView
+    declared: Declared, spec: LoadBalancer, inventory: InventoryView, announced: Mapping[str, str]
 ) -> tuple[str, tuple[Listener, ...]]:
     """Return the router of a load balancer's first target, and its listeners with the targets behind that router."""
     routers = (router_between(spec.network, port, inventory) for port in target_ports(spec))
@@ -42,13 +44,16 @@ def router_and_listeners(
         Listener(socket=f"{bracketed(outside)}:{listener.port}", targets=backends)
         for outside in (address, spec.address6)
         for listener in spec.ports
-        if outside and (backends := _backends(listener, spec.network, router, inventory, ipv6=":" in outside))
+        if outside
+        and (backends := _backends(listener, spec.network, router, inventory, announced, ipv6=":" in outside))
     )
 
 
-def load_balancer_rows(declared: Declared, spec: LoadBalancer, inventory: InventoryView) -> tuple[NbRow, ...]:
+def load_balancer_rows(
+    declared: Declared, spec: LoadBalancer, inventory: InventoryView, announced: Mapping[str, str]
+) -> tuple[NbRow, ...]:
     """Return the rows of a load balancer."""
-    router, listeners = router_and_listeners(declared, spec, inventory)
+    router, listeners = router_and_listeners(declared, spec, inventory, announced)
     vips = {listener.socket: ",".join(target.socket for target in listener.targets) for listener in listeners}
     if not vips:
         return ()
@@ -66,7 +71,7 @@ def load_balancer_rows(declared: Declared, spec: LoadBalancer, inventory: Invent
                 # A UDP client that keeps sending never notices that its target was removed, so its conntrack entry must
                 # be flushed. A TCP connection may finish on its original target.
                 "options": {"ct_flush": "true"} if spec.protocol == "udp" else {},
-                **({"ip_port_mappings": _ip_port_mappings(declared, spec, inventory)} if checks else {}),
+                "ip_port_mappings": _ip_port_mappings(declared, listeners, inventory) if checks else {},
                 "external_ids": {OWNER: str(declared.key)},
             },
             declared.key,
@@ -74,6 +79,7 @@ def load_balancer_rows(declared: Declared, spec: LoadBalancer, inventory: Invent
         ),
         *checks,
         *load_balancer_pins(declared, spec, inventory),
+        *hairpin_rows(declared, inventory),
     )
 
 
@@ -106,23 +112,30 @@ def _health_checks(declared: Declared, spec: LoadBalancer, parent: str, vips: It
     ]
 
 
-def _ip_port_mappings(declared: Declared, spec: LoadBalancer, inventory: InventoryView) -> dict[str, str]:
-    """Map each target's address to its logical port and the health check source address."""
+def _ip_port_mappings(declared: Declared, listeners: Iterable[Listener], inventory: InventoryView) -> dict[str, str]:
+    """Map each target's address to its logical port and the health check source address.
+
+    ovn-controller cannot send a probe to a virtual port, so the port of its holder is used. Without a holder, the
+    virtual port is unbound, and the target is marked offline like that of a stopped guest.
+    """
     sources, found = probe_sources(declared), {}
-    for name in target_ports(spec):
-        port = inventory.get(Key("Port", name))
-        name_of_network = port.spec.network if port and isinstance(port.spec, Port) else ""
-        network, source = inventory.spec(Network, name_of_network), sources.get(name_of_network)
-        if port is None or network is None or not source:
-            continue
-        found[port.assigned.address] = f"{name}:{source}"
-        if spec.address6 and network.cidr6 and (address6 := target_address(port, inventory, ipv6=True)):
-            found[f"[{address6}]"] = f"{name}:[{embed_ipv4(network.cidr6, source)}]"
+    for target in (target for listener in listeners for target in listener.targets):
+        port = inventory.spec(Port, target.port)
+        network = inventory.spec(Network, port.network) if port else None
+        if port and network and (source := sources.get(port.network)):
+            source = embed_ipv4(network.cidr6, source) if network.cidr6 and ":" in target.address else source
+            found[bracketed(target.address)] = f"{target.served_by}:{bracketed(source)}"
     return found
 
 
 def _backends(
-    listener: BalancedPort, external: str, router: str, inventory: InventoryView, *, ipv6: bool
+    listener: BalancedPort,
+    external: str,
+    router: str,
+    inventory: InventoryView,
+    announced: Mapping[str, str],
+    *,
+    ipv6: bool,
 ) -> tuple[TargetView, ...]:
     """Return the targets in declaration order."""
     found = []
@@ -130,5 +143,7 @@ def _backends(
         port = inventory.get(Key("Port", target.port))
         address = target_address(port, inventory, ipv6=ipv6) if port else ""
         if address and router_between(external, target.port, inventory) == router:
-            found.append(TargetView(port=target.port, address=address, number=target.target_port or listener.port))
+            spec, number = inventory.spec(Port, target.port), target.target_port or listener.port
+            holder = current_holder(target.port, spec, announced) if spec and spec.holders else None
+            found.append(TargetView(port=target.port, address=address, number=number, holder=holder))
     return tuple(found)

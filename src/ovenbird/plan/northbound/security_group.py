@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from ovenbird.model.objects import Declared, SecurityGroup
+from ovenbird.model.objects import Declared, Key, SecurityGroup
 from ovenbird.model.protocols import protocol_number
 from ovenbird.model.security_group import ICMP_TYPES, Rule
 from ovenbird.plan.declared import names
@@ -39,24 +39,14 @@ def security_group_rows(declared: Declared, spec: SecurityGroup) -> tuple[NbRow,
     return (
         NbRow("Port_Group", group, {"name": name, "external_ids": owner}, declared.key),
         *(_meter_rows(declared, name) if spec.logs else ()),
-        *(
-            NbRow(
-                "ACL",
-                _uuid(declared.name, acl),
-                {
-                    "direction": acl.direction,
-                    "priority": acl.priority,
-                    "match": acl.match,
-                    "action": "drop" if acl.priority == _DROPPED else _ALLOW,
-                    **(_log_columns(declared.name, acl.rule, name) if acl.is_logged else {}),
-                    "external_ids": owner,
-                },
-                declared.key,
-                Parent("Port_Group", group, "acls"),
-            )
-            for acl in _acls(spec, name)
-        ),
+        *(_acl_row(declared.key, declared.name, _uuid(declared.name, acl), acl) for acl in _acls(spec, name)),
     )
+
+
+def inward_acl_row(owner: Key, group: str, match: str, rule: str, *, is_logged: bool) -> NbRow:
+    """Return an ACL that another object adds to a group for one of the group's `in` rules."""
+    acl = _Acl(_IN, _ALLOWED, match, rule, is_logged)
+    return _acl_row(owner, group, _uuid(f"{owner} {rule}", acl), acl)
 
 
 def rules_by_acl(declared: Declared, spec: SecurityGroup) -> dict[str, str]:
@@ -74,6 +64,18 @@ class _Acl(NamedTuple):
     rule: str = ""
     """The label of its rule as shown to users; "" for a built-in ACL."""
     is_logged: bool = False
+
+
+def _acl_row(owner: Key, group: str, uuid: str, acl: _Acl) -> NbRow:
+    columns = {
+        "direction": acl.direction,
+        "priority": acl.priority,
+        "match": acl.match,
+        "action": "drop" if acl.priority == _DROPPED else _ALLOW,
+        **(_log_columns(group, acl.rule, names.port_group_name(group)) if acl.is_logged else {}),
+        "external_ids": {OWNER: str(owner)},
+    }
+    return NbRow("ACL", uuid, columns, owner, Parent("Port_Group", names.port_group(group), "acls"))
 
 
 def _uuid(group: str, acl: _Acl) -> str:
@@ -117,7 +119,7 @@ def _each_acl(spec: SecurityGroup, name: str) -> Iterator[_Acl]:
     yield _Acl(_OUT, _DROPPED, f"{from_ports} && ip", "out dropped", spec.log_dropped)
     yield from (_Acl(_OUT, _ALLOWED, f"{from_ports} && {match}") for match in _DHCP)
     for number, allowed in enumerate(spec.outward, 1):
-        for match in matches((allowed,), "dst"):
+        for match in (*matches((allowed,), "dst"), *_balanced_matches(allowed)):
             yield _Acl(_OUT, _ALLOWED, f"{from_ports} && {match}", f"out {number}", allowed.log)
 
 
@@ -134,6 +136,25 @@ def matches(rules: Iterable[Rule], side: str) -> Iterator[str]:
                 yield f"{family}.{side} == ${names.port_group_name(group)}_{family} && {what}"
 
 
+def _balanced_matches(rule: Rule) -> Iterator[str]:
+    """Yield the matches of an `out` rule for established connections to a load balancer.
+
+    After the first packet, OVN translates the destination before it evaluates ACLs, and keeps the original one in
+    registers (ovn-northd(8), "Pre-stateful"). The IPv4 address is in reg1, or in reg4 in OVN 25.03, and the other
+    register is zero. Both are accepted, so that the ACL stays valid while ovn-northd is upgraded.
+    """
+    if rule.protocol not in ("any", "tcp", "udp"):
+        return
+    what = f"ct_mark.natted == 1 && {_PREDICATES[rule.protocol]}"
+    what += f" && {_ports_match(rule, 'reg2[0..15]')}" if rule.ports else ""
+    if rule.ports and not rule.peers and not rule.groups:
+        yield what
+    if peers := [peer for peer in rule.peers if ":" not in peer]:
+        yield f"{what} && ip4 && ((reg1 == {_set(peers)} && reg4 == 0) || (reg4 == {_set(peers)} && reg1 == 0))"
+    if peers := [peer for peer in rule.peers if ":" in peer]:
+        yield f"{what} && ip6 && xxreg1 == {_set(peers)}"
+
+
 def _protocol_match(rule: Rule) -> str:
     """Return the match for a rule's protocol and its ports or ICMP types."""
     if rule.types:
@@ -145,7 +166,10 @@ def _protocol_match(rule: Rule) -> str:
         return {"icmpv4": ipv4, "icmpv6": ipv6}.get(rule.protocol, f"({ipv4} || {ipv6})")
     if not rule.ports:
         return _PREDICATES.get(rule.protocol) or f"ip.proto == {protocol_number(rule.protocol)}"
-    field = f"{rule.protocol}.dst"
+    return _ports_match(rule, f"{rule.protocol}.dst")
+
+
+def _ports_match(rule: Rule, field: str) -> str:
     ranges = [str(ports).split("-") for ports in rule.ports if isinstance(ports, str)]
     parts = [f"({field} >= {first} && {field} <= {last})" for first, last in ranges]
     if single := [str(port) for port in rule.ports if isinstance(port, int)]:

@@ -86,11 +86,13 @@ def load_balancer_health(snapshot: Snapshot) -> tuple[LoadBalancerHealth, ...]:
     lost, stale = _lost_ports(snapshot), _stale_hosts(snapshot)
 
     def evaluate(view: LoadBalancerView, target: TargetView) -> TargetHealth:
-        host = snapshot.running.bound.get(target.port)
+        host = snapshot.running.bound.get(target.served_by)
         if snapshot.running.unreadable:
             return TargetHealth(TargetState.UNKNOWN, "SB cannot be read")
-        if target.port in lost:
-            return TargetHealth(TargetState.LOST, lost[target.port])
+        if target.served_by in lost:
+            return TargetHealth(TargetState.LOST, lost[target.served_by])
+        if target.holder == "":
+            return TargetHealth(TargetState.STOPPED, "no holder has announced its address with a gratuitous ARP")
         if host is None:
             return TargetHealth(TargetState.STOPPED, "its guest is not running")
         if host in stale:
