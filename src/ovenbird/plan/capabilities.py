@@ -39,6 +39,11 @@ class Capabilities:
         return self.is_at_least("24.03")
 
     @property
+    def supports_qos_mark(self) -> bool:
+        """Whether a QoS rule can set the packet mark."""
+        return self.is_at_least("24.03")
+
+    @property
     def marks_dns_responses(self) -> bool:
         """Whether only packets from the DNS responder are exempt from ACLs, instead of all from UDP port 53."""
         return self.is_at_least("25.03")

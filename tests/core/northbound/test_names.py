@@ -10,6 +10,7 @@ from tests.core.nb_memory import NbMemory
 from tests.core.samples import BLUE, CONTEXT, SAMPLE, VM1, declared
 
 from ovenbird.model.objects import Declared, Port, SecurityGroup
+from ovenbird.plan.capabilities import NB_SCHEMAS, Capabilities
 from ovenbird.plan.declared.inventory import Inventory
 from ovenbird.plan.declared.names import network_switch
 from ovenbird.plan.declared.rows import Insert, Mutate, row_uuid
@@ -64,6 +65,14 @@ def test_network_with_a_domain_stays_stateless_and_filters_only_while_a_port_has
     assert filtered((*named(security_groups=("web",)), group)) == [2]
     assert filtered((*named(security_groups=("web",), domain=None), group)) == []
     assert not nb.rows["Logical_Router_Policy"]
+
+
+def test_upgrade_of_ovn_moves_the_mark_from_queries_to_responses() -> None:
+    nb, objects = NbMemory(), Inventory(named())
+    for version, policies, qos_rules in (("7.0.0", ["allow", "drop"], 0), (NB_SCHEMAS["24.03"], ["drop"], 1)):
+        nb.execute(audit(objects, replace(CONTEXT, capabilities=Capabilities(version)), nb.index))
+        assert sorted(row["action"] for row in nb.rows["Logical_Router_Policy"].values()) == policies
+        assert len(nb.rows["QoS"]) == qos_rules
 
 
 def test_dhcp_advertises_the_domain() -> None:

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 import pytest
-from tests.lab.cluster.datagrams import AAAA, Datagram, echoing, query, responders
+from tests.lab.cluster.datagrams import AAAA, PTR, Datagram, echoing, query, responders
 from tests.lab.cluster.site import OUTSIDE, Site, own_address6
 from tests.lab.cluster.test_security_groups import attach
 from tests.waiting import eventually_sync
@@ -92,6 +92,24 @@ def expect(site: Site, cases: Mapping[str, Mapping[Datagram, str]]) -> None:
 
     with ThreadPoolExecutor() as pool:
         eventually_sync(lambda: all(list(pool.map(holds, cases))), within_s=15)
+
+
+def test_other_networks_reach_a_dns_server_but_get_no_internal_names(zone: Site) -> None:
+    def asking(server: tuple[str, int], shut: str) -> dict[Datagram, str]:
+        names = (INTERNAL, query(NS, PTR), query("ns.zone.example", AAAA))
+        hidden = {Datagram(*target, name): "nobody" for target in (server, (shut, 53)) for name in names}
+        return hidden | {Datagram(*server, PUBLIC): "server", Datagram(shut, 53, PUBLIC): "nobody"}
+
+    expect(
+        zone,
+        {
+            "member": {Datagram(NS, 53, INTERNAL): "ovn"},
+            "outside": asking((NS_FLOATING, 53), SHUT_FLOATING) | asking((BALANCED, 5300), SHUT_FLOATING),
+            "neighbor": asking((NS, 53), SHUT)
+            | asking((address6(zone, "ns"), 53), address6(zone, "shut"))
+            | asking((BALANCED, 5300), SHUT_FLOATING),
+        },
+    )
 
 
 def test_workloads_with_groups_get_responses_from_ovn_and_from_servers(zone: Site) -> None:

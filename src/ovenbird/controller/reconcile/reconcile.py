@@ -256,6 +256,7 @@ class Reconciler:
             placement=self._placing.placement,
             underlay_mtu=self._store.cluster.underlay_mtu,
             announced=self._holders.announced,
+            capabilities=self._nb.capabilities,
         )
 
     def _plan(self, owners: Collection[Key]) -> Plan:

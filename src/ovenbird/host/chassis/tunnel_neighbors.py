@@ -15,6 +15,7 @@ from collections.abc import Mapping
 from contextlib import closing, suppress
 
 from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.chassis.marked_routes import copy_routes
 from ovenbird.host.wire.arp_probe import BROADCAST, ETH_P_ARP, ArpSocket
 from ovenbird.ovsdb import OvsdbError, UnixctlError
 from ovenbird.plan.host.switch import Datapath
@@ -26,15 +27,17 @@ MAX_REQUESTS = 16
 
 
 async def keep_tunnel_neighbors(chassis: Chassis) -> None:
-    """Keep the next hop of every tunnel in the cache until cancelled; return at once with the kernel datapath."""
+    """Keep the next hops and marked routes of the tunnels until cancelled; return at once with the kernel datapath."""
     if chassis.datapath is not Datapath.NETDEV:
         return
     await chassis.settled.wait()
     next_hops: dict[str, str] = {}
+    routes = ""
     while True:
         next_hops = {remote: next_hops.get(remote, remote) for remote in _remotes(chassis)}
         with suppress(OvsdbError, OSError):  # ovs-vswitchd or the bridge is down; other checks report that
             await _resolve(chassis.vswitchd_spec, next_hops)
+            routes = await copy_routes(chassis.vswitchd_spec, routes)
         await asyncio.sleep(EVERY_S)
 
 

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 
 from ovenbird.model.addresses import PHYSICAL_MTU, geneve_mtu
 from ovenbird.model.objects import ExternalNetwork, Network, Router
+from ovenbird.plan.capabilities import BASELINE, Capabilities
 from ovenbird.plan.declared.rows import Placement
 
 IPV6_MIN_MTU = 1280
@@ -21,12 +22,14 @@ VLAN_TAG_BYTES = 4
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CompileContext:
-    """The placement of routers on gateways, the underlay MTU, and the holders of virtual IPs."""
+    """The placement of routers on gateways, the underlay MTU, the holders of virtual IPs, and OVN's features."""
 
     placement: Placement = field(default_factory=Placement)
     underlay_mtu: int = 1500
     announced: Mapping[str, str] = field(default_factory=dict)
     """Virtual IP -> the holder that announced it last."""
+    capabilities: Capabilities = BASELINE
+    """They change only when NB's schema is converted. The next audit then updates the rows."""
 
     @property
     def tunnel_mtu(self) -> int:

@@ -3,7 +3,7 @@
     ExternalNetwork  Logical_Switch, localnet port; during a partition: HA_Chassis_Group, HA_Chassis, watch port
     SecurityGroup    Port_Group, ACLs
     Network          Logical_Switch, DHCP_Options; on its router: router port, peer port, SNAT; with a domain:
-                     Port_Group, ACL, router policies
+                     Port_Group, ACL, QoS, router policies
     Router           Logical_Router, static routes, Load_Balancer_Group; per gateway port: HA_Chassis_Group,
                      HA_Chassis, router port, peer port, default route; or gateway routers instead
     Port             Logical_Switch_Port; in a network with a domain: DNS
@@ -65,7 +65,8 @@ def compile_object(key: Key, inventory: InventoryView, context: CompileContext) 
         case Port() as spec:
             rows = _port_rows(declared, spec, inventory)
         case Network() as spec:
-            rows = (*network_rows(declared, spec, inventory, context), *responder_rows(declared, spec, inventory))
+            rows = network_rows(declared, spec, inventory, context)
+            rows += tuple(responder_rows(declared, spec, inventory, context.capabilities))
         case Router() as spec:
             rows = router_rows(declared, spec, inventory, context)
         case FloatingIP() as spec:

@@ -4,7 +4,9 @@ A switch with DNS records looks up every query to UDP port 53, from any port and
 back through that port. ovn-northd lets these responses pass at a priority above all `to-lport` ACLs, and recognizes
 them by little more than source port 53 (ovn-northd(8), "DNS Lookup"). Neither can be configured, so:
 
-- Packets from port 53 are dropped when they enter the switch, if they cannot be responses.
+- OVN's responses to queries that came through the router get a packet mark, and the router drops them. Dropping the
+  queries instead would cut off real DNS servers in the network.
+- Other packets from port 53 are dropped when they enter the switch, if they cannot be responses.
 """
 
 from __future__ import annotations
@@ -13,7 +15,8 @@ from collections.abc import Iterator, Sequence
 from ipaddress import ip_address
 from typing import Any
 
-from ovenbird.model.objects import Declared, Network, Port
+from ovenbird.model.objects import Declared, Key, Network, Port
+from ovenbird.plan.capabilities import Capabilities
 from ovenbird.plan.declared import names
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.reachability import groups_of
@@ -23,6 +26,8 @@ FIRST_CLIENT_PORT = 1024
 """Resolvers send their queries from this port or a higher one (RFC 5452)."""
 NOT_A_RESPONSE = f"udp.src == 53 && (ct.trk || eth.mcast || udp.dst < {FIRST_CLIENT_PORT})"
 """Tracked replies never reach an ACL. Packets from a router or a VLAN are not tracked, so only their ports can tell."""
+PACKET_MARK = 0x20
+"""Avoids bit 0, which Open vSwitch uses for IPsec. DSCP is no alternative: OVN 23.03 ignores matches on it."""
 _PRIORITY = 3000
 """Above Ovenbird's other ACLs and router policies."""
 
@@ -48,7 +53,9 @@ def filter_membership(spec: Port, network: Network) -> Iterator[Parent]:
         yield Parent("Port_Group", _filter_group(spec.network), "ports")
 
 
-def responder_rows(declared: Declared, spec: Network, _inventory: InventoryView) -> Iterator[NbRow]:
+def responder_rows(
+    declared: Declared, spec: Network, inventory: InventoryView, capabilities: Capabilities
+) -> Iterator[NbRow]:
     """Yield the rules of a network with a domain."""
     if spec.domain is None:
         return
@@ -58,6 +65,37 @@ def responder_rows(declared: Declared, spec: Network, _inventory: InventoryView)
     yield NbRow("Port_Group", group, columns, declared.key)
     acl = {"direction": "from-lport", "match": NOT_A_RESPONSE, "action": "drop"}
     yield _rule(declared, "ACL", acl, Parent("Port_Group", group, "acls"))
+    if spec.router and inventory.get(Key("Router", spec.router)):
+        yield from _router_rules(declared, spec.router, capabilities)
+
+
+def _router_rules(declared: Declared, router: str, capabilities: Capabilities) -> Iterator[NbRow]:
+    """Yield the rules that mark OVN's responses to routed queries, and drop them."""
+    port, peer = names.router_port(router, declared.name), names.peer_port(declared.name, router)
+    policies = Parent("Logical_Router", names.logical_router(router), "policies")
+    drop = {
+        "priority": _PRIORITY + 1,
+        "match": f'inport == "{port}" && udp.src == 53 && pkt.mark == {PACKET_MARK}',
+        "action": "drop",
+    }
+    yield _rule(declared, "Logical_Router_Policy", drop, policies)
+    if capabilities.supports_qos_mark:
+        response = {
+            "direction": "to-lport",
+            "match": f'inport == "{peer}" && outport == "{peer}" && udp.src == 53',
+            "action": {"mark": PACKET_MARK},
+        }
+        switch = names.network_switch(declared.name)
+        yield _rule(declared, "QoS", response, Parent("Logical_Switch", switch, "qos_rules"))
+    else:
+        # OVN turns the query into its response, which keeps the mark. Other queries keep it too, and so need
+        # `host.chassis.marked_routes`, which cannot work with the tunnels of OVN 25.03: they have a local address.
+        query = {
+            "match": f'outport == "{port}" && udp.dst == 53',
+            "action": "allow",
+            "options": {"pkt_mark": str(PACKET_MARK)},
+        }
+        yield _rule(declared, "Logical_Router_Policy", query, policies)
 
 
 def _filter_group(network: str) -> str:
