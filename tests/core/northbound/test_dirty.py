@@ -49,7 +49,7 @@ CHANGES = [
     (BLUE, {"mtu": 1400}, {BLUE.key}),
     (BLUE, {"physnet": "ext", "vlan": 201}, {BLUE.key}),
     (BLUE, {"dns": ()}, {BLUE.key}),
-    (BLUE, {"security_groups": ("guests",)}, {BLUE.key, VM1.key, VM2.key}),
+    (BLUE, {"security_groups": ("guests",)}, {BLUE.key, VM1.key, VM2.key, WEB.key}),
     (BLUE, {"domain": "blue.example"}, {BLUE.key, VM1.key, VM2.key}),
     (GUESTS, {"out": (OutRule(),)}, {GUESTS.key}),
     (VM1, {"security_groups": ("guests",)}, {VM1.key, FIP1.key}),

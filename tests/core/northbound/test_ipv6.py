@@ -184,8 +184,9 @@ def test_invalid_configuration_is_rejected_with_the_reason(text: str, words: str
 
 def test_dhcpv6_without_a_router_gives_a_warning() -> None:
     text = "{{kind: Network, name: n, spec: {{cidr: 10.0.0.0/24, cidr6: 'fd00:2::/64', dns6: ['fd00::53']{}}}}}"
-    (warning,) = ask(applied(SIX), text.format("")).warnings
-    assert "without a router, no router advertisements" in warning.message
+    warnings = ask(applied(SIX), text.format("")).warnings
+    assert [each.message.split("'")[1] for each in warnings] == ["cidr6", "dns6"]
+    assert "without a router, no router advertisements" in warnings[1].message
     assert not ask(applied(SIX), text.format(", router: r1")).warnings
 
 

@@ -71,7 +71,7 @@ def kind(
 
 
 limits = st.sampled_from([None, Qos.model_validate({"in": {"rate_kbit_s": 9}, "dscp": 1})])
-outgoing = st.sampled_from([(), (Outgoing(address="172.16.0.9", networks=("a",), ports=("b",)),)])
+outgoing = st.sampled_from([(), (Outgoing(address="172.16.0.9", networks=("a",), ports=("a", "b")),)])
 externals = st.builds(
     ExternalNetwork,
     physnet=name,
@@ -106,6 +106,7 @@ security_groups = st.fixed_dictionaries({"in": st.lists(rules, max_size=2), "out
 def routers_of(*modes: str, outgoing: st.SearchStrategy[Any]) -> st.SearchStrategy[Router]:
     external = st.builds(RouterExternal, network=name, snat=st.booleans(), qos=limits, outgoing=outgoing)
     routes = [(), (Route(to="0.0.0.0/0", via="10.0.0.9"),), (Route(to="10.9.0.0/16", via="10.0.0.9"),)]
+    routes.append(tuple(Route(to="10.9.0.0/16", via=via, snat=True) for via in ("10.1.0.9", "10.0.0.9")))
     gateways = st.builds(RouterGateways, mode=st.sampled_from(modes))
     return st.builds(Router, external=st.none() | external, gateways=gateways, routes=st.sampled_from(routes))
 

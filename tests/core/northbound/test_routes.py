@@ -11,7 +11,9 @@ from tests.core.admission.test_admission import applied, ask, refused, the
 
 from ovenbird.api.check import object_findings
 from ovenbird.controller.declared.records import object_row
+from ovenbird.model.documents import Document
 from ovenbird.model.objects import Key, Router
+from ovenbird.plan.admission.admit import admit
 from ovenbird.plan.admission.concerns import Site
 from ovenbird.plan.declared import names
 from ovenbird.plan.declared.inventory import Inventory
@@ -144,6 +146,12 @@ def test_stored_route_that_would_be_refused_blocks_nothing_and_is_reported() -> 
     assert checked(inventory) == [("route.shadowed", "Router/r1")]
     assert not ask(inventory, "{kind: Network, name: new, spec: {cidr: 10.1.0.0/24, router: r1}}").warnings
     assert len(ask(inventory, router(route(), shadowed, mode="gateway-router")).warnings) == 1
+
+
+def test_backup_with_a_route_that_would_be_refused_is_restored() -> None:
+    was = the(stored(router(route("192.168.2.0/24", OUTSIDE, snat=None), mode="gateway-router")), *R1)
+    document = Document(was.kind, was.name, was.spec, was=was)
+    assert admit(applied(BASE), [document], physnets=frozenset(), underlay_mtu=1500, revision=2).warnings
 
 
 def test_route_without_snat_is_stored_as_before() -> None:

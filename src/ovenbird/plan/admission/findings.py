@@ -40,6 +40,11 @@ class Findings:
         self._suggestions = 0
         self._suggest: Callable[[Key], str] = lru_cache(maxsize=None)(self._nearest)
 
+    @property
+    def is_restore(self) -> bool:
+        """Whether the request restores objects that were accepted before."""
+        return any(document.was for document in self._changing.values())
+
     def problem(self, message: str, *places: FieldRef, hint: str = "") -> None:
         """Record a problem about the object of the first field."""
         self.problems.append(self._at(message, places, hint))

@@ -21,7 +21,7 @@ from ovenbird.model.objects import (
     RouterGateways,
 )
 from ovenbird.plan.admission.findings import FieldRef, Findings
-from ovenbird.plan.declared.gateway_ports import ACTIVE_ACTIVE, SHARED, gateway_port_count, is_pinned
+from ovenbird.plan.declared.gateway_ports import ACTIVE_ACTIVE, SHARED, SHARED_FIELDS, gateway_port_count, is_pinned
 from ovenbird.plan.declared.index_terms import target_ports
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.mtu import is_bridged
@@ -30,8 +30,6 @@ from ovenbird.plan.declared.transit import TRANSIT
 
 _MODE = ("gateways", "mode")
 _REDIRECT = ("gateways", "redirect")
-_SHARED_FIELDS = ("count", "zones", "failback", "failback_delay_s")
-"""The fields of `gateways` that must be equal among routers that share a gateway list."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -177,7 +175,7 @@ class GatewayChecks:
         leader = self.view.spec(Router, first.name)
         if first == key or leader is None:
             return
-        for field in _SHARED_FIELDS:
+        for field in SHARED_FIELDS:
             mine, theirs = getattr(spec.gateways, field), getattr(leader.gateways, field)
             if mine != theirs:
                 message = (

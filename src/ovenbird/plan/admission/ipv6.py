@@ -59,13 +59,6 @@ class Ipv6Checks:
                 (*path, "address6"),
             )
 
-    def check_network(self, key: Key, spec: Network) -> None:
-        """Warn about DHCPv6 settings on a network without a router, which has no router advertisements."""
-        if (spec.dhcp6 or spec.dns6) and spec.router is None:
-            path = ("dhcp6",) if spec.dhcp6 else ("dns6",)
-            message = "without a router, no router advertisements tell workloads to use DHCPv6"
-            self.found.warn(message, FieldRef(key, path), hint="set 'router', or configure the workloads to use DHCPv6")
-
     def check_floating_ip(self, key: Key, spec: FloatingIP) -> None:
         """Record the problems of a floating IP's IPv6 address."""
         external, port = self.view.spec(ExternalNetwork, spec.network), self.view.spec(Port, spec.port)

@@ -58,7 +58,6 @@ class ObjectChecks:
                 self._external(declared.key, external)
             case Network() as network:
                 self._network(declared.key, network)
-                self.ipv6.check_network(declared.key, network)
             case SecurityGroup() as group:
                 for name in group.referenced_groups:
                     self._group(declared.key, name, _reference_path(group, name))

@@ -1,7 +1,8 @@
 """The rules that both `apply` and `ovenbird check` use, so that stored objects get the same warnings as new ones. Pure.
 
 A request is warned about each concern of the objects that it changes, and about those that it causes in related
-objects. Only a new concern can refuse a request, so an object that an older version accepted never blocks a change.
+objects. Only a new concern can refuse a request, so an object that an older version accepted never blocks a change
+or the restore of a backup.
 """
 
 from __future__ import annotations
@@ -9,22 +10,24 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 
-from ovenbird.model.objects import Declared, Key
+from ovenbird.model.objects import Declared, FloatingIP, Key
 from ovenbird.plan.admission.concerns import Concern, Rule, Site
 from ovenbird.plan.admission.dns import domain_concerns
 from ovenbird.plan.admission.findings import Findings
+from ovenbird.plan.admission.ignored_fields import ignored_fields
 from ovenbird.plan.admission.route_rules import route_concerns
 from ovenbird.plan.declared.index_terms import references
 from ovenbird.plan.declared.inventory import InventoryView
+from ovenbird.plan.declared.reachability import outgoing_router
 
 RULES: Mapping[str, tuple[Rule, ...]] = {
-    "ExternalNetwork": (),
+    "ExternalNetwork": (ignored_fields,),
     "SecurityGroup": (),
-    "Network": (domain_concerns,),
-    "Router": (route_concerns,),
+    "Network": (ignored_fields, domain_concerns),
+    "Router": (ignored_fields, route_concerns),
     "Port": (),
-    "FloatingIP": (),
-    "LoadBalancer": (),
+    "FloatingIP": (ignored_fields,),
+    "LoadBalancer": (ignored_fields,),
 }
 """The rules for each kind."""
 
@@ -45,7 +48,7 @@ def review(base: InventoryView, site: Site, changing: Collection[Key], found: Fi
         for each in concerns:
             is_new = each.identity not in known
             if is_new or key in changing:
-                record = found.problem if is_new and each.is_refused else found.warn
+                record = found.problem if is_new and each.is_refused and not found.is_restore else found.warn
                 record(each.message, *each.places, hint=each.hint)
 
 
@@ -61,4 +64,9 @@ def _related(base: InventoryView, view: InventoryView, changing: Collection[Key]
         related.update(references(new) if new else ())
         if old:
             related.update(references(old), view.users(key))
+        # A router refers to the ports of its outgoing addresses without depending on them.
+        if new and isinstance(new.spec, FloatingIP):
+            related.update(filter(None, (outgoing_router(new.spec.port, view),)))
+        elif old and key.kind == "Port":
+            related.update(filter(None, (outgoing_router(key.name, base),)))
     return related

@@ -23,6 +23,8 @@ from ovenbird.plan.declared.rows import row_uuid
 PINNED_MODES = frozenset({"gateway-router", "active-active"})
 """The modes that use gateway routers."""
 SHARED = "shared"
+SHARED_FIELDS = ("count", "zones", "failback", "failback_delay_s")
+"""The fields of `gateways` that must be equal among routers that share a gateway list."""
 ACTIVE_ACTIVE = "active-active"
 DEFAULT_ACTIVE = 2
 """Number of gateway ports of an active-active router if `gateways.active` is not set."""

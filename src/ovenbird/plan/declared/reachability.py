@@ -6,7 +6,7 @@ Floating IPs and load balancers depend on `router_between`. If there is no such 
 from __future__ import annotations
 
 from ovenbird.model.cluster import Host, Role
-from ovenbird.model.objects import ExternalNetwork, FloatingIP, Network, Port, Router
+from ovenbird.model.objects import Declared, ExternalNetwork, FloatingIP, Key, Network, Port, Router
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.mtu import is_bridged
 
@@ -19,6 +19,22 @@ def router_between(external: str, port: str, inventory: InventoryView) -> str | 
     if network is None or router is None or all(gateway_port.network != external for gateway_port in router.externals):
         return None
     return network.router
+
+
+def floating_ip_of(port: str, inventory: InventoryView) -> Declared | None:
+    """Return a port's floating IP."""
+    users = sorted(user for user in inventory.users(Key("Port", port)) if user.kind == "FloatingIP")
+    return inventory.get(users[0]) if users else None
+
+
+def outgoing_router(port: str, inventory: InventoryView) -> Key | None:
+    """Return a port's router if it has an outgoing address for that port."""
+    spec = inventory.spec(Port, port)
+    network = inventory.spec(Network, spec.network) if spec else None
+    router = inventory.spec(Router, network.router) if network else None
+    if network and network.router and router and any(each.outgoing_address("Port", port) for each in router.externals):
+        return Key("Router", network.router)
+    return None
 
 
 def groups_of(port: Port, network: Network) -> tuple[str, ...]:

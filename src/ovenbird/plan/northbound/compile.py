@@ -38,7 +38,7 @@ from ovenbird.plan.declared.gateway_ports import floating_ip_gateway_port, gatew
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.mtu import CompileContext
 from ovenbird.plan.declared.port_security import routed_prefixes
-from ovenbird.plan.declared.reachability import router_between
+from ovenbird.plan.declared.reachability import floating_ip_of, router_between
 from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
 from ovenbird.plan.declared.virtual_ips import peer_groups
 from ovenbird.plan.northbound.bfd_watch import watch_rows
@@ -138,7 +138,10 @@ def _outgoing_rows(declared: Declared, inside: str, network: Network, inventory:
     router = inventory.get(Key("Router", network.router)) if network.router else None
     for external in router.spec.externals if router and isinstance(router.spec, Router) else ():
         if router and (address := external.outgoing_address("Port", declared.name)):
-            yield snat_row(declared, router, f"{declared.key} {external.network}", inside, address)
+            floating = floating_ip_of(declared.name, inventory)
+            # A floating IP's rule has the same match and priority, so OVN would pick either.
+            if not (floating and isinstance(floating.spec, FloatingIP) and floating.spec.network == external.network):
+                yield snat_row(declared, router, f"{declared.key} {external.network}", inside, address)
 
 
 def _chassis_options(spec: Port) -> dict[str, str]:

@@ -25,7 +25,7 @@ from ovenbird.plan.declared.index_terms import target_ports
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.mtu import is_bridged
 from ovenbird.plan.declared.port_security import next_hop_ports
-from ovenbird.plan.declared.reachability import router_between
+from ovenbird.plan.declared.reachability import outgoing_router, router_between
 from ovenbird.plan.declared.rows import Placement
 from ovenbird.plan.declared.virtual_ips import balancers_in_group, balancers_of
 from ovenbird.plan.northbound.virtual import holder_keys
@@ -103,6 +103,11 @@ def _dependents(key: Key, before: Declared | None, after: Declared | None, view:
             yield from (*view.users(key), *holder_keys(before), *holder_keys(after), *balancers_of(key, view))
         case (Declared(spec=SecurityGroup()), _, _) if _inward(before) != _inward(after):
             yield from balancers_in_group(key, view)  # their hairpin ACLs
+        case (Declared(spec=FloatingIP()), _, _):
+            # A floating IP replaces the outgoing address of its port.
+            floating = view.spec(FloatingIP, key.name)
+            if floating and outgoing_router(floating.port, view):
+                yield Key("Port", floating.port)
         case (Declared(spec=Network()), _, _):
             yield from _network_dependents(key, before, after, view)
 
