@@ -12,6 +12,7 @@ from tests.lab.cluster.site import OUTSIDE, Site, own_address6
 from tests.lab.cluster.test_security_groups import attach
 from tests.waiting import eventually_sync
 
+from ovenbird.model.documents import parse_documents
 from ovenbird_lab.lab.node import Node, Workload
 
 pytestmark = pytest.mark.lab
@@ -59,7 +60,7 @@ def zone(whole: Site) -> Iterator[Site]:
     """A network with a domain. Its workloads "ns" and "shut" and the outside have servers on port 53."""
     with ExitStack() as stack:
         whole.apply(DECLARED)
-        stack.callback(whole.cli, "delete", "-f", "-", "--wait", given=DECLARED)
+        stack.callback(whole.delete, *(document.key for document in parse_documents(DECLARED, "test")))
         for port in WHERE:
             stack.callback(whole.api.delete, f"/v1/attachments/{port}")
         attach(whole, WHERE)

@@ -11,6 +11,8 @@ from tests.lab.cluster.site import Site, ping
 from tests.lab.cluster.test_security_groups import attach
 from tests.waiting import eventually_sync
 
+from ovenbird.model.documents import parse_documents
+
 pytestmark = pytest.mark.lab
 
 WHERE = {"receiver": "n1", "trusted": "n2", "stranger": "n1"}
@@ -40,7 +42,7 @@ LARGE = bytes(3000)
 def narrow(whole: Site) -> Iterator[Site]:
     with ExitStack() as stack:
         whole.apply(DECLARED)
-        stack.callback(whole.cli, "delete", "-f", "-", "--wait", given=DECLARED)
+        stack.callback(whole.delete, *(document.key for document in parse_documents(DECLARED, "test")))
         for port in WHERE:
             stack.callback(whole.api.delete, f"/v1/attachments/{port}")
         attach(whole, WHERE)

@@ -36,7 +36,9 @@ def test_vswitchd_restarted_by_its_monitor_is_held_and_released(breakable: Site)
     now = site.lab.node(active).daemon("vswitchd")
     eventually_sync(lambda: serving(site, active) == (str(now.inner_pid), True), within_s=20)
     if site.facts(active)["datapath"] == "netdev":
-        assert "min v4 frag size: 400" in site.lab.node(active).run(["ovs-appctl", "dpctl/ipf-get-status"]).stdout
+        node = site.lab.node(active)
+        assert "min v4 frag size: 400" in node.run(["ovs-appctl", "dpctl/ipf-get-status"]).stdout
+        eventually_sync(lambda: " MARK " in node.run(["ovs-appctl", "ovs/route/show"]).stdout, within_s=10)
     print("outages_ms", outages)  # noqa: T201 - `pytest -rP` shows it
     assert all(outage < OUTAGE_LIMIT_MS for outage in outages.values()), outages
 
