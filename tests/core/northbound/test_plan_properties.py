@@ -121,7 +121,7 @@ ports = st.builds(
     port_security=st.booleans(),
     security_groups=st.sampled_from([None, (), ("a",), ("a", "b")]),
     qos=limits,
-)
+) | st.builds(Port, network=name, holders=st.sampled_from([("a",), ("a", "b")]))
 floating_ips = st.builds(FloatingIP, network=name, port=name, distributed=st.booleans(), qos=limits)
 listeners = st.builds(
     BalancedPort, port=st.sampled_from([80, 443]), targets=st.lists(st.builds(Target, port=name), min_size=1).map(tuple)
@@ -205,7 +205,7 @@ BASE = (
     declared("a", ExternalNetwork(physnet="a", cidr="172.16.0.0/24", gateway="172.16.0.254")),
     declared("a", Router(external=RouterExternal(network="a")), address="172.16.0.10", mac="0a:00:00:00:00:01"),
     declared("b", Router(external=RouterExternal(network="a")), address="172.16.0.11", mac="0a:00:00:00:00:02"),
-    declared("a", SecurityGroup()),
+    declared("a", SecurityGroup.model_validate({"in": [{"from_groups": ["a"]}]})),
     declared(
         "a", Network(cidr="10.0.0.0/24", router="a", security_groups=("a",), domain="a.example", dns=("10.9.9.9",))
     ),
@@ -215,6 +215,12 @@ BASE = (
         "a",
         LoadBalancer(network="a", ports=(BalancedPort(port=80, targets=(Target(port="a"),)),)),
         address="172.16.0.13",
+    ),
+    declared("c", Port(network="a", holders=("a",)), address="10.0.0.11", mac="0a:00:00:00:00:04"),
+    declared(
+        "c",
+        LoadBalancer(network="a", ports=(BalancedPort(port=80, targets=(Target(port="c"),)),)),
+        address="172.16.0.14",
     ),
 )
 """A network in which every object has dependents, so that a missing dependency is detected."""

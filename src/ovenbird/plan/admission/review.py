@@ -16,6 +16,12 @@ from ovenbird.plan.admission.dns import domain_concerns
 from ovenbird.plan.admission.findings import Findings
 from ovenbird.plan.admission.ignored_fields import ignored_fields
 from ovenbird.plan.admission.route_rules import route_concerns
+from ovenbird.plan.admission.virtual_ips import (
+    differing_holders,
+    ignored_settings,
+    ipv6_to_virtual_ip,
+    newly_matched_virtual_ips,
+)
 from ovenbird.plan.declared.index_terms import references
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.reachability import outgoing_router
@@ -25,9 +31,9 @@ RULES: Mapping[str, tuple[Rule, ...]] = {
     "SecurityGroup": (),
     "Network": (ignored_fields, domain_concerns),
     "Router": (ignored_fields, route_concerns),
-    "Port": (),
-    "FloatingIP": (ignored_fields,),
-    "LoadBalancer": (ignored_fields,),
+    "Port": (ignored_settings, differing_holders),
+    "FloatingIP": (ignored_fields, ipv6_to_virtual_ip),
+    "LoadBalancer": (ignored_fields, ipv6_to_virtual_ip),
 }
 """The rules for each kind."""
 
@@ -48,7 +54,8 @@ def review(base: InventoryView, site: Site, changing: Collection[Key], found: Fi
         for each in concerns:
             is_new = each.identity not in known
             if is_new or key in changing:
-                record = found.problem if is_new and each.is_refused and not found.is_restore else found.warn
+                is_refused = is_new and each.is_refused and (each.blocks_related or key in changing)
+                record = found.problem if is_refused and not found.is_restore else found.warn
                 record(each.message, *each.places, hint=each.hint)
 
 
@@ -61,7 +68,7 @@ def _related(base: InventoryView, view: InventoryView, changing: Collection[Key]
     related = set[Key]()
     for key in changing:
         old, new = base.get(key), view.get(key)
-        related.update(references(new) if new else ())
+        related.update(references(new) if new else (), newly_matched_virtual_ips(old, new, view))
         if old:
             related.update(references(old), view.users(key))
         # A router refers to the ports of its outgoing addresses without depending on them.

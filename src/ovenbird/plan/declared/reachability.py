@@ -37,6 +37,12 @@ def outgoing_router(port: str, inventory: InventoryView) -> Key | None:
     return None
 
 
+def workload_ports(port: str, inventory: InventoryView) -> tuple[str, ...]:
+    """Return the ports whose workloads may have a port's address: the holders of a virtual IP, or the port itself."""
+    spec = inventory.spec(Port, port)
+    return spec.holders if spec and spec.holders else (port,)
+
+
 def groups_of(port: Port, network: Network) -> tuple[str, ...]:
     """Return the SecurityGroups that apply to a port in a network."""
     return network.security_groups if port.security_groups is None else port.security_groups
@@ -90,5 +96,6 @@ def uplinks_needed(inventory: InventoryView) -> dict[str, frozenset[str]]:
         if isinstance(floating, FloatingIP) and floating.distributed:
             external = inventory.spec(ExternalNetwork, floating.network)
             if external is not None:
-                needs[floating.port] = needs.get(floating.port, frozenset()) | {external.physnet}
+                for port in workload_ports(floating.port, inventory):
+                    needs[port] = needs.get(port, frozenset()) | {external.physnet}
     return needs

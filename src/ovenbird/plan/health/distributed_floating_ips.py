@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from ovenbird.model.facts import State
 from ovenbird.model.objects import FloatingIP, Key
 from ovenbird.plan.declared.inventory import InventoryView
+from ovenbird.plan.declared.virtual_ips import virtual_ips_of
 from ovenbird.plan.gateways.health import NEXT_HOP
 from ovenbird.plan.health.observation import CutOffFloatingIP, Report
 from ovenbird.plan.workloads.workload_inventory import WorkloadInventory
@@ -29,8 +30,15 @@ def cut_off_floating_ips(
             for what, finding in report.facts.upstream.items()
             if what in answering and (finding.state is State.BAD or finding.unanswered_probes)
         }
-        for workload in running.on(host) if silent else ():
-            for user in sorted(view.users(Key("Port", workload.port))):
+        for port in _ports_on(host, running, view) if silent else ():
+            for user in sorted(view.users(port)):
                 spec = view.spec(FloatingIP, user.name) if user.kind == "FloatingIP" else None
                 if spec is not None and spec.distributed and (evidence := silent.get(NEXT_HOP + spec.network)):
                     yield CutOffFloatingIP(host=host, floating_ip=user.name, evidence=evidence)
+
+
+def _ports_on(host: str, running: WorkloadInventory, view: InventoryView) -> list[Key]:
+    """Return the ports of a host's workloads, and the virtual IPs that these currently hold."""
+    ports = [Key("Port", workload.port) for workload in running.on(host)]
+    held = {each for port in ports for each in virtual_ips_of(port, view) if running.bound.get(each.name) == host}
+    return [*ports, *sorted(held)]

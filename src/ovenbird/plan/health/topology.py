@@ -41,7 +41,7 @@ from ovenbird.model.facts import AccessReport, CertificateReport
 from ovenbird.model.objects import ExternalNetwork, FloatingIP, Router
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.names import vlan_physnet
-from ovenbird.plan.declared.reachability import attachment_blocker
+from ovenbird.plan.declared.reachability import attachment_blocker, workload_ports
 from ovenbird.plan.declared.rows import VACANT
 from ovenbird.plan.health.certificates import certificate_problems
 from ovenbird.plan.health.observation import DatabaseView
@@ -284,13 +284,14 @@ def floating_ip_rules(topology: Topology) -> Iterator[Finding]:
         if not isinstance(spec, FloatingIP) or not spec.distributed:
             continue
         external = topology.inventory.spec(ExternalNetwork, spec.network)
-        host = topology.cluster.host((topology.places or {}).get(spec.port, ""))
-        if external is not None and host is not None and external.physnet not in host.physnets:
-            message = (
-                f"it is distributed, but Port/{spec.port} is on {host.name}, which has no uplink to {external.physnet}"
-            )
-            hint = f"give {host.name} an uplink, or set 'distributed: false'"
-            yield _unsafe("floating_ip.no_uplink", f"FloatingIP/{name}", message, hint)
+        for port in workload_ports(spec.port, topology.inventory):
+            host = topology.cluster.host((topology.places or {}).get(port, ""))
+            if external is not None and host is not None and external.physnet not in host.physnets:
+                message = (
+                    f"it is distributed, but Port/{port} is on {host.name}, which has no uplink to {external.physnet}"
+                )
+                hint = f"give {host.name} an uplink, or set 'distributed: false'"
+                yield _unsafe("floating_ip.no_uplink", f"FloatingIP/{name}", message, hint)
 
 
 def vlan_rules(topology: Topology) -> Iterator[Finding]:
