@@ -8,13 +8,13 @@ from ovenbird.host.chassis.acl_sweep import AclSweep
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.conntrack import Conntrack
 from ovenbird.host.chassis.nat_sweep import NatSweep
-from ovenbird.model.cluster import Cluster, Database, Host
+from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client
 from ovenbird.process.keys import tls_of
 
 
-async def follow_changes(cluster: Cluster, host: Host, layout: Layout, chassis: Chassis) -> None:
+async def follow_changes(cluster: Cluster, layout: Layout, chassis: Chassis) -> None:
     """Run until cancelled."""
     await chassis.settled.wait()
     conntrack, remotes = Conntrack(chassis, layout), cluster.remotes(Database.SB)
@@ -22,5 +22,5 @@ async def follow_changes(cluster: Cluster, host: Host, layout: Layout, chassis: 
         Client(Database.SB.value, remotes, tls=tls_of(cluster), leader_only=False) as southbound,
         asyncio.TaskGroup() as group,
     ):
-        group.create_task(AclSweep(host.name, chassis, conntrack, southbound).run())
+        group.create_task(AclSweep(chassis, conntrack, southbound).run())
         group.create_task(NatSweep(conntrack, southbound).run())

@@ -315,7 +315,7 @@ class Agent:
         from ovenbird.agent.tunnel_tasks import tunnel_section
         from ovenbird.agent.workload_tasks import workload_section
 
-        self._add("conntrack", partial(follow_changes, self._cluster, self._host, self._layout, self.chassis))
+        self._add("conntrack", partial(follow_changes, self._cluster, self._layout, self.chassis))
         given = (self._cluster, self._host, self._layout, self.chassis, client)
         return [self._add_section(make(*given)) for make in (workload_section, tunnel_section)]
 

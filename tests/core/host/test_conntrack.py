@@ -90,7 +90,7 @@ def test_the_direction_follows_from_the_addresses_and_tcp_and_dhcp_are_left_alon
 
     def directions(ends: Ends, protocol: int = UDP) -> list[bool]:
         entry = Entry(zone=3, protocol=protocol, original=ends, reply=ends.reversed())
-        return [each.is_outbound for each in probes_of(entry, port)]
+        return [each.is_outbound for each in probes_of(entry, port, ())]
 
     assert directions(Ends("10.8.0.1", FAR, 9, 53)) == [True]
     assert directions(Ends(FAR, "10.0.0.1"), 47) == [False]

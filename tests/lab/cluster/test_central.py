@@ -68,9 +68,9 @@ def test_members_started_together_form_one_cluster_and_leave_nothing_behind(turn
 
 def sb_connection(site: Site, node: str) -> str:
     """Return the address of the SB member that a chassis' ovn-controller is connected to; "" for none."""
-    argv = ["ss", "-Htn", "state", "established", "dport", "=", ":6642"]
-    lines = site.lab.node(node).run(argv).stdout.splitlines()
-    return lines[0].split()[-1].partition(":")[0] if lines else ""
+    argv = ["ss", "-Htnp", "state", "established", "dport", "=", ":6642"]
+    lines = [line for line in site.lab.node(node).run(argv).stdout.splitlines() if "ovn-controller" in line]
+    return lines[0].split()[3].partition(":")[0] if lines else ""
 
 
 def test_chassis_reconnects_to_another_member_when_its_member_dies(breakable: Site) -> None:

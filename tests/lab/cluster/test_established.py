@@ -119,11 +119,11 @@ def test_streams_of_replies_stop_and_resume_with_their_rule_and_their_peer(site:
     expect(always | inward | outward | peer, b, c)
 
     # est-a has no `out` rules, so merely flushing the entries would let it reopen the streams.
-    apply(site, rules(str(KEPT)))
+    site.apply(rules(str(KEPT)))
     expect(always | outward | peer, b, c)
-    apply(site, rules(both))
+    site.apply(rules(both))
     expect(always | inward | outward | peer, b, c)
-    apply(site, port("est-c"))
+    site.apply(port("est-c"))
     expect(always | inward | outward, b, c)
 
     with agent_stopped(site, "n2"):
@@ -131,6 +131,26 @@ def test_streams_of_replies_stop_and_resume_with_their_rule_and_their_peer(site:
         b.open("late", "udp-requests", OUTSIDE, REMOVED)
         expect(always | inward | outward, b, c)
     expect(always, b, c)
+
+
+def test_a_stream_from_a_load_balancer_to_its_own_target_follows_the_rules(site: Site, start: Start):
+    def rules(ports: str) -> str:
+        inward = "{protocol: udp, from_groups: [est]}"
+        return group("est", f"in: [{inward}], out: [{{protocol: udp, ports: [{ports}], to: [{BALANCED}/32]}}]")
+
+    listeners = ", ".join(f"{{port: {number}, targets: [{{port: est-a}}]}}" for number in PORTS)
+    spec = f"network: public, address: {BALANCED}, protocol: udp, ports: [{listeners}]"
+    both = rules(f"{KEPT}, {REMOVED}")
+    apply(site, both, port("est-a", "est"), f"{{kind: LoadBalancer, name: est, spec: {{{spec}}}}}")
+    a = start("est-a")
+    a.open("kept", "udp-stream", BALANCED, KEPT)
+    a.open("removed", "udp-stream", BALANCED, REMOVED)
+    flowing = dict.fromkeys(("kept", "removed"), f"est-a {BALANCED}")
+    expect(flowing, a)
+    site.apply(rules(str(KEPT)))
+    expect({"kept": flowing["kept"]}, a)
+    site.apply(both)
+    expect(flowing, a)
 
 
 def test_flows_follow_a_floating_ip(site: Site, start: Start):
@@ -200,4 +220,4 @@ def test_udp_clients_leave_an_unhealthy_target_and_do_not_return(site: Site, sta
         lambda: all(each["answers"] for each in site.api.get("/v1/objects/LoadBalancer/est")["targets"]), within_s=10
     )
     apply(site, NETWORK)
-    assert replies(c, outside) == moved
+    expect(moved, c, outside)

@@ -5,18 +5,20 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import defaultdict
-from contextlib import suppress
+from collections.abc import Iterator, Mapping
+from contextlib import AsyncExitStack, suppress
 
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.chassis.conntrack import RETRY_S, UNAVAILABLE, Conntrack, sweep_when_due
+from ovenbird.host.chassis.conntrack import COMMAND_S, RETRY_S, UNAVAILABLE, Conntrack, sweep_when_due
 from ovenbird.host.wire.conntrack_messages import flush_zone, set_blocked
 from ovenbird.host.wire.openflow import CT_MARK_MASKED, REG0_MASKED
-from ovenbird.ovsdb import Client, Transaction
+from ovenbird.ovsdb import Client, Replica
 from ovenbird.plan.host.acl_verdicts import (
     INGRESS_TABLE,
     AclTables,
     LocalPort,
     Probe,
+    hairpin_addresses,
     is_untracked,
     local_port,
     probes_of,
@@ -26,6 +28,10 @@ from ovenbird.plan.host.acl_verdicts import (
 from ovenbird.plan.host.conntrack_entries import Entry
 
 MARKED = "conntrack.marked"
+TABLES = {
+    "Port_Binding": ("logical_port", "datapath", "tunnel_key", "mac", "port_security"),
+    "Datapath_Binding": ("tunnel_key",),
+}
 ACL_FLOWS = ((REG0_MASKED, 1 << 8), (REG0_MASKED, 1 << 10), (CT_MARK_MASKED, 1))
 """The bits that identify ACL flows in any table: ovn-northd's hints "allow" and "block", and `ct_mark.blocked`."""
 
@@ -35,16 +41,18 @@ _log = logging.getLogger(__name__)
 class AclSweep:
     """Makes a pass over the conntrack table at the start, and whenever ovn-controller changes an ACL flow."""
 
-    def __init__(self, name: str, chassis: Chassis, conntrack: Conntrack, southbound: Client) -> None:
-        self._name = name
+    def __init__(self, chassis: Chassis, conntrack: Conntrack, southbound: Client) -> None:
         self._chassis = chassis
         self._conntrack = conntrack
         self._southbound = southbound
         self._due = asyncio.Event()
+        self._replicas = AsyncExitStack()
+        self._bindings: Replica | None = None
+        self._monitored = frozenset[str]()
 
     async def run(self) -> None:
         """Run until cancelled."""
-        async with asyncio.TaskGroup() as group:
+        async with self._replicas, asyncio.TaskGroup() as group:
             group.create_task(self._watch_flows())
             group.create_task(sweep_when_due(self._due, self._sweep))
 
@@ -59,13 +67,14 @@ class AclSweep:
             await asyncio.sleep(RETRY_S)
 
     async def _sweep(self) -> None:
-        if not (plugged := self._chassis.workloads()):
+        if not (plugged := frozenset(self._chassis.workloads())):
             return
-        zones = {name: zone for name, zone in (await self._conntrack.zones()).items() if name in plugged}
+        bindings = await self._bindings_of(plugged)
+        ports = dict(_local_ports(bindings, await self._conntrack.zones()))
         by_zone = defaultdict[int, list[Entry]](list)
-        for entry in await self._conntrack.entries(set(zones.values())):
+        for entry in await self._conntrack.entries({port.zone for port in ports.values()}):
             by_zone[entry.zone].append(entry)
-        for name, port in (await self._ports(zones)).items() if by_zone else ():
+        for name, port in ports.items():
             if port.zone in by_zone:
                 await self._sweep_port(name, port, by_zone[port.zone])
 
@@ -87,9 +96,9 @@ class AclSweep:
                 verdicts[probe] = probe.changes_mark(await self._conntrack.trace(probe.arguments(tables)))
             return verdicts[probe]
 
-        changed = []
+        changed, hairpins = [], hairpin_addresses(entries)
         for entry in entries:
-            probes = probes_of(entry, port)
+            probes = probes_of(entry, port, hairpins)
             # One trace clears all connections of a client to a service. Only those that would change need their own.
             for probe in (*(each.from_any_client_port() for each in probes), *probes):
                 if not await changes_mark(probe):
@@ -102,22 +111,22 @@ class AclSweep:
             unblocked = sum(each.is_blocked for each in changed)
             _log.info(MARKED, extra={"port": name, "blocked": len(changed) - unblocked, "unblocked": unblocked})
 
-    async def _ports(self, zones: dict[str, int]) -> dict[str, LocalPort]:
-        txn = Transaction()
-        txn.select("Chassis", where=[("name", "==", self._name)], columns=[])
-        chassis = (await self._southbound.transact(txn)).rows(0)
-        if not chassis:
-            return {}
-        txn, columns = Transaction(), ["logical_port", "datapath", "tunnel_key", "mac", "port_security"]
-        txn.select("Port_Binding", where=[("chassis", "==", chassis[0].uuid)], columns=columns)
-        txn.select("Datapath_Binding", columns=["tunnel_key"])
-        result = await self._southbound.transact(txn)
-        keys = {row.uuid: row["tunnel_key"] for row in result.rows(1)}
-        found = {
-            name: local_port(
-                keys[row["datapath"]], row["tunnel_key"], zones[name], (*row["mac"], *row["port_security"])
-            )
-            for row in result.rows(0)
-            if (name := row["logical_port"]) in zones and row["datapath"] in keys
-        }
-        return {name: port for name, port in found.items() if port is not None}
+    async def _bindings_of(self, ports: frozenset[str]) -> Replica:
+        """Return a current replica of the ports' bindings. It is kept, because SB scans all ports to start one."""
+        if self._bindings is None or ports != self._monitored:
+            await self._replicas.aclose()
+            where = {"Port_Binding": [("logical_port", "==", name) for name in sorted(ports)]}
+            self._bindings = await self._replicas.enter_async_context(Replica(self._southbound, TABLES, where=where))
+            self._monitored = ports
+        await self._bindings.wait_until(lambda replica: replica.synced, timeout_s=COMMAND_S)
+        return self._bindings
+
+
+def _local_ports(bindings: Replica, zones: Mapping[str, int]) -> Iterator[tuple[str, LocalPort]]:
+    datapaths = bindings.table("Datapath_Binding")
+    for row in bindings.table("Port_Binding").values():
+        name, addresses = row["logical_port"], (*row["mac"], *row["port_security"])
+        if name in zones and row["datapath"] in datapaths:
+            port = local_port(datapaths[row["datapath"]]["tunnel_key"], row["tunnel_key"], zones[name], addresses)
+            if port is not None:
+                yield name, port

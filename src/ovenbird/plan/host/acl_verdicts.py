@@ -7,7 +7,7 @@ The installed flows are the only authority: a request of each connection is trac
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
@@ -61,12 +61,14 @@ class Probe:
     ends: Ends
     is_outbound: bool
     is_blocked: bool
+    is_hairpin: bool
+    """Whether a load balancer has returned it to its sender, which sets `flags.loopback` in reg10."""
 
     def arguments(self, tables: AclTables) -> tuple[str, str]:
         """Return the flow and the actions for `ofproto/trace-packet-out`."""
         port = self.port
         at = f"reg14={port.key},dl_src={port.mac}" if self.is_outbound else f"reg15={port.key},dl_src={_OTHER_MAC}"
-        state = f"reg13={port.zone},ct_state=trk|est,ct_mark={int(self.is_blocked)}"
+        state = f"reg10={int(self.is_hairpin)},reg13={port.zone},ct_state=trk|est,ct_mark={int(self.is_blocked)}"
         table = tables.outbound if self.is_outbound else tables.inbound
         return f"{_packet_to(port, self.protocol, self.ends)},{at},{state}", f"resubmit(,{table})"
 
@@ -94,20 +96,34 @@ def local_port(datapath: int, key: int, zone: int, addresses: Iterable[str]) -> 
     )
 
 
-def probes_of(entry: Entry, port: LocalPort) -> tuple[Probe, ...]:
+def hairpin_addresses(entries: Iterable[Entry]) -> set[str]:
+    """Return the addresses of the load balancers that have selected a port as the target of its own connections."""
+    return {
+        each.original.destination for each in entries if each.is_balanced and each.reply.source == each.original.source
+    }
+
+
+def probes_of(entry: Entry, port: LocalPort, hairpins: Collection[str]) -> tuple[Probe, ...]:
     """Return the probes that must all change the mark for the entry to be blocked or unblocked; none to leave it.
 
     Conntrack does not record whether the port sent or received the first packet. Both are tried if the addresses do
-    not tell. The ACLs can see a load-balanced packet before or after its translation.
+    not tell. A rule for a load balancer's target keeps an established connection open, like one for its address.
     """
     first = entry.original
     if entry.protocol in _LEFT_TO_OVN or {first.source_port, first.destination_port} <= _DHCP_PORTS:
         return ()
     sent, received = port.has(first.source), port.has(first.destination)
     return tuple(
-        Probe(port=port, protocol=entry.protocol, ends=ends, is_outbound=is_outbound, is_blocked=entry.is_blocked)
+        Probe(
+            port=port,
+            protocol=entry.protocol,
+            ends=ends,
+            is_outbound=is_outbound,
+            is_blocked=entry.is_blocked,
+            is_hairpin=not is_outbound and first.source in hairpins,
+        )
         for is_outbound in ((sent,) if sent != received else (False, True))
-        for ends in dict.fromkeys((first, entry.reply.reversed()))
+        for ends in dict.fromkeys((first,) if entry.is_blocked else (first, entry.reply.reversed()))
     )
 
 
