@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 from tests.core.admission.test_admission import BASE, applied, ask, refused, the
 from tests.core.nb_memory import NbMemory
 from tests.core.samples import CONTEXT
 
+from ovenbird.controller.reconcile.holders import Holders
 from ovenbird.model.documents import Document
 from ovenbird.model.objects import Key
 from ovenbird.plan.admission.admit import admit
@@ -118,6 +120,17 @@ def test_health_check_probes_the_current_holder(holders: str, announced: str, pr
     inventory = applied(*SITE, VIP.replace("one, two", holders), BALANCER)
     row = compile_object(LB, inventory, replace(CONTEXT, announced={"vip": announced}))[0]
     assert row.columns["ip_port_mappings"] == {"10.0.0.50": f"{probed}:10.0.0.2"}
+
+
+def test_new_controller_keeps_probing_the_holder_until_it_can_read_sb() -> None:
+    inventory, nb = applied(*SITE, VIP, BALANCER), NbMemory()
+    nb.execute(audit(inventory, replace(CONTEXT, announced={"vip": "two"}), nb.index))
+    sb = SimpleNamespace(synced=False, announced=lambda: {"vip": "one"})
+    holders = Holders(SimpleNamespace(inventory=inventory), nb, sb)
+    holders.take_over()
+    assert (holders.follow(), holders.announced) == (set(), {"vip": "two"})
+    sb.synced = True
+    assert (holders.follow(), holders.announced) == ({LB}, {"vip": "one"})
 
 
 def test_every_holder_needs_the_uplink_of_a_distributed_floating_ip() -> None:
