@@ -233,6 +233,7 @@ def as_declared(guarded: Guarded) -> bool:
     balanced = {f"tcp/80@{BALANCED}", f"tcp/81@{BALANCED}"}
     for name in expected.keys() - {"db1"}:
         expected[name] |= {f"tcp/80@{BALANCED}"}
+    expected["web1"] |= {f"tcp/81@{BALANCED}"}  # balanced to itself, and its group allows its members
     probes = {name: targets(at(*(WHERE.keys() - {name}))) | {upstream} | balanced for name in expected.keys() & WHERE}
     found = guarded.answered({"outside": targets([FLOATING, DISTRIBUTED]) | balanced, **probes})
     differ = {name: sorted(expected[name] ^ found[name]) for name in expected}
