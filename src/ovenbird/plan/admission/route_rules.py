@@ -6,6 +6,7 @@ packet arrived. A translated prefix therefore captures every source inside it th
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from dataclasses import dataclass
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
@@ -31,6 +32,7 @@ def route_concerns(declared: Declared, site: Site) -> Iterator[Concern]:
         view=site.view,
         connected=dict(_connected(declared.name, spec, site.view)),
         destinations={route: ip_network(route.to) for route in spec.routes},
+        ordered=sorted(spec.routes, key=_start),
     )
     found = {each.identity: each for at in reversed(range(len(spec.routes))) for each in routes.concerns(at)}
     yield from reversed(found.values())  # once for all ECMP routes to a prefix
@@ -46,6 +48,11 @@ def _connected(router: str, spec: Router, view: InventoryView) -> Iterator[tuple
                 yield ip_network(each.spec.cidr6), FieldRef(each.key, ("cidr6",))
 
 
+def _start(route: Route) -> tuple[int, int]:
+    prefix = ip_network(route.to)
+    return int(prefix.version), int(prefix.network_address)
+
+
 def _contains(outer: Prefix, inner: Prefix) -> bool:
     return outer.prefixlen <= inner.prefixlen and inner.network_address in outer
 
@@ -59,6 +66,8 @@ class _Routes:
     view: InventoryView
     connected: dict[Prefix, FieldRef]
     destinations: dict[Route, Prefix]
+    ordered: list[Route]
+    """Sorted by `_start`, so that the routes are not compared in pairs."""
 
     def concerns(self, at: int) -> Iterator[Concern]:
         route = self.spec.routes[at]
@@ -79,6 +88,12 @@ class _Routes:
             message = f"'snat: false' has no effect: {route.to} is part of {wider.key}, which is translated"
             hint = "remove 'snat' from the route"
             yield Concern(rule="field.ignored", message=message, places=(place, wider), hint=hint)
+
+    def _within(self, prefix: Prefix) -> list[Route]:
+        """Return the routes to a prefix and to its parts."""
+        first = bisect_left(self.ordered, (int(prefix.version), int(prefix.network_address)), key=_start)
+        end = bisect_right(self.ordered, (int(prefix.version), int(prefix.broadcast_address)), key=_start)
+        return [route for route in self.ordered[first:end] if _contains(prefix, self.destinations[route])]
 
     def _shadowed(self, route: Route, place: FieldRef, network: FieldRef) -> Concern:
         # A gateway router reaches the internal networks by static routes, with which this one would form an ECMP group.
@@ -128,8 +143,8 @@ class _Routes:
         if external := self._external_hop(route):
             yield f"its next hop {route.via} is in {external.key}, not behind the router", remove, external
         yield from self._overlaps(route)
-        for other, prefix in self.destinations.items():
-            if not other.snat and _contains(self.destinations[route], prefix):
+        for other in self._within(self.destinations[route]):
+            if not other.snat:
                 why = f"the route to {other.to} via {other.via} would be translated too"
                 yield why, f"set 'snat: true' on that route too, or {remove}"
 
@@ -144,9 +159,9 @@ class _Routes:
                 yield f"it contains {at.key} ({each})", narrow, at
             elif _contains(prefix, each) and translation.keys() - self._translation_of(each).keys():
                 yield f"it contains {at.key} ({each}), which would be translated too", narrow, at
-        for other, each in self.destinations.items():
-            if _contains(prefix, each) and (external := self._external_hop(other)):
+        for other in self._within(prefix):
+            if external := self._external_hop(other):
                 yield f"it contains {other.to}, which is routed to {external.key}", narrow, external
-            elif each == prefix and self._translation(other) != translation:
+            elif other.to == route.to and self._translation(other) != translation:
                 why = "its next hops are in networks with different outgoing addresses"
                 yield why, "give these networks the same outgoing address"
