@@ -45,7 +45,10 @@ class _OrNone:
             if given == NONE:
                 return self.means
             if given and isinstance(given, str):
-                raise ValueError(f"{given!r} is not a list; for no items, write none, in lowercase")
+                raise ValueError(
+                    f"{given!r} is not a list of rules; to allow nothing, write none, in lowercase; "
+                    "to allow everything, write [{protocol: any}]"
+                )
             return as_list(given)
 
         def write(value: Any, as_list: Callable[[Any], Any]) -> Any:

@@ -123,8 +123,6 @@ def _mappings(rule: _Rule | None, value: Any, path: Path, located: Located) -> A
 
 
 def _scalars(rule: _Rule | None, value: Any, path: Path, located: Located) -> Any:
-    if value is None:
-        return "" if located.texts.get(path) == "" else None  # a bare key is invalid even if the list is optional
     if isinstance(value, str | int | float) and value not in ("", "none"):  # "none" is a keyword of some lists
         located.copy(value, path, (*path, 0))
         value = (value,)

@@ -103,6 +103,24 @@ def test_emptied_security_groups_are_refused_and_none_is_accepted(old: str, new:
     assert not on_purpose.warnings
 
 
+@pytest.mark.parametrize("null", ["", "null"])
+def test_security_groups_without_a_value_are_refused_only_if_that_widens_access(null: str) -> None:
+    new = port(f"security_groups: {null}", "green")
+    protected = applied(BASE, group(""), network(), port("security_groups: [g]", "green"))
+    (problem,) = refused(protected, new)
+    assert "would remove SecurityGroup/g" in problem.message
+    assert not ask(protected, network("security_groups: [g]") + new).widens
+    assert not ask(applied(BASE, network(), new), new).effective
+
+
+def test_hint_for_the_emptied_groups_of_a_virtual_ip_is_valid() -> None:
+    holder, virtual = port("security_groups: [g]"), port("holders: [p], %s", name="v")
+    base = applied(BASE, group(""), holder, virtual % "security_groups: [g]")
+    (problem,) = refused(base, virtual % "security_groups: []")
+    assert problem.hint.startswith("remove 'security_groups'")
+    assert not ask(base, virtual % "").warnings
+
+
 def test_empty_security_groups_warn_only_when_they_are_new() -> None:
     text = network("security_groups: []") + port("security_groups: []")
     assert [each.name for each in ask(applied(BASE), text).warnings] == ["green", "p"]

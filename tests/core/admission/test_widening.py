@@ -72,6 +72,7 @@ def test_wider_access_is_reported(old: str, new: str, said: str) -> None:
         (grouped("web, ssh"), grouped("web, mute")),
         (network("security_groups: [web]") + port(), port(network="green")),
         (grouped("web"), FLOATING),
+        ("", f"{port()}---\n{FLOATING}"),
         (port(name="h", fields="security_groups: [web]") + port("holders: [h]"), FLOATING),
         (f"{port()}---\n{FLOATING}", FLOATING.replace("port: p", "port: p, stateless: true")),
     ],

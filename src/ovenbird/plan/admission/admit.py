@@ -100,9 +100,8 @@ def admit(
         draft.put(Declared(kind=key.kind, name=key.name, spec=spec, assigned=assigned, revision=revision))
     reassigned = _release_stale_assignments(base, draft, changing, revision)
     found = Findings(draft, changing)
-    check_empty_lists(base, changing, found)
+    check_empty_lists(base, draft, changing, found)
     check_split_rules(base, changing, found)
-    found.warnings = collapse_similar(found.warnings)  # a template repeats its mistake in every object
     objects = ObjectChecks(
         view=draft, found=found, physnets=physnets, underlay_mtu=underlay_mtu, capabilities=around.capabilities
     )
@@ -120,8 +119,8 @@ def admit(
     if found.problems:
         raise bad_input(file, found.problems)
     changes = tuple(change_of(key, base.get(key), draft.get(key)) for key in (*requested, *reassigned))
-    as_written = collapse_similar(warning for document in documents for warning in document.warnings)
-    warnings = (*as_written, *found.warnings, *allocated)
+    as_written = (warning for document in documents for warning in document.warnings)
+    warnings = (*collapse_similar((*as_written, *found.warnings)), *allocated)  # a template repeats its mistakes
     return Admission(changes=changes, warnings=warnings, widens=widenings(changes, base, draft), view=draft)
 
 

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ovenbird.model.objects import Declared, Key, Network, Port
+from ovenbird.model.objects import Declared, Network
 from ovenbird.plan.admission.concerns import Concern, Site
 from ovenbird.plan.admission.findings import FieldRef
-from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.reachability import groups_of
 from ovenbird.plan.northbound.dns import FIRST_CLIENT_PORT
 
 
@@ -35,7 +33,8 @@ def domain_concerns(declared: Declared, site: Site) -> Iterator[Concern]:
             hint="if a physical router is on this VLAN, block UDP port 53 to the workloads there, or remove 'domain'",
         )
     is_isolated = spec.router is None and spec.physnet is None
-    if not is_isolated and not site.capabilities.marks_dns_responses and _has_groups(declared.key, spec, site.view):
+    has_groups = spec.security_groups or site.view.grouped_ports(declared.key)
+    if has_groups and not is_isolated and not site.capabilities.marks_dns_responses:
         yield Concern(
             rule="dns.source_port",
             message=f"with a domain, UDP packets from port 53 of machines outside the network reach the workloads' "
@@ -43,8 +42,3 @@ def domain_concerns(declared: Declared, site: Site) -> Iterator[Concern]:
             places=places,
             hint="this OVN version takes them for DNS responses; upgrade to OVN 25.03 or later, or remove 'domain'",
         )
-
-
-def _has_groups(key: Key, network: Network, view: InventoryView) -> bool:
-    ports = (view.spec(Port, user.name) for user in view.users(key) if user.kind == "Port")
-    return bool(network.security_groups) or any(port and groups_of(port, network) for port in ports)

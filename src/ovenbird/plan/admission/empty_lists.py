@@ -27,7 +27,9 @@ _PLACEMENTS = {
 """Lists that limit a choice, not traffic. Emptying one only gets a warning."""
 
 
-def check_empty_lists(base: InventoryView, changing: Mapping[Key, Document], found: Findings) -> None:
+def check_empty_lists(
+    base: InventoryView, draft: InventoryView, changing: Mapping[Key, Document], found: Findings
+) -> None:
     """Record the problems and warnings about the empty lists in the changed documents."""
     for key, document in changing.items():
         if document.located is None:
@@ -40,8 +42,12 @@ def check_empty_lists(base: InventoryView, changing: Mapping[Key, Document], fou
             _check_rules(FieldRef(key, ("out",)), before.outward, document.spec.outward, found)
             if written.get("out") == ():
                 _check_out(key, old, found)
-        if written.get("security_groups") == ():
-            _check_groups(key, old, base, found)
+        # The groups of a virtual IP filter nothing; a review rule covers them.
+        if "security_groups" in written and not (isinstance(document.spec, Port) and document.spec.holders):
+            if written["security_groups"] == ():
+                _check_groups(key, old, base, found)
+            elif written["security_groups"] is None and isinstance(old, Port):
+                _check_null_groups(document, old, base, draft, found)
         if old is not None and key.kind in _PLACEMENTS:
             _check_placement(key, old, written, found)
 
@@ -104,6 +110,23 @@ def _check_groups(key: Key, old: Spec | None, base: InventoryView, found: Findin
         found.problem(f"emptying 'security_groups' would remove {lost} and allow all traffic", place, hint=hint)
     else:
         found.warn("with empty 'security_groups', all traffic is allowed", place, hint=hint)
+
+
+def _check_null_groups(
+    document: Document, old: Port, base: InventoryView, draft: InventoryView, found: Findings
+) -> None:
+    """Refuse a key without a value, which a template's empty loop leaves, if the network's groups allow more."""
+    network = draft.spec(Network, document.spec.network) if isinstance(document.spec, Port) else None
+    if network is None or not old.security_groups:
+        return
+    was, now = permissions_of(old.security_groups, base), permissions_of(network.security_groups, draft)
+    if exceeding(now.inward, was.inward) or exceeding(now.outward, was.outward):
+        lost = ", ".join(f"SecurityGroup/{name}" for name in old.security_groups)
+        found.problem(
+            f"'security_groups' has no value, which would remove {lost} and allow more traffic",
+            FieldRef(document.key, ("security_groups",)),
+            hint="name the port's groups; to use the network's groups, omit 'security_groups'",
+        )
 
 
 def _check_placement(key: Key, old: Spec, written: Any, found: Findings) -> None:

@@ -13,21 +13,10 @@ from functools import reduce
 from typing import Any
 
 from ovenbird.model.addresses import format_address, parse_subnet
-from ovenbird.model.objects import (
-    Declared,
-    ExternalNetwork,
-    FloatingIP,
-    Key,
-    LoadBalancer,
-    Network,
-    Port,
-    Router,
-    RouterExternal,
-)
+from ovenbird.model.objects import Declared, ExternalNetwork, FloatingIP, Key, Network, Port, Router, RouterExternal
 from ovenbird.plan.admission.concerns import Concern, Site
 from ovenbird.plan.admission.findings import FieldRef
 from ovenbird.plan.declared.gateway_ports import SHARED, SHARED_FIELDS
-from ovenbird.plan.declared.index_terms import target_ports
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.mtu import IPV6_MIN_MTU
 from ovenbird.plan.declared.reachability import floating_ip_of, router_between
@@ -98,10 +87,6 @@ def ignored_fields(declared: Declared, site: Site) -> Iterator[Concern]:
         case Router():
             yield from _outgoing(key, spec, site.view)
             yield from _shared_settings(key, spec, site.view)
-        case FloatingIP(address6=str()):
-            yield from _virtual_targets(key, (spec.port,), site.view)
-        case LoadBalancer(address6=str()):
-            yield from _virtual_targets(key, target_ports(spec), site.view)
 
 
 def _concern(what: str, why: str, hint: str, *places: FieldRef) -> Concern:
@@ -177,11 +162,3 @@ def _shared_settings(key: Key, spec: Router, view: InventoryView) -> Iterator[Co
                 hint="use the same value for all shared routers, or use another mode for this router",
             )
             return
-
-
-def _virtual_targets(key: Key, ports: tuple[str, ...], view: InventoryView) -> Iterator[Concern]:
-    for name in ports:
-        if (port := view.spec(Port, name)) and port.holders:
-            places = FieldRef(key, ("address6",)), FieldRef(Key("Port", name), ("holders",))
-            why, hint = "a virtual IP has no IPv6 address", "remove 'address6', or use a port that has a workload"
-            yield _concern(f"'address6' for Port/{name}", why, hint, *places)

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 
-from ovenbird.model.objects import Declared, FloatingIP, Key
+from ovenbird.model.objects import Declared, FloatingIP, Key, Network
 from ovenbird.plan.admission.concerns import Concern, Rule, Site
 from ovenbird.plan.admission.dns import domain_concerns
 from ovenbird.plan.admission.findings import Findings
@@ -28,12 +28,11 @@ from ovenbird.plan.declared.reachability import outgoing_router
 
 RULES: Mapping[str, tuple[Rule, ...]] = {
     "ExternalNetwork": (ignored_fields,),
-    "SecurityGroup": (),
     "Network": (ignored_fields, domain_concerns),
     "Router": (ignored_fields, route_concerns),
     "Port": (ignored_settings, differing_holders),
-    "FloatingIP": (ignored_fields, ipv6_to_virtual_ip),
-    "LoadBalancer": (ignored_fields, ipv6_to_virtual_ip),
+    "FloatingIP": (ipv6_to_virtual_ip,),
+    "LoadBalancer": (ipv6_to_virtual_ip,),
 }
 """The rules for each kind."""
 
@@ -47,7 +46,7 @@ def stored_concerns(site: Site) -> Iterator[Concern]:
 
 def review(base: InventoryView, site: Site, changing: Collection[Key], found: Findings) -> None:
     """Record the concerns of a request that turns `base` into `site.view`."""
-    before = replace(site, view=base)
+    before, is_restore = replace(site, view=base), found.is_restore
     for key in dict.fromkeys((*changing, *sorted(_related(base, site.view, changing)))):
         concerns = _concerns(site.view.get(key), site)
         known = {each.identity for each in _concerns(base.get(key), before)} if concerns else set()
@@ -55,7 +54,7 @@ def review(base: InventoryView, site: Site, changing: Collection[Key], found: Fi
             is_new = each.identity not in known
             if is_new or key in changing:
                 is_refused = is_new and each.is_refused and (each.blocks_related or key in changing)
-                record = found.problem if is_refused and not found.is_restore else found.warn
+                record = found.problem if is_refused and not is_restore else found.warn
                 record(each.message, *each.places, hint=each.hint)
 
 
@@ -70,10 +69,17 @@ def _related(base: InventoryView, view: InventoryView, changing: Collection[Key]
         old, new = base.get(key), view.get(key)
         related.update(references(new) if new else (), newly_matched_virtual_ips(old, new, view))
         if old:
-            related.update(references(old), view.users(key))
+            related.update(references(old), view.users(key) if _affects_users(old, new) else ())
         # A router refers to the ports of its outgoing addresses without depending on them.
         if new and isinstance(new.spec, FloatingIP):
             related.update(filter(None, (outgoing_router(new.spec.port, view),)))
         elif old and key.kind == "Port":
             related.update(filter(None, (outgoing_router(key.name, base),)))
     return related
+
+
+def _affects_users(old: Declared, new: Declared | None) -> bool:
+    """Whether a change can cause concerns in the objects that refer to it. Those of groups and networks are many."""
+    if new and isinstance(old.spec, Network) and isinstance(new.spec, Network):
+        return old.spec.security_groups != new.spec.security_groups
+    return old.kind != "SecurityGroup"

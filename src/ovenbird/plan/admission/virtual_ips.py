@@ -9,6 +9,7 @@ from ovenbird.plan.admission.concerns import Concern, Site
 from ovenbird.plan.admission.findings import FieldRef
 from ovenbird.plan.declared.index_terms import target_ports
 from ovenbird.plan.declared.inventory import InventoryView
+from ovenbird.plan.declared.reachability import groups_referring_to
 from ovenbird.plan.declared.virtual_ips import common_groups, groups_by_holder, ports_in_group, virtual_ips_of
 
 _IGNORED = {
@@ -51,7 +52,7 @@ def differing_holders(declared: Declared, site: Site) -> Iterator[Concern]:
         return  # see `ignored_settings`
     by_holder, common = groups_by_holder(spec, network, view), common_groups(spec, network, view)
     for group in sorted({group for groups in by_holder.values() for group in groups}.difference(common)):
-        if referrers := _referrers(group, view):
+        if referrers := groups_referring_to(group, view):
             lacking = ", ".join(f"Port/{name}" for name, groups in by_holder.items() if group not in groups)
             yield Concern(
                 rule="virtual_ip.holders_differ",
@@ -85,13 +86,6 @@ def newly_matched_virtual_ips(old: Declared | None, new: Declared | None, view: 
         for group in set(new.spec.referenced_groups).difference(known):
             for port in ports_in_group(Key("SecurityGroup", group), view):
                 yield from virtual_ips_of(port, view)
-
-
-def _referrers(group: str, view: InventoryView) -> list[Key]:
-    """Return the security groups whose rules refer to a group."""
-    key, spec = Key("SecurityGroup", group), view.spec(SecurityGroup, group)
-    others = sorted(user for user in view.users(key) if user.kind == "SecurityGroup")
-    return [key, *others] if spec and group in spec.referenced_groups else others
 
 
 def _places(key: Key, spec: Port, own: str, of_holders: str) -> tuple[FieldRef, ...]:

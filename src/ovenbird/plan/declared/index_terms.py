@@ -26,7 +26,7 @@ Term = tuple[object, ...]
 """An index key: a tuple whose first item names the index."""
 
 USER, MAC, ADDRESS, SEGMENT, VLAN_BACKED, TRANSLATED = "user", "mac", "address", "segment", "backed", "translated"
-PROBING = "asking"
+PROBING, GROUPED = "asking", "grouped"
 """The names of the indexes."""
 NAT_KINDS = frozenset({"FloatingIP", "LoadBalancer"})
 """The kinds that translate an external address to ports."""
@@ -93,7 +93,7 @@ def terms_of(declared: Declared | None) -> list[Term]:
         space = Key("Network", spec.network)
         short: list[Term] = [(USER, space)]
         if spec.security_groups:
-            short += [(USER, group) for group in _groups(spec.security_groups)]
+            short += [(GROUPED, space), *((USER, group) for group in _groups(spec.security_groups))]
         if spec.holders:
             short += [(USER, Key("Port", holder)) for holder in spec.holders]
         if mac := claimed_mac(declared):

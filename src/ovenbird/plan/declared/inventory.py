@@ -21,6 +21,7 @@ from ovenbird.model.addresses import Range, parse_address
 from ovenbird.model.objects import Declared, Key, Network, Port, Spec
 from ovenbird.plan.declared.index_terms import (
     ADDRESS,
+    GROUPED,
     MAC,
     NAT_KINDS,
     PROBING,
@@ -69,6 +70,9 @@ class InventoryView(Protocol):
 
     def probing_balancers(self, network: Key) -> AbstractSet[Key]:
         """Return the LoadBalancers that health check targets in a Network."""
+
+    def grouped_ports(self, network: Key) -> AbstractSet[Key]:
+        """Return the Ports of a Network that name security groups of their own."""
 
     def lowest_free(self, network: Key, ranges: Iterable[Range]) -> int | None:
         """Return the first unclaimed address, searching the ranges in order."""
@@ -225,6 +229,9 @@ class _Indexed(ABC):
 
     def probing_balancers(self, network: Key) -> AbstractSet[Key]:
         return self._members((PROBING, network))
+
+    def grouped_ports(self, network: Key) -> AbstractSet[Key]:
+        return self._members((GROUPED, network))
 
     def networks_on(self, physnet: str, vlan: int | None) -> AbstractSet[Key]:
         return self._members((SEGMENT, physnet, vlan))

@@ -68,6 +68,8 @@ def _is_covered(wanted: _Match, allowed: Sequence[_Match], prefixes_of: Callable
             addresses = sorted(span for each in applying for span in each.addresses)
             if not applying or not _contains(addresses, wanted.addresses):
                 return False
+            if _contains(addresses, _ANY_ADDRESS):
+                continue  # `prefixes_of` may have to read every port of a group
             unnamed = set(wanted.groups).difference(*(each.groups for each in applying))
             if not all(_contains(addresses, map(_addresses, prefixes_of(group))) for group in unnamed):
                 return False

@@ -15,7 +15,7 @@ from ovenbird.model.security_group import OutRule, Rule
 from ovenbird.plan.declared.change import Change, Widening
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.permissions import ANY_PREFIXES, exceeding, permissions_of, predecessors, rule_phrase
-from ovenbird.plan.declared.reachability import groups_of
+from ovenbird.plan.declared.reachability import groups_of, groups_referring_to
 
 _Groups = tuple[str, ...]
 
@@ -38,7 +38,7 @@ class _Comparison:
         self._before, self._after = before, after
         self._regrouped = cache(lambda old, new: tuple(self._groups(old, new)))
         self._prefixes = cache(self._prefixes_of)
-        self._trusting = cache(self._groups_that_name)
+        self._trusting = cache(lambda name: groups_referring_to(name, after))
 
     def messages(self, old: Declared | None, new: Declared) -> Iterator[str]:
         """Yield each way in which the change of one object widens access."""
@@ -59,7 +59,8 @@ class _Comparison:
                 yield from (f"connects its networks to ExternalNetwork/{name}" for name in added)
             case (was, FloatingIP() | LoadBalancer() as inbound):
                 forwarded = _forwarded(inbound) - _forwarded(was)
-                if ports := sorted({Key("Port", port) for port, *_ in forwarded if self._is_unprotected(port)}):
+                targets = sorted({Key("Port", port) for port, *_ in forwarded})
+                if ports := [port for port in targets if self._before.get(port) and self._is_unprotected(port.name)]:
                     yield f"exposes {first_few(ports)} to ExternalNetwork/{inbound.network} without security groups"
 
     def _rules(self, verb: str, old: Sequence[Rule], new: Sequence[Rule]) -> Iterator[str]:
@@ -112,12 +113,6 @@ class _Comparison:
         for name in new:
             if name not in old and (trusting := self._trusting(name)):
                 yield f"joins SecurityGroup/{name}, which the rules of {first_few(trusting)} allow as a peer"
-
-    def _groups_that_name(self, name: str) -> list[Key]:
-        key = Key("SecurityGroup", name)
-        own = self._after.spec(SecurityGroup, name)
-        others = [user for user in self._after.users(key) if user.kind == "SecurityGroup"]
-        return sorted([*others, key] if own and name in own.referenced_groups else others)
 
     def _prefixes_of(self, group: str) -> Sequence[str]:
         """Return the prefixes of the networks in which a group is used. An unused group may be used anywhere later."""
