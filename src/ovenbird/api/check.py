@@ -16,8 +16,8 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.facts import AccessReport
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Row, Transaction
-from ovenbird.plan.admission.concerns import Site
-from ovenbird.plan.admission.review import stored_concerns
+from ovenbird.plan.admission.review.concerns import Site
+from ovenbird.plan.admission.review.rules import stored_concerns
 from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
 from ovenbird.plan.health.fragments import fragment_findings
 from ovenbird.plan.health.topology import ChassisView, Finding, GatewayPort, Severity, SwitchView, Topology, findings

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from tests.core.admission.test_admission import BASE, applied, ask
 
-from ovenbird.plan.admission.concerns import Site
-from ovenbird.plan.admission.review import stored_concerns
+from ovenbird.plan.admission.review.concerns import Site
+from ovenbird.plan.admission.review.rules import stored_concerns
 from ovenbird.plan.capabilities import NB_SCHEMAS, Capabilities
 
 OLD, BETWEEN, NEW = Capabilities("7.0.0"), Capabilities(NB_SCHEMAS["24.03"]), Capabilities(NB_SCHEMAS["25.03"])

@@ -21,8 +21,8 @@ from ovenbird.model.documents import Document
 from ovenbird.model.errors import UserError
 from ovenbird.model.objects import CLUSTER_KINDS, KINDS, Key, Router
 from ovenbird.plan.admission.admit import AdmissionContext, admit
-from ovenbird.plan.admission.concerns import Site
-from ovenbird.plan.admission.review import stored_concerns
+from ovenbird.plan.admission.review.concerns import Site
+from ovenbird.plan.admission.review.rules import stored_concerns
 from ovenbird.plan.capabilities import NB_SCHEMAS, Capabilities
 from ovenbird.plan.declared.gateway_ports import router_of
 from ovenbird.plan.declared.inventory import Inventory

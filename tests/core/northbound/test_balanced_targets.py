@@ -14,8 +14,8 @@ from ovenbird.controller.reconcile.holders import Holders
 from ovenbird.model.documents import Document
 from ovenbird.model.objects import Key
 from ovenbird.plan.admission.admit import admit
-from ovenbird.plan.admission.concerns import Site
-from ovenbird.plan.admission.review import stored_concerns
+from ovenbird.plan.admission.review.concerns import Site
+from ovenbird.plan.admission.review.rules import stored_concerns
 from ovenbird.plan.declared import names
 from ovenbird.plan.declared.inventory import Inventory
 from ovenbird.plan.declared.reachability import uplinks_needed

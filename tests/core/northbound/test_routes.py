@@ -14,7 +14,7 @@ from ovenbird.controller.declared.records import object_row
 from ovenbird.model.documents import Document
 from ovenbird.model.objects import Key, Router
 from ovenbird.plan.admission.admit import admit
-from ovenbird.plan.admission.concerns import Site
+from ovenbird.plan.admission.review.concerns import Site
 from ovenbird.plan.declared import names
 from ovenbird.plan.declared.inventory import Inventory
 from ovenbird.plan.declared.rows import NbRow, Placement

@@ -26,14 +26,14 @@ from ovenbird.plan.admission.allocation import (
     pool_of,
     retained_assignment,
 )
-from ovenbird.plan.admission.concerns import Site
 from ovenbird.plan.admission.empty_lists import check_empty_lists
 from ovenbird.plan.admission.findings import FieldRef, Findings
 from ovenbird.plan.admission.gateways import GatewayChecks
 from ovenbird.plan.admission.hosts import deletion_problems
 from ovenbird.plan.admission.objects import ObjectChecks
 from ovenbird.plan.admission.probed import ProbeResults, check, prepare
-from ovenbird.plan.admission.review import review
+from ovenbird.plan.admission.review.concerns import Site
+from ovenbird.plan.admission.review.rules import review
 from ovenbird.plan.admission.routed import RoutedChecks, RoutedPhysnets
 from ovenbird.plan.admission.split_rules import check_split_rules
 from ovenbird.plan.admission.topology import TopologyChecks

@@ -1,4 +1,4 @@
-"""What a rule of `ovenbird.plan.admission.review` receives and returns."""
+"""What a rule of `ovenbird.plan.admission.review.rules` receives and returns."""
 
 from __future__ import annotations
 

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 
 from ovenbird.model.objects import Declared, ExternalNetwork, Key, Network, Route, Router
-from ovenbird.plan.admission.concerns import Concern, Site
 from ovenbird.plan.admission.findings import FieldRef
+from ovenbird.plan.admission.review.concerns import Concern, Site
 from ovenbird.plan.declared.gateway_ports import is_pinned
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.route_snat import route_translation, source_translation

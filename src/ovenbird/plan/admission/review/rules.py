@@ -11,12 +11,12 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 
 from ovenbird.model.objects import Declared, FloatingIP, Key, Network
-from ovenbird.plan.admission.concerns import Concern, Rule, Site
-from ovenbird.plan.admission.dns import domain_concerns
 from ovenbird.plan.admission.findings import Findings
-from ovenbird.plan.admission.ignored_fields import ignored_fields
-from ovenbird.plan.admission.route_rules import route_concerns
-from ovenbird.plan.admission.virtual_ips import (
+from ovenbird.plan.admission.review.concerns import Concern, Rule, Site
+from ovenbird.plan.admission.review.dns import domain_concerns
+from ovenbird.plan.admission.review.ignored_fields import ignored_fields
+from ovenbird.plan.admission.review.routes import route_concerns
+from ovenbird.plan.admission.review.virtual_ips import (
     differing_holders,
     ignored_settings,
     ipv6_to_virtual_ip,

@@ -14,8 +14,8 @@ from typing import Any
 
 from ovenbird.model.addresses import format_address, parse_subnet
 from ovenbird.model.objects import Declared, ExternalNetwork, FloatingIP, Key, Network, Port, Router, RouterExternal
-from ovenbird.plan.admission.concerns import Concern, Site
 from ovenbird.plan.admission.findings import FieldRef
+from ovenbird.plan.admission.review.concerns import Concern, Site
 from ovenbird.plan.declared.gateway_ports import SHARED, SHARED_FIELDS
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.mtu import IPV6_MIN_MTU

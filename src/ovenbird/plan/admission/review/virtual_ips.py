@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from ovenbird.model.objects import Declared, FloatingIP, Key, LoadBalancer, Network, Port, SecurityGroup
-from ovenbird.plan.admission.concerns import Concern, Site
 from ovenbird.plan.admission.findings import FieldRef
+from ovenbird.plan.admission.review.concerns import Concern, Site
 from ovenbird.plan.declared.index_terms import target_ports
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.reachability import groups_referring_to

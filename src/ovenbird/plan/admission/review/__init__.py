@@ -1,0 +1,1 @@
+"""The rules that `apply` and `ovenbird check` share. `rules` runs them."""
