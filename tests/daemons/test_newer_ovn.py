@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import subprocess
 import time
@@ -71,6 +72,30 @@ async def test_schemas_are_converted_when_the_last_host_has_the_newer_ovn(tmp_pa
             await eventually(lambda: forms() == wanted, within_s=30)
             await service.store.apply(documents(network("green", "192.168.2.0/24")))
             await eventually(lambda: {"blue", "green"} <= {key.name for key in service.nb.index.owners()}, within_s=30)
+
+
+async def test_rows_that_depend_on_the_version_follow_a_conversion_at_once(tmp_path: Path) -> None:
+    schema = json.loads(json.dumps(packaged_schema(Database.NB)))
+    schema["tables"]["QoS"]["columns"]["action"]["type"]["key"]["enum"] = ["set", ["dscp", "mark"]]
+    del schema["tables"]["QoS"]["columns"]["action"]["type"]["value"]["maxInteger"]
+    before, after = tmp_path / "before.ovsschema", tmp_path / "after.ovsschema"
+    before.write_text(json.dumps({**schema, "version": "7.1.0"}), encoding="utf-8")
+    after.write_text(json.dumps({**schema, "version": "7.3.0"}), encoding="utf-8")
+    with databases(tmp_path, size=1, schemas=SCHEMAS | {Database.NB: before}, only=tuple(Database)) as dbs:
+        async with dbs.candidate("c1") as service:
+            await service.store.ready(30)
+            await service.store.apply(
+                documents(
+                    "{kind: Router, name: r1, spec: {}}",
+                    "{kind: Network, name: blue, spec: {cidr: 10.1.0.0/24, router: r1, domain: lan, dns: [9.9.9.9]}}",
+                )
+            )
+            rows = service.nb.index.rows
+            await eventually(lambda: len(rows("Logical_Router_Policy")) == 2, within_s=30)
+            words = ["ovsdb-client", "convert", dbs.remotes[Database.NB][0], after]
+            await asyncio.to_thread(subprocess.run, words, check=True, timeout=20)
+            await eventually(lambda: (len(rows("Logical_Router_Policy")), len(rows("QoS"))) == (1, 1), within_s=20)
+            assert service.reconciler.drift_repaired == 0
 
 
 async def test_untested_version_jump_is_refused_unless_forced(tmp_path: Path) -> None:

@@ -77,6 +77,7 @@ class Reconciler:
         self._audit_every_s = audit_every_s
         self._gateways = gateways
         self._holders = holders
+        self._capabilities = nb.capabilities
         self._planned_move = PlannedMove(store, leadership, gateways, events, realisation.raised)
         self.gateway_health = fitness
         self.partition_watch = PartitionWatch(events, realisation.prompt, HoldDown.of(store.cluster.gateways))
@@ -182,6 +183,9 @@ class Reconciler:
             await self._take_over()
         self._place()
         self._work.again(self._holders.follow())
+        if self._capabilities != self._nb.capabilities:  # the schema was converted, which changes the rules for DNS
+            self._capabilities = self._nb.capabilities
+            self._work.again(each.key for each in self._store.inventory.of_kind("Network").values())
         self._work.again(self.problems.due(time.monotonic()))
         await self._process_worklist()
 
@@ -244,6 +248,7 @@ class Reconciler:
         self.partition_watch.restore(parse_partitions(partitions_in_nb(self._store.inventory, self._nb.index)))
         self._placing.take_over(self._store.state, self._nb.index, self._observe(requirements_changed=True))
         self._holders.take_over()
+        self._capabilities = self._nb.capabilities
         complete = self._nb.last_control.revision == self._store.revision
         found = await self._audit()
         # Differences count as drift only if NB claims to contain exactly this revision.
@@ -256,7 +261,7 @@ class Reconciler:
             placement=self._placing.placement,
             underlay_mtu=self._store.cluster.underlay_mtu,
             announced=self._holders.announced,
-            capabilities=self._nb.capabilities,
+            capabilities=self._capabilities,
         )
 
     def _plan(self, owners: Collection[Key]) -> Plan:
