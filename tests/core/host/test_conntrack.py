@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
+import time
+
 import pytest
 
+from ovenbird.host.chassis.conntrack import sweep_when_due
+from ovenbird.plan.declared.names import logical_router
 from ovenbird.plan.host.acl_verdicts import is_untracked, local_port, probes_of
 from ovenbird.plan.host.conntrack_entries import Ends, Entry, parse_entries
-from ovenbird.plan.host.stale_translations import rule_of, stale_entries, with_companions
+from ovenbird.plan.host.stale_translations import Translations, rule_of, stale_entries, with_companions
+from ovenbird.process.repair_pause import repair_pause
 
 DUMP = """\
 udp,orig=(src=10.0.0.1,dst=10.0.0.2,sport=1,dport=2),reply=(src=10.0.0.2,dst=10.0.0.1,sport=2,dport=1)
@@ -16,6 +22,7 @@ tcp,orig=(src=10.0.0.1,dst=10.0.0.9,sport=1,dport=2),reply=(src=10.0.0.2,dst=10.
 labels=0x2,protoinfo=(state=ESTABLISHED)
 udp,orig=(src=10.0.0.1,dst=10.0.0.2,sport=1,dport=2),reply=(src=10.0.0.2,dst=10.0.0.1,sport=2,dport=1),zone=55
 """
+ARRIVAL = "Final flow: reg11=0x4,reg12=0x5,reg13=0x3,reg14=0x2,metadata=0x1a,in_port=7,vlan_tci=0x0000\n"
 FAR, ROUTER, FLOATING, BALANCED = "203.0.113.1", "172.16.0.1", "172.16.0.2", "172.16.0.3"
 FLOWS = [
     ('ip && ip4.src == 10.0.0.0/24 && outport == "r_public"', f"ct_snat_in_czone({ROUTER});"),
@@ -26,6 +33,11 @@ FLOWS = [
     (f"ct.new && ip4.dst == {BALANCED} && udp.dst == 53", 'ct_lb_mark(backends=10.0.0.5:53; hash_fields="ip_src");'),
     (f"ct.new && ip4.dst == {BALANCED} && udp.dst == 54", "drop;"),
     ("ct.new && ip6.dst == 2001:db8::3 && udp.dst == 53", "ct_lb_mark(backends=[fd00::5]:53,[fd00::6]:53);"),
+    (
+        f"ct.new && ip4.dst == {BALANCED} && reg1[16..23] == 17 && reg1[0..15] == 55",
+        "ct_lb_mark(backends=10.0.0.5:55);",
+    ),
+    (f"ct.new && ip4.dst == {BALANCED} && reg1[16..23] == 6 && reg1[0..15] == 54", "ct_lb_mark(backends=10.0.0.5:54);"),
     ("ip", "ct_snat;"),
 ]
 RULES = [rule for flow in FLOWS if (rule := rule_of("r", *flow))]
@@ -71,6 +83,8 @@ def test_only_the_entries_of_the_requested_zones_are_read():
         (inbound(BALANCED, "10.0.0.6", balanced=True), True),
         (inbound(BALANCED, "10.0.0.6", TCP, balanced=True), False),
         (inbound(BALANCED, "10.0.0.6", port=54, balanced=True), False),
+        (inbound(BALANCED, "10.0.0.5", port=55, balanced=True), False),
+        (inbound(BALANCED, "10.0.0.6", port=55, balanced=True), True),
         (inbound("2001:db8::3", "fd00::6", balanced=True), False),
         (inbound("2001:db8::3", "fd00::7", balanced=True), True),
     ],
@@ -79,13 +93,60 @@ def test_an_entry_is_stale_only_if_its_translation_is_not_in_force(entry: Entry,
     assert list(stale_entries([entry], RULES, ROUTERS)) == [entry] * is_stale
 
 
+def test_a_hairpin_survives_in_the_zone_that_its_network_shares_with_a_router_of_the_same_name():
+    ends = {"original": Ends("10.0.0.5", "10.0.0.5", 9, 80), "reply": Ends("10.0.0.5", BALANCED, 80, 9)}
+    assert not list(stale_entries([Entry(zone=1, protocol=TCP, **ends)], RULES, ROUTERS))
+
+
+def test_only_own_routers_that_are_still_in_the_southbound_database_lose_entries():
+    zones = {"uuid-1_snat": 1, "r2_dnat": 2, "foreign_snat": 3, "web1": 4}
+    in_force = Translations()
+    for uuid, name, nb_uuid in (
+        ("uuid-1", "r1", logical_router("r1")),
+        ("uuid-2", "r2", logical_router("r2")),
+        ("uuid-3", "foreign", "6f1c0a52-7d0e-4b7e-9c53-0d6a8f1e2b34"),
+    ):
+        in_force.read_datapath(uuid, {"external_ids": {"name": name, "logical-router": nb_uuid}})
+    entries = [outbound("10.0.0.1", ROUTER, zone=zone) for zone in (1, 2, 3)]
+    assert in_force.swept_zones(zones) == {1, 2, 4}
+    assert list(in_force.stale(entries, zones)) == entries[:2]
+
+    flow = {"logical_datapath": "uuid-1", "match": FLOWS[0][0], "actions": FLOWS[0][1]}
+    in_force.read_flow("flow", flow)
+    assert list(in_force.stale(entries, zones)) == entries[1:2]
+
+    # ovn-controller keeps its flows while a recreated SB is empty.
+    in_force.read_flow("flow", None)
+    for uuid in ("uuid-1", "uuid-2", "uuid-3"):
+        in_force.read_datapath(uuid, None)
+    assert not list(in_force.stale(entries, zones))
+
+
+async def test_a_pause_defers_a_pass_until_it_is_over(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(repair_pause, "until_s", time.time() + 0.6)
+    due, began_s = asyncio.Event(), asyncio.Queue[float]()
+    due.set()
+    task = asyncio.create_task(sweep_when_due(due, lambda: began_s.put(time.time())))
+    try:
+        assert await asyncio.wait_for(began_s.get(), 10) >= repair_pause.until_s
+    finally:
+        task.cancel()
+
+
+def test_the_keys_of_a_port_are_those_of_the_installed_flows():
+    port = local_port(ARRIVAL, 3, ["0a:00:00:00:00:01 10.0.0.1"])
+    assert port is not None
+    assert (port.datapath, port.key) == (0x1A, 2)
+    assert local_port("Final flow: unchanged\n", 3, ["0a:00:00:00:00:01 10.0.0.1"]) is None
+
+
 def test_an_inbound_connection_is_also_flushed_from_the_other_zone_of_its_router():
     found = with_companions([inbound(FLOATING, "10.0.0.1")], ROUTERS)
     assert [(each.zone, each.original.destination) for each in found] == [(1, FLOATING), (2, "10.0.0.1")]
 
 
 def test_the_direction_follows_from_the_addresses_and_tcp_and_dhcp_are_left_alone():
-    port = local_port(1, 2, 3, ["unknown", "0a:00:00:00:00:01 10.0.0.1 10.8.0.0/16"])
+    port = local_port(ARRIVAL, 3, ["unknown", "0a:00:00:00:00:01 10.0.0.1 10.8.0.0/16"])
     assert port is not None
 
     def directions(ends: Ends, protocol: int = UDP) -> list[bool]:

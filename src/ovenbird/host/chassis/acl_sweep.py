@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
 from contextlib import AsyncExitStack, suppress
 
 from ovenbird.host.chassis.chassis import Chassis
@@ -13,11 +12,13 @@ from ovenbird.host.chassis.conntrack import COMMAND_S, RETRY_S, UNAVAILABLE, Con
 from ovenbird.host.wire.conntrack_messages import flush_zone, set_blocked
 from ovenbird.host.wire.openflow import CT_MARK_MASKED, REG0_MASKED
 from ovenbird.ovsdb import Client, Replica
+from ovenbird.plan.declared.rows import OWNER
 from ovenbird.plan.host.acl_verdicts import (
     INGRESS_TABLE,
     AclTables,
     LocalPort,
     Probe,
+    arrival_at,
     hairpin_addresses,
     is_untracked,
     local_port,
@@ -28,10 +29,7 @@ from ovenbird.plan.host.acl_verdicts import (
 from ovenbird.plan.host.conntrack_entries import Entry
 
 MARKED = "conntrack.marked"
-TABLES = {
-    "Port_Binding": ("logical_port", "datapath", "tunnel_key", "mac", "port_security"),
-    "Datapath_Binding": ("tunnel_key",),
-}
+TABLES = {"Port_Binding": ("logical_port", "mac", "port_security", "external_ids")}
 ACL_FLOWS = ((REG0_MASKED, 1 << 8), (REG0_MASKED, 1 << 10), (CT_MARK_MASKED, 1))
 """The bits that identify ACL flows in any table: ovn-northd's hints "allow" and "block", and `ct_mark.blocked`."""
 
@@ -67,16 +65,24 @@ class AclSweep:
             await asyncio.sleep(RETRY_S)
 
     async def _sweep(self) -> None:
-        if not (plugged := frozenset(self._chassis.workloads())):
+        if not (plugged := self._chassis.workloads()):
             return
-        bindings = await self._bindings_of(plugged)
-        ports = dict(_local_ports(bindings, await self._conntrack.zones()))
+        bindings = await self._bindings_of(frozenset(plugged))
+        zones = await self._conntrack.zones()
+        # Other systems' ports can have stateless ACLs, which would look like an untracked network.
+        addresses = {
+            row["logical_port"]: (*row["mac"], *row["port_security"])
+            for row in bindings.table("Port_Binding").values()
+            if OWNER in row["external_ids"] and row["logical_port"] in zones
+        }
         by_zone = defaultdict[int, list[Entry]](list)
-        for entry in await self._conntrack.entries({port.zone for port in ports.values()}):
+        for entry in await self._conntrack.entries({zones[name] for name in addresses}):
             by_zone[entry.zone].append(entry)
-        for name, port in ports.items():
-            if port.zone in by_zone:
-                await self._sweep_port(name, port, by_zone[port.zone])
+        for name, own in addresses.items():
+            if zones[name] in by_zone and (number := self._chassis.port_number(plugged[name])):
+                port = local_port(await self._conntrack.trace(arrival_at(number)), zones[name], own)
+                if port is not None:
+                    await self._sweep_port(name, port, by_zone[port.zone])
 
     async def _sweep_port(self, name: str, port: LocalPort, entries: list[Entry]) -> None:
         trace = await self._conntrack.trace(reply_to(port, INGRESS_TABLE))
@@ -120,13 +126,3 @@ class AclSweep:
             self._monitored = ports
         await self._bindings.wait_until(lambda replica: replica.synced, timeout_s=COMMAND_S)
         return self._bindings
-
-
-def _local_ports(bindings: Replica, zones: Mapping[str, int]) -> Iterator[tuple[str, LocalPort]]:
-    datapaths = bindings.table("Datapath_Binding")
-    for row in bindings.table("Port_Binding").values():
-        name, addresses = row["logical_port"], (*row["mac"], *row["port_security"])
-        if name in zones and row["datapath"] in datapaths:
-            port = local_port(datapaths[row["datapath"]]["tunnel_key"], row["tunnel_key"], zones[name], addresses)
-            if port is not None:
-                yield name, port

@@ -16,6 +16,7 @@ from ovenbird.ovsdb import Client, OvsdbError, Replica
 from ovenbird.plan.host.conntrack_entries import Entry, parse_entries, zones_by_name
 from ovenbird.plan.host.switch import INTEGRATION_BRIDGE
 from ovenbird.process import daemon
+from ovenbird.process.repair_pause import repair_pause
 
 SWEEP_FAILED = "conntrack.sweep_failed"
 UNAVAILABLE = (OvenbirdError, OvsdbError, OSError, EOFError, TimeoutError)
@@ -75,11 +76,12 @@ class Conntrack:
 
 
 async def sweep_when_due(due: asyncio.Event, sweep: Callable[[], Awaitable[None]]) -> None:
-    """Run `sweep` whenever `due` is set, and again after a failure, until cancelled."""
+    """Run `sweep` whenever `due` is set, and again after a failure, until cancelled. A pause defers it."""
     logged = ""
     while True:
         await due.wait()
         await asyncio.sleep(SETTLE_S)
+        await repair_pause.wait_until_over()
         due.clear()
         began_s = time.process_time()
         try:
@@ -92,4 +94,4 @@ async def sweep_when_due(due: asyncio.Event, sweep: Callable[[], Awaitable[None]
             await asyncio.sleep(RETRY_S)
         else:
             logged = ""
-            await asyncio.sleep(min(MAX_REST_S, REST_FACTOR * (time.process_time() - began_s)))
+        await asyncio.sleep(min(MAX_REST_S, REST_FACTOR * (time.process_time() - began_s)))

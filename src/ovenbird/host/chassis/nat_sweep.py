@@ -4,26 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from contextlib import suppress
 
 from ovenbird.host.chassis.conntrack import COMMAND_S, SETTLE_S, Conntrack, sweep_when_due
 from ovenbird.host.wire.conntrack_messages import flush
-from ovenbird.ovsdb import Client, Replica, Row, Transaction
+from ovenbird.ovsdb import Client, Replica, Transaction
 from ovenbird.plan.host.conntrack_entries import Entry
-from ovenbird.plan.host.stale_translations import (
-    ALL_ROUTERS,
-    STAGES,
-    Rule,
-    may_leave_stale,
-    rule_of,
-    stale_entries,
-    with_companions,
-)
+from ovenbird.plan.host.stale_translations import STAGES, Rule, Translations, may_leave_stale, with_companions
 
 FLUSHED = "conntrack.flushed"
 TABLES = {"Logical_Flow": ("logical_datapath", "match", "actions"), "Datapath_Binding": ("external_ids",)}
 WHERE = {"Logical_Flow": [("external_ids", "includes", {"stage-name": stage}) for stage in STAGES]}
-NAT_ZONES = ("dnat", "snat")
 FIRST_REPEAT_S, MAX_REPEAT_S = 0.5, 30.0
 LAST_PASS_S = 10.0
 """ovn-controller may install a change later than the agent sees it, and the old flows create entries until then."""
@@ -38,8 +28,7 @@ class NatSweep:
         self._conntrack = conntrack
         self._southbound = southbound
         self._replica = Replica(southbound, TABLES, where=WHERE)
-        self._rules: dict[str, Rule] = {}
-        """By logical flow."""
+        self._in_force = Translations()
         self._changed: list[tuple[Rule | None, Rule | None]] = []
         """The old and new rule of the flows that have changed since the last pass."""
         self._due = asyncio.Event()
@@ -54,58 +43,41 @@ class NatSweep:
             group.create_task(sweep_when_due(self._due, self._sweep))
             async for changes in self._replica.changes():
                 for table, uuid, _, row in changes.rows:
-                    if table == "Logical_Flow":
-                        self._read_flow(uuid, row)
+                    if table == "Datapath_Binding":
+                        self._in_force.read_datapath(uuid, row)
+                        continue
+                    old, new = self._in_force.read_flow(uuid, row)
+                    if old != new:
+                        self._changed.append((old, new))
                 if changes.initial or self._changed:
                     self._due.set()
 
-    def _read_flow(self, uuid: str, row: Row | None) -> None:
-        old, new = self._rules.pop(uuid, None), None
-        if row is not None:
-            with suppress(ValueError):  # a malformed address, for which ovn-controller ignores the flow too
-                new = rule_of(row["logical_datapath"] or ALL_ROUTERS, row["match"], row["actions"])
-        if new is not None:
-            self._rules[uuid] = new
-        if old != new:
-            self._changed.append((old, new))
-
     async def _sweep(self) -> None:
         zones = await self._conntrack.zones()
-        routers = self._routers(zones)
         changed, self._changed = self._changed, []
-        local = set(routers.values())
+        local = set(self._in_force.routers(zones).values())
         is_new = any(may_leave_stale(old, new, local) for old, new in changed)
         if not is_new and not self._is_forced:
             return
         self._is_forced = True  # until the pass has succeeded
         if is_new:
             self._repeat_s = FIRST_REPEAT_S
-        stale = await self._stale(await self._conntrack.entries(set(zones.values())), routers)
+        stale = await self._stale(await self._conntrack.entries(self._in_force.swept_zones(zones)), zones)
         if stale:
             # The entries may belong to a new rule that ovn-controller has received first.
             await asyncio.sleep(SETTLE_S)
             await self._southbound.transact(Transaction("conntrack: is the replica current?"))
-            stale = await self._stale(stale, routers)
-            await self._conntrack.send([flush(each) for each in with_companions(stale, routers)])
+            stale = await self._stale(stale, zones)
+            await self._conntrack.send([flush(each) for each in with_companions(stale, self._in_force.routers(zones))])
             _log.info(FLUSHED, extra={"entries": len(stale)})
         self._is_forced = False
         self._repeat_after(self._repeat_s if stale else LAST_PASS_S if is_new else None)
         self._repeat_s = min(MAX_REPEAT_S, 2 * self._repeat_s)
 
-    async def _stale(self, entries: list[Entry], routers: dict[int, str]) -> list[Entry]:
+    async def _stale(self, entries: list[Entry], zones: dict[str, int]) -> list[Entry]:
         await self._replica.wait_until(lambda replica: replica.synced, timeout_s=COMMAND_S)
         await asyncio.sleep(0)  # lets `run` read the changes
-        return await asyncio.to_thread(list, stale_entries(entries, list(self._rules.values()), routers))
-
-    def _routers(self, zones: dict[str, int]) -> dict[int, str]:
-        """Return the router of each NAT zone. Zones are named after its UUID, or in newer OVN after its name."""
-        return {
-            zones[name]: uuid
-            for uuid, row in self._replica.table("Datapath_Binding").items()
-            if "logical-router" in row["external_ids"]
-            for name in (f"{each}_{kind}" for each in (uuid, row["external_ids"].get("name")) for kind in NAT_ZONES)
-            if name in zones
-        }
+        return await asyncio.to_thread(list, self._in_force.stale(entries, zones))
 
     def _repeat_after(self, delay_s: float | None) -> None:
         def force() -> None:

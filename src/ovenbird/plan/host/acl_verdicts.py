@@ -24,6 +24,7 @@ INGRESS_TABLE = 8
 """The first table of the logical ingress pipeline (ovn-architecture(7))."""
 _FIRST_UNPRIVILEGED_PORT = 1024
 _ACTIONS = re.compile(r"^Datapath actions: (.*)$", re.M)
+_KEYS = re.compile(r"^Final flow: .*\breg14=(0x\w+).*\bmetadata=(0x\w+)", re.M)
 _RESUMED = re.compile(r"^ *ct\(table=(\d+)", re.M)
 
 
@@ -83,17 +84,26 @@ class Probe:
         return any(wanted in actions for actions in _ACTIONS.findall(trace))
 
 
-def local_port(datapath: int, key: int, zone: int, addresses: Iterable[str]) -> LocalPort | None:
-    """Return a port from the `mac` and `port_security` values of its Port_Binding; None if it has no IP address."""
+def arrival_at(port_number: int) -> tuple[str, str]:
+    """Return the flow and the actions that trace a frame from an interface, which the first logical table drops."""
+    return f"in_port={port_number},dl_src=ff:ff:ff:ff:ff:ff", "resubmit(,0)"
+
+
+def local_port(arrival: str, zone: int, addresses: Iterable[str]) -> LocalPort | None:
+    """Return a port from its trace of `arrival_at`, and the `mac` and `port_security` values of its Port_Binding.
+
+    The result is None if it has no flows or no IP address. The tunnel keys in SB are no substitute for the trace: in a
+    recreated SB, they belong to other ports of the installed flows.
+    """
     lines = [line.split() for line in addresses]
     sources = []
     for word in (word for line in lines for word in line[1:]):
         with suppress(ValueError):
             sources.append(ip_network(word, strict=False))
     mac = next((line[0] for line in lines if line and ":" in line[0]), "")
-    return (
-        LocalPort(datapath=datapath, key=key, zone=zone, mac=mac, sources=tuple(sources)) if mac and sources else None
-    )
+    if not (mac and sources and (keys := _KEYS.search(arrival))):
+        return None
+    return LocalPort(datapath=int(keys[2], 16), key=int(keys[1], 16), zone=zone, mac=mac, sources=tuple(sources))
 
 
 def hairpin_addresses(entries: Iterable[Entry]) -> set[str]:

@@ -1,6 +1,6 @@
 """Finds the conntrack entries whose NAT or load balancer target is no longer in force (ADR 0032). Pure.
 
-What is in force is read from the logical flows in SB, which also reflect health checks and other systems' routers.
+What is in force is read from the logical flows in SB, which also reflect health checks and manual changes.
 """
 
 from __future__ import annotations
@@ -8,10 +8,13 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
+from typing import Any
 
+from ovenbird.plan.declared.names import logical_router
 from ovenbird.plan.host.conntrack_entries import TCP, UDP, Entry
 
 STAGES = ("lr_out_snat", "lr_in_dnat", "ls_in_lb")
@@ -23,8 +26,11 @@ _NAT = re.compile(rf"ct_([sd])nat(?:_in_czone)?\({_ADDRESS}[,)]")
 _SOURCE = re.compile(r"ip[46]\.src == ([0-9a-fA-F]*[.:][0-9a-fA-F.:/]+)")
 _SCOPE = re.compile(r"(?:outport|ip[46]\.dst) == \S+")
 _DESTINATION = re.compile(rf"ip[46]\.dst == {_ADDRESS}")
-_UDP_LISTENER = re.compile(rf"^ct\.new && ip[46]\.dst == {_ADDRESS} && udp\.dst == (\d+)")
+_UDP_PORT = r"(?:udp\.dst|reg1\[16\.\.23\] == 17 && reg1\[0\.\.15\])"
+"""OVN 25.09 matches the protocol and the port in a register."""
+_UDP_LISTENER = re.compile(rf"^ct\.new && ip[46]\.dst == {_ADDRESS} && {_UDP_PORT} == (\d+)")
 _TARGETS = re.compile(r"backends=([^;)]+)")
+_NAT_ZONES = ("_dnat", "_snat")
 
 Address = IPv4Address | IPv6Address
 Socket = tuple[Address, int]
@@ -76,6 +82,51 @@ def rule_of(router: str, match: str, actions: str) -> Rule | None:
         healthy = frozenset((ip_address(address.strip("[]")), int(port)) for address, _, port in sockets)
         return UdpListener((ip_address(listener[1]), int(listener[2])), healthy)
     return None
+
+
+class Translations:
+    """The rules and Ovenbird's routers in SB.
+
+    They must come from the same state of SB: the old routers without any rule would make every entry stale.
+    """
+
+    def __init__(self) -> None:
+        self._rules: dict[str, Rule] = {}
+        self._router_names: dict[str, str] = {}
+
+    def read_flow(self, uuid: str, row: Mapping[str, Any] | None) -> tuple[Rule | None, Rule | None]:
+        """Take a changed or deleted Logical_Flow row, and return its old and new rule."""
+        old, new = self._rules.pop(uuid, None), None
+        if row is not None:
+            with suppress(ValueError):  # a malformed address, for which ovn-controller ignores the flow too
+                new = rule_of(row["logical_datapath"] or ALL_ROUTERS, row["match"], row["actions"])
+        if new is not None:
+            self._rules[uuid] = new
+        return old, new
+
+    def read_datapath(self, uuid: str, row: Mapping[str, Any] | None) -> None:
+        """Take a changed or deleted Datapath_Binding row. `rule_of` could misread the NAT of other systems."""
+        self._router_names.pop(uuid, None)
+        ids = row["external_ids"] if row else {}
+        if ids.get("logical-router") == logical_router(ids.get("name", "")):
+            self._router_names[uuid] = ids["name"]
+
+    def routers(self, zones: Mapping[str, int]) -> dict[int, str]:
+        """Return the router of each NAT zone. Zones are named after its UUID, or in newer OVN after its name."""
+        return {
+            zones[name]: uuid
+            for uuid, router in self._router_names.items()
+            for name in (each + kind for each in (uuid, router) for kind in _NAT_ZONES)
+            if name in zones
+        }
+
+    def swept_zones(self, zones: Mapping[str, int]) -> set[int]:
+        """Return the zones of ports and of Ovenbird's routers."""
+        return {zone for name, zone in zones.items() if not name.endswith(_NAT_ZONES)} | self.routers(zones).keys()
+
+    def stale(self, entries: Iterable[Entry], zones: Mapping[str, int]) -> Iterator[Entry]:
+        """Yield the entries to flush, by the state at the time of the call. Another thread may consume the result."""
+        return stale_entries(entries, list(self._rules.values()), self.routers(zones))
 
 
 def may_leave_stale(old: Rule | None, new: Rule | None, routers: Collection[str]) -> bool:
@@ -145,7 +196,8 @@ class _InForce:
         return _parsed(entry.reply.source) in self._insides(router, _parsed(entry.original.destination))
 
     def allows_source(self, router: str, entry: Entry) -> bool:
-        if entry.original.source == entry.reply.destination:
+        # A packet to its own sender is a load balancer's hairpin. A switch with the router's name shares its zones.
+        if entry.original.source in (entry.reply.destination, entry.original.destination):
             return True
         key = (router, entry.original.source, entry.reply.destination, entry.protocol == TCP)
         if key not in self._allowed:
