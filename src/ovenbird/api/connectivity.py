@@ -59,7 +59,7 @@ class Connectivity:
         attachments = {each["port"]: each for each in attachments_json(self._service)}
         places = _workload_hosts(attachments, named)
         ports = list(dict.fromkeys(named)) or sample_ports(places, self._service.store.inventory)
-        pings = self._pings(ports, places, protocol, field(body, "to", str, default=""))
+        pings = await self._pings(ports, places, protocol, field(body, "to", str, default=""))
         answers = [_planned(ping) for ping in pings]
         if not is_dry and pings:
             reports = await self._send(pings, places)
@@ -77,7 +77,7 @@ class Connectivity:
             "left_out": {} if named else _unattached(attachments),
         }
 
-    def _pings(self, ports: Sequence[str], places: Mapping[str, str], protocol: Protocol, to: str) -> list[Ping]:
+    async def _pings(self, ports: Sequence[str], places: Mapping[str, str], protocol: Protocol, to: str) -> list[Ping]:
         """Return the probes to send; only to `to` if it is given. Raises UserError if no port can send to it."""
         view = self._service.store.inventory
         context = CompileContext(underlay_mtu=self._service.cluster.underlay_mtu)
@@ -85,7 +85,7 @@ class Connectivity:
             return pings_of(ports, places, view, context, protocol)
         found = []
         for port in ports:
-            target = resolve_target(to, Endpoint(Key("Port", port)), view)
+            target = await self._tracer.with_holder(resolve_target(to, Endpoint(Key("Port", port)), view))
             if target.key != Key("Port", port):
                 found.append(ping_to(port, target, "named", places, view, context, protocol))
         pings = [each for each in found if isinstance(each, Ping)]

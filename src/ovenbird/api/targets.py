@@ -28,6 +28,15 @@ def targets_json(service: ControllerService, name: str) -> list[dict[str, Any]]:
     ]
 
 
+def usable_targets(service: ControllerService, balancer: Key, socket: str) -> tuple[str, ...]:
+    """Return the targets of a listener that get new connections. All are given as ADDRESS:PORT."""
+    inventory = service.store.inventory
+    declared = inventory.get(balancer)
+    listeners = _view(declared, inventory, _monitors(service), service.sb.announced()).listeners if declared else ()
+    targets = (one for listener in listeners if listener.socket == socket for one in listener.targets)
+    return tuple(one.socket for one in targets if one.monitor is None or one.monitor.is_online is not False)
+
+
 def load_balancer_views(service: ControllerService) -> tuple[LoadBalancerView, ...]:
     """Return all load balancers, sorted by name."""
     inventory, monitors, announced = service.store.inventory, _monitors(service), service.sb.announced()

@@ -14,13 +14,18 @@ from typing import Any
 from starlette.requests import Request
 
 from ovenbird.api.boundary import BAD_REQUEST
-from ovenbird.api.ports import attachment_json
+from ovenbird.api.ports import attachment_json, where_bound
+from ovenbird.api.targets import usable_targets
 from ovenbird.controller.service import ControllerService
+from ovenbird.model.cluster import bracketed
 from ovenbird.model.errors import Timeout, Unavailable, UserError
+from ovenbird.model.objects import Port
 from ovenbird.ovsdb import OvsdbError, Transaction
 from ovenbird.plan.declared.gateway_ports import gateway_ports_of
-from ovenbird.plan.packet.endpoints import Endpoint, outside_address, resolve_source, resolve_target
-from ovenbird.plan.packet.flow import DropReason, Flow, Protocol, external_of, flow_of
+from ovenbird.plan.packet.drops import listeners_at
+from ovenbird.plan.packet.endpoints import Endpoint, resolve_source, resolve_target
+from ovenbird.plan.packet.flow import DropReason, Flow, Protocol, flow_of, routed_prefix
+from ovenbird.plan.packet.gaps import Continuation, Gaps
 from ovenbird.plan.packet.path import Bindings, Hop, PacketPath, TraceResult, bindings_of, packet_path
 from ovenbird.plan.packet.trace_output import parse_trace
 from ovenbird.process.command import CommandFailed, run
@@ -67,14 +72,24 @@ class Tracer:
             raise UserError(
                 f"{target.key} has no address of that IP version", code="no_address", subject=str(target.key)
             )
-        path, raw = await self._path(source, target, protocol)
-        external = external_of(target.address, self._service.store.inventory)
-        if path.verdict is TraceResult.UNKNOWN and source.key and target.key and external:
-            # Another of our routers owns the address. Continue as a packet from the external network, without ARP.
-            seen_as = outside_address(source.key, external, self._service.store.inventory)
-            if seen_as:
-                onward, more = await self._path(Endpoint(None, seen_as), target, protocol)
-                path, raw = replace(onward, hops=(*path.hops, *onward.hops)), f"{raw}\n{more}"
+        view = self._service.store.inventory
+        source, target = await self.with_holder(source), await self.with_holder(target)
+        flow = flow_of(source, target, protocol, view)
+        warnings = []
+        if isinstance(flow, Flow) and (prefix := routed_prefix(flow.inport, flow.source, view)):
+            flow = replace(flow, source=prefix.partition("/")[0])  # ovn-trace ignores prefix lengths in port security
+            if flow.source != source.address:
+                warnings.append(f"traced from {flow.source}, because ovn-trace accepts no other source in {prefix}")
+        if isinstance(flow, Flow):
+            balancer, socket = (
+                listeners_at(flow.target, view).get(protocol),
+                f"{bracketed(flow.target)}:{protocol.port}",
+            )
+            backends = usable_targets(self._service, balancer, socket) if balancer else ()
+            gaps = Gaps(source=source, target=target, flow=flow, view=view, backends=backends)
+            path, raw = await self._path(gaps, Continuation((), flow))
+        else:
+            path, raw = PacketPath((Hop(name=str(source.key)),) if source.key else (), TraceResult.DROPPED, flow), ""
         if path.verdict is TraceResult.LEAVES and target.key:
             message = f"{target} is elsewhere in this cluster; the upstream routers must have a route to it"
             path = replace(path, why=DropReason("by_way_of_outside", message))
@@ -85,21 +100,36 @@ class Tracer:
             "verdict": path.verdict.value,
             "why": asdict(path.why) if path.why else None,
             "hops": [{"object": hop.name, "host": hop.host, "notes": list(hop.notes)} for hop in path.hops],
-            "warnings": list(self._warnings(path.hops)),
+            "warnings": [*warnings, *self._warnings(path.hops)],
             **({"raw": raw.splitlines()} if is_raw else {}),
         }
 
-    async def _path(self, source: Endpoint, target: Endpoint, protocol: Protocol) -> tuple[PacketPath, str]:
-        flow = flow_of(source, target, protocol, self._service.store.inventory)
-        if isinstance(flow, DropReason):
-            hops = (Hop(name=str(source.key)),) if source.key else ()
-            return PacketPath(hops, TraceResult.DROPPED, flow), ""
-        raw = await self._run_ovn_trace(flow)
-        steps = parse_trace(raw)
-        places = Bindings(await self._chassis(bindings_of(steps)), self._service.gateways.unreachable())
-        return packet_path(steps, flow, places, self._service.store.inventory), raw
+    async def with_holder(self, endpoint: Endpoint) -> Endpoint:
+        """Return an endpoint with its current holder, if it is a virtual IP."""
+        key = endpoint.key
+        spec = self._service.store.inventory.spec(Port, key.name) if key and key.kind == "Port" else None
+        if key is None or spec is None or not spec.holders:
+            return endpoint
+        holder = (await where_bound(self._service, key.name)).get("held_by")
+        if holder is None:
+            raise Unavailable("SB does not respond", code="no_southbound", hint="see `ovenbird status`")
+        return replace(endpoint, holder=holder)
 
-    async def _run_ovn_trace(self, flow: Flow) -> str:
+    async def _path(self, gaps: Gaps, start: Continuation) -> tuple[PacketPath, str]:
+        """Return the path of a packet and the output of ovn-trace, which runs once more for each gap."""
+        for ttl in start.flow.ttls:
+            raw = await self._run_ovn_trace(start.flow, ttl)
+            steps = (*start.steps, *parse_trace(raw))
+            if not any(step.is_expired for step in steps):
+                break
+        onward = [await self._path(gaps, each) for each in gaps.continuations(steps)]
+        if onward:
+            path, more = next((each for each in onward if each[0].verdict is TraceResult.ARRIVES), onward[0])
+            return path, f"{raw}\n{more}"
+        places = Bindings(await self._chassis(bindings_of(steps)), self._service.gateways.unreachable())
+        return packet_path(steps, gaps.flow, places, gaps.view), raw
+
+    async def _run_ovn_trace(self, flow: Flow, ttl: int) -> str:
         """Return the output of ovn-trace."""
         remote = self._service.sb.client.remote
         if not remote:
@@ -112,7 +142,7 @@ class Tracer:
             raise Unavailable(message, code="too_many_requests", hint="try again") from None
         argv = ("ovn-trace", f"--db={remote}", "--no-leader-only", *tls_options(self._service.cluster), *NEW)
         try:
-            found = await run(*argv, flow.microflow(), timeout_s=TOOL_S, most_bytes=MAX_OUTPUT_BYTES)
+            found = await run(*argv, flow.microflow(ttl), timeout_s=TOOL_S, most_bytes=MAX_OUTPUT_BYTES)
         except Timeout:
             hint = "SB is very large or busy; see `ovenbird status`"
             raise Timeout(f"ovn-trace did not finish within {TOOL_S:g} s", code="tracer_slow", hint=hint) from None

@@ -104,7 +104,7 @@ def test_external_source_reaches_a_port_by_its_floating_ip() -> None:
     flow = flow_of(Endpoint(None, "8.8.8.8"), target, Protocol("tcp", 80), VIEW)
     assert isinstance(flow, Flow)
     assert target == Endpoint(Key("FloatingIP", "fip1"), "172.16.0.101")
-    assert flow.microflow() == (
+    assert flow.microflow(64) == (
         'inport == "public_localnet" && eth.src == 0a:e6:7f:d6:38:56 && eth.dst == 0a:00:00:00:00:21 && '
         "ip4.src == 8.8.8.8 && ip4.dst == 172.16.0.101 && ip.ttl == 64 && tcp && tcp.src == 40000 && tcp.dst == 80"
     )

@@ -247,7 +247,7 @@ def _route_rows(
     declared: Declared, family: _Family, gateway_ports: Sequence[GatewayPort], unreachable: Mapping[str, frozenset[str]]
 ) -> Iterator[NbRow]:
     """Yield the static routes: external destinations via the gateway routers, internal ones via the main router."""
-    distributed, port, outward = names.logical_router(declared.name), _transit_name(declared.name), family.outward
+    distributed, port, outward = names.logical_router(declared.name), transit_port_name(declared.name), family.outward
     external = [(to, via) for to, via in family.routes if via in family.hops_outside]
     # Gateway routers never send a destination with next hops on both sides back, because it would loop.
     inward = list(dict.fromkeys(to for to, _ in family.routes if to not in outward))
@@ -285,13 +285,13 @@ def _transit_switch(router: str) -> str:
     return row_uuid("Logical_Switch", f"{router}_transit")
 
 
-def _transit_name(router_name: str) -> str:
+def transit_port_name(router_name: str) -> str:
     """Return the name of a router's transit port. The double underscore prevents collisions with other ports."""
     return f"{router_name}__transit"
 
 
 def _transit_port(declared: Declared, router_name: str, router: str, networks: frozenset[str]) -> Iterator[NbRow]:
-    port = _transit_name(router_name)
+    port = transit_port_name(router_name)
     columns: dict[str, Any] = {
         "name": port,
         "mac": derived_mac("transit", router_name),

@@ -10,7 +10,7 @@ from itertools import chain, zip_longest
 from ovenbird.model.addresses6 import is_link_local
 from ovenbird.model.objects import ExternalNetwork, FloatingIP, Key, Network, Port, Router
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.mtu import CompileContext, network_mtu
+from ovenbird.plan.declared.mtu import CompileContext, is_bridged, network_mtu
 from ovenbird.plan.northbound.multi_external import default_network
 from ovenbird.plan.northbound.pinning import target_address
 from ovenbird.plan.packet.endpoints import Endpoint
@@ -138,7 +138,7 @@ def _targets(
     )
     if upstream := _upstream(own, default_external, view, is_translated=is_translated):
         yield "outside", Endpoint(None, upstream)
-    if not is_translated:
+    if not is_translated or is_bridged(router):
         return  # the target would reply from its internal address, which no client accepts
     # A port with a floating IP leaves through that IP's network. Only addresses there need no upstream router.
     reached = set(own_fips) or {default_external}

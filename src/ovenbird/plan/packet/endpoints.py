@@ -1,7 +1,7 @@
 """Resolves the source and destination of a traced packet against the desired state.
 
 The user names ports, floating IPs, load balancers or routers, or gives addresses. An address that no declared object
-has is external. Ambiguous input is an error; this module never guesses.
+has is external, unless it is routed to a workload. Ambiguous input is an error; this module never guesses.
 """
 
 from __future__ import annotations
@@ -10,11 +10,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from ipaddress import ip_address, ip_network
 
+from ovenbird.model.addresses6 import router_address6
 from ovenbird.model.errors import UserError
 from ovenbird.model.explain import did_you_mean
-from ovenbird.model.objects import Declared, FloatingIP, Key, Network, Port
-from ovenbird.plan.declared.gateway_ports import gateway_ports_of
+from ovenbird.model.objects import Declared, ExternalNetwork, FloatingIP, Key, Network, Port, Route, Router, Spec
+from ovenbird.plan.declared.addressing6 import addresses6_of
 from ovenbird.plan.declared.inventory import InventoryView
+from ovenbird.plan.declared.port_security import next_hop_ports
 from ovenbird.plan.northbound.pinning import target_address
 
 SENDERS = ("Port", "FloatingIP")
@@ -30,6 +32,8 @@ class Endpoint:
     """The declared object, or None for an external address."""
     address: str = ""
     """"" stands for the port's address in the same family as the other endpoint."""
+    holder: str = ""
+    """For a virtual IP, the port that holds it now."""
 
     def __str__(self) -> str:
         if self.key is None:
@@ -44,6 +48,7 @@ def resolve_source(text: str, view: InventoryView) -> Endpoint:
         return Endpoint(_port_of(found))
     owners = dict(_owners(address, view))
     ports = sorted({owner for owner in owners.values() if owner.kind == "Port"})
+    ports = ports if owners else _forwarders(address, view)
     if len(ports) > 1:
         raise _ambiguous(address, ports)
     if ports:
@@ -75,6 +80,10 @@ def resolve_target(text: str, source: Endpoint, view: InventoryView) -> Endpoint
             raise _ambiguous(address, found)
         return Endpoint(None, address)  # unrelated networks use this address; the source's router decides
     if source.key is None and not owners:
+        if ports := _forwarders(address, view):
+            if len(ports) > 1:
+                raise _ambiguous(address, ports)
+            return Endpoint(ports[0], address)
         message = f"neither {source.address} nor {address} belongs to a declared object"
         raise UserError(
             message, code="both_outside", subject=address, hint="at least one endpoint must be a declared object"
@@ -115,7 +124,7 @@ def owner_in(network: str, address: str, view: InventoryView) -> Key | None:
     number, space = int(ip_address(address)), Key("Network", network)
     if owners := view.address_owners(space, number):
         return min(owners)
-    return next(_ports6(space, address, view), None) if ":" in address else None
+    return next(_owners6(space, address, view), None) if ":" in address else None
 
 
 def _owners(address: str, view: InventoryView) -> Iterator[tuple[Key, Key]]:
@@ -125,57 +134,68 @@ def _owners(address: str, view: InventoryView) -> Iterator[tuple[Key, Key]]:
         for name, declared in view.of_kind(kind).items():
             space = Key(kind, name)
             owners = [each for each in view.address_owners(space, number) if each.kind != "ExternalNetwork"]
-            if not owners and kind == "Network" and ":" in address and _contains(declared, address):
-                owners = list(_ports6(space, address, view))
+            if not owners and ":" in address and is_in(address, declared.spec):
+                owners = list(_owners6(space, address, view))
             if owners:
                 yield space, min(owners)
 
 
-def _ports6(network: Key, address: str, view: InventoryView) -> Iterator[Key]:
-    """Yield the ports of a network that have this SLAAC address. Such addresses are not indexed."""
-    for user in view.users(network):
-        port = view.get(user)
-        if port is not None and user.kind == "Port" and target_address(port, view, ipv6=True) == address:
+def _owners6(space: Key, address: str, view: InventoryView) -> Iterator[Key]:
+    """Yield the owners of a derived IPv6 address in a network. Such addresses are not indexed."""
+    network = view.spec(Network, space.name) if space.kind == "Network" else None
+    if network and network.router and network.cidr6 and router_address6(network.cidr6) == address:
+        yield space
+    for user in view.users(space):
+        if (found := view.get(user)) is not None and address in addresses6_of(found, view):
             yield user
 
 
-def _contains(declared: Declared, address: str) -> bool:
-    """Whether an address is in a Network."""
-    spec = declared.spec
-    if not isinstance(spec, Network):
+def is_in(address: str, spec: Spec) -> bool:
+    """Whether an address is in a Network or an ExternalNetwork."""
+    if not isinstance(spec, Network | ExternalNetwork):
         return False
     cidr = spec.cidr6 if ":" in address else spec.cidr
     return cidr is not None and ip_address(address) in ip_network(cidr)
 
 
+def external_of(address: str, view: InventoryView) -> str:
+    """Return the ExternalNetwork that contains an address, or ""."""
+    return next((name for name, each in view.of_kind("ExternalNetwork").items() if is_in(address, each.spec)), "")
+
+
+def _network_with(address: str, view: InventoryView) -> str:
+    return next((name for name, declared in view.of_kind("Network").items() if is_in(address, declared.spec)), "")
+
+
 def _refuse_unused(address: str, view: InventoryView) -> None:
     """Raise UserError if a source address is in a Network but unused. Such an address is not external."""
-    for name, declared in view.of_kind("Network").items():
-        if _contains(declared, address):
-            raise UserError(
-                f"no port of Network/{name} has the address {address}",
-                code="not_found",
-                subject=address,
-                hint="`ovenbird port list` shows the addresses in use",
-            )
-
-
-def outside_address(port: Key, external: str, view: InventoryView) -> str:
-    """Return a port's address as seen from an ExternalNetwork: that of its floating IP or of its router."""
-    for user in sorted(view.users(port)):
-        found = view.get(user)
-        if found is not None and isinstance(found.spec, FloatingIP) and found.spec.network == external:
-            return found.assigned.address
-    spec = view.spec(Port, port.name)
-    network = view.spec(Network, spec.network) if spec else None
-    router = view.get(Key("Router", network.router)) if network and network.router else None
-    return (
-        next(
-            (gateway_port.address for gateway_port in gateway_ports_of(router) if gateway_port.network == external), ""
+    if name := _network_with(address, view):
+        raise UserError(
+            f"no port of Network/{name} has the address {address}",
+            code="not_found",
+            subject=address,
+            hint="`ovenbird port list` shows the addresses in use",
         )
-        if router
-        else ""
-    )
+
+
+def route_to(address: str, router: Router) -> Route | None:
+    """Return the most specific static route to an address, ignoring default routes."""
+    found = {ip_network(route.to): route for route in router.routes}
+    matching = [prefix for prefix in found if prefix.prefixlen and ip_address(address) in prefix]
+    return found[max(matching, key=lambda prefix: prefix.prefixlen)] if matching else None
+
+
+def _forwarder(address: str, router: Declared, view: InventoryView) -> Key | None:
+    """Return the port to which a router routes an address of a prefix behind a workload."""
+    route = route_to(address, router.spec) if isinstance(router.spec, Router) else None
+    networks = [each.key for each in view.networks_of(router.name)]
+    return next(next_hop_ports((route,), networks, view), None) if route else None
+
+
+def _forwarders(address: str, view: InventoryView) -> list[Key]:
+    if _network_with(address, view):
+        return []
+    return sorted(filter(None, (_forwarder(address, router, view) for router in view.of_kind("Router").values())))
 
 
 def _port_of(declared: Declared) -> Key:

@@ -13,16 +13,15 @@ from enum import Enum
 from ovenbird.model.objects import Key, Port
 from ovenbird.plan.declared.gateway_ports import router_of
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.packet.flow import DropReason, Flow, unknown_address
-from ovenbird.plan.packet.rules import acl_drop_reason, allowed_by
+from ovenbird.plan.packet.drops import NOT_LEARNT, drop_reason, not_attached, not_balanced, routed_via, unresolved
+from ovenbird.plan.packet.flow import DropReason, Flow, routed_prefix
+from ovenbird.plan.packet.rules import allowed_by
 from ovenbird.plan.packet.trace_output import Step
+from ovenbird.plan.packet.translation import backends, packets, rewrites
 
 _RESIDENT = re.compile(r'is_chassis_resident\("([^"]+)"\)')
 _OUTPUT = re.compile(r'/\* output to "([^"]*)", type "([^"]*)" \*/')
 _REDIRECT = re.compile(r'outport = "(cr-[^"]+)"')
-_NAT = re.compile(r"ct_(snat|dnat)(?:_in_czone)?\(([0-9a-f.:]+)\)|ip[46]\.(src|dst) ?= ?([0-9a-f.:]+);")
-_BACKENDS = re.compile(r"backends=([^);]+)")
-_NEXT_HOP = re.compile(r"\b(?:xx)?reg0 = ([0-9]+\.[0-9.]+|[0-9a-f]*:[0-9a-f:]+);")
 _NEIGHBOR_ACTIONS = ("arp {", "nd_ns {")
 _REJECT_ACTIONS = ("tcp_reset", "sctp_abort", "reject {", "icmp4 {", "icmp6 {", "icmp4_error {", "icmp6_error {")
 _ECHO_REPLIES = ("icmp4.type = 0;", "icmp6.type = 129;")
@@ -84,22 +83,25 @@ def packet_path(steps: Sequence[Step], flow: Flow, places: Bindings, view: Inven
     """Return the path of a packet as far as it gets. A host that is down ends the path before any later rule."""
     hops: list[Hop] = []
     verdict, why = TraceResult.DROPPED, None
+    entering = packets(flow, steps)
     for at, step in enumerate(steps):
         _enter(hops, step, places, view)
-        if ended := _final_result(step, steps[:at], flow, view):
+        if ended := _final_result(step, steps[:at], entering[at], view):
             verdict, why = ended
             break
     else:  # a table that neither drops nor forwards the packet drops it implicitly
         why = (
-            _dropped(steps[-1], steps, flow, view)
+            drop_reason(steps[-1], steps, entering[-1], view)
             if steps
             else DropReason("not_followed", "ovn-trace produced no output")
         )
+    if verdict is TraceResult.LEAVES and (why := not_balanced(entering[-1], view)):
+        verdict = TraceResult.DROPPED
     if verdict is TraceResult.ARRIVES and (port := _arrival(step)):
         hops.append(Hop(name=_port_name(port, view), binding=port))
     hops = _with_hosts(hops, places)
     for reached, hop in enumerate(hops):
-        if problem := _host_problem(hop, places):
+        if problem := _host_problem(hop, places, view):
             return PacketPath(tuple(hops[: reached + 1]), TraceResult.DROPPED, problem)
     return PacketPath(tuple(hops), verdict, why)
 
@@ -145,13 +147,11 @@ def _notes(step: Step, view: InventoryView) -> Iterator[str]:
     if "_acl" in step.table and "@sg_" in step.match and (rule := allowed_by(step, view)):
         yield rule
     if step.table.startswith(("lr_in_ip_routing", "lr_in_policy")) and "__transit" not in step.action_text:
-        yield from (f"next hop {hop}" for hop in _NEXT_HOP.findall(step.action_text))
-    if backends := _BACKENDS.findall(step.action_text):
-        yield f"balanced to {backends[0]}"
-    if step.table in ("lr_in_dnat", "lr_out_snat"):
-        for tracked, address, side, stateless in _NAT.findall(step.action_text):
-            which = "sender" if tracked == "snat" or side == "src" else "receiver"
-            yield f"{which} becomes {address or stateless}"
+        yield from (f"next hop {hop}" for hop in routed_via(step))
+    if targets := backends(step):
+        yield f"balanced to {','.join(targets)}"
+    for is_source, address in rewrites(step):
+        yield f"{'sender' if is_source else 'receiver'} becomes {address}"
 
 
 def _final_result(
@@ -159,20 +159,19 @@ def _final_result(
 ) -> tuple[TraceResult, DropReason | None] | None:
     """Return the outcome if the packet ends at this table, otherwise None."""
     done = step.action_text
-    if step.match.startswith("no match") or "drop;" in step.actions or done.endswith("drop;"):
-        return TraceResult.DROPPED, _dropped(step, earlier, flow, view)
+    # Unlike ovn-controller, ovn-trace ignores prefix lengths in port security.
+    if step.table == "ls_out_apply_port_sec" and routed_prefix(step.outport, flow.target, view):
+        return TraceResult.ARRIVES, None
+    is_rejected = any(word in done for word in _REJECT_ACTIONS)
+    is_by_router = is_rejected and step.table == "lr_in_ip_input" and (flow.target in step.match or step.is_expired)
+    if step.match.startswith("no match") or "drop;" in step.actions or done.endswith("drop;") or is_by_router:
+        return TraceResult.DROPPED, drop_reason(step, earlier, flow, view)
     if step.table == "lr_in_ip_input" and any(answer in done for answer in _ECHO_REPLIES):
         return TraceResult.ARRIVES, None
     if any(word in done for word in _NEIGHBOR_ACTIONS):
-        network = step.outport.partition("_")[2] or _routed_to(earlier).partition("_")[2]
-        if view.get(Key("Network", network)) is not None:
-            return TraceResult.DROPPED, unknown_address(network, flow.target)
-        return TraceResult.UNKNOWN, DropReason(
-            "not_learnt",
-            "the router has not learned the MAC address of the next hop yet; the first packet triggers the lookup",
-            "send a packet and trace again; if the result is the same, the next hop is not responding",
-        )
-    if any(word in done for word in _REJECT_ACTIONS):
+        why = unresolved(step, earlier, flow, view)
+        return TraceResult.UNKNOWN if why is NOT_LEARNT else TraceResult.DROPPED, why
+    if is_rejected:
         message = f"Router/{router_of(step.datapath)}" if step.is_router_table else "a rule"
         return TraceResult.DROPPED, DropReason("rejected", f"{message} rejects the packet ({step.match})")
     for _port, kind in _OUTPUT.findall(done):
@@ -183,45 +182,22 @@ def _final_result(
     return None
 
 
-def _routed_to(earlier: Sequence[Step]) -> str:
-    """Return the output port that the last router selected."""
-    found = (re.findall(r'outport = "([^"]+)"', step.action_text) for step in reversed(earlier) if step.is_router_table)
-    return next((ports[0].removeprefix("cr-") for ports in found if ports), "")
-
-
-def _dropped(step: Step, earlier: Sequence[Step], flow: Flow, view: InventoryView) -> DropReason:
-    if "_acl" in step.table:
-        return acl_drop_reason(step, earlier, flow, view)
-    router = f"Router/{router_of(step.datapath)}"
-    if step.table.startswith("lr_in_ip_routing"):
-        hint = "set `external` on the Router for a default route, or add a static route to `routes`"
-        return DropReason("no_route", f"{router} has no route to {flow.target}", hint)
-    if step.table in ("lr_in_ip_input", "lr_in_arp_resolve") and flow.target in step.match:
-        return DropReason("routers_own", f"the address belongs to {router}, which answers only pings")
-    return DropReason(
-        "dropped", f"dropped in table {step.table} of {step.datapath}: {step.match}", "use --raw to see the full trace"
-    )
-
-
 def _arrival(step: Step) -> str:
     """Return the port at which a packet arrives, or "" if a router answers it."""
-    return next((port for port, _kind in _OUTPUT.findall(step.action_text)), "")
+    return "" if step.is_router_table else step.outport
 
 
 def _port_name(port: str, view: InventoryView) -> str:
     return f"Port/{port}" if view.spec(Port, port) else f"port {port} (not managed by Ovenbird)"
 
 
-def _host_problem(hop: Hop, places: Bindings) -> DropReason | None:
+def _host_problem(hop: Hop, places: Bindings, view: InventoryView) -> DropReason | None:
     """Return the drop reason if a hop has no host or its host is down."""
     if not hop.binding or hop.binding not in places.chassis:
         return None
     if not hop.host:
-        if hop.name.startswith("Port/"):
-            name = hop.name.partition("/")[2]
-            return DropReason(
-                "not_attached", f"{hop.name} is not attached to a host", f"`ovenbird port attach {name} --node HOST`"
-            )
+        if port := view.spec(Port, hop.binding):  # the workload itself, or its distributed floating IP
+            return not_attached(hop.binding, port)
         return DropReason("no_gateway", f"{hop.name} has no active gateway", "`ovenbird status` shows the reason")
     if why := places.away.get(hop.host):
         return DropReason(

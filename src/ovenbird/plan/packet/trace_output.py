@@ -33,6 +33,11 @@ class Step:
         return self.table.startswith("lr_")
 
     @property
+    def is_expired(self) -> bool:
+        """Whether a router discards the packet here because of its TTL."""
+        return "ip.ttl == {0, 1}" in self.match
+
+    @property
     def action_text(self) -> str:
         """All actions in one line."""
         return " ".join(self.actions)
