@@ -172,6 +172,6 @@ class AddressWatch:
                 subnet = ip_interface(text).network
             except ValueError:
                 continue
-            if address in subnet:
+            if address in subnet and subnet.num_addresses > 1:  # outgoing addresses are /32
                 return subnet
         return ip_network((address, 24 if address.version == 4 else 64), strict=False)

@@ -7,6 +7,7 @@ would be recompiled whenever one is added or removed.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from ovenbird.model.addresses import derived_mac, gateway_address
 from ovenbird.model.addresses6 import PREFIX_LEN, router_address6
@@ -23,6 +24,8 @@ RA_MAX_INTERVAL_S = "60"
 """A starting workload sends a solicitation. Periodic advertisements are for workloads older than the prefix."""
 DHCP_LEASE_S = 43200
 """A port's address never changes, so a long lease costs nothing and outlasts a controller outage."""
+UNTRACKED_PRIORITY = 1
+"""Low, so that other ACLs still drop packets from the VLAN."""
 
 
 def external_network_rows(declared: Declared, spec: ExternalNetwork) -> tuple[NbRow, ...]:
@@ -76,7 +79,8 @@ def network_rows(
     ]
     router_spec = router.spec if router and isinstance(router.spec, Router) else None
     if spec.physnet is not None:
-        rows.append(_localnet_row(declared, switch, names.vlan_physnet(spec.physnet), spec.vlan))
+        localnet = _localnet_row(declared, switch, names.vlan_physnet(spec.physnet), spec.vlan)
+        rows += _untracked(declared, localnet) if router else (localnet,)
     if spec.dhcp:
         options = _dhcp_options(declared, spec, router_spec, context)
         rows.append(
@@ -103,6 +107,28 @@ def network_rows(
         else:
             rows += _snat_rows(declared, spec, router, router_spec, inventory)
     return tuple(rows)
+
+
+def _untracked(declared: Declared, localnet: NbRow) -> Iterator[NbRow]:
+    """Yield a VLAN's localnet port, and ACLs that exempt it from connection tracking.
+
+    Each direction is routed on its sender's host, so the VLAN may carry only the replies. Once the router has a load
+    balancer, OVN tracks localnet ports and would drop them as invalid. The workloads' own ports still filter them.
+    """
+    owner, group = {OWNER: str(declared.key)}, row_uuid("Port_Group", f"{declared.key} VLAN")
+    name = f"vlan_{declared.name.replace('-', '_')}"
+    yield NbRow("Port_Group", group, {"name": name, "external_ids": owner}, declared.key)
+    yield replace(localnet, listed=frozenset((Parent("Port_Group", group, "ports"),)))
+    for direction, port in (("from-lport", "inport"), ("to-lport", "outport")):
+        columns = {
+            "direction": direction,
+            "priority": UNTRACKED_PRIORITY,
+            "match": f"{port} == @{name}",
+            "action": "allow-stateless",
+            "external_ids": owner,
+        }
+        uuid = row_uuid("ACL", f"{declared.key} VLAN {direction}")
+        yield NbRow("ACL", uuid, columns, declared.key, Parent("Port_Group", group, "acls"))
 
 
 def router_port_mac(network: Declared) -> str:

@@ -154,7 +154,9 @@ def _gateway_port_rows(
         addresses.append(f"{address6}/{PREFIX_LEN}")
         announced[ANNOUNCED6] = announced_addresses6(declared, gateway_port, address6, inventory)
     port, peer, switch = names.router_port(declared.name, network), gateway_port.peer, names.external_switch(network)
-    qos = next((each.qos for each in spec.externals if each.network == network), None)
+    settings = next(each for each in spec.externals if each.network == network)
+    # In OVN 23.03, other routers on the same gateway can resolve an SNAT address only if the port itself has it.
+    addresses += [f"{each.address}/32" for each in settings.outgoing]
     mtu = external_gateway_mtu(external, spec, context)
     options = {"gateway_mtu": str(mtu)} if mtu else {}
     if is_bridged(spec):
@@ -190,7 +192,7 @@ def _gateway_port_rows(
             declared.key,
             Parent("Logical_Switch", switch, "ports"),
         ),
-        *qos_rows(declared, qos, switch, peer),
+        *qos_rows(declared, settings.qos, switch, peer),
     ]
 
 
