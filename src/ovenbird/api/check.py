@@ -13,6 +13,7 @@ from typing import Any
 from ovenbird.api.hosts.certificates import reported_certificates
 from ovenbird.api.hosts.members import local_raft_statuses, probe_members, with_raft_membership
 from ovenbird.controller.service import ControllerService
+from ovenbird.model.cluster import Role
 from ovenbird.model.facts import AccessReport
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Row, Transaction
@@ -20,6 +21,7 @@ from ovenbird.plan.admission.review.concerns import Site
 from ovenbird.plan.admission.review.rules import stored_concerns
 from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
 from ovenbird.plan.health.fragments import fragment_findings
+from ovenbird.plan.health.recirculation import recirculation_findings
 from ovenbird.plan.health.topology import ChassisView, Finding, GatewayPort, Severity, SwitchView, Topology, findings
 from ovenbird.plan.host.switch import Datapath
 
@@ -64,6 +66,8 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
     )
     site = Site(view=service.store.inventory, capabilities=service.nb.capabilities)
     userspace = [node.name for node in service.store.nodes() if node.facts.datapath == Datapath.NETDEV.value]
+    gateways = [host.name for host in service.cluster.hosts if Role.GATEWAY in host.roles and host.name in userspace]
+    limits = (*fragment_findings(site.view, userspace), *recirculation_findings(site.view, gateways))
     found = [
         {
             "severity": one.severity.value,
@@ -72,7 +76,7 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
             "message": one.message,
             "hint": one.hint,
         }
-        for one in (*findings(topology), *fragment_findings(site.view, userspace), *object_findings(site))
+        for one in (*findings(topology), *limits, *object_findings(site))
     ]
     return {"cluster": service.cluster.name, "observer": service.node, "findings": found, "unknown": unknown}
 
