@@ -61,6 +61,7 @@ def main(tests: list[str]) -> int:
             f"--directory={name}/root",
             f"--bind={name}/labs:/var/lib/ovenbird-lab",
         ]  # labs cannot run on an overlay
+        inside += [f"--setenv={key}={value}" for key, value in os.environ.items() if key.startswith("OVENBIRD_")]
         if not tests:
             inside.append("--setenv=OVENBIRD_FEW_HOSTS=yes")  # smaller labs: tests/lab/cluster/site.py
         writable = {**os.environ, "SYSTEMD_NSPAWN_API_VFS_WRITABLE": "yes"}  # labs set the kernel's forwarding sysctls

@@ -1,0 +1,1 @@
+"""Compares a reference model, `ovenbird trace` and real packets on generated sites."""

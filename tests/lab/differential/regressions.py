@@ -1,0 +1,117 @@
+"""Small sites in which the model, `ovenbird trace` and real packets once disagreed, with the packets that show it."""
+
+from __future__ import annotations
+
+from tests.lab.differential.reference import OUTSIDE, Packet
+from tests.lab.differential.sites import FAR, PARTNER, PUBLIC, PUBLIC6, Guest, Objects, Site, Spec
+
+P1, P2, P3, P1_6 = "192.168.1.11", "192.168.2.12", "192.168.1.13", "2001:db8:1:0:5054:ff:fe00:11"
+FLOATING, BALANCER, VIRTUAL, BEHIND = "172.16.0.181", "172.16.0.191", "192.168.1.50", "10.67.1.1"
+VLAN = {"physnet": "ext"}
+
+
+def router(number: int, mode: str, *, external: Spec | None = None, **fields: Spec | list[Spec]) -> Spec:
+    addresses = {"address": f"172.16.0.{number}", "address6": f"2001:db8::{number}", "snat": True, "snat6": False}
+    gateways = {"mode": mode, **fields.pop("gateways", {})}
+    return {"external": {"network": "public", **addresses, **(external or {})}, "gateways": gateways, **fields}
+
+
+def site(objects: Objects, *, net1: Spec | None = None, net2: Spec | None = None, p3: str = "running") -> Site:
+    """Return a site in which p1 and p3 are in net1, p2 is in net2, and p1 has a floating IP and a load balancer."""
+    base: Objects = {
+        ("ExternalNetwork", "public"): PUBLIC | PUBLIC6,
+        ("ExternalNetwork", "partner"): PARTNER,
+        ("Network", "net1"): {"cidr": "192.168.1.0/24", "cidr6": "2001:db8:1::/64", "router": "r1", **(net1 or {})},
+        ("Network", "net2"): {"cidr": "192.168.2.0/24", "router": "r1", **(net2 or {})},
+        ("FloatingIP", "fip1"): {"network": "public", "port": "p1", "address": FLOATING},
+        ("LoadBalancer", "lb1"): {
+            "network": "public",
+            "address": BALANCER,
+            "address6": "2001:db8::191",
+            "protocol": "udp",
+            "ports": [{"port": 80, "targets": [{"port": "p1", "target_port": 8080}]}],
+        },
+    }
+    for number, address in enumerate((P1, P2, P3), 1):
+        spec = {"network": f"net{address[8]}", "address": address, "mac": f"52:54:00:00:00:1{number}"}
+        base["Port", f"p{number}"] = spec
+    guests = {
+        "p1": Guest(host="n1", state="running", is_serving=True),
+        "p2": Guest(host="c1", state="running", is_serving=True),
+        "p3": Guest(host="c1", state=p3, is_serving=True, extra=(VIRTUAL, BEHIND) * (("Port", "vip") in objects)),
+    }
+    return Site({key: base.get(key, {}) | objects.get(key, {}) for key in base | objects}, guests)
+
+
+REGRESSIONS = {
+    "replies into a VLAN network pass although the router has a load balancer": (
+        site(
+            {
+                ("Router", "r1"): router(1, "active-standby", routes=[{"to": "10.67.1.0/24", "via": VIRTUAL}]),
+                ("Port", "vip"): {"network": "net1", "address": VIRTUAL, "holders": ["p3"]},
+            },
+            net1=VLAN | {"vlan": 201},
+        ),
+        [
+            Packet("p1", P1, P2, "tcp", 80),
+            Packet("p1", P1, BEHIND, "icmp"),
+            Packet("p1", P1, VIRTUAL, "icmp"),
+            Packet("p3", VIRTUAL, P2, "icmp"),
+            Packet("p3", BEHIND, P2, "icmp"),
+            Packet(OUTSIDE, FAR[0], BEHIND, "icmp"),
+            Packet(OUTSIDE, FAR[1], P1_6, "icmp"),
+        ],
+    ),
+    "routers on one gateway resolve each other's outgoing addresses": (
+        site(
+            {
+                ("Router", "r1"): router(1, "shared"),
+                ("Router", "r2"): router(
+                    2, "shared", external={"outgoing": [{"address": "172.16.0.22", "ports": ["p2"]}]}
+                ),
+                ("FloatingIP", "fip2"): {
+                    "network": "public",
+                    "port": "p3",
+                    "address": "172.16.0.182",
+                    "distributed": True,
+                },
+            },
+            net2={"router": "r2"},
+            p3="never started",
+        ),
+        [Packet("p2", P2, FLOATING, "tcp", 80), Packet(OUTSIDE, FAR[0], "172.16.0.182", "icmp")],
+    ),
+    "traces pass gateway routers and hairpins": (
+        site(
+            {
+                ("Router", "r1"): router(1, "gateway-router"),
+                ("SecurityGroup", "g1"): {"in": [{"protocol": "icmp"}, {"protocol": "udp", "from_groups": ["g1"]}]},
+                ("Port", "p1"): {"security_groups": ["g1"]},
+                ("LoadBalancer", "lb2"): {
+                    "network": "public",
+                    "address": "172.16.0.1",
+                    "protocol": "tcp",
+                    "ports": [{"port": 81, "targets": [{"port": "p2"}]}],
+                },
+            }
+        ),
+        [
+            Packet(OUTSIDE, FAR[0], FLOATING, "icmp"),
+            Packet(OUTSIDE, FAR[0], "172.16.0.1", "tcp", 80),
+            Packet(OUTSIDE, FAR[0], "172.16.0.1", "tcp", 81),
+            Packet(OUTSIDE, FAR[0], BALANCER, "udp", 80),
+            Packet(OUTSIDE, FAR[1], "2001:db8::191", "tcp", 81),
+            Packet("p1", P1, BALANCER, "udp", 80),
+            Packet("p2", P2, FLOATING, "icmp"),
+            Packet("p2", P2, "192.168.2.1", "udp", 80),
+        ],
+    ),
+    "a bridged router does not translate the clients of its own floating IPs": (
+        site(
+            {("Router", "r1"): router(1, "active-standby", gateways={"redirect": "bridged"})},
+            net1=VLAN | {"vlan": 201},
+            net2=VLAN | {"vlan": 202},
+        ),
+        [Packet("p2", P2, FLOATING, "udp", 80)],
+    ),
+}

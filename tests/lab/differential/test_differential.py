@@ -1,0 +1,181 @@
+"""The reference model, `ovenbird trace` and real packets must agree on generated sites.
+
+Each site is reached from the previous one by edits, and must have the same Northbound rows as when it is applied at
+once. For a long run, set OVENBIRD_SITES=100, and OVENBIRD_SEED for other sites.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import random
+from collections.abc import Iterator
+from typing import Any
+from urllib.parse import urlencode
+
+import pytest
+from tests.lab.conftest import unique_name
+from tests.lab.differential.bench import Bench
+from tests.lab.differential.probes import generate, most_varied, situations
+from tests.lab.differential.reference import OUTSIDE, Outcome, Packet, Reference
+from tests.lab.differential.regressions import REGRESSIONS
+from tests.lab.differential.sites import LAB_FILE, PINNED, SPOOFED, Site
+from tests.lab.differential.wire import Seen, Wire
+from tests.waiting import eventually_sync
+
+from ovenbird.model.errors import OvenbirdError
+from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.readiness import wait_ready
+from ovenbird_lab.lab.spec import from_yaml
+
+pytestmark = pytest.mark.lab
+
+SEED = int(os.environ.get("OVENBIRD_SEED", "1"))
+SITES = int(os.environ.get("OVENBIRD_SITES", "0"))
+CI_SITES, CI_CANDIDATES = 6, 30
+PACKETS_PER_SITUATION, TRACES_PER_SITE = 3, 30
+COPIES = 3
+"""Connections per packet and round, because load balancers and ECMP choose for each connection."""
+SETTLE_S = 5
+"""Health checks and neighbor discovery take time, so packets and traces are repeated until they agree."""
+AGREEING_ROUNDS = 2
+"""One round is not enough: a packet that should be dropped can also be lost while a neighbor is resolved."""
+
+
+@pytest.fixture(scope="module")
+def bench() -> Iterator[Bench]:
+    name = unique_name()
+    try:
+        found = Bench(Lab.create(from_yaml(LAB_FILE, name=name)))
+        wait_ready(found.lab, timeout_s=120, progress=lambda _line: None)
+        found.prepare()
+        yield found
+    finally:
+        remove(name)
+
+
+@pytest.fixture(scope="module")
+def sites() -> list[Site]:
+    return generate(SITES, SEED) if SITES else most_varied(generate(CI_CANDIDATES, SEED), CI_SITES)
+
+
+@pytest.mark.parametrize("number", range(SITES or CI_SITES))
+def test_site(bench: Bench, sites: list[Site], number: int) -> None:
+    if bench.declared != sites[number - 1].objects:
+        bench.declare_at_once(sites[number - 1])
+    if found := disagreements(bench, sites[number], random.Random(f"{SEED} {number}")):
+        pytest.fail("\n".join((*found, str(sites[number]))), pytrace=False)
+
+
+@pytest.mark.parametrize(("site", "packets"), REGRESSIONS.values(), ids=REGRESSIONS)
+def test_regression(bench: Bench, site: Site, packets: list[Packet]) -> None:
+    bench.declare_at_once(site)
+    model = Reference(site, bench.router_addresses(site))
+    with bench.running(model) as wire:
+        assert check_packets(bench, wire, model, packets) + check_traces(bench, model, packets) == []
+
+
+def disagreements(bench: Bench, site: Site, dice: random.Random) -> list[str]:
+    bench.declare_by_edits(site, dice)
+    edited = bench.northbound(site)
+    found = check_traffic(bench, site, dice)
+    bench.declare_at_once(site)
+    at_once = bench.northbound(site)
+    return found + sorted(f"{'edits' if line in edited else 'at once'} only: {line}" for line in edited ^ at_once)
+
+
+def check_traffic(bench: Bench, site: Site, dice: random.Random) -> list[str]:
+    model = Reference(site, bench.router_addresses(site))
+    groups = [dice.sample(each, min(len(each), PACKETS_PER_SITUATION)) for each in situations(model).values()]
+    with bench.running(model) as wire:
+        found = check_packets(bench, wire, model, [packet for group in groups for packet in group])
+        traceable = [group[0] for group in groups if group[0].source != SPOOFED and not group[0].query]
+        return found + check_traces(bench, model, dice.sample(traceable, min(len(traceable), TRACES_PER_SITE)))
+
+
+def check_traces(bench: Bench, model: Reference, packets: list[Packet]) -> list[str]:
+    wrong: dict[Packet, dict[str, Any]] = {packet: {} for packet in packets}
+
+    def have_settled() -> bool:
+        for packet in list(wrong):
+            wrong[packet] = traced = trace(bench, packet)
+            if any(trace_agrees(traced, packet, each) for each in model.outcomes(packet)):
+                del wrong[packet]
+        return not wrong
+
+    with contextlib.suppress(AssertionError):
+        eventually_sync(have_settled, within_s=SETTLE_S, every_s=0.5)
+    return [f"trace: {packet}\n    model: {_text(model, packet)}\n    trace: {each}" for packet, each in wrong.items()]
+
+
+def check_packets(bench: Bench, wire: Wire, model: Reference, packets: list[Packet]) -> list[str]:
+    streaks = dict.fromkeys(packets, 0)
+    wrong: dict[Packet, Seen] = {}
+
+    def have_settled() -> bool:
+        pending = [packet for packet, streak in streaks.items() if streak < AGREEING_ROUNDS]
+        now = {each.packet: each for each in wire.exchange(pending * COPIES) if not packet_agrees(each, model)}
+        streaks.update({packet: 0 if packet in now else streaks[packet] + 1 for packet in pending})
+        if len(now) == len(pending):  # only the persistent losses are left
+            streaks.update({p: AGREEING_ROUNDS for p in now if is_recirculation_limit(bench, wire, model, now[p])})
+        wrong.update(now)
+        return min(streaks.values()) >= AGREEING_ROUNDS
+
+    with contextlib.suppress(AssertionError):
+        eventually_sync(have_settled, within_s=SETTLE_S)
+    return [
+        f"packet: {packet}\n    model: {_text(model, packet)}\n    real:  {seen.arrivals}, {seen.is_answered=}"
+        for packet, seen in wrong.items()
+        if streaks[packet] < AGREEING_ROUNDS
+    ]
+
+
+def is_recirculation_limit(bench: Bench, wire: Wire, model: Reference, seen: Seen) -> bool:
+    """Whether a loss is the documented limit of the userspace datapath, by its own counter. Each one is printed."""
+    features = {feature for each in model.outcomes(seen.packet) for feature in each.path}
+    is_on_gateway = seen.packet.sender != OUTSIDE and model.site.guests[seen.packet.sender].host == "g1"
+    is_long = features & set(PINNED) or (is_on_gateway and any("to " in feature for feature in features))
+    if seen.is_answered or not is_long:
+        return False
+    before = bench.recirculation_drops()
+    wire.exchange([seen.packet] * 4 * COPIES)
+    if is_limit := bench.recirculation_drops() > before:
+        print(f"recirculation limit: {seen.packet} {sorted(features)}")  # noqa: T201 - shown by `pytest -rP`
+    return is_limit
+
+
+def packet_agrees(seen: Seen, model: Reference) -> bool:
+    return any(
+        seen.arrivals == ({(each.receiver, each.source, each.target, each.port)} if each.source else set())
+        and each.is_answered in (None, seen.is_answered)
+        for each in model.outcomes(seen.packet)
+    )
+
+
+def trace(bench: Bench, packet: Packet) -> dict[str, Any]:
+    query = {"from": packet.source, "to": packet.target, "protocol": packet.protocol, "port": packet.port}
+    try:
+        found = bench.api.get(f"/v1/trace?{urlencode(query)}", timeout_s=60)
+    except OvenbirdError as error:
+        return {"verdict": "error", "why": {"rule": f"{error.message} {error.evidence}"}, "hops": []}
+    return {key: found[key] for key in ("verdict", "why", "hops")}
+
+
+def trace_agrees(traced: dict[str, Any], packet: Packet, outcome: Outcome) -> bool:
+    if outcome.reason:
+        reasons = (outcome.reason, "not_attached") if outcome.is_unattached else (outcome.reason,)
+        return traced["verdict"] == "dropped" and traced["why"]["rule"] in reasons
+    if traced["verdict"] != ("leaves" if outcome.receiver == OUTSIDE else "arrives"):
+        return False
+    last = traced["hops"][-1]["object"]
+    if outcome.receiver == "router":
+        return last.startswith("Router/")
+    sources = [note.split()[-1] for hop in traced["hops"] for note in hop["notes"] if note.startswith("sender becomes")]
+    return [packet.source, *sources][-1] == outcome.source and outcome.receiver in (OUTSIDE, last.removeprefix("Port/"))
+
+
+def _text(model: Reference, packet: Packet) -> str:
+    return " or ".join(
+        f"{each.reason or (each.receiver, each.source, each.target, each.port)}, {each.is_answered=} {each.path}"
+        for each in model.outcomes(packet)
+    )
