@@ -34,7 +34,9 @@ from ovenbird.process.keys import tls_options
 TOOL_S = 20.0
 QUEUE_TIMEOUT_S = 10.0
 """How long a request waits for earlier ones to finish."""
-CALL_S = 2 * TOOL_S + QUEUE_TIMEOUT_S + 5
+PATH_S = 2 * TOOL_S + QUEUE_TIMEOUT_S
+"""Limit for all runs of ovn-trace for one packet."""
+CALL_S = PATH_S + 5
 READY_S = 4.0
 READ_S = 3.0
 MAX_OUTPUT_BYTES = 256 * 1024
@@ -87,7 +89,11 @@ class Tracer:
             )
             backends = usable_targets(self._service, balancer, socket) if balancer else ()
             gaps = Gaps(source=source, target=target, flow=flow, view=view, backends=backends)
-            path, raw = await self._path(gaps, Continuation((), flow))
+            try:
+                async with asyncio.timeout(PATH_S):
+                    path, raw = await self._path(gaps, Continuation((), flow))
+            except TimeoutError:
+                raise _too_slow(PATH_S) from None
         else:
             path, raw = PacketPath((Hop(name=str(source.key)),) if source.key else (), TraceResult.DROPPED, flow), ""
         if path.verdict is TraceResult.LEAVES and target.key:
@@ -122,10 +128,14 @@ class Tracer:
             steps = (*start.steps, *parse_trace(raw))
             if not any(step.is_expired for step in steps):
                 break
-        onward = [await self._path(gaps, each) for each in gaps.continuations(steps)]
-        if onward:
-            path, more = next((each for each in onward if each[0].verdict is TraceResult.ARRIVES), onward[0])
-            return path, f"{raw}\n{more}"
+        failed = []
+        for each in gaps.continuations(steps):
+            path, more = await self._path(gaps, each)
+            if path.verdict is TraceResult.ARRIVES:
+                return path, f"{raw}\n{more}"
+            failed.append((path, f"{raw}\n{more}"))
+        if failed:
+            return failed[0]
         places = Bindings(await self._chassis(bindings_of(steps)), self._service.gateways.unreachable())
         return packet_path(steps, gaps.flow, places, gaps.view), raw
 
@@ -144,8 +154,7 @@ class Tracer:
         try:
             found = await run(*argv, flow.microflow(ttl), timeout_s=TOOL_S, most_bytes=MAX_OUTPUT_BYTES)
         except Timeout:
-            hint = "SB is very large or busy; see `ovenbird status`"
-            raise Timeout(f"ovn-trace did not finish within {TOOL_S:g} s", code="tracer_slow", hint=hint) from None
+            raise _too_slow(TOOL_S) from None
         except CommandFailed as error:
             raise Unavailable("ovn-trace failed", code="tracer_failed", evidence=error.evidence) from None
         finally:
@@ -188,6 +197,11 @@ class Tracer:
         for host in dict.fromkeys(hop.host for hop in hops if hop.host in private):
             if wanted is not None and private[host]["nb_cfg"] < wanted:
                 yield f"{host} has not applied the latest changes yet; run `ovenbird wait` to wait for it"
+
+
+def _too_slow(limit_s: float) -> Timeout:
+    hint = "SB is very large or busy; see `ovenbird status`"
+    return Timeout(f"ovn-trace did not finish within {limit_s:g} s", code="tracer_slow", hint=hint)
 
 
 def _required(text: str | None) -> str:

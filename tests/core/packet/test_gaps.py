@@ -70,6 +70,19 @@ def test_expired_ttl_is_a_routing_loop() -> None:
     assert packet_path([ROUTED, expired], found.flow, Bindings({}), found.view).why.rule == "loop"
 
 
+def test_loop_through_a_gateway_router_ends_although_each_continuation_has_a_new_ttl() -> None:
+    found = gaps("vm2", "8.8.8.8", mode="gateway-router")
+    out = replace(ROUTED, actions=("ip.ttl--;", 'outport = "r1__transit";'))
+    back = Step("r1_gw", "r1_gw__transit", "", out.table, "ip", ("ip.ttl--;", 'outport = "r1_gw__transit";'))
+    turn = (out, back, replace(back, table=UNRESOLVED.table, actions=UNRESOLVED.actions))
+    steps = turn
+    for _ in range(5):
+        if onward := found.continuations(steps):
+            steps = (*onward[0].steps, *turn)
+    assert not onward
+    assert packet_path(steps, found.flow, Bindings({}), found.view).why.rule == "loop"
+
+
 def test_ipv6_starts_with_the_smallest_ttl_that_passes_a_router() -> None:
     """A TTL of 64 makes ovn-trace run for hours if a neighbor is unresolved."""
     flow = gaps("vm2", "8.8.8.8").flow

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from tests.core.samples import BLUE, FIP1, PUBLIC, R1, VM1, VM2, declared
+from tests.core.samples import WEB as BALANCER
 
 from ovenbird.model.errors import UserError
-from ovenbird.model.objects import Key, Network, Port, SecurityGroup
+from ovenbird.model.objects import ExternalNetwork, Key, Network, Port, Router, SecurityGroup
 from ovenbird.plan.declared.inventory import Inventory
 from ovenbird.plan.packet.endpoints import Endpoint, resolve_source, resolve_target
 from ovenbird.plan.packet.flow import DropReason, Flow, Protocol, flow_of
 from ovenbird.plan.packet.path import Bindings, TraceResult, bindings_of, packet_path
-from ovenbird.plan.packet.trace_output import parse_trace
+from ovenbird.plan.packet.trace_output import Step, parse_trace
 
 GROUP = declared(
     "web-servers",
@@ -68,6 +71,35 @@ def test_acl_drop_names_the_group_and_its_rules(text: str) -> None:
         "to allow it, add the rule {protocol: tcp, ports: [22]} to `in` of the group",
     )
     assert [(hop.name, hop.host) for hop in path.hops] == [("Port/vm1", "n1"), ("Network/blue", "n1")]
+
+
+def test_hint_for_an_outbound_drop_names_a_group_that_already_restricts_outbound_traffic() -> None:
+    """A first `out` rule in another group would cut off all other ports of that group."""
+    closed = declared("closed", SecurityGroup.model_validate({"out": "none"}))
+    sender = replace(VM1, spec=Port(network="blue", security_groups=("web-servers", "closed")))
+    step = Step("blue", "vm1", "", "ls_in_acl", "inport == @sg_closed && ip", ("drop;",))
+    why = packet_path([step], TO_WEB, Bindings({}), Inventory([BLUE, GROUP, closed, sender])).why
+    assert why.hint == "to allow it, add the rule {protocol: tcp, ports: [22]} to `out` of SecurityGroup/closed"
+
+
+@pytest.mark.parametrize(
+    ("network", "leaving", "unresolved"), [("public", "no_target", "no_target"), ("other", None, "not_learnt")]
+)
+def test_load_balancer_is_not_blamed_for_a_packet_in_another_external_network(network, leaving, unresolved) -> None:
+    other = declared("other", ExternalNetwork(physnet="ext", vlan=7, cidr="10.7.0.0/24"))
+    view = Inventory([PUBLIC, other, R1, BLUE, VM1, VM2, BALANCER])
+    flow = replace(TO_WEB, target=BALANCER.assigned.address, protocol=Protocol("tcp", BALANCER.spec.ports[0].port))
+    output = f'/* output to "{network}_localnet", type "localnet" */'
+    left = Step(network, "", f"{network}_localnet", "ls_out_apply_port_sec", "1", ("output;", output))
+    asked = Step("r2", "r2_red", f"r2_{network}", "lr_in_arp_request", "eth.dst == 00:00:00:00:00:00", ("arp { };",))
+    reasons = [packet_path([step], flow, Bindings({}), view).why for step in (left, asked)]
+    assert [why and why.rule for why in reasons] == [leaving, unresolved]
+
+
+def test_address_in_an_external_network_is_external_although_a_wider_prefix_is_routed_to_a_workload() -> None:
+    spec = Router(external={"network": "public"}, routes=[{"to": "172.16.0.0/12", "via": VM1.assigned.address}])
+    view = Inventory([PUBLIC, replace(R1, spec=spec), BLUE, VM1])
+    assert [resolve_source(each, view).key for each in ("172.16.0.254", "172.17.0.9")] == [None, VM1.key]
 
 
 def test_foreign_acl_is_not_attributed_to_a_group() -> None:

@@ -139,7 +139,7 @@ def _targets(
     if upstream := _upstream(own, default_external, view, is_translated=is_translated):
         yield "outside", Endpoint(None, upstream)
     if not is_translated or is_bridged(router):
-        return  # the target would reply from its internal address, which no client accepts
+        return  # without SNAT, the target replies from its internal address; a bridged router skips SNAT here
     # A port with a floating IP leaves through that IP's network. Only addresses there need no upstream router.
     reached = set(own_fips) or {default_external}
     leading = (

@@ -6,11 +6,11 @@ import re
 from collections.abc import Sequence
 from ipaddress import ip_address
 
-from ovenbird.model.objects import Key, LoadBalancer, Port
+from ovenbird.model.objects import ExternalNetwork, Key, LoadBalancer, Port
 from ovenbird.plan.declared.gateway_ports import router_of
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.packet.endpoints import external_of, owner_in
-from ovenbird.plan.packet.flow import DropReason, Flow, Protocol, not_held, unknown_address
+from ovenbird.plan.packet.flow import MAX_ROUTERS, DropReason, Flow, Protocol, not_held, unknown_address
 from ovenbird.plan.packet.rules import acl_drop_reason
 from ovenbird.plan.packet.trace_output import Step
 
@@ -28,6 +28,11 @@ def routed_via(step: Step) -> list[str]:
     return _NEXT_HOP.findall(step.action_text)
 
 
+def is_looping(steps: Sequence[Step]) -> bool:
+    """Whether a packet was routed more often than any path needs. Its TTL cannot tell, since each gap resets it."""
+    return sum("ip.ttl--;" in step.actions for step in steps) > MAX_ROUTERS
+
+
 def drop_reason(step: Step, earlier: Sequence[Step], flow: Flow, view: InventoryView) -> DropReason:
     """Return why a table dropped a packet."""
     if "_acl" in step.table:
@@ -38,7 +43,7 @@ def drop_reason(step: Step, earlier: Sequence[Step], flow: Flow, view: Inventory
         return DropReason("no_route", f"{router} has no route to {flow.target}", hint)
     if why := not_balanced(flow, view):
         return why
-    if step.is_expired:
+    if step.is_expired or is_looping(earlier):
         hint = "check the static routes of the routers on the path"
         return DropReason("loop", f"the packet is in a routing loop, and its TTL expires at {router}", hint)
     if step.table in ("lr_in_ip_input", "lr_in_unsnat", "lr_in_arp_resolve") and flow.target in step.match:
@@ -50,11 +55,13 @@ def drop_reason(step: Step, earlier: Sequence[Step], flow: Flow, view: Inventory
 
 def unresolved(step: Step, earlier: Sequence[Step], flow: Flow, view: InventoryView) -> DropReason:
     """Return why a router sends an ARP request or a neighbor solicitation instead of a packet."""
+    if is_looping(earlier):
+        return drop_reason(step, earlier, flow, view)
     routing = [each for each in earlier if each.is_router_table and _OUTPORT.search(each.action_text)]
     outport = step.outport or (_OUTPORT.findall(routing[-1].action_text)[0] if routing else "")
     network = outport.partition("_")[2]
     if view.get(Key("Network", network)) is None:
-        return not_balanced(flow, view) or NOT_LEARNT
+        return not_balanced(flow, view, towards=outport.rpartition("_")[2]) or NOT_LEARNT
     address = (*(routed_via(routing[-1]) if routing else ()), flow.target)[0]
     owner = owner_in(network, address, view)
     port = view.spec(Port, owner.name) if owner is not None and owner.kind == "Port" else None
@@ -75,8 +82,10 @@ def _external_owners(address: str, view: InventoryView) -> list[Key]:
     return sorted(view.address_owners(Key("ExternalNetwork", external_of(address, view)), int(ip_address(address))))
 
 
-def not_balanced(flow: Flow, view: InventoryView) -> DropReason | None:
-    """Return why a packet still has the address of a load balancer, or None if it has not."""
+def not_balanced(flow: Flow, view: InventoryView, *, towards: str = "") -> DropReason | None:
+    """Return why a packet for the network `towards` still has the address of a load balancer, or None."""
+    if view.spec(ExternalNetwork, towards) and towards != external_of(flow.target, view):
+        return None  # it reaches the load balancer through upstream routers
     served, owners = listeners_at(flow.target, view), _external_owners(flow.target, view)
     if key := served.get(flow.protocol):
         return DropReason("no_target", f"{key} has no healthy target", f"see `ovenbird describe lb {key.name}`")

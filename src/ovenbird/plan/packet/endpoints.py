@@ -188,12 +188,12 @@ def route_to(address: str, router: Router) -> Route | None:
 def _forwarder(address: str, router: Declared, view: InventoryView) -> Key | None:
     """Return the port to which a router routes an address of a prefix behind a workload."""
     route = route_to(address, router.spec) if isinstance(router.spec, Router) else None
-    networks = [each.key for each in view.networks_of(router.name)]
+    networks = [each.key for each in view.networks_of(router.name)] if route else []
     return next(next_hop_ports((route,), networks, view), None) if route else None
 
 
 def _forwarders(address: str, view: InventoryView) -> list[Key]:
-    if _network_with(address, view):
+    if _network_with(address, view) or external_of(address, view):
         return []
     return sorted(filter(None, (_forwarder(address, router, view) for router in view.of_kind("Router").values())))
 

@@ -17,6 +17,7 @@ from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.route_snat import route_translation, source_translation
 from ovenbird.plan.northbound.gateway_router import transit_port_name
 from ovenbird.plan.northbound.pinning import target_address
+from ovenbird.plan.packet.drops import is_looping
 from ovenbird.plan.packet.endpoints import Endpoint, external_of, is_in, route_to
 from ovenbird.plan.packet.flow import Flow, bridged_floating_ip, flow_of
 from ovenbird.plan.packet.trace_output import Step
@@ -46,7 +47,7 @@ class Gaps:
 
     def continuations(self, steps: Sequence[Step]) -> list[Continuation]:
         """Return the ways in which the packet continues after these tables. It arrives if it does in one of them."""
-        if not steps:
+        if not steps or is_looping(steps):
             return []
         if bridged := list(self._bridged_to_floating_ip(steps)):
             return bridged

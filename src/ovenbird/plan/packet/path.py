@@ -95,7 +95,7 @@ def packet_path(steps: Sequence[Step], flow: Flow, places: Bindings, view: Inven
             if steps
             else DropReason("not_followed", "ovn-trace produced no output")
         )
-    if verdict is TraceResult.LEAVES and (why := not_balanced(entering[-1], view)):
+    if verdict is TraceResult.LEAVES and (why := not_balanced(entering[-1], view, towards=step.datapath)):
         verdict = TraceResult.DROPPED
     if verdict is TraceResult.ARRIVES and (port := _arrival(step)):
         hops.append(Hop(name=_port_name(port, view), binding=port))

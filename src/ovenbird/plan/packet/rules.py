@@ -33,10 +33,14 @@ def acl_drop_reason(step: Step, earlier: Sequence[Step], flow: Flow, view: Inven
     permitted = f"the port may {verb} {'; '.join(allowed) or 'nothing'}"
     ports = f", ports: [{flow.protocol.port}]" if flow.protocol.port else ""
     wanted = f"{{protocol: {flow.protocol.name}{ports}}}"
+    # A first `out` rule would restrict all ports of a group that has none.
+    fitting = (each for each in groups if (spec := view.spec(SecurityGroup, each)) and spec.restricts_outward)
+    chosen = "" if is_inward or len(groups) < 2 else next(fitting, "")
+    where = f"SecurityGroup/{chosen}" if chosen else "the group" if len(groups) < 2 else "one of the groups"
     return DropReason(
         "security_group",
         f"no rule of {named} allows Port/{port} to {verb} {flow.protocol} {peer}: {permitted}",
-        f"to allow it, add the rule {wanted} to `{direction}` of the group",
+        f"to allow it, add the rule {wanted} to `{direction}` of {where}",
     )
 
 
