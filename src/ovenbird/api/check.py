@@ -67,7 +67,10 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
     site = Site(view=service.store.inventory, capabilities=service.nb.capabilities)
     userspace = [node.name for node in service.store.nodes() if node.facts.datapath == Datapath.NETDEV.value]
     gateways = [host.name for host in service.cluster.hosts if Role.GATEWAY in host.roles and host.name in userspace]
-    limits = (*fragment_findings(site.view, userspace), *recirculation_findings(site.view, gateways))
+    limits = (
+        *fragment_findings(site.view, userspace),
+        *recirculation_findings(site.view, site.capabilities, gateways, set((topology.places or {}).values())),
+    )
     found = [
         {
             "severity": one.severity.value,

@@ -49,6 +49,11 @@ class Capabilities:
         return self.is_at_least("25.03")
 
     @property
+    def recirculates_nat_more_often(self) -> bool:
+        """Whether a distributed router's NAT alone can reach the userspace datapath's limit. Measured on 25.03."""
+        return self.is_at_least("25.03")
+
+    @property
     def needs_tag_request(self) -> bool:
         """Whether ovn-northd may clear a `tag` that has no `tag_request`. 26.03.2 does; 26.03.0 has the same schema."""
         return self.is_at_least("26.03")
