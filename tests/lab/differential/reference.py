@@ -110,12 +110,16 @@ class Reference:
             return set.intersection(*map(self.groups, spec["holders"]))
         return set(spec.get("security_groups", self.network(port).get("security_groups", ())))
 
+    def holder(self, port: str) -> str:
+        """Return the port whose workload has a port's address when it runs, or ""."""
+        spec = self.ports[port]
+        holders = (each for each in spec.get("holders", ()) if spec["address"] in self.site.guests[each].extra)
+        return next(holders, "") if "holders" in spec else port
+
     def workload(self, port: str) -> str:
         """Return the running workload that has a port's address, or ""."""
-        spec, guests = self.ports[port], self.site.guests
-        holders = [each for each in spec.get("holders", ()) if spec["address"] in guests[each].extra]
-        found = holders if "holders" in spec else [port]
-        return next((each for each in found if guests[each].state == "running"), "")
+        holder = self.holder(port)
+        return holder if holder and self.site.guests[holder].state == "running" else ""
 
     def route_behind_workload(self, router: str, address: str) -> Spec | None:
         routes = self.routers.get(router, {}).get("routes", ())
@@ -344,8 +348,7 @@ class Reference:
 
     def _deliver(self, port: str, packet: Packet) -> Outcome:
         path = ("virtual IP",) if "holders" in self.ports[port] else ()
-        workload = self.workload(port)
-        filtering = workload if path else port
+        workload, filtering = self.workload(port), self.holder(port)
         if filtering and self.groups(filtering):
             path += ("in rules",)
         if filtering and not self.allows(filtering, "in", packet):

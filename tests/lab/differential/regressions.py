@@ -7,6 +7,7 @@ from tests.lab.differential.sites import FAR, PARTNER, PUBLIC, PUBLIC6, Guest, O
 
 P1, P2, P3, P1_6 = "192.168.1.11", "192.168.2.12", "192.168.1.13", "2001:db8:1:0:5054:ff:fe00:11"
 FLOATING, BALANCER, VIRTUAL, BEHIND = "172.16.0.181", "172.16.0.191", "192.168.1.50", "10.67.1.1"
+DISTRIBUTED = {"network": "public", "port": "p3", "address": "172.16.0.182", "distributed": True}
 VLAN = {"physnet": "ext"}
 
 
@@ -69,17 +70,12 @@ REGRESSIONS = {
                 ("Router", "r2"): router(
                     2, "shared", external={"outgoing": [{"address": "172.16.0.22", "ports": ["p2"]}]}
                 ),
-                ("FloatingIP", "fip2"): {
-                    "network": "public",
-                    "port": "p3",
-                    "address": "172.16.0.182",
-                    "distributed": True,
-                },
+                ("FloatingIP", "fip2"): DISTRIBUTED,
             },
             net2={"router": "r2"},
             p3="never started",
         ),
-        [Packet("p2", P2, FLOATING, "tcp", 80), Packet(OUTSIDE, FAR[0], "172.16.0.182", "icmp")],
+        [Packet("p2", P2, FLOATING, "tcp", 80), Packet(OUTSIDE, FAR[0], DISTRIBUTED["address"], "icmp")],
     ),
     "traces pass gateway routers and hairpins": (
         site(
@@ -106,12 +102,15 @@ REGRESSIONS = {
             Packet("p2", P2, "192.168.2.1", "udp", 80),
         ],
     ),
-    "a bridged router does not translate the clients of its own floating IPs": (
+    "a bridged router's floating IPs are not for its own workloads": (
         site(
-            {("Router", "r1"): router(1, "active-standby", gateways={"redirect": "bridged"})},
+            {
+                ("Router", "r1"): router(1, "active-standby", gateways={"redirect": "bridged"}),
+                ("FloatingIP", "fip2"): DISTRIBUTED,
+            },
             net1=VLAN | {"vlan": 201},
             net2=VLAN | {"vlan": 202},
         ),
-        [Packet("p2", P2, FLOATING, "udp", 80)],
+        [Packet("p2", P2, FLOATING, "udp", 80), Packet("p2", P2, DISTRIBUTED["address"], "udp", 80)],
     ),
 }

@@ -22,6 +22,7 @@ nodes:
 PUBLIC = {"physnet": "ext", "cidr": "172.16.0.0/24", "gateway": "172.16.0.254", "pool": ["172.16.0.100-172.16.0.199"]}
 PUBLIC6 = {"cidr6": "2001:db8::/64", "gateway6": "2001:db8::fe"}
 PARTNER = {"physnet": "ext", "vlan": 101, "cidr": "10.101.0.0/24", "gateway": "10.101.0.1"}
+EXTERNAL_PREFIXES = (PUBLIC["cidr"], PUBLIC6["cidr6"], PARTNER["cidr"])
 FAR = ("198.51.100.7", "2001:db8:ffff::7")
 """Addresses behind the upstream router."""
 SPOOFED = "203.0.113.9"

@@ -17,9 +17,9 @@ import pytest
 from tests.lab.conftest import unique_name
 from tests.lab.differential.bench import Bench
 from tests.lab.differential.probes import generate, most_varied, situations
-from tests.lab.differential.reference import OUTSIDE, Outcome, Packet, Reference
+from tests.lab.differential.reference import OUTSIDE, Outcome, Packet, Reference, within
 from tests.lab.differential.regressions import REGRESSIONS
-from tests.lab.differential.sites import LAB_FILE, PINNED, SPOOFED, Site
+from tests.lab.differential.sites import EXTERNAL_PREFIXES, LAB_FILE, PINNED, SPOOFED, Site
 from tests.lab.differential.wire import Seen, Wire
 from tests.waiting import eventually_sync
 
@@ -133,8 +133,10 @@ def check_packets(bench: Bench, wire: Wire, model: Reference, packets: list[Pack
 def is_recirculation_limit(bench: Bench, wire: Wire, model: Reference, seen: Seen) -> bool:
     """Whether a loss is the documented limit of the userspace datapath, by its own counter. Each one is printed."""
     features = {feature for each in model.outcomes(seen.packet) for feature in each.path}
-    is_on_gateway = seen.packet.sender != OUTSIDE and model.site.guests[seen.packet.sender].host == "g1"
-    is_long = features & set(PINNED) or (is_on_gateway and any("to " in feature for feature in features))
+    if seen.packet.sender == OUTSIDE or not any(within(seen.packet.target, each) for each in EXTERNAL_PREFIXES):
+        return False
+    modes = {spec["gateways"]["mode"] for spec in model.routers.values() if "gateways" in spec}
+    is_long = modes & set(PINNED) or model.site.guests[seen.packet.sender].host == "g1"
     if seen.is_answered or not is_long:
         return False
     before = bench.recirculation_drops()
