@@ -10,8 +10,8 @@ from tests.lab.differential.reference import OUTSIDE, Packet, Reference, within
 from tests.lab.differential.sites import FAR, SERVICE_PORTS, SPOOFED, Site, sites
 
 Situation = tuple[object, ...]
-SAMPLED = 7
-"""Every seventh packet is enough to compare sites."""
+SAMPLED = 3
+"""Every third packet is enough to compare sites."""
 SERVICES = (("icmp", 0), *itertools.product(("tcp", "udp"), SERVICE_PORTS))
 
 

@@ -133,12 +133,13 @@ class Reference:
         own, route = self.addresses(port) + held, self.route_behind_workload(self.router(port), address)
         return not self.ports[port].get("port_security", True) or address in own or bool(route and route["via"] in own)
 
-    def allows(self, port: str, direction: str, packet: Packet) -> bool:
+    def allows(self, port: str, direction: str, packet: Packet, *, by_groups: bool = True) -> bool:
         written = [self.site.objects["SecurityGroup", name].get(direction) for name in self.groups(port)]
         if not written or (direction == "out" and not any(written)):
             return True
         side, peer = ("from", packet.source) if direction == "in" else ("to", packet.target)
         rules = [rule for each in written if isinstance(each, list) for rule in each]
+        rules = [rule for rule in rules if by_groups or f"{side}_groups" not in rule]
         return any(_matches_service(rule, packet) and self._matches_peer(rule, side, peer) for rule in rules)
 
     def _matches_peer(self, rule: Spec, side: str, peer: str) -> bool:
@@ -355,6 +356,8 @@ class Reference:
             return Outcome(reason="security_group", is_unattached=not workload, path=path)
         if not workload:
             return Outcome(reason="not_attached", path=path)
+        if not self.allows(workload, "in", packet, by_groups=False):
+            path += ("group as peer",)
         is_answered = packet.protocol != "udp" or self.site.guests[workload].is_serving
         return replace(_to_upstream(packet), receiver=workload, is_answered=is_answered, path=path)
 

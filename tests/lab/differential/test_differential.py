@@ -32,7 +32,7 @@ pytestmark = pytest.mark.lab
 
 SEED = int(os.environ.get("OVENBIRD_SEED", "1"))
 SITES = int(os.environ.get("OVENBIRD_SITES", "0"))
-CI_SITES, CI_CANDIDATES = 6, 30
+CI_SITES, CI_CANDIDATES = 6, 100
 PACKETS_PER_SITUATION, TRACES_PER_SITE = 3, 30
 COPIES = 3
 """Connections per packet and round, because load balancers and ECMP choose for each connection."""
