@@ -170,7 +170,9 @@ class Reference:
         network, router = self.network(sender), self.router(sender)
         is_local = within(packet.target, network.get(f"cidr{packet.suffix}"))
         bridged, is_distributed = self._bridged_floating_ips(packet)
-        if bridged and bridged.get("distributed") and not is_distributed:
+        is_internal_name = packet.query in self.names(self.ports[sender]["network"])
+        is_lost = bridged and bridged.get("distributed") and not bridged.get("stateless") and not is_distributed
+        if is_lost and not is_internal_name:
             yield Outcome(reason="no_way_in", path=("bridged",))
         elif is_local and not self.owner(packet.target) and packet.target not in self.gateway_addresses(network):
             yield Outcome(reason="unknown_address")
@@ -180,7 +182,7 @@ class Reference:
             yield Outcome(reason="port_security")
         elif not self.allows(sender, "out", packet):
             yield Outcome(reason="security_group", path=("out rules",))
-        elif packet.query in self.names(self.ports[sender]["network"]):
+        elif is_internal_name:
             yield Outcome(receiver="DNS", is_answered=True, path=("internal DNS",))
         elif is_local and self.owner(packet.target):
             yield self._deliver(self.owner(packet.target), packet)
@@ -359,7 +361,17 @@ class Reference:
         if not self.allows(workload, "in", packet, by_groups=False):
             path += ("group as peer",)
         is_answered = packet.protocol != "udp" or self.site.guests[workload].is_serving
-        return replace(_to_upstream(packet), receiver=workload, is_answered=is_answered, path=path)
+        outcome = replace(_to_upstream(packet), receiver=workload, is_answered=is_answered, path=path)
+        return replace(outcome, is_answered=None) if self._looks_like_hairpin(port, packet) else outcome
+
+    def _looks_like_hairpin(self, port: str, packet: Packet) -> bool:
+        """Whether SNAT gave a packet the address of a load balancer with the same target: a documented limit."""
+        return any(
+            (packet.source, packet.protocol) == (spec["address"], spec["protocol"])
+            and (port, packet.port) == (each["port"], each.get("target_port", spec["ports"][0]["port"]))
+            for spec in self.balancers
+            for each in spec["ports"][0]["targets"]
+        )
 
 
 def _matches_service(rule: Spec, packet: Packet) -> bool:

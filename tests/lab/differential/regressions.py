@@ -107,10 +107,11 @@ REGRESSIONS = {
             {
                 ("Router", "r1"): router(1, "active-standby", gateways={"redirect": "bridged"}),
                 ("FloatingIP", "fip2"): DISTRIBUTED,
+                ("FloatingIP", "fip3"): DISTRIBUTED | {"port": "p2", "address": "172.16.0.183", "stateless": True},
             },
             net1=VLAN | {"vlan": 201},
             net2=VLAN | {"vlan": 202},
         ),
-        [Packet("p2", P2, FLOATING, "udp", 80), Packet("p2", P2, DISTRIBUTED["address"], "udp", 80)],
+        [Packet("p1", P1, each, "udp", 80) for each in (FLOATING, DISTRIBUTED["address"], "172.16.0.183")],
     ),
 }
