@@ -171,10 +171,10 @@ class Reference:
         is_local = within(packet.target, network.get(f"cidr{packet.suffix}"))
         bridged, is_distributed = self._bridged_floating_ips(packet)
         is_internal_name = packet.query in self.names(self.ports[sender]["network"])
-        is_lost = bridged and bridged.get("distributed") and not bridged.get("stateless") and not is_distributed
-        if is_lost and not is_internal_name:
+        if bridged and bridged.get("distributed") and not is_distributed and not is_internal_name:
+            # The connection fails. Whether its first packet arrives depends on the hosts of the two workloads.
             yield Outcome(reason="no_way_in", path=("bridged",))
-        elif is_local and not self.owner(packet.target) and packet.target not in self.gateway_addresses(network):
+        if is_local and not self.owner(packet.target) and packet.target not in self.gateway_addresses(network):
             yield Outcome(reason="unknown_address")
         elif not is_local and not router:
             yield Outcome(reason="no_router")

@@ -158,9 +158,9 @@ def bridged_floating_ip(port: str, source: str, target: Endpoint, view: Inventor
 
 def _lost_at_gateway(port: Declared, source: str, target: Endpoint, view: InventoryView) -> DropReason | None:
     floating = bridged_floating_ip(port.name, source, target, view)
-    if floating is None or not floating.distributed or floating.stateless:
+    if floating is None or not floating.distributed:
         return None
-    message = f"with redirect 'bridged', the router's own workloads cannot reach the distributed {target.key}"
+    message = f"with redirect 'bridged', the router's own workloads cannot connect to the distributed {target.key}"
     return DropReason("no_way_in", message, f"use the internal address of Port/{floating.port}")
 
 
