@@ -17,10 +17,12 @@ from tests.controller_bench import CLUSTER, Databases, databases, documents, net
 from tests.raft_cluster import run
 from tests.waiting import eventually
 
+from ovenbird.controller.declared.records import CLUSTER_UUID
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.events import APPLY_OUTCOME_RESOLVED, STORE_READY, Events
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Refused, Timeout, Unavailable, UserError
+from ovenbird.model.identity import as_uuid
 from ovenbird.model.objects import Key
 from ovenbird.ovsdb import Client, ConnectionLost, Replica, Result, Transaction
 
@@ -181,6 +183,28 @@ async def test_concurrent_stores_create_one_cluster_row(dbs: Databases) -> None:
         stores = [await stack.enter_async_context(store_of(dbs, f"c{n}")) for n in range(4)]
         await asyncio.gather(*(each.ready(10) for each in stores))
         assert {each.state.cluster for each in stores} == {stores[0].state.cluster}
+        (uuid,) = {each.state.cluster_uuid for each in stores}
+        assert as_uuid(uuid)
+
+
+async def test_cluster_of_an_older_version_gets_one_uuid(dbs: Databases) -> None:
+    async with Client(Database.OVENBIRD.value, dbs.remotes[Database.OVENBIRD]) as client:
+        await client.wait_connected(timeout_s=10)
+        txn = Transaction()
+        txn.insert("Cluster", {"name": CLUSTER.name}, uuid=CLUSTER_UUID)
+        await client.transact(txn, timeout_s=10)
+    async with contextlib.AsyncExitStack() as stack:
+        stores = [await stack.enter_async_context(store_of(dbs, f"c{n}")) for n in range(3)]
+        await eventually(lambda: all(each.state.cluster_uuid for each in stores), within_s=20)
+        assert len({each.state.cluster_uuid for each in stores}) == 1
+        assert stores[0].revision == 0
+
+
+async def test_recreated_database_gets_the_uuid_that_the_host_has_cached(dbs: Databases) -> None:
+    cluster = replace(CLUSTER, uuid="0c1d5f0e-8f5a-4a57-9d43-6c3a1b2e7f10")
+    async with Store(cluster, Events("c1"), remotes=dbs.remotes[Database.OVENBIRD]) as found:
+        await found.ready(10)
+        assert found.state.cluster_uuid == cluster.uuid
 
 
 @pytest.mark.timeout(60)

@@ -29,6 +29,7 @@ from ovenbird.pki.key_files import delete_ca_key, write_secret
 from ovenbird.pki.renewal import fetch_membership
 from ovenbird.plan.declared.rows import row_uuid
 from ovenbird.process import daemon
+from ovenbird.process.cluster_uuid import read_cluster_uuid
 from ovenbird.process.keys import tls_of
 
 CONFIG_CHANGED = "description.changed"
@@ -65,7 +66,7 @@ def read_cluster_config(layout: Layout, given: Path | None = None) -> ClusterFil
         hint = "run the command with sudo" if isinstance(error, PermissionError) else ""
         raise UserError(message, subject=str(path), hint=hint) from error
     found = parse_cluster(text, file=str(path))
-    cluster = replace(found.cluster, declared=declared)
+    cluster = replace(found.cluster, declared=declared, uuid=read_cluster_uuid(layout))
     return replace(
         found, cluster=replace(cluster, access=read_access(layout)) if cluster.has_host_identities else cluster
     )

@@ -6,6 +6,7 @@ import asyncio
 import logging
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
@@ -16,9 +17,11 @@ from ovenbird.host.workload.flow_counter import FlowCounter
 from ovenbird.host.workload.request_handler import RequestHandler
 from ovenbird.model import echoes, flow_counts, log_requests
 from ovenbird.model.facts import HostFacts
+from ovenbird.model.identity import UUID_MARK, as_uuid
 from ovenbird.model.layout import Layout
 from ovenbird.model.pause import current_pause
 from ovenbird.ovsdb import Client, Replica
+from ovenbird.process.cluster_uuid import store_cluster_uuid
 from ovenbird.process.repair_pause import repair_pause
 
 PAUSED = "agent.paused"
@@ -41,6 +44,7 @@ class ClusterRequests:
     ) -> None:
         """Keep `marks` in sync with the database, and set `news` when a response is ready."""
         self._client = client
+        self._layout = layout
         self._marks = marks
         self._echoing = EchoSender(node, chassis, layout) if chassis is not None else None
         self._counting = FlowCounter(chassis, layout) if chassis is not None else None
@@ -70,6 +74,9 @@ class ClusterRequests:
                 self._marks.clear()
                 self._marks.update(next((row["marks"] for row in replica.table("Cluster").values()), {}))
                 _apply_pause(self._marks)
+                if uuid := as_uuid(self._marks.get(UUID_MARK, "")):
+                    with suppress(OSError):  # a full disk must not stop the requests; the next change retries
+                        store_cluster_uuid(self._layout, uuid)
                 for mark, each in handlers.items():
                     await each.handle(self._marks.get(mark, ""))
 

@@ -170,6 +170,7 @@ class StatusReporter:
         }
         snapshot = Snapshot(
             cluster=service.cluster.name,
+            cluster_uuid=service.store.state.cluster_uuid or service.cluster.uuid,
             observer=service.node,
             at_s=now_s,
             hosts=service.cluster.hosts,

@@ -10,12 +10,14 @@ import subprocess
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
+from uuid import uuid4
 
 from ovenbird.install.enable_tls import uses_cluster_file
 from ovenbird.install.this_host import ThisHost, host_problems
 from ovenbird.model.cluster import KEY_FILES, Access, Cluster, Host, Role
 from ovenbird.model.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.errors import Problem, Refused, UserError
+from ovenbird.model.identity import as_uuid
 from ovenbird.model.layout import Layout
 from ovenbird.model.preflight import preflight_error
 from ovenbird.pki.ca import CertificateAuthority, new_key, request
@@ -28,6 +30,7 @@ from ovenbird.pki.key_files import (
     write_secret,
 )
 from ovenbird.pki.renewal import create_first_keys
+from ovenbird.process.cluster_uuid import read_cluster_uuid, store_cluster_uuid
 
 _HEADERS_BYTES = 28
 """The IPv4 and ICMP headers of a ping."""
@@ -50,7 +53,7 @@ def known_cluster(layout: Layout) -> Cluster | None:
         raise UserError(
             f"reading {layout.cached_cluster_file} requires root", hint="run the command with sudo"
         ) from None
-    return parse_cluster(text, str(layout.cached_cluster_file)).cluster
+    return replace(parse_cluster(text, str(layout.cached_cluster_file)).cluster, uuid=read_cluster_uuid(layout))
 
 
 def first_cluster(
@@ -81,6 +84,7 @@ def create_cluster(cluster: Cluster, layout: Layout, authority: CertificateAutho
     create_first_keys(cluster.name, own, layout.keys, authority)
     write_public(layout.node_file, f"{own.name}\n")
     write_public(layout.bootstrap_flag, "")
+    store_cluster_uuid(layout, str(uuid4()))
     if not cluster.is_active_backup:
         write_public(layout.access_file, f"{Access.BY_ROLE.value}\n")
     write_secret(layout.cached_cluster_file, render_cluster(cluster))
@@ -129,6 +133,7 @@ def join_cluster(
     write_public(layout.node_file, f"{host.name}\n")
     cluster = parse_cluster(answer["description"]).cluster
     write_public(layout.access_file, f"{answer.get('access', Access.SHARED.value)}\n")
+    store_cluster_uuid(layout, as_uuid(answer.get("cluster_uuid", "")))
     write_secret(layout.cached_cluster_file, answer["description"])
     return cluster
 

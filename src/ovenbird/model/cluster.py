@@ -206,6 +206,8 @@ class Cluster:
     """
     access: Access = field(default=Access.SHARED, compare=False)
     """The access mode as last seen by this host. It is not a declared setting."""
+    uuid: str = field(default="", compare=False)
+    """The cluster's UUID as this host knew it when it read the configuration, or "". It is not a declared setting."""
     databases: str = "raft"
     """"raft", or "active-backup": Pacemaker selects one active host, and the others replicate from it."""
     address: str = ""

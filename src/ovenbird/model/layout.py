@@ -30,6 +30,11 @@ class Layout:
         return self.state_dir / "cluster.yaml"
 
     @property
+    def cluster_uuid_file(self) -> Path:
+        """The host's cached copy of its cluster's UUID."""
+        return self.state_dir / "cluster.uuid"
+
+    @property
     def access_file(self) -> Path:
         """The host's cached copy of the database access mode (`model.cluster.Access`)."""
         return self.state_dir / "access"

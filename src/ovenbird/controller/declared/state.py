@@ -32,6 +32,7 @@ from ovenbird.controller.declared.records import (
     read_node,
     read_preferred_gateway,
 )
+from ovenbird.model.identity import UUID_MARK
 from ovenbird.model.objects import Declared, Key
 from ovenbird.plan.declared.inventory import Inventory
 
@@ -102,6 +103,11 @@ class DeclaredState:
     def marks(self) -> Mapping[str, str]:
         """The content of `Cluster.marks`. Empty if the schema is too old to have that column."""
         return (self.cluster.marks or {}) if self.cluster else {}
+
+    @property
+    def cluster_uuid(self) -> str:
+        """The cluster's UUID, or "" until a cluster created by an older version has been given one."""
+        return self.marks.get(UUID_MARK, "")
 
     def expect(self, writing: Mapping[Key, tuple[Declared, Mapping[str, Any]]], batches: Iterable[Batch] = ()) -> None:
         """Register the objects and rows being written, so that they need no parsing when the server sends them back."""

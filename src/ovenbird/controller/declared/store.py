@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from types import TracebackType
 from typing import Any, TypeVar
+from uuid import uuid4
 
 from ovenbird.controller.declared import event_log, proposals
 from ovenbird.controller.declared.proposals import ApplyOutcome, Guard
@@ -31,6 +32,7 @@ from ovenbird.controller.waiting import POLL_S, ChangeNotifier
 from ovenbird.model.cluster import Access, Cluster, Database
 from ovenbird.model.documents import Document
 from ovenbird.model.errors import OvenbirdError, Refused, Unavailable
+from ovenbird.model.identity import UUID_MARK
 from ovenbird.model.objects import Key
 from ovenbird.model.pause import current_pause
 from ovenbird.ovsdb import Backoff, Client, OvsdbError, Replica, Transaction
@@ -382,11 +384,33 @@ class Store:
             with contextlib.suppress(OvsdbError):
                 await self._replica.ready(timeout_s=INIT_TIMEOUT_S)
                 if not self._replica.table("Cluster"):
+                    self._add_uuid(txn)
                     await self.client.transact(txn, timeout_s=INIT_TIMEOUT_S)
             # Wait on the loop's own exit condition: a loop that never waits would block the whole process.
             with contextlib.suppress(TimeoutError):
                 await self.wait_for(is_there, timeout_s=POLL_S)
         self.events.emit(STORE_READY, cluster=self.cluster.name)
+        await self._assign_missing_uuid()
+
+    async def _assign_missing_uuid(self) -> None:
+        """Give a UUID to a cluster that an older version created, as soon as its schema can store one."""
+        while not self.state.cluster_uuid:
+            txn = Transaction(f"assign a UUID to cluster {self.cluster.name}")
+            if self.synced and self._add_uuid(txn):
+                with contextlib.suppress(OvsdbError):
+                    await self.client.transact(txn, timeout_s=INIT_TIMEOUT_S)
+            with contextlib.suppress(TimeoutError):
+                await self.wait_for(lambda: bool(self.state.cluster_uuid), timeout_s=INIT_TIMEOUT_S)
+
+    def _add_uuid(self, txn: Transaction) -> bool:
+        """Add an operation that sets the UUID unless there is one. Return False if the schema cannot store it.
+
+        Hosts that recreate lost databases keep their keys, so they remain the cluster whose UUID they have cached.
+        """
+        if not self._replica.has("Cluster", "marks"):
+            return False
+        txn.mutate("Cluster", "marks", "insert", {UUID_MARK: self.cluster.uuid or str(uuid4())}, uuid=CLUSTER_UUID)
+        return True
 
     def _unavailable(self, waited_s: float) -> Unavailable:
         state = self.client.state

@@ -281,6 +281,7 @@ class Snapshot:
     """The observed state of the whole cluster."""
 
     cluster: str
+    cluster_uuid: str = ""
     observer: str
     """The central host that took the snapshot."""
     at_s: float
