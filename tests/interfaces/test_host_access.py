@@ -21,6 +21,7 @@ from tests.waiting import eventually_sync
 from ovenbird.api import boundary
 from ovenbird.api.hosts import limits
 from ovenbird.api.rate_limit import RateLimiter
+from ovenbird.api.schemas import joining
 from ovenbird.controller.declared import joins
 from ovenbird.model.cluster import JOIN_PORT, Cluster
 from ovenbird.model.layout import Layout
@@ -39,14 +40,26 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         yield running
 
 
+def certificate_request(host: NewHost, token: Token) -> dict[str, Any]:
+    return {"host": host.name, "secret": token.secret, "request": request(new_key(), host.name)}
+
+
 def join_request(host: NewHost, token: Token, *roles: str) -> dict[str, Any]:
     """Return the body that `join` sends, to test the server's checks without the client's."""
-    settings = {"address": host.address, "roles": roles}
-    return {"host": host.name, "secret": token.secret, "request": request(new_key(), host.name), "settings": settings}
+    return {**certificate_request(host, token), "settings": {"address": host.address, "roles": roles}}
 
 
 def witness_request(token: Token) -> dict[str, Any]:
     return {"host": token.host, "secret": token.secret, "address": "10.0.1.1", "authority": "a certificate"}
+
+
+def requests_by_path(host: NewHost, token: Token) -> dict[str, dict[str, Any]]:
+    return {
+        "/v1/join": join_request(host, token),
+        "/v1/certificate": certificate_request(host, token),
+        "/v1/witness": witness_request(token),
+        "/v1/leave": {},
+    }
 
 
 def expire(site: Site, host: str) -> None:
@@ -71,7 +84,8 @@ def test_a_token_serves_only_its_purpose(site: Site) -> None:
     assert site.roles(host.name) is None
     central = site.new_host("c1")
     assert (
-        refusal(site.post, "/v1/certificate", join_request(central, site.token("c1", witness=True))) == "token_purpose"
+        refusal(site.post, "/v1/certificate", certificate_request(central, site.token("c1", witness=True)))
+        == "token_purpose"
     )
 
 
@@ -82,7 +96,7 @@ def test_token_with_roles_grants_exactly_those_roles(site: Site) -> None:
     assert site.post("/v1/join", join_request(host, token))["authority_key"] == ""
     assert site.roles(host.name) == ["compute"], "the second host would otherwise be central"
     central = site.new_host("c1")
-    assert refusal(site.post, "/v1/certificate", join_request(central, site.token("c1", roles=["compute"]))) == (
+    assert refusal(site.post, "/v1/certificate", certificate_request(central, site.token("c1", roles=["compute"]))) == (
         "token_roles"
     )
     for wrong in ({"roles": ["centrl"]}, {"roles": ["compute"], "witness": True}):
@@ -269,11 +283,11 @@ def test_requests_are_small_and_names_are_checked_before_logging(
 ) -> None:
     host = site.new_host()
     token = replace(site.token(host.name), secret="wrong\ud800")
-    body = join_request(host, token) | witness_request(token)
+    body = requests_by_path(host, token)[path]
     monkeypatch.setattr(boundary, "MAX_LARGE_REQUESTS", 0)  # a request for a large-body slot would get 503
     monkeypatch.setattr(RateLimiter, "try_acquire", lambda *_: True)  # every refusal is logged
-    for size in (limits.MAX_BODY_BYTES, 2 * boundary.LARGE_BODY_BYTES):
-        assert send(site, path, {**body, "padding": "x" * size}) == (400, "bad_request")
+    for size in (joining.MAX_BODY_BYTES, 2 * boundary.LARGE_BODY_BYTES):
+        assert send(site, path, {**body, "extensions": {"padding": "x" * size}}) == (400, "bad_request")
     for name in ("x" * 50_000, "h1\nforged line"):
         assert send(site, path, {**body, "host": name}) == (400, "bad_request")
     assert send(site, path, body) == (409, "token_unknown")
@@ -290,9 +304,8 @@ def test_requests_and_log_lines_are_rate_limited_per_address(
     with joinable(tmp_path) as site:
         host = site.new_host()
         token = replace(site.token(host.name), secret="wrong")
-        body = join_request(host, token) | witness_request(token)
-        paths = ("/v1/join", "/v1/certificate", "/v1/witness", "/v1/leave")
-        assert [send(site, path, body)[0] for path in 3 * paths] == 8 * [409] + 4 * [429]
+        requests = list(requests_by_path(host, token).items())
+        assert [send(site, path, body)[0] for path, body in 3 * requests] == 8 * [409] + 4 * [429]
     assert [record.msg for record in caplog.records].count(limits.HOST_NOT_CERTIFIED) == limits.LOG_BURST
 
 

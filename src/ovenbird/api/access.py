@@ -11,9 +11,8 @@ from typing import Any
 
 from starlette.requests import Request
 
-from ovenbird.api import bodies
-from ovenbird.api.boundary import field, json_body
 from ovenbird.api.calls import Call, Permission
+from ovenbird.api.schemas.access import Grant
 from ovenbird.controller.declared import access
 from ovenbird.controller.declared.event_log import current_requester
 from ovenbird.controller.declared.records import AccessRecord
@@ -30,7 +29,6 @@ from ovenbird.pki.token import hash_secret, new_secret
 READ_S = 10.0
 READY_S = 4.0
 DAY_S = 24 * 3600
-DEFAULT_VALIDITY_S = 90 * DAY_S
 MAX_VALIDITY_S = 366 * DAY_S
 _NAME = re.compile(NAME_PATTERN)
 
@@ -47,11 +45,9 @@ class AccessHandlers:
         await self._ready()
         return {"access": [_access_json(each) for _, each in sorted(self._store.state.access.items())]}
 
-    async def add(self, request: Request) -> Any:
+    async def add(self, request: Request, body: Grant) -> Any:
         """Grant a user access and return the login token, which cannot be retrieved again."""
-        body = await json_body(request)
-        name, role = field(body, "name", str), field(body, "role", str)
-        valid_s = field(body, "valid_s", int, default=DEFAULT_VALIDITY_S)
+        name, role, valid_s = body.name, body.role, body.valid_s
         if not _NAME.fullmatch(name):
             raise UserError(f"{name!r} is not a valid name", subject=name, hint=name_hint(name))
         if role not in {each.value for each in Role}:
@@ -117,7 +113,7 @@ def access_calls(service: ControllerService) -> list[Call]:
     handlers = AccessHandlers(service)
     return [
         Call("/v1/access", handlers.list_users, Permission.READ, timeout_s=READ_S),
-        Call("/v1/access", handlers.add, Permission.CENTRAL, timeout_s=READ_S, method="POST", takes=bodies.Give),
+        Call("/v1/access", handlers.add, Permission.CENTRAL, timeout_s=READ_S, method="POST"),
         Call("/v1/access/{name}", handlers.remove, Permission.CENTRAL, timeout_s=READ_S, method="DELETE"),
         Call("/v1/context", handlers.context, Permission.READ, timeout_s=READ_S),
     ]

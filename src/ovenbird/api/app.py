@@ -14,10 +14,9 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from ovenbird.api import bodies
 from ovenbird.api.access import access_calls
 from ovenbird.api.audit import audit_json
-from ovenbird.api.boundary import BAD_REQUEST, field, json_body, on_http_exception
+from ovenbird.api.boundary import on_http_exception
 from ovenbird.api.calls import Call, Permission
 from ovenbird.api.check import check_json
 from ovenbird.api.connections import USER
@@ -33,13 +32,17 @@ from ovenbird.api.hosts.maintenance import maintenance_routes
 from ovenbird.api.hosts.rotation import certificate_routes
 from ovenbird.api.loss import loss_json
 from ovenbird.api.monitors import Monitors, monitor_routes
-from ovenbird.api.objects import describe_object, keys_of, list_response, of_kind, outcome_json, parse_files
+from ovenbird.api.objects import describe_object, list_response, of_kind, outcome_json, parse_files
 from ovenbird.api.openapi import openapi_document as described_calls
 from ovenbird.api.pausing import pause_calls, refuse_paused, refuse_waiting
 from ovenbird.api.ports import attachments_json, guests_json, where_bound
 from ovenbird.api.restoring import check_cluster, restore, state_from_rows
 from ovenbird.api.rule_counts import CALL_S as COUNTS_S
 from ovenbird.api.rule_counts import RuleCounts
+from ovenbird.api.schemas.base import DryRunOnly
+from ovenbird.api.schemas.gateways import Drain, HistoryFilter, Move, Undrain
+from ovenbird.api.schemas.objects import Apply, Delete, ObjectFilter, Restore, Wait
+from ovenbird.api.schemas.workloads import Attach
 from ovenbird.api.trace import CALL_S, Tracer
 from ovenbird.api.upgrade import upgrade_calls
 from ovenbird.api.web_ui import WebUi, web_ui_calls
@@ -60,7 +63,6 @@ WRITE_S = 110.0
 AUDIT_S = 60.0
 READY_S = 4.0
 """How long a request waits for the Ovenbird database; long enough for one or two elections."""
-MAX_WAIT_S = 3600.0
 
 
 class Api:
@@ -74,12 +76,10 @@ class Api:
         self._gateways = GatewayOperations(service)
         self._hosts = Hosts(service, monitors.reporter.layout)
 
-    async def apply(self, request: Request) -> Any:
+    async def apply(self, request: Request, body: Apply) -> Any:
         """Create or update objects."""
-        body = await json_body(request)
-        files = field(body, "documents", list)
-        dry_run, force = _flag(body, "dry_run"), _flag(body, "force")
-        documents = await asyncio.to_thread(parse_files, files)
+        dry_run, force = body.dry_run, body.force
+        documents = await asyncio.to_thread(parse_files, body.documents)
         quorum_warnings = await self._hosts.check_roles(documents)
         interfaces = None if force else reported_interfaces(self._service)
         apply = partial(self._store.apply, documents, dry_run=dry_run, interfaces=interfaces)
@@ -92,35 +92,28 @@ class Api:
         warnings = (*outcome.warnings, *quorum_warnings, *tracking.found())
         return await asyncio.to_thread(outcome_json, replace(outcome, warnings=warnings))
 
-    async def restore(self, request: Request) -> Any:
+    async def restore(self, request: Request, body: Restore) -> Any:
         """Restore the objects in a backup."""
-        body = await json_body(request)
-        backup_state = await asyncio.to_thread(state_from_rows, field(body, "rows", dict))
-        dry_run = field(body, "dry_run", bool, default=False)
-        if not dry_run:
+        backup_state = await asyncio.to_thread(state_from_rows, dict(body.rows))
+        if not body.dry_run:
             await self._store.ready(READ_S)
-            check_cluster(self._store, field(body, "cluster", str, default=""))
-        outcome = await restore(self._service, backup_state, dry_run=dry_run, force=_flag(body, "force"))
+            check_cluster(self._store, body.cluster)
+        outcome = await restore(self._service, backup_state, dry_run=body.dry_run, force=body.force)
         return await asyncio.to_thread(outcome_json, outcome)
 
-    async def delete(self, request: Request) -> Any:
+    async def delete(self, request: Request, body: Delete) -> Any:
         """Delete objects."""
-        body = await json_body(request)
-        dry_run, force = _flag(body, "dry_run"), _flag(body, "force")
-        if "documents" in body:
-            keys = [each.key for each in await asyncio.to_thread(parse_files, field(body, "documents", list))]
-        else:
-            keys = keys_of(field(body, "objects", list))
+        documents = await asyncio.to_thread(parse_files, body.documents)
+        keys = [Key(each.kind, each.name) for each in body.objects] + [each.key for each in documents]
         outcome = await guarded(
-            self._service, lambda guard: self._store.delete(keys, dry_run=dry_run, guard=guard), force=force
+            self._service, lambda guard: self._store.delete(keys, dry_run=body.dry_run, guard=guard), force=body.force
         )
         return await asyncio.to_thread(outcome_json, outcome)
 
-    async def objects(self, request: Request) -> Any:
+    async def objects(self, request: Request, query: ObjectFilter) -> Any:
         """List the declared objects."""
-        kind = request.query_params.get("kind", "")
         # Omit hosts unless they are requested, so that the listing can be applied to any cluster.
-        kinds = [_kind(kind)] if kind else [each for each in KINDS if each not in HOST_KINDS]
+        kinds = [_kind(query.kind)] if query.kind else [each for each in KINDS if each not in HOST_KINDS]
         await self._store.ready(READY_S)
         found = [list(of_kind(self._service, each).values()) for each in kinds]
         # Rendering 60,000 ports takes 1.6 s. A controller that is blocked for that long would be considered dead.
@@ -133,17 +126,12 @@ class Api:
         found = describe_object(self._service, key)
         return {**found, **(await where_bound(self._service, key.name))} if key.kind == "Port" else found
 
-    async def wait(self, request: Request) -> Any:
+    async def wait(self, request: Request, body: Wait) -> Any:
         """Wait until a revision is realised."""
-        body = await json_body(request)
-        timeout_s = float(field(body, "timeout_s", int, float, default=30.0))
-        if not 0 <= timeout_s <= MAX_WAIT_S:
-            raise UserError(f'"timeout_s" must be between 0 and {MAX_WAIT_S:g}', code=BAD_REQUEST)
-        revision = field(body, "revision", int, default=None)
         # A partitioned host would wait for a revision that is already realised. Fail, so the client tries another.
         await self._store.ready(READY_S)
-        refuse_waiting(self._service, revision)
-        return (await self._service.realisation.wait(revision, timeout_s)).to_json()
+        refuse_waiting(self._service, body.revision)
+        return (await self._service.realisation.wait(body.revision, body.timeout_s)).to_json()
 
     async def audit(self, request: Request) -> Any:
         """Return the changes that a full audit would make to NB. Only the active controller serves this."""
@@ -174,14 +162,13 @@ class Api:
         await self._store.ready(READY_S)
         return {"guests": guests_json(self._service)}
 
-    async def attach(self, request: Request) -> Any:
+    async def attach(self, request: Request, body: Attach) -> Any:
         """Attach a port on a host."""
-        body = await json_body(request)
-        port, node, spec = field(body, "port", str), field(body, "node", str), field(body, "spec", dict, default={})
-        if not _flag(body, "force"):
+        if not body.force:
             await self._store.ready(READY_S)
-            await require_no_guest(self._service, port, node)
-        return (await self._store.attach(port, node, spec)).to_json()
+            await require_no_guest(self._service, body.port, body.node)
+        spec = body.spec.model_dump(exclude_unset=True)  # a repeated request must equal the stored one
+        return (await self._store.attach(body.port, body.node, spec)).to_json()
 
     async def detach(self, request: Request) -> Any:
         """Detach a port."""
@@ -192,38 +179,32 @@ class Api:
         """List the gateways, and the routers that are active on them."""
         return (await self._gateways.view()).to_json() | foreign_routers(self._service.running.now())
 
-    async def drain(self, request: Request) -> Any:
+    async def drain(self, request: Request, body: Drain) -> Any:
         """Move all routers off a gateway."""
         refuse_paused(self._service)
-        body = await json_body(request)
-        node = field(body, "node", str)
-        outcome = await self._gateways.drain(node, force=_flag(body, "force"), **_dry_run_option(body))
-        return outcome.to_json() | foreign_routers(self._service.running.now(), node)
+        outcome = await self._gateways.drain(body.node, force=body.force, dry_run=body.dry_run)
+        return outcome.to_json() | foreign_routers(self._service.running.now(), body.node)
 
-    async def undrain(self, request: Request) -> Any:
+    async def undrain(self, request: Request, body: Undrain) -> Any:
         """Return a drained gateway to service."""
         refuse_paused(self._service)
-        body = await json_body(request)
-        return (await self._gateways.undrain(field(body, "node", str), **_dry_run_option(body))).to_json()
+        return (await self._gateways.undrain(body.node, dry_run=body.dry_run)).to_json()
 
-    async def move(self, request: Request) -> Any:
+    async def move(self, request: Request, body: Move) -> Any:
         """Set a router's preferred gateway and move the router there."""
         refuse_paused(self._service)
-        body = await json_body(request)
-        router, to = field(body, "router", str), field(body, "to", str)
-        return (await self._gateways.move(router, to, force=_flag(body, "force"), **_dry_run_option(body))).to_json()
+        return (await self._gateways.move(body.router, body.to, force=body.force, dry_run=body.dry_run)).to_json()
 
-    async def rebalance(self, request: Request) -> Any:
+    async def rebalance(self, request: Request, body: DryRunOnly) -> Any:
         """Spread the routers evenly over the gateways."""
         refuse_paused(self._service)
-        return (await self._gateways.rebalance(**_dry_run_option(await json_body(request)))).to_json()
+        return (await self._gateways.rebalance(dry_run=body.dry_run)).to_json()
 
-    async def gateway_history(self, request: Request) -> Any:
+    async def gateway_history(self, request: Request, query: HistoryFilter) -> Any:
         """List the changes of active gateway, newest first."""
         await self._store.ready(READY_S)
-        router = request.query_params.get("router", "")
         changes = sorted(self._store.state.gateway_changes.values(), key=lambda change: (-change.at_ms, change.router))
-        selected = (change for change in changes if router in ("", change.router, router_of(change.router)))
+        selected = (change for change in changes if query.router in ("", change.router, router_of(change.router)))
         pinned = self._service.gateways.pinned
         return {"changes": [change.to_json(pinned=change.router in pinned) for change in selected]}
 
@@ -237,54 +218,29 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
     api, layout, events = Api(service, monitors), monitors.reporter.layout, EventCalls(service)
     one, tracer = "/v1/objects/{kind}/{name}", Tracer(service)
     calls = [
-        Call("/v1/apply", api.apply, Permission.OPERATE, timeout_s=WRITE_S, method="POST", takes=bodies.Apply),
-        Call("/v1/restore", api.restore, Permission.OPERATE, timeout_s=WRITE_S, method="POST", takes=bodies.Restore),
-        Call("/v1/delete", api.delete, Permission.OPERATE, timeout_s=WRITE_S, method="POST", takes=bodies.Delete),
-        Call("/v1/objects", api.objects, Permission.READ, timeout_s=READ_S, query=("kind",)),
+        Call("/v1/apply", api.apply, Permission.OPERATE, timeout_s=WRITE_S, method="POST"),
+        Call("/v1/restore", api.restore, Permission.OPERATE, timeout_s=WRITE_S, method="POST"),
+        Call("/v1/delete", api.delete, Permission.OPERATE, timeout_s=WRITE_S, method="POST"),
+        Call("/v1/objects", api.objects, Permission.READ, timeout_s=READ_S),
         Call(one, api.one_object, Permission.READ, timeout_s=READ_S),
-        Call("/v1/wait", api.wait, Permission.READ, timeout_s=None, method="POST", takes=bodies.Wait),
+        Call("/v1/wait", api.wait, Permission.READ, timeout_s=None, method="POST"),
         Call("/v1/audit", api.audit, Permission.READ, timeout_s=AUDIT_S),
         Call("/v1/check", api.check, Permission.READ, timeout_s=READ_S),
         Call("/v1/hosts/{name}/loss", api.loss, Permission.READ, timeout_s=READ_S),
         Call("/v1/status", api.status, Permission.READ, timeout_s=READ_S),
         Call("/v1/attachments", api.attachments, Permission.READ, timeout_s=READ_S),
         Call("/v1/guests", api.guests, Permission.READ, timeout_s=READ_S),
-        Call("/v1/attachments", api.attach, Permission.OPERATE, timeout_s=WRITE_S, method="POST", takes=bodies.Attach),
+        Call("/v1/attachments", api.attach, Permission.OPERATE, timeout_s=WRITE_S, method="POST"),
         Call("/v1/attachments/{port}", api.detach, Permission.OPERATE, timeout_s=WRITE_S, method="DELETE"),
         Call("/v1/gateways", api.gateways, Permission.READ, timeout_s=READ_S),
-        Call("/v1/gateways/history", api.gateway_history, Permission.READ, timeout_s=READ_S, query=("router",)),
-        Call("/v1/gateways/drain", api.drain, Permission.OPERATE, timeout_s=WRITE_S, method="POST", takes=bodies.Drain),
+        Call("/v1/gateways/history", api.gateway_history, Permission.READ, timeout_s=READ_S),
+        Call("/v1/gateways/drain", api.drain, Permission.OPERATE, timeout_s=WRITE_S, method="POST"),
+        Call("/v1/gateways/undrain", api.undrain, Permission.OPERATE, timeout_s=WRITE_S, method="POST"),
+        Call("/v1/gateways/move", api.move, Permission.OPERATE, timeout_s=WRITE_S, method="POST"),
+        Call("/v1/gateways/rebalance", api.rebalance, Permission.OPERATE, timeout_s=WRITE_S, method="POST"),
+        Call("/v1/trace", tracer.trace, Permission.READ, timeout_s=CALL_S),
         Call(
-            "/v1/gateways/undrain",
-            api.undrain,
-            Permission.OPERATE,
-            timeout_s=WRITE_S,
-            method="POST",
-            takes=bodies.Undrain,
-        ),
-        Call("/v1/gateways/move", api.move, Permission.OPERATE, timeout_s=WRITE_S, method="POST", takes=bodies.Move),
-        Call(
-            "/v1/gateways/rebalance",
-            api.rebalance,
-            Permission.OPERATE,
-            timeout_s=WRITE_S,
-            method="POST",
-            takes=bodies.Plain,
-        ),
-        Call(
-            "/v1/trace",
-            tracer.trace,
-            Permission.READ,
-            timeout_s=CALL_S,
-            query=("from", "to", "protocol", "port", "raw"),
-        ),
-        Call(
-            "/v1/connectivity",
-            Connectivity(service, tracer).check,
-            Permission.OPERATE,
-            timeout_s=None,
-            method="POST",
-            takes=bodies.Ports,
+            "/v1/connectivity", Connectivity(service, tracer).check, Permission.OPERATE, timeout_s=None, method="POST"
         ),
         Call("/v1/security-groups/{name}/counters", RuleCounts(service).counts, Permission.READ, timeout_s=COUNTS_S),
         Call("/v1/schema", api.schema, Permission.READ, timeout_s=READ_S),
@@ -307,7 +263,7 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
 
     async def openapi(_: Request) -> Any:
         """Return this OpenAPI document."""
-        return described_calls(calls)
+        return await asyncio.to_thread(described_calls, calls)
 
     calls.append(Call("/v1/openapi.json", openapi, Permission.READ, timeout_s=READ_S))
     return calls
@@ -345,14 +301,6 @@ def _authorized(guard: Guard | None) -> Guard | None:
             guard(admission)
 
     return check
-
-
-def _flag(body: dict[str, Any], name: str) -> bool:
-    return bool(field(body, name, bool, default=False))
-
-
-def _dry_run_option(body: dict[str, Any]) -> dict[str, bool]:
-    return {"dry_run": _flag(body, "dry_run")}
 
 
 def _kind(text: str) -> str:

@@ -178,8 +178,8 @@ async def on_http_exception(request: Request, error: Exception) -> Response:
     return json_response({"error": user_error.to_json()}, status)
 
 
-async def json_body(request: Request, *, max_bytes: int = MAX_BODY_BYTES) -> dict[str, Any]:
-    """Return the request's JSON object. Raises UserError `bad_request` if it is too large, late or malformed."""
+async def read_body(request: Request, max_bytes: int) -> bytearray:
+    """Return the body of a request. Raises UserError `bad_request` if it is too large or late."""
     body = bytearray()
     try:
         async with asyncio.timeout(BODY_TIMEOUT_S):
@@ -191,15 +191,19 @@ async def json_body(request: Request, *, max_bytes: int = MAX_BODY_BYTES) -> dic
                     _acquire_large_slot(request)
     except TimeoutError:
         raise UserError(f"the request did not arrive within {BODY_TIMEOUT_S:g} s", code=BAD_REQUEST) from None
+    return body
+
+
+def parse_json(body: bytes | bytearray) -> dict[str, Any]:
+    """Return the JSON object in a body. Raises UserError `bad_request` if it is malformed."""
     try:
-        data = await asyncio.to_thread(json.loads, body) if len(body) > LARGE_BODY_BYTES else json.loads(body)
+        data = json.loads(body)
     except ValueError as error:
         raise UserError(f"the request is not JSON: {error}", code=BAD_REQUEST) from None
     except RecursionError:
         raise UserError("the request's JSON is nested too deeply", code=BAD_REQUEST) from None
     if not isinstance(data, dict):
         raise UserError("the request is not a JSON object", code=BAD_REQUEST)
-    setattr(request.state, DRY_RUN, data.get("dry_run") is True)
     return data
 
 
@@ -209,15 +213,3 @@ def _too_large(max_bytes: int) -> UserError:
     return UserError(
         f"the request is larger than {max_bytes // 2**20} MiB", code=BAD_REQUEST, hint="apply it in smaller parts"
     )
-
-
-def field(data: dict[str, Any], name: str, *types: type, default: Any = ...) -> Any:
-    """Return a field of a request. Raises UserError `bad_request` if it is missing or has the wrong type."""
-    value = data.get(name, default)
-    if value is ...:
-        raise UserError(f'"{name}" is missing from the request', code=BAD_REQUEST)
-    is_valid = isinstance(value, types) and not (isinstance(value, bool) and bool not in types)
-    if not is_valid and value is not default:
-        wanted = " or ".join(each.__name__ for each in types)
-        raise UserError(f'"{name}" in the request must be {wanted}', code=BAD_REQUEST)
-    return value

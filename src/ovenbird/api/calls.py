@@ -5,12 +5,16 @@ On a central host's Unix socket, anyone who can open the socket may call every e
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable
 from enum import Enum
+from typing import Any, get_type_hints
 
+from starlette.requests import Request
 from starlette.routing import Route
 
-from ovenbird.api.boundary import Handler, endpoint
+from ovenbird.api.boundary import DRY_RUN, Handler, endpoint
+from ovenbird.api.schemas.base import Body, Query
+from ovenbird.api.validation import validated
 
 
 class Permission(Enum):
@@ -31,27 +35,37 @@ class Permission(Enum):
 class Call(Route):
     """One endpoint. Every endpoint must name its permission.
 
-    `takes` is the type of the request body (`ovenbird.api.bodies`), and `query` lists the query parameters.
+    The handler gets the request, and the validated `body` and `query` if it has parameters with these names. Their
+    annotations are the models (`ovenbird.api.schemas`). `response` is the `Reply` type of a JSON response, or the media
+    type of any other. `around` wraps both validation and the handler.
     """
 
     def __init__(
         self,
         path: str,
-        handler: Handler,
+        handler: Callable[..., Awaitable[Any]],
         right: Permission,
         *,
         timeout_s: float | None,
         method: str = "GET",
-        takes: type | None = None,
-        query: Sequence[str] = (),
+        response: Any = None,
+        around: Callable[[Handler], Handler] = lambda handler: handler,
     ) -> None:
-        self.respond = endpoint(handler, timeout_s=timeout_s)
+        models = get_type_hints(handler)
+        self.body: type[Body] | None = models.get("body")
+        self.query: type[Query] | None = models.get("query")
+        self.response = response
+
+        async def handle(request: Request) -> Any:
+            arguments = await validated(request, self.body, self.query)
+            setattr(request.state, DRY_RUN, getattr(arguments.get("body"), "dry_run", False))
+            return await handler(request, **arguments)
+
+        self.respond = endpoint(around(handle), timeout_s=timeout_s)
         super().__init__(path, self.respond, methods=[method])
         self.right = right
         self.is_mutating = right in (Permission.OPERATE, Permission.CENTRAL)
         """Whether the endpoint changes state."""
         self.has_deadline = timeout_s is not None
         """Whether it responds as soon as it can, within a deadline. Other endpoints wait for a condition."""
-        self.takes = takes
-        self.query = tuple(query)
         self.summary = (handler.__doc__ or "").partition("\n")[0]

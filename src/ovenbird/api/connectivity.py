@@ -15,9 +15,9 @@ from typing import Any
 
 from starlette.requests import Request
 
-from ovenbird.api.boundary import BAD_REQUEST, field, json_body
 from ovenbird.api.host_requests import RequestKind, request_from_hosts
 from ovenbird.api.ports import attachments_json
+from ovenbird.api.schemas.diagnosis import Probe
 from ovenbird.api.trace import Tracer
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.echoes import CLOSED, MARK, OPEN, Echo, EchoBatchRequest, EchoReport
@@ -49,19 +49,17 @@ class Connectivity:
         self._service = service
         self._tracer = tracer
 
-    async def check(self, request: Request) -> Any:
+    async def check(self, request: Request, body: Probe) -> Any:
         """Send probes between workloads and to external networks, and report which ones fail and why."""
-        body = await json_body(request)
-        named = [str(each) for each in field(body, "ports", list, default=[])]
-        is_dry = field(body, "dry_run", bool, default=False)
-        protocol = _protocol(body)
+        named = body.ports
+        protocol = Protocol("tcp", body.tcp) if body.tcp else Protocol("udp", body.udp) if body.udp else Protocol()
         await self._service.store.ready(READY_S)
         attachments = {each["port"]: each for each in attachments_json(self._service)}
         places = _workload_hosts(attachments, named)
         ports = list(dict.fromkeys(named)) or sample_ports(places, self._service.store.inventory)
-        pings = await self._pings(ports, places, protocol, field(body, "to", str, default=""))
+        pings = await self._pings(ports, places, protocol, body.to)
         answers = [_planned(ping) for ping in pings]
-        if not is_dry and pings:
+        if not body.dry_run and pings:
             reports = await self._send(pings, places)
             answers = [
                 {**planned, "state": _state(ping, at, reports, places)}
@@ -205,17 +203,6 @@ def _failure_reason(ping: Ping, traced: Mapping[str, Any]) -> dict[str, str]:
         hint = f"check that the destination has a route back to {ping.flow.source}, which is not source-NATed"
     message = f"OVN does not drop the packet; check that {ping.target} responds to {ping.flow.protocol}"
     return {"rule": "no_answer", "message": message, "hint": hint}
-
-
-def _protocol(body: dict[str, Any]) -> Protocol:
-    """Return the protocol and port to probe with. Raises UserError."""
-    ports = {name: field(body, name, int, default=0) for name in ("tcp", "udp")}
-    for name, port in ports.items():
-        if not 0 <= port < 1 << 16:
-            raise UserError(f'"{name}" must be a port from 1 to 65535, not {port}', code=BAD_REQUEST)
-    if all(ports.values()):
-        raise UserError('"tcp" and "udp" are mutually exclusive', code=BAD_REQUEST)
-    return next((Protocol(name, port) for name, port in ports.items() if port), Protocol())
 
 
 def _workload_hosts(attachments: Mapping[str, Mapping[str, Any]], named: Sequence[str]) -> dict[str, str]:

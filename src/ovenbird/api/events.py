@@ -21,6 +21,7 @@ from starlette.responses import Response, StreamingResponse
 from ovenbird.api.access import check_schema_supported
 from ovenbird.api.boundary import BAD_REQUEST, DRY_RUN, REFUSED, Endpoint
 from ovenbird.api.calls import Call, Permission
+from ovenbird.api.schemas.events import EventFilter, StreamStart
 from ovenbird.client.event_stream import MAX_DELAY_MS
 from ovenbird.controller.declared import event_log
 from ovenbird.controller.declared.records import EventRecord
@@ -66,29 +67,27 @@ class EventCalls:
         if len(self._known) > most:
             self._known = dict.fromkeys(deque(self._known, maxlen=most // 2))
 
-    async def list_events(self, request: Request) -> Any:
+    async def list_events(self, request: Request, query: EventFilter) -> Any:
         """List events, newest first. Works from the local replica while the database is unreachable."""
-        since_ms = _milliseconds(request.query_params.get("since_ms", "0"))
         await self._check_schema_supported()
-        return {"events": [event_json(each) for each in reversed(self.since(since_ms))]}
+        return {"events": [event_json(each) for each in reversed(self.since(query.since_ms))]}
 
     def since(self, at_ms: int) -> list[EventRecord]:
         """Return the events since `at_ms`, oldest first."""
         return sorted((each for each in self._store.state.events if each.at_ms >= at_ms), key=lambda each: each.at_ms)
 
-    async def stream(self, request: Request) -> Response:
+    async def stream(self, request: Request, query: StreamStart) -> Response:
         """Stream events as server-sent events, starting after `Last-Event-ID` or at `since_ms`."""
-        last = request.headers.get("Last-Event-ID") or request.query_params.get("after", "")
-        since = request.query_params.get("since_ms", "")
+        last = request.headers.get("Last-Event-ID") or query.after
         await self._store.ready(READY_S)  # a partitioned host would send nothing; let the client try another
         await self._check_schema_supported()
         reader: asyncio.Queue[EventRecord] = asyncio.Queue(MAX_BACKLOG)
         self._readers.add(reader)  # a queue that is never read is dropped when it fills up
         missed: Iterable[EventRecord] = ()
         if last:
-            missed = self.since(_milliseconds(last.partition("-")[0]) - MAX_DELAY_MS)
-        elif since:
-            missed = self.since(_milliseconds(since))
+            missed = self.since(_time_in_id(last) - MAX_DELAY_MS)
+        elif query.since_ms is not None:
+            missed = self.since(query.since_ms)
         missed = [each for each in missed if event_id(each) != last]
         return StreamingResponse(
             self._stream_chunks(reader, missed, self._access_check()),
@@ -167,8 +166,8 @@ class EventCalls:
 def event_calls(events: EventCalls) -> list[Call]:
     """Return the event endpoints."""
     return [
-        Call("/v1/events", events.list_events, Permission.READ, timeout_s=READ_S, query=("since_ms",)),
-        Call("/v1/events/stream", events.stream, Permission.READ, timeout_s=None, query=("since_ms", "after")),
+        Call("/v1/events", events.list_events, Permission.READ, timeout_s=READ_S),
+        Call("/v1/events/stream", events.stream, Permission.READ, timeout_s=None),
     ]
 
 
@@ -187,10 +186,9 @@ def _sse_message(event: EventRecord) -> str:
     return f"id: {event_id(event)}\ndata: {json.dumps(event_json(event))}\n\n"
 
 
-def _milliseconds(text: str) -> int:
-    if not text.isascii() or not text.isdecimal():
-        raise UserError(
-            '"since_ms" must be a Unix time in milliseconds, and "after" or Last-Event-ID must be an event id',
-            code=BAD_REQUEST,
-        )
-    return int(text)
+def _time_in_id(text: str) -> int:
+    """Return the Unix time in milliseconds with which an event id starts."""
+    at_ms = text.partition("-")[0]
+    if not (at_ms.isascii() and at_ms.isdecimal() and len(at_ms) < 20):
+        raise UserError('"after" and Last-Event-ID must be an event id', code=BAD_REQUEST)
+    return int(at_ms)

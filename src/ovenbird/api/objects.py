@@ -10,8 +10,9 @@ from typing import Any
 
 from starlette.responses import Response
 
-from ovenbird.api.boundary import BAD_REQUEST, NOT_FOUND, json_response
+from ovenbird.api.boundary import NOT_FOUND, json_response
 from ovenbird.api.ports import port_json
+from ovenbird.api.schemas.objects import File
 from ovenbird.api.targets import targets_json
 from ovenbird.controller.declared.event_log import current_requester
 from ovenbird.controller.declared.proposals import ApplyOutcome
@@ -23,7 +24,7 @@ from ovenbird.model.declared_cluster import objects_from_cluster
 from ovenbird.model.documents import Document, bad_input, parse_documents
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.explain import MAX_SUGGESTION_CANDIDATES
-from ovenbird.model.objects import KINDS, Declared, Key
+from ovenbird.model.objects import Declared, Key
 from ovenbird.model.rendering import spec_to_json
 from ovenbird.plan.admission.hosts import HOST_KINDS
 from ovenbird.plan.declared.addressing6 import addresses6_of
@@ -32,7 +33,7 @@ from ovenbird.plan.declared.gateway_ports import gateway_ports_of
 HIDDEN = "(hidden)"
 
 
-def parse_files(files: Sequence[Any]) -> list[Document]:
+def parse_files(files: Sequence[File]) -> list[Document]:
     """Return the documents of all files. Raises one UserError that lists the problems of all of them.
 
     Large files take seconds: call this in a thread.
@@ -41,27 +42,14 @@ def parse_files(files: Sequence[Any]) -> list[Document]:
     problems: list[Problem] = []
     names: list[str] = []
     for each in files:
-        if not isinstance(each, dict) or not isinstance(each.get("text"), str):
-            raise UserError('"documents" must be a list of {"file": name, "text": text}', code=BAD_REQUEST)
-        name = str(each.get("file") or "")
         try:
-            documents += parse_documents(each["text"], name)
+            documents += parse_documents(each.text, each.file)
         except UserError as error:
-            problems += error.problems or [Problem(message=error.message, file=name, hint=error.hint)]
-            names.append(name)
+            problems += error.problems or [Problem(message=error.message, file=each.file, hint=error.hint)]
+            names.append(each.file)
     if problems:
         raise bad_input(", ".join(filter(None, names)), problems)
     return documents
-
-
-def keys_of(objects: Sequence[Any]) -> list[Key]:
-    """Return the keys of the objects named in a request."""
-    keys = []
-    for each in objects:
-        if not isinstance(each, dict) or each.get("kind") not in KINDS or not isinstance(each.get("name"), str):
-            raise UserError('"objects" must be a list of {"kind": known kind, "name": name}', code=BAD_REQUEST)
-        keys.append(Key(each["kind"], each["name"]))
-    return keys
 
 
 def object_json(declared: Declared) -> dict[str, Any]:

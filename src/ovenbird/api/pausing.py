@@ -8,9 +8,8 @@ from typing import Any
 
 from starlette.requests import Request
 
-from ovenbird.api import bodies
-from ovenbird.api.boundary import field, json_body
 from ovenbird.api.calls import Call, Permission
+from ovenbird.api.schemas.pause import StartPause
 from ovenbird.controller.declared.event_log import current_requester
 from ovenbird.controller.declared.maintenance_requests import drop_mark, put_mark
 from ovenbird.controller.service import ControllerService
@@ -69,10 +68,9 @@ def pause_calls(service: ControllerService) -> list[Call]:
     """Return the pause endpoints."""
     store = service.store
 
-    async def pause(request: Request) -> Any:
+    async def pause(request: Request, body: StartPause) -> Any:
         """Suspend reconciliation by the controller and the agents for a limited time."""
-        body = await json_body(request)
-        reason, for_s = field(body, "reason", str).strip(), field(body, "for_s", int, default=30 * 60)
+        reason, for_s = body.reason.strip(), body.for_s
         if not reason or len(reason) > MAX_REASON_LENGTH:
             raise UserError(f"a pause needs a reason of 1 to {MAX_REASON_LENGTH} characters", code="reason")
         if not 0 < for_s <= MAX_DURATION_S:
@@ -97,6 +95,6 @@ def pause_calls(service: ControllerService) -> list[Call]:
         return {"ended": pause_json(ended)}
 
     return [
-        Call("/v1/pause", pause, Permission.OPERATE, timeout_s=READ_S, method="POST", takes=bodies.Pause),
+        Call("/v1/pause", pause, Permission.OPERATE, timeout_s=READ_S, method="POST"),
         Call("/v1/pause", resume, Permission.OPERATE, timeout_s=READ_S, method="DELETE"),
     ]

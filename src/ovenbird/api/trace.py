@@ -13,8 +13,8 @@ from typing import Any
 
 from starlette.requests import Request
 
-from ovenbird.api.boundary import BAD_REQUEST
 from ovenbird.api.ports import attachment_json, where_bound
+from ovenbird.api.schemas.diagnosis import Packet
 from ovenbird.api.targets import usable_targets
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import bracketed
@@ -52,19 +52,18 @@ class Tracer:
         self._service = service
         self._lock = asyncio.Lock()
 
-    async def trace(self, request: Request) -> Any:
+    async def trace(self, request: Request, query: Packet) -> Any:
         """Trace the path of a packet, and report where and why it is dropped."""
-        query = request.query_params
-        protocol = _protocol(query.get("protocol", "icmp"), query.get("port", ""))
+        protocol = Protocol() if query.protocol == "icmp" else Protocol(query.protocol, query.port)
         await self._service.store.ready(READY_S)
         view = self._service.store.inventory
-        source = resolve_source(_required(query.get("from")), view)
-        target = resolve_target(_required(query.get("to")), source, view)
+        source = resolve_source(query.source, view)
+        target = resolve_target(query.to, source, view)
         if source.key is not None and source.key == target.key:
             raise UserError(
                 f"the source and the destination are both {source.key}", code="same_end", subject=str(source.key)
             )
-        return await self.follow(source, target, protocol, is_raw=query.get("raw") == "1")
+        return await self.follow(source, target, protocol, is_raw=query.raw)
 
     async def follow(
         self, source: Endpoint, target: Endpoint, protocol: Protocol, *, is_raw: bool = False
@@ -202,19 +201,3 @@ class Tracer:
 def _too_slow(limit_s: float) -> Timeout:
     hint = "SB is very large or busy; see `ovenbird status`"
     return Timeout(f"ovn-trace did not finish within {limit_s:g} s", code="tracer_slow", hint=hint)
-
-
-def _required(text: str | None) -> str:
-    if not text:
-        raise UserError('the request needs both "from" and "to"', code=BAD_REQUEST)
-    return text
-
-
-def _protocol(name: str, port: str) -> Protocol:
-    if name not in ("icmp", "tcp", "udp"):
-        raise UserError('"protocol" must be icmp, tcp or udp', code=BAD_REQUEST)
-    if name == "icmp":
-        return Protocol()
-    if not (port.isascii() and port.isdecimal() and len(port) < 6 and 0 < int(port) < 65536):
-        raise UserError('"port" must be between 1 and 65535', code=BAD_REQUEST)
-    return Protocol(name, int(port))

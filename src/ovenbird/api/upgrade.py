@@ -14,13 +14,12 @@ from typing import Any
 
 from starlette.requests import Request
 
-from ovenbird.api import bodies
-from ovenbird.api.boundary import field, json_body
 from ovenbird.api.calls import Call, Permission
 from ovenbird.api.hosts.leaving import wait_until_drained
 from ovenbird.api.hosts.maintenance import AGENT_TIMEOUT_S, run_maintenance
 from ovenbird.api.hosts.unknown import unknown_host
 from ovenbird.api.pausing import refuse_paused
+from ovenbird.api.schemas.upgrade import UpgradeHost
 from ovenbird.controller.declared.maintenance_requests import drop_mark, put_mark
 from ovenbird.controller.declared.records import NodeRecord
 from ovenbird.controller.declared.writer import Proposal
@@ -238,11 +237,9 @@ def upgrade_calls(service: ControllerService, layout: Layout) -> list[Call]:
         """Return the hosts' versions, the next host to upgrade, and any blockers."""
         return await upgrades.view()
 
-    async def advance(request: Request) -> Any:
+    async def advance(request: Request, body: UpgradeHost) -> Any:
         """Prepare a host for its upgrade by moving routers and leadership away, or return its current stage."""
-        body = await json_body(request)
-        options = {name: field(body, name, bool, default=False) for name in ("again", "dry_run", "force")}
-        return await upgrades.advance(field(body, "host", str), **options)
+        return await upgrades.advance(body.host, again=body.again, dry_run=body.dry_run, force=body.force)
 
     async def abort(request: Request) -> Any:
         """Abort a host's upgrade and return the host to service."""
@@ -250,6 +247,6 @@ def upgrade_calls(service: ControllerService, layout: Layout) -> list[Call]:
 
     return [
         Call("/v1/upgrade", view, Permission.READ, timeout_s=READ_S),
-        Call("/v1/upgrade/hosts", advance, Permission.OPERATE, timeout_s=None, method="POST", takes=bodies.UpgradeHost),
+        Call("/v1/upgrade/hosts", advance, Permission.OPERATE, timeout_s=None, method="POST"),
         Call("/v1/upgrade/hosts/{name}", abort, Permission.OPERATE, timeout_s=WRITE_S, method="DELETE"),
     ]

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from pydantic import BaseModel, ValidationError
+from pydantic_core import ErrorDetails
 
 from ovenbird.model.characters import lookalike_hint
 from ovenbird.model.field_hints import SYNONYMS, fits, mapping_hint, unit_hint, unknown_field_hint
@@ -49,16 +50,18 @@ def explain(error: ValidationError, model: type[BaseModel], texts: Mapping[Path,
     `texts` holds the source text of values that were not parsed as strings: `Located.texts`, with paths relative to the
     model.
     """
-    explained = []
-    for each in error.errors(include_url=False):
-        path, value = tuple(each["loc"]), each["input"]
-        if each["type"] == "too_short" and value:
-            continue  # its items are invalid, and each is reported separately
-        written = (texts or {}).get(path, "")
-        where, message, hint = _explain(each["type"], path, value, each.get("ctx", {}), model, written)
-        odd = lookalike_hint(value) if isinstance(value, str) else ""
-        explained.append((where, message, odd or hint))
-    return explained
+    return [
+        explain_one(each, model, (texts or {}).get(tuple(each["loc"]), ""))
+        for each in error.errors(include_url=False)
+        if not (each["type"] == "too_short" and each["input"])  # its items are invalid, and each is reported separately
+    ]
+
+
+def explain_one(error: ErrorDetails, model: type[BaseModel], written: str = "") -> Explained:
+    """Return a user-facing explanation of one error. `written` is the source text of the value, if it is known."""
+    value = error["input"]
+    where, message, hint = _explain(error["type"], tuple(error["loc"]), value, error.get("ctx", {}), model, written)
+    return where, message, (lookalike_hint(value) if isinstance(value, str) else "") or hint
 
 
 def _explain(
@@ -74,6 +77,8 @@ def _explain(
             return path, f"unknown field {str(path[-1])!r}", hint
         case "string_pattern_mismatch":
             return path, f"{field}: {value!r} is not a valid name", _reference_hint(value)
+        case "string_unicode":
+            return path, f"{_describe_value(value)} is not valid Unicode", ""
         case "literal_error":
             return path, f"{field} must be {context['expected']}, not {_describe_value(value)}", ""
         case "greater_than_equal" | "less_than_equal" | "too_long":
@@ -117,7 +122,12 @@ _EXPECTED_TYPES = {
     "string_type": ("a string", ""),
     "int_type": ("an integer", ""),
     "int_from_float": ("an integer", ""),
+    "int_parsing": ("an integer", ""),
+    "float_type": ("a number", ""),
+    "finite_number": ("a finite number", ""),
     "bool_type": ("true or false", ""),
+    "bool_parsing": ("true or false", ""),
+    "list_type": ("a list", ""),
     "too_short": ("a list with at least one item", ""),
     "tuple_type": ("a list", "write [a, b], or one item per line starting with '- '"),
     "model_type": ("a mapping of fields", "write {field: value}, or one indented field per line"),

@@ -16,12 +16,11 @@ from typing import Any
 from starlette.requests import Request
 
 from ovenbird import __version__
-from ovenbird.api import bodies
-from ovenbird.api.boundary import field, json_body
 from ovenbird.api.calls import Call, Permission
 from ovenbird.api.hosts.join_endpoint import declared_cluster
 from ovenbird.api.hosts.members import first_unsettled_member, probe_members
 from ovenbird.api.hosts.replicas import active_hosts, with_replicas
+from ovenbird.api.schemas.conversion import ConvertDatabases
 from ovenbird.central.backups import Backups
 from ovenbird.controller.declared.maintenance_requests import drop_mark, put_mark
 from ovenbird.controller.service import ControllerService
@@ -293,16 +292,14 @@ def database_model_calls(service: ControllerService, layout: Layout) -> list[Cal
     model = DatabaseModel(service, layout)
     lock = asyncio.Lock()
 
-    async def step(request: Request) -> Any:
+    async def step(request: Request, body: ConvertDatabases) -> Any:
         """Run the next step of the conversion between Raft and active-backup."""
-        body = await json_body(request)
         wanted = ConversionRequest(
-            databases=field(body, "databases", str),
-            address=field(body, "address", str, default=""),
-            accepted_risk=field(body, "accepted_risk", str, default=""),
+            databases=body.databases,
+            address=body.address,
+            accepted_risk=body.accepted_risk,
         )
-        dry_run = field(body, "dry_run", bool, default=False)
         async with lock:
-            return await model.step(wanted, dry_run=dry_run)
+            return await model.step(wanted, dry_run=body.dry_run)
 
-    return [Call("/v1/databases", step, Permission.CENTRAL, timeout_s=None, method="POST", takes=bodies.Databases)]
+    return [Call("/v1/databases", step, Permission.CENTRAL, timeout_s=None, method="POST")]

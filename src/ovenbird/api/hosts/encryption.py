@@ -16,13 +16,12 @@ from typing import Any
 from starlette.requests import Request
 
 from ovenbird import __version__
-from ovenbird.api import bodies
-from ovenbird.api.boundary import field, json_body
 from ovenbird.api.calls import Call, Permission
 from ovenbird.api.hosts.certificates import reported_certificates
 from ovenbird.api.hosts.join_endpoint import declared_cluster, signing_ca
 from ovenbird.api.hosts.maintenance import run_maintenance
 from ovenbird.api.hosts.members import first_unsettled_member
+from ovenbird.api.schemas.base import DryRunOnly
 from ovenbird.controller.declared.join_tokens import store_token
 from ovenbird.controller.declared.maintenance_requests import put_mark
 from ovenbird.controller.declared.records import JoinTokenRecord
@@ -219,10 +218,9 @@ def encryption_routes(service: ControllerService, layout: Layout) -> list[Call]:
     encryption = Encryption(service, layout)
     lock = asyncio.Lock()
 
-    async def step(request: Request) -> Any:
+    async def step(request: Request, body: DryRunOnly) -> Any:
         """Run the next step of enabling TLS on the databases."""
-        dry_run = field(await json_body(request), "dry_run", bool, default=False)
         async with lock:
-            return await encryption.step(dry_run=dry_run)
+            return await encryption.step(dry_run=body.dry_run)
 
-    return [Call("/v1/encryption", step, Permission.CENTRAL, timeout_s=None, method="POST", takes=bodies.Plain)]
+    return [Call("/v1/encryption", step, Permission.CENTRAL, timeout_s=None, method="POST")]

@@ -16,14 +16,14 @@ from typing import Any
 
 from starlette.requests import Request
 
-from ovenbird.api import bodies
-from ovenbird.api.boundary import NOT_FOUND, field, json_body
+from ovenbird.api.boundary import NOT_FOUND
 from ovenbird.api.calls import Call, Permission
 from ovenbird.api.hosts.join_endpoint import declared_cluster, signing_ca
 from ovenbird.api.hosts.leaving import remove_host
 from ovenbird.api.hosts.members import local_raft_statuses, probe_member
 from ovenbird.api.hosts.replicas import check_not_active, replica_status
 from ovenbird.api.hosts.voters import Voters, check_membership_known, probe_voters
+from ovenbird.api.schemas.hosts import Invite, RemoveHost
 from ovenbird.controller.declared.join_tokens import store_token
 from ovenbird.controller.declared.records import JoinTokenRecord
 from ovenbird.controller.declared.writer import Proposal
@@ -48,8 +48,7 @@ REMOVE_S = 60.0
 COMMIT_S = 10.0
 AUDIT_WRITE_S = 3.0
 POLL_S = 0.1
-TOKEN_LIFETIME_S = 24 * 3600
-MAX_TOKEN_LIFETIME_S = 30 * TOKEN_LIFETIME_S
+MAX_TOKEN_LIFETIME_S = 30 * 24 * 3600
 _HOST_NAME = re.compile(NAME_PATTERN)
 _REMOTE = re.compile(r"\w+:(.+):\d+")
 _log = logging.getLogger(__name__)
@@ -219,27 +218,20 @@ def host_routes(service: ControllerService, layout: Layout) -> list[Call]:
     async def listed(_: Request) -> Any:
         return await hosts.view()
 
-    async def remove(request: Request) -> Any:
-        body = await json_body(request)
-        dry_run, force = (field(body, name, bool, default=False) for name in ("dry_run", "force"))
-        return await hosts.remove(field(body, "host", str), dry_run=dry_run, force=force)
+    async def remove(request: Request, body: RemoveHost) -> Any:
+        return await hosts.remove(body.host, dry_run=body.dry_run, force=body.force)
 
-    async def invite(request: Request) -> Any:
-        body = await json_body(request)
-        valid_s = field(body, "valid_s", int, default=TOKEN_LIFETIME_S)
-        scope = _scope(field(body, "witness", bool, default=False), field(body, "roles", list, default=[]))
-        return await create_join_token(service, field(body, "host", str), valid_s, scope)
+    async def invite(request: Request, body: Invite) -> Any:
+        return await create_join_token(service, body.host, body.valid_s, _scope(body.witness, body.roles))
 
     return [
-        Call("/v1/hosts/invite", invite, Permission.CENTRAL, timeout_s=READ_S, method="POST", takes=bodies.Invite),
+        Call("/v1/hosts/invite", invite, Permission.CENTRAL, timeout_s=READ_S, method="POST"),
         Call("/v1/hosts", listed, Permission.READ, timeout_s=READ_S),
-        Call(
-            "/v1/hosts/remove", remove, Permission.OPERATE, timeout_s=REMOVE_S, method="POST", takes=bodies.RemoveHost
-        ),
+        Call("/v1/hosts/remove", remove, Permission.OPERATE, timeout_s=REMOVE_S, method="POST"),
     ]
 
 
-def _scope(is_witness: bool, roles: list[Any]) -> Scope:
+def _scope(is_witness: bool, roles: list[str]) -> Scope:
     known = [role.value for role in Role]
     if any(role not in known for role in roles):
         raise UserError(f"unknown role in {roles}", hint=f"valid roles: {', '.join(known)}")

@@ -11,6 +11,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -20,14 +21,14 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.routing import BaseRoute
 
-from ovenbird.api.boundary import BAD_REQUEST, field, on_http_exception
+from ovenbird.api.boundary import BAD_REQUEST, on_http_exception
 from ovenbird.api.calls import Call, Permission
 from ovenbird.api.connections import PEER, PEER_CERTIFICATE
-from ovenbird.api.hosts.limits import Limits, claimed_host, small_body
+from ovenbird.api.hosts.limits import Limits, attribute_to
 from ovenbird.api.hosts.witness import REGISTER_TIMEOUT_S, register_witness
 from ovenbird.api.monitor_token import client_address
+from ovenbird.api.schemas.joining import Certify, Join, Leave, RegisterWitness
 from ovenbird.controller.declared import join_tokens, joins, proposals
-from ovenbird.controller.declared.event_log import Requester, current_requester
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import KEY_FILES, Cluster, Role
@@ -62,25 +63,28 @@ def make_join_app(
 
     `remove(host, force)` removes a host. The routes in `further` do their own authentication.
     """
-    endpoint, limited = JoinEndpoint(service), Limits().wrap
+    endpoint = JoinEndpoint(service)
+    call = partial(Call, right=Permission.NONE, around=Limits().wrap)
 
-    async def leave(request: Request) -> Any:
-        host, body = getattr(request.state, PEER), await small_body(request)
+    async def leave(request: Request, body: Leave) -> Any:
+        """Remove the calling host from the cluster."""
+        host = getattr(request.state, PEER)
         if not host:
             raise Refused("leaving the cluster requires a host certificate of this cluster", code="no_certificate")
-        current_requester.set(Requester(name=host, address=client_address(request)))
+        attribute_to(host, request)
         await endpoint.check_certificate(request)
-        return await remove(host, field(body, "force", bool, default=False))
+        return await remove(host, body.force)
 
-    async def witness(request: Request) -> Any:
-        return await register_witness(service, request)
+    async def witness(request: Request, body: RegisterWitness) -> Any:
+        """Register a witness."""
+        return await register_witness(service, request, body)
 
     routes = [
-        Call("/v1/witness", limited(witness), Permission.NONE, timeout_s=REGISTER_TIMEOUT_S, method="POST"),
-        Call("/v1/authority", limited(endpoint.authority), Permission.NONE, timeout_s=JOIN_S),
-        Call("/v1/join", limited(endpoint.join), Permission.NONE, timeout_s=JOIN_S, method="POST"),
-        Call("/v1/certificate", limited(endpoint.certificate), Permission.NONE, timeout_s=JOIN_S, method="POST"),
-        Call("/v1/leave", limited(leave), Permission.NONE, timeout_s=LEAVE_S, method="POST"),
+        call("/v1/witness", witness, timeout_s=REGISTER_TIMEOUT_S, method="POST"),
+        call("/v1/authority", endpoint.authority, timeout_s=JOIN_S),
+        call("/v1/join", endpoint.join, timeout_s=JOIN_S, method="POST"),
+        call("/v1/certificate", endpoint.certificate, timeout_s=JOIN_S, method="POST"),
+        call("/v1/leave", leave, timeout_s=LEAVE_S, method="POST"),
         *further,
     ]
     return Starlette(routes=routes, exception_handlers={HTTPException: on_http_exception})
@@ -108,11 +112,10 @@ class JoinEndpoint:
         }
         return {"certificate": signing_ca(cluster).certificate, **settings}
 
-    async def join(self, request: Request) -> Any:
+    async def join(self, request: Request, body: Join) -> Any:
         """Add a host to the cluster. Return the configuration, its certificate and, for a central host, the CA key."""
-        body = await small_body(request)
-        name, secret = claimed_host(request, body), field(body, "secret", str)
-        signing_request, settings = field(body, "request", str), field(body, "settings", dict)
+        attribute_to(body.host, request)
+        name, secret, signing_request, settings = body.host, body.secret, body.request, body.settings
         authority, key = signing_ca(self._service.cluster), _public_key_of(signing_request)
         await self._service.store.ready(JOIN_S)
         await self._service.store.write(lambda: self._propose_join(name, secret, key, settings))
@@ -123,11 +126,10 @@ class JoinEndpoint:
         )
         return {**answer, "access": self._service.cluster.access.value}
 
-    async def certificate(self, request: Request) -> Any:
+    async def certificate(self, request: Request, body: Certify) -> Any:
         """Issue a new certificate to a cluster host that authenticates with a join token or its current certificate."""
-        body = await small_body(request)
-        name, secret = claimed_host(request, body), field(body, "secret", str, default="")
-        signing_request, shown = field(body, "request", str), getattr(request.state, PEER)
+        attribute_to(body.host, request)
+        name, secret, signing_request, shown = body.host, body.secret, body.request, getattr(request.state, PEER)
         authority, key = signing_ca(self._service.cluster), _public_key_of(signing_request)
         store = self._service.store
         await store.ready(JOIN_S)

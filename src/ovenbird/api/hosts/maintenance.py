@@ -10,13 +10,12 @@ from uuid import uuid4
 
 from starlette.requests import Request
 
-from ovenbird.api import bodies
-from ovenbird.api.boundary import field, json_body
 from ovenbird.api.calls import Call, Permission
 from ovenbird.api.hosts.replicas import switch_over
 from ovenbird.api.hosts.unknown import unknown_host
 from ovenbird.api.hosts.voters import MAINTENANCE_PROBE_S, check_membership_known, probe_voters
 from ovenbird.api.hosts.worker import STEP_S, check_pause, step_json
+from ovenbird.api.schemas.maintenance import MoveLeader, Restart
 from ovenbird.controller.declared.maintenance_requests import (
     MaintenanceRequest,
     latest_request,
@@ -127,22 +126,13 @@ async def _submit_and_wait(service: ControllerService, request: MaintenanceReque
 def maintenance_routes(service: ControllerService, layout: Layout) -> list[Call]:
     """Return the routes for database maintenance on central hosts."""
 
-    async def restart(request: Request) -> Any:
-        body = await json_body(request)
-        dry_run = field(body, "dry_run", bool, default=False)
-        return await run_maintenance(service, layout, field(body, "host", str), (), restarts=True, dry_run=dry_run)
+    async def restart(request: Request, body: Restart) -> Any:
+        return await run_maintenance(service, layout, body.host, (), restarts=True, dry_run=body.dry_run)
 
-    async def move_leader(request: Request) -> Any:
-        body = await json_body(request)
-        databases = [str(each) for each in field(body, "databases", list, default=[])]
-        dry_run = field(body, "dry_run", bool, default=False)
-        return await run_maintenance(
-            service, layout, field(body, "host", str), databases, restarts=False, dry_run=dry_run
-        )
+    async def move_leader(request: Request, body: MoveLeader) -> Any:
+        return await run_maintenance(service, layout, body.host, body.databases, restarts=False, dry_run=body.dry_run)
 
     return [
-        Call("/v1/hosts/restart", restart, Permission.OPERATE, timeout_s=None, method="POST", takes=bodies.OfHost),
-        Call(
-            "/v1/hosts/move-leader", move_leader, Permission.OPERATE, timeout_s=None, method="POST", takes=bodies.Lead
-        ),
+        Call("/v1/hosts/restart", restart, Permission.OPERATE, timeout_s=None, method="POST"),
+        Call("/v1/hosts/move-leader", move_leader, Permission.OPERATE, timeout_s=None, method="POST"),
     ]

@@ -17,8 +17,6 @@ from typing import Any
 
 from starlette.requests import Request
 
-from ovenbird.api import bodies
-from ovenbird.api.boundary import field, json_body
 from ovenbird.api.calls import Call, Permission
 from ovenbird.api.hosts.certificates import (
     READY_S,
@@ -31,6 +29,8 @@ from ovenbird.api.hosts.certificates import (
     wait_for_hosts,
 )
 from ovenbird.api.hosts.join_endpoint import signing_ca
+from ovenbird.api.schemas.base import Nothing
+from ovenbird.api.schemas.certificates import OwnAuthority, Renew
 from ovenbird.controller.declared import join_tokens
 from ovenbird.controller.declared.maintenance_requests import put_mark
 from ovenbird.controller.service import ControllerService
@@ -147,10 +147,9 @@ def certificate_routes(service: ControllerService) -> list[Call]:
         await service.store.ready(READY_S)
         return list_certificates(service)
 
-    async def renew(request: Request) -> Any:
-        body = await json_body(request)
+    async def renew(request: Request, body: Renew) -> Any:
         await service.store.ready(READY_S)
-        return await renew_certificates(service, field(body, "host", str, default=""))
+        return await renew_certificates(service, body.host)
 
     running: list[asyncio.Task[dict[str, Any]]] = []
 
@@ -161,40 +160,17 @@ def certificate_routes(service: ControllerService) -> list[Call]:
             running[:] = [asyncio.create_task(rotate(service, own), name="rotate-authority")]
         return await asyncio.shield(running[0])
 
-    async def replace(request: Request) -> Any:
+    async def replace(request: Request, body: Nothing) -> Any:
         """Rotate the cluster CA, or resume an interrupted rotation."""
-        await json_body(request)
         return await rotated()
 
-    async def adopt(request: Request) -> Any:
+    async def adopt(request: Request, body: OwnAuthority) -> Any:
         """Replace the cluster CA with a CA supplied by the operator."""
-        body = await json_body(request)
-        return await rotated(external_ca(field(body, "certificate", str), field(body, "key", str)))
+        return await rotated(external_ca(body.certificate, body.key))
 
     return [
         Call("/v1/certificates", show, Permission.READ, timeout_s=READY_S + 1),
-        Call(
-            "/v1/certificates/renew",
-            renew,
-            Permission.OPERATE,
-            timeout_s=2 * RENEWED_S,
-            method="POST",
-            takes=bodies.Renew,
-        ),
-        Call(
-            "/v1/certificates/rotate-authority",
-            replace,
-            Permission.OPERATE,
-            timeout_s=None,
-            method="POST",
-            takes=bodies.Nothing,
-        ),
-        Call(
-            "/v1/certificates/own-authority",
-            adopt,
-            Permission.CENTRAL,
-            timeout_s=None,
-            method="POST",
-            takes=bodies.OwnAuthority,
-        ),
+        Call("/v1/certificates/renew", renew, Permission.OPERATE, timeout_s=2 * RENEWED_S, method="POST"),
+        Call("/v1/certificates/rotate-authority", replace, Permission.OPERATE, timeout_s=None, method="POST"),
+        Call("/v1/certificates/own-authority", adopt, Permission.CENTRAL, timeout_s=None, method="POST"),
     ]

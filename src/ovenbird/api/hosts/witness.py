@@ -12,8 +12,8 @@ from typing import Any
 from pydantic import ValidationError
 from starlette.requests import Request
 
-from ovenbird.api.boundary import field
-from ovenbird.api.hosts.limits import claimed_host, small_body
+from ovenbird.api.hosts.limits import attribute_to
+from ovenbird.api.schemas.joining import RegisterWitness
 from ovenbird.controller.declared import join_tokens
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.service import ControllerService
@@ -32,12 +32,11 @@ REGISTER_TIMEOUT_S = 300.0
 _log = logging.getLogger(__name__)
 
 
-async def register_witness(service: ControllerService, request: Request) -> Any:
+async def register_witness(service: ControllerService, request: Request, body: RegisterWitness) -> Any:
     """Register a witness."""
-    body = await small_body(request)
-    name, secret = claimed_host(request, body), field(body, "secret", str)
-    address, authority = field(body, "address", str), field(body, "authority", str)
-    certificate = field(body, "certificate", str, default="")
+    attribute_to(body.host, request)
+    name, secret, address = body.host, body.secret, body.address
+    authority, certificate = body.authority, body.certificate
     cluster, store = service.cluster, service.store
     key = hash_secret(authority)
 

@@ -1,0 +1,28 @@
+"""Cluster membership."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from pydantic import Field
+
+from ovenbird.api.schemas.base import Body, DryRun, Force, one_of
+from ovenbird.model.cluster import Role
+
+
+class Invite(Body):
+    """The host or witness to issue a join token for. Without roles, the host chooses them when it first joins."""
+
+    host: str
+    valid_s: int = 24 * 3600
+    roles: list[Annotated[str, one_of(role.value for role in Role)]] = Field(default_factory=list)
+    witness: bool = False
+
+
+class RemoveHost(Body):
+    """The host to remove from the cluster."""
+
+    host: str
+    """A name or an address."""
+    dry_run: DryRun = False
+    force: Force = False
