@@ -281,9 +281,11 @@ def _print_resources(cluster: Cluster) -> None:
 
 
 def _store_corosync_secrets(secrets: Mapping[str, str]) -> None:
+    from ovenbird.pacemaker.host import is_externally_managed
     from ovenbird.pacemaker.shared import SharedSecrets, write_shared
 
-    write_shared(SharedSecrets.from_json(secrets))
+    if not is_externally_managed():  # such a Corosync has its own key
+        write_shared(SharedSecrets.from_json(secrets))
 
 
 def _external_ca(ca_cert: Path | None, ca_key: Path | None) -> CertificateAuthority | None:
