@@ -21,7 +21,6 @@ from ovenbird.cli.removal import remove_host, removed_text
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.words import WORD
 from ovenbird.model.errors import OvenbirdError, Refused, Timeout, Unavailable, UserError
-from ovenbird.model.explain import did_you_mean
 
 if TYPE_CHECKING:
     from ovenbird.client.client import Client
@@ -66,6 +65,8 @@ def check_names(hosts: Mapping[str, Mapping[str, Any]], old: str, new: str) -> N
     """Raise UserError or Refused if the new host cannot replace the old one."""
     centrals = [name for name, spec in hosts.items() if "central" in spec["roles"]]
     if old not in hosts:
+        from ovenbird.model.explain import did_you_mean  # it imports pydantic, which would slow every `host` command
+
         hint = did_you_mean(old, centrals) + f"; if it has already been removed, run `ovenbird host add {new}`"
         raise UserError(f"the cluster has no host {old}", code="not_found", subject=old, hint=hint)
     if old == new:
