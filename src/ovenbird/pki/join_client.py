@@ -23,6 +23,9 @@ MAX_CLOCK_SKEW_S = 60.0
 RESPONSE_TIMEOUT_S = 40.0
 WITNESS_S = 300.0
 """A central host may have to install Corosync's tools first."""
+RESTART_S = 10.0
+"""How long a request is repeated. Central hosts restart their agents, and so this endpoint, when another host joins."""
+RETRY_S = 0.2
 _TRY_NEXT_CODES = ("no_authority", "not_found")
 """Errors from a host that has no CA key yet or runs an older version; another host may succeed."""
 
@@ -76,9 +79,20 @@ class JoinClient:
     def witness(self, address: str, authority: str, certificate: str = "") -> dict[str, Any]:
         """Register a witness. The first call returns the cluster's signing request; the second delivers the result."""
         own = {"host": self.token.host, "secret": self.token.secret, "address": address, "authority": authority}
-        return self._request("POST", "/v1/witness", {**own, "certificate": certificate}, timeout_s=WITNESS_S)
+        return self._request_once("POST", "/v1/witness", {**own, "certificate": certificate}, WITNESS_S)
 
-    def _request(self, method: str, path: str, body: Any, *, timeout_s: float = RESPONSE_TIMEOUT_S) -> dict[str, Any]:
+    def _request(self, method: str, path: str, body: Any) -> dict[str, Any]:
+        """Send a request that is safe to repeat, until a central host serves it or `RESTART_S` have passed."""
+        deadline_s = time.monotonic() + RESTART_S
+        while True:
+            try:
+                return self._request_once(method, path, body, RESPONSE_TIMEOUT_S)
+            except Unavailable:
+                if time.monotonic() > deadline_s:
+                    raise
+            time.sleep(RETRY_S)
+
+    def _request_once(self, method: str, path: str, body: Any, timeout_s: float) -> dict[str, Any]:
         return request_central(
             self.token.cluster, self.token.doors, self._context, method, path, body, timeout_s=timeout_s
         )
