@@ -16,6 +16,7 @@ from pathlib import Path
 
 from ovenbird.central.member import Member
 from ovenbird.model.cluster import Database
+from ovenbird.model.layout import Layout
 from ovenbird.model.raft_status import RaftStatus
 from ovenbird.ovsdb import DeadlineExceeded, OvsdbError
 from ovenbird.plan.raft.election_timer import (
@@ -23,6 +24,7 @@ from ovenbird.plan.raft.election_timer import (
     MIN_UPSTREAM_BYTES,
     UPSTREAM,
     Sample,
+    is_caught_up,
     needed_ms,
     next_election_timer_ms,
     wanted_timer_ms,
@@ -46,18 +48,20 @@ _log = logging.getLogger(__name__)
 class ElectionTimer:
     """Manages the election timer of one database."""
 
-    def __init__(self, member: Member, files: Mapping[Database, Path], least_ms: int) -> None:
-        """`files` are this host's database files, and `least_ms` is the configured election timer."""
-        self._member = member
-        self._upstream = [files[database] for database in UPSTREAM[member.database]]
+    def __init__(self, database: Database, members: Mapping[Database, Member], layout: Layout, least_ms: int) -> None:
+        """`members` are this host's members, and `least_ms` is the configured election timer."""
+        self._member = members[database]
+        self._upstream = {layout.database_file(each): members[each] for each in UPSTREAM[database]}
         self._least_ms = least_ms
         self._samples: deque[Sample] = deque()
-        self._sizes = [_size(file) for file in self._upstream]
-        self._read_to = _size(member.spec.log)
+        self._sizes: dict[Path, int] = {}
+        """The sizes of the upstream files whose members had caught up at the last check."""
+        self._read_to = 0
 
     async def run(self) -> None:
         """Adjust the timer as needed until cancelled."""
         await self._member.ready.wait()
+        self._read_to = _size(self._member.spec.log)  # loading the database was not load
         asked_s = 0.0
         while True:
             if self._sample_load() or time.monotonic() - asked_s >= QUERY_INTERVAL_S:
@@ -73,10 +77,12 @@ class ElectionTimer:
         now_s = time.monotonic()
         while self._samples and self._samples[0].at_s < now_s - MEMORY_S:
             self._samples.popleft()
-        sizes = [_size(file) for file in self._upstream]
-        grown = max((now - before for now, before in zip(sizes, self._sizes, strict=True)), default=0)
+        sizes = {file: _size(file) for file, member in self._upstream.items() if is_caught_up(member.contact, now_s)}
+        grown = max((size - self._sizes.get(file, size) for file, size in sizes.items()), default=0)
         self._sizes = sizes
         busy_ms = self._busy_ms()
+        if not self._member.ready.is_set():  # it is joining again
+            busy_ms = 0
         if not busy_ms and grown < MIN_UPSTREAM_BYTES:
             return False
         self._samples.append(Sample(at_s=now_s, busy_ms=busy_ms, upstream_bytes=grown))

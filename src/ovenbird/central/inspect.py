@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 from pathlib import Path
 
@@ -46,6 +47,28 @@ async def probe_peer(cluster: Cluster, host: Host, database: Database) -> Peer:
         detail = str(error) or type(error).__name__
     raft_remote = cluster.raft_remote(host, database)
     return Peer(name=host.name, raft_remote=raft_remote, answer=answer, cid=cid, detail=detail)
+
+
+async def has_other_leader(cluster: Cluster, host: Host, database: Database, cid: str) -> bool:
+    """Whether another central host's member is the leader of cluster `cid`. Returns as soon as one says so."""
+
+    async def leads(peer: Host) -> bool:
+        try:
+            remote = cluster.remote(peer.address, database)
+            rows = await probe_server(remote, tls=tls_of(cluster), timeout_s=PEER_TIMEOUT_S)
+        except (OvsdbError, OvenbirdError, OSError):
+            return False
+        return any(row.cid == cid and row.leader for row in rows)
+
+    probes = [asyncio.create_task(leads(peer)) for peer in cluster.centrals if peer.name != host.name]
+    try:
+        for probe in asyncio.as_completed(probes):
+            if await probe:
+                return True
+        return False
+    finally:
+        for task in probes:
+            task.cancel()
 
 
 def _is_refused(error: BaseException | None) -> bool:

@@ -41,6 +41,7 @@ from ovenbird.plan.raft.bootstrap import (
     Wait,
     decide,
 )
+from ovenbird.plan.raft.election_timer import Contact, next_contact
 from ovenbird.plan.raft.peer_reports import NO_FILE, Reports, is_listed, member_report
 from ovenbird.process import daemon
 from ovenbird.process.command import CommandFailed, run
@@ -102,6 +103,7 @@ class Member:
         self.ready = asyncio.Event()
         self.counted: frozenset[str] = frozenset()
         """Raft addresses of all members, from this member's latest status."""
+        self.contact: Contact | None = None
         self._cluster = cluster
         self._host = host
         self._layout = layout
@@ -181,6 +183,7 @@ class Member:
             return RaftStatus(status=NO_FILE)
         status = parse_raft_status(await daemon.appctl(self.spec, "cluster/status", self.database.value))
         self.counted = frozenset(one.address for one in status.members)
+        self.contact = next_contact(self.contact, status, time.monotonic())
         return status
 
     async def _obtain_file(self) -> None:
@@ -371,6 +374,7 @@ class Member:
     async def _archive(self) -> None:
         """Archive the file of a removed member. The cluster has all of its data."""
         self.ready.clear()
+        self.contact = None
         if not self._file.exists():
             return
         await daemon.stop(self.spec)

@@ -7,6 +7,7 @@ import logging
 from contextlib import suppress
 
 from ovenbird.central.disks import Disks
+from ovenbird.central.election_hold import hold_elections
 from ovenbird.central.election_timer import ElectionTimer
 from ovenbird.central.member import Member
 from ovenbird.central.northd import northd_spec, older_schema
@@ -46,11 +47,11 @@ class CentralTier:
 
     def __init__(self, cluster: Cluster, host: Host, layout: Layout) -> None:
         self._cluster = cluster
+        self._host = host
         self._layout = layout
         self.members = {database: Member(cluster, host, database, layout) for database in Database}
-        files = {database: layout.database_file(database) for database in Database}
-        self.disks = Disks(files.values())
-        self._timers = [ElectionTimer(member, files, cluster.election_timer_ms) for member in self.members.values()]
+        self.disks = Disks([layout.database_file(database) for database in Database])
+        self._timers = [ElectionTimer(each, self.members, layout, cluster.election_timer_ms) for each in Database]
         self.northd = DaemonSupervisor(northd_spec(cluster, layout))
         self.port_filter = PortFilter(cluster, self.members)
         self.northd_is_wanted = True
@@ -103,6 +104,8 @@ class CentralTier:
         async with asyncio.TaskGroup() as group:
             for timer in self._timers:
                 group.create_task(timer.run())
+            for member in self.members.values():
+                group.create_task(hold_elections(member, self._cluster, self._host))
             group.create_task(self._maintain())
             group.create_task(self.disks.run())
 

@@ -6,12 +6,18 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ovenbird.model.raft_status import Member, RaftStatus
 from ovenbird.plan.election.controller_election import Timers
 from ovenbird.plan.raft.election_timer import (
     MAX_TIMER_MS,
+    Contact,
     Sample,
     client_inactivity_ms,
+    is_caught_up,
+    is_in_contact,
+    is_waiting_for_leader,
     needed_ms,
+    next_contact,
     next_election_timer_ms,
     wanted_timer_ms,
 )
@@ -69,3 +75,48 @@ def test_controller_timeouts_grow_with_the_number_of_objects():
     assert small == Timers()
     assert (large.deadline_s, large.pulse.doubt_s, large.pulse.grace_s) == (15, 6, 3)
     assert (large.heartbeat_s, large.pulse.beat_s) == (Timers().heartbeat_s, Timers().pulse.beat_s)
+
+
+MEMBERS = (Member(nickname="aaaa", address="tcp:10.0.0.1:6644"),)
+FOLLOWING = RaftStatus(status="cluster member", role="follower", leader="aaaa", members=MEMBERS)
+STARTED = RaftStatus(status="cluster member", role="follower", leader="unknown", members=MEMBERS)
+CANDIDATE = RaftStatus(status="cluster member", role="candidate", leader="unknown", members=MEMBERS)
+JOINING = RaftStatus(status="joining cluster", role="follower", leader="aaaa", members=MEMBERS)
+
+
+def after(*periods: tuple[RaftStatus | None, int]) -> tuple[Contact | None, float]:
+    """Return the contact and the time after one status per second. None is a server that does not respond."""
+    contact, now_s = None, 0.0
+    for status, seconds in periods:
+        for _ in range(seconds):
+            now_s += 1
+            contact = contact if status is None else next_contact(contact, status, now_s)
+    return contact, now_s
+
+
+@pytest.mark.parametrize(
+    ("periods", "counts"),
+    [
+        pytest.param([(JOINING, 10)], False, id="joining"),
+        pytest.param([(JOINING, 10), (FOLLOWING, 2)], False, id="just joined"),
+        pytest.param([(JOINING, 10), (FOLLOWING, 5)], True, id="joined"),
+        pytest.param([(FOLLOWING, 10), (JOINING, 1), (FOLLOWING, 1)], False, id="joined again"),
+        pytest.param([(FOLLOWING, 10), (CANDIDATE, 600)], False, id="partitioned"),
+        pytest.param([(FOLLOWING, 10), (None, 600), (FOLLOWING, 1)], False, id="just returned"),
+        pytest.param([(FOLLOWING, 10), (None, 15)], True, id="blocked by a large change"),
+        pytest.param([(FOLLOWING, 10), (CANDIDATE, 3), (FOLLOWING, 1)], True, id="election during a large change"),
+    ],
+)
+def test_growth_counts_only_for_a_member_that_has_caught_up(periods, counts: bool):
+    assert is_caught_up(*after(*periods)) is counts
+
+
+def test_member_is_watched_until_it_has_had_a_leader_for_some_time():
+    assert is_in_contact(*after((FOLLOWING, 10)))
+    assert not is_in_contact(*after((FOLLOWING, 10), (CANDIDATE, 3)))
+    assert not is_in_contact(*after((FOLLOWING, 10), (CANDIDATE, 3), (FOLLOWING, 2)))
+    assert is_in_contact(*after((FOLLOWING, 10), (CANDIDATE, 3), (FOLLOWING, 5)))
+
+
+def test_only_a_follower_without_a_leader_waits_for_one():
+    assert [each for each in (FOLLOWING, STARTED, CANDIDATE, JOINING) if is_waiting_for_leader(each)] == [STARTED]

@@ -7,6 +7,8 @@ busy. But a failed leader is replaced only after the timer, so a small database 
 Three inputs predict how long a server will block: how long it blocked recently; the size of its database, which every
 client downloads after an election; and recent writes to upstream databases, which are about to reach it. Clients block
 for similar reasons. The timer must never go below the configured value.
+
+A member that joins or returns receives old entries, which the cluster has long processed. They predict nothing.
 """
 
 from __future__ import annotations
@@ -15,6 +17,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from ovenbird.model.cluster import Database
+from ovenbird.model.raft_status import RaftStatus
 
 UPSTREAM = {Database.OVENBIRD: (), Database.NB: (Database.OVENBIRD,), Database.SB: (Database.OVENBIRD, Database.NB)}
 """The databases from which each database's content is derived."""
@@ -35,6 +38,50 @@ MIN_INACTIVITY_MS = 10_000
 """By default, ovsdb-server lets a hung client keep its locks for this long."""
 MEMORY_S = 300.0
 """A server that was busy is expected to be busy again for this long."""
+AWAY_S = 30.0
+"""A member that had no leader for this long has missed enough host reports to be mistaken for a large change."""
+CATCH_UP_S = 3.0
+"""The time from the leader's first message until a member has the entries that it missed."""
+SILENT_S = 2.0
+"""A member's status is read every second, so an older one means that it has no leader or does not respond."""
+MAX_HOLD_S = MAX_TIMER_MS / 1000 / 2
+"""Longer than any leader's heartbeat interval, which is a third of its timer."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Contact:
+    """When a member was seen with a leader."""
+
+    first_s: float
+    """The first time since it joined or was away."""
+    regained_s: float
+    """The first time since any interruption."""
+    last_s: float
+
+
+def next_contact(contact: Contact | None, status: RaftStatus, now_s: float) -> Contact | None:
+    """Return the contact after a new status. A member that is not in its cluster yet has none."""
+    if not status.is_serving:
+        return contact if status.members and status.status != "joining cluster" else None
+    if contact is None or now_s - contact.last_s > AWAY_S:
+        return Contact(first_s=now_s, regained_s=now_s, last_s=now_s)
+    regained_s = now_s if now_s - contact.last_s > SILENT_S else contact.regained_s
+    return Contact(first_s=contact.first_s, regained_s=regained_s, last_s=now_s)
+
+
+def is_caught_up(contact: Contact | None, now_s: float) -> bool:
+    """Whether the entries that a member receives now are new to its cluster."""
+    return contact is not None and now_s - contact.first_s > CATCH_UP_S and now_s - contact.last_s <= AWAY_S
+
+
+def is_in_contact(contact: Contact | None, now_s: float) -> bool:
+    """Whether a member has a leader, and has had it long enough to know the cluster's timer."""
+    return contact is not None and now_s - contact.regained_s > CATCH_UP_S and now_s - contact.last_s <= SILENT_S
+
+
+def is_waiting_for_leader(status: RaftStatus) -> bool:
+    """Whether a member has not heard from a leader yet, and will start an election when its own timer expires."""
+    return status.status == "cluster member" and status.role == "follower" and not status.is_serving
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
