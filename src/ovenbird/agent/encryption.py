@@ -6,7 +6,7 @@ import asyncio
 import logging
 from collections.abc import Mapping
 
-from ovenbird.install.enable_tls import follow, uses_cluster_file
+from ovenbird.install.enable_tls import follow
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import CertificateReport
@@ -36,7 +36,7 @@ class TlsEnrollment:
 
     async def run(self) -> None:
         """Return once this host has its keys and the new cluster configuration."""
-        while uses_cluster_file(self._layout) or not self._layout.cached_cluster_file.exists():
+        while not self._layout.cached_cluster_file.exists():
             offer = tls_migration(self._marks)
             if offer is not None and offer.at != self._host.name:
                 try:

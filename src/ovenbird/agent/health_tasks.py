@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
@@ -21,6 +22,10 @@ from ovenbird.plan.health.reason import UNKNOWN_GRACE_S
 from ovenbird.plan.host.evidence import Grace, missing_evidence
 from ovenbird.process.task_health import task_health
 
+CLUSTER_FILE_IGNORED = "cluster_file.ignored"
+
+_log = logging.getLogger(__name__)
+
 
 def health_section(host: Host, layout: Layout, chassis: Chassis | None, client: Client, news: asyncio.Event) -> Section:
     """Return the tasks and their report. This section must come last, because it evaluates the others."""
@@ -34,6 +39,8 @@ def health_section(host: Host, layout: Layout, chassis: Chassis | None, client: 
             upstream = UpstreamProber(host, chassis, client)
             tasks["upstream"] = upstream.run
 
+    stray_file = _StrayClusterFile(layout)
+
     def add_facts(facts: HostFacts) -> HostFacts:
         taken = {*chassis.workloads().values(), *in_other_bridges(chassis.replica)} if chassis is not None else ()
         facts = replace(
@@ -41,8 +48,25 @@ def health_section(host: Host, layout: Layout, chassis: Chassis | None, client: 
             switch=checks.report() if checks is not None else {},
             upstream=upstream.report if upstream is not None else {},
             interfaces=possible_uplinks(taken),
+            ignores_cluster_file=stray_file.exists(),
         )
         unknown = grace.overdue(missing_evidence(host, facts), time.monotonic())
         return replace(facts, tasks=task_health.report(), unknown=unknown)
 
     return Section(tasks, add_facts)
+
+
+class _StrayClusterFile:
+    """A static cluster file on a host whose configuration is declared. It is logged when it appears."""
+
+    def __init__(self, layout: Layout) -> None:
+        self._layout = layout
+        self._existed = False
+
+    def exists(self) -> bool:
+        exists = self._layout.cluster_file.exists() and self._layout.cached_cluster_file.exists()
+        if exists and not self._existed:
+            hint = "remove the file, and change Host and Cluster objects with `ovenbird apply`"
+            _log.warning(CLUSTER_FILE_IGNORED, extra={"file": str(self._layout.cluster_file), "hint": hint})
+        self._existed = exists
+        return exists

@@ -71,6 +71,7 @@ from ovenbird.plan.health.observation import (
     Snapshot,
     UnlearnedAddress,
 )
+from ovenbird.plan.health.rules.hosts import cluster_file_warnings
 from ovenbird.plan.health.rules.load_balancers import target_warnings
 from ovenbird.plan.health.rules.workloads import workload_warnings
 from ovenbird.plan.health.state_changes import LEADER_CHANGED
@@ -216,6 +217,7 @@ class StatusReporter:
             warnings=(
                 *warnings(service.cluster, service.gateways.cpu_pressure(), now_s),
                 *conversion_warnings(service.store.state.marks),
+                *cluster_file_warnings(reports),
                 *workload_warnings(running),
                 *self._flapping(now_s),
                 *log_warnings({name: node.facts.databases for name, node in nodes.items()}),

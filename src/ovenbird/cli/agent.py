@@ -48,6 +48,8 @@ def agent(cluster_file: Path | None, node: str, root: Path, verbose: bool) -> No
     os.umask(os.umask(UMASK) | UMASK)
     layout = Layout(root)
     restrict_old_files(layout)
+    if cluster_file == layout.cluster_file:  # naming the default must not override the declared configuration
+        cluster_file = None
     config = read_cluster_config(layout, cluster_file)
     name = node_name(layout, node)
     find_host(config.cluster, name)

@@ -62,9 +62,9 @@ def recover(gone: tuple[str, ...], root: Path, node: str, output: str, *, incons
         for copies in seen:
             if copies.database in databases:
                 request_recovery(layout, copies, host.name)
-    _await_done(layout, databases, has_backups=cluster.is_active_backup)
+    _await_done(layout, databases, is_active_backup=cluster.is_active_backup)
     result = {"host": host.name, "recovered": [database.short for database in databases], "without": sorted(gone)}
-    emit(result, output, lambda: as_text(result))
+    emit(result, output, lambda: as_text(result, is_active_backup=cluster.is_active_backup))
 
 
 def _settled(observe: Callable[[], Sequence[DatabaseCopies]]) -> Sequence[DatabaseCopies]:
@@ -76,14 +76,14 @@ def _settled(observe: Callable[[], Sequence[DatabaseCopies]]) -> Sequence[Databa
     return seen
 
 
-def _await_done(layout: Layout, databases: Sequence[Database], *, has_backups: bool) -> None:
+def _await_done(layout: Layout, databases: Sequence[Database], *, is_active_backup: bool) -> None:
     """Wait until the agent has recovered the databases or, with active-backup, Pacemaker has promoted this host."""
     from ovenbird.model.errors import Timeout
 
     deadline_s = time.monotonic() + DONE_S
 
     def is_left(database: Database) -> bool:
-        return not layout.databases_active.exists() if has_backups else layout.recovery_request(database).exists()
+        return not layout.databases_active.exists() if is_active_backup else layout.recovery_request(database).exists()
 
     while left := [database.short for database in databases if is_left(database)]:
         if time.monotonic() > deadline_s:
@@ -98,12 +98,17 @@ def _await_done(layout: Layout, databases: Sequence[Database], *, has_backups: b
         time.sleep(POLL_S)
 
 
-def as_text(result: dict[str, Any]) -> str:
+def as_text(result: dict[str, Any], *, is_active_backup: bool) -> str:
     """Return the outcome and the next step."""
     hosts = ", ".join(result["without"])
     never = (
         f"{hosts}: never start these hosts with their old disks while {result['host']} is offline\n" if hosts else ""
     )
+    if is_active_backup:
+        return (
+            f"{', '.join(result['recovered'])}: the replicas on {result['host']} were promoted and are now active\n"
+            f"{never}next: check `ovenbird status`; hosts that join or return become standbys"
+        )
     return (
         f"{', '.join(result['recovered'])}: recovered from the copy on {result['host']} as a single-member "
         f"cluster\n{never}next: check `ovenbird db members`; hosts that join or rejoin become members"

@@ -1,6 +1,6 @@
 """Switches a host from a cluster file and plain TCP to declared hosts and TLS.
 
-The cluster file stays in effect until it is renamed, which is the last step, so an interruption changes nothing.
+The cluster file stays in effect until the declared configuration is cached, so an interruption changes nothing.
 """
 
 from __future__ import annotations
@@ -24,11 +24,9 @@ from ovenbird.process.local_secrets import restrict_old_files
 def uses_cluster_file(layout: Layout) -> bool:
     """Whether this host's cluster is configured by a cluster file.
 
-    A file that reappears after TLS was enabled is ignored, because it would switch the host back to plain TCP.
+    Once `init`, `join` or `cert encrypt` has run, the file is ignored: it would cut the host off from its cluster.
     """
-    return layout.cluster_file.exists() and not (
-        layout.former_cluster_file.exists() and layout.cached_cluster_file.exists()
-    )
+    return layout.cluster_file.exists() and not layout.cached_cluster_file.exists()
 
 
 def begin(cluster: Cluster, host: Host, layout: Layout) -> None:

@@ -354,6 +354,8 @@ class HostFacts:
     """The interfaces that could be uplinks. None if unknown or too many."""
     repairs: tuple[RepairReport, ...] = field(default_factory=tuple)
     """The most recent repairs, oldest first."""
+    ignores_cluster_file: bool = False
+    """Whether the host has a static cluster file although its configuration is declared."""
 
     def to_text(self) -> str:
         """Serialize the report for the `facts` column. Equal reports give identical text."""

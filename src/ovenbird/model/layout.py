@@ -21,7 +21,7 @@ class Layout:
 
     @property
     def former_cluster_file(self) -> Path:
-        """The cluster file as archived by `ovenbird cert encrypt`. While this exists, a new cluster file is ignored."""
+        """The cluster file as archived by `ovenbird cert encrypt`."""
         return self.root / "etc/ovenbird/cluster.yaml.before-encryption"
 
     @property

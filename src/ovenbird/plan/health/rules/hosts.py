@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from itertools import groupby
 
 from ovenbird.model.facts import HostFacts, State
 from ovenbird.model.problems import first_few
 from ovenbird.plan.health.certificates import replace_ca_hint
-from ovenbird.plan.health.observation import Reach, Snapshot
+from ovenbird.plan.health.observation import Reach, Report, Snapshot
 from ovenbird.plan.health.reason import Reason, because, degraded, unknown
 from ovenbird.plan.host.evidence import FLOWS, MOVE
 
@@ -58,3 +58,12 @@ def _switch(host: str, facts: HostFacts) -> Iterator[Reason]:
             )
             hint = f"On {host}, run `ip link`, then repair the link or correct the host's uplinks"
             yield degraded("host.uplink", host, message, hint)
+
+
+def cluster_file_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
+    """Yield a warning if hosts have a static cluster file that has no effect."""
+    if hosts := sorted(name for name, report in reports.items() if report.facts.ignores_cluster_file):
+        yield (
+            f"/etc/ovenbird/cluster.yaml on {first_few(hosts)} is ignored, because this cluster's hosts and settings "
+            "are declared objects; remove the file, and see `ovenbird docs change-configuration`"
+        )
