@@ -21,6 +21,7 @@ from ovenbird.api.server import load_calls, serve, serve_network
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.layout import Layout
+from ovenbird.operations.procedures import run_operations
 
 SCHEMAS = {
     Database.NB: Path("/usr/share/ovn/ovn-nb.ovsschema"),
@@ -160,6 +161,7 @@ class Central:
                 own = next(each for each in config.hosts if each.name == host)
                 group.create_task(serve(service, socket_path=self.socket(host), calls=calls))
                 group.create_task(serve_network(service, own, layout, calls))
+                group.create_task(run_operations(service, layout))
 
         def start() -> None:
             self._apis[host] = self._loop.create_task(run())

@@ -229,7 +229,6 @@ class Agent:
 
     async def _run_controller(self) -> None:
         """Take part in the controller election, and serve the API whichever central host wins."""
-        from ovenbird.api.hosts.worker import Worker
         from ovenbird.api.server import load_calls, serve, serve_network
         from ovenbird.controller.service import ControllerService
 
@@ -237,10 +236,12 @@ class Agent:
             self._service = service
             socket, layout = self._layout.api_socket, self._layout
             calls = await load_calls(service, layout)
+            from ovenbird.operations.procedures import run_operations  # loaded with the API, in a thread
+
             async with asyncio.TaskGroup() as group:
                 group.create_task(supervise_task("api", lambda: serve(service, socket_path=socket, calls=calls)))
                 group.create_task(supervise_task("door", lambda: serve_network(service, self._host, layout, calls)))
-                group.create_task(supervise_task("planned-work", Worker(service, self._layout).run))
+                group.create_task(supervise_task("planned-work", lambda: run_operations(service, layout)))
 
     def _may_lead(self) -> bool:
         """Whether this host's controller may become active. In active-backup mode, only on the active host."""

@@ -34,6 +34,7 @@ from ovenbird.api.loss import loss_json
 from ovenbird.api.monitors import Monitors, monitor_routes
 from ovenbird.api.objects import describe_object, list_response, of_kind, outcome_json, parse_files
 from ovenbird.api.openapi import openapi_document as described_calls
+from ovenbird.api.operations import operation_calls
 from ovenbird.api.pausing import pause_calls, refuse_paused, refuse_waiting
 from ovenbird.api.ports import attachments_json, guests_json, where_bound
 from ovenbird.api.restoring import check_cluster, restore, state_from_rows
@@ -46,7 +47,6 @@ from ovenbird.api.schemas.workloads import Attach
 from ovenbird.api.trace import CALL_S, Tracer
 from ovenbird.api.upgrade import upgrade_calls
 from ovenbird.api.web_ui import WebUi, web_ui_calls
-from ovenbird.api.workload_guards import TrackingWarnings, guarded, reported_interfaces, require_no_guest
 from ovenbird.controller.declared.event_log import Requester, current_requester
 from ovenbird.controller.declared.proposals import Guard
 from ovenbird.controller.gateway_operations import GatewayOperations
@@ -54,6 +54,7 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import UserError
 from ovenbird.model.objects import KINDS, Key
 from ovenbird.model.schema import json_schema
+from ovenbird.operations.workload_guards import TrackingWarnings, guarded, reported_interfaces, require_no_guest
 from ovenbird.plan.admission.hosts import HOST_KINDS, check_remote
 from ovenbird.plan.declared.change import Admission
 from ovenbird.plan.declared.gateway_ports import router_of
@@ -245,6 +246,7 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
         Call("/v1/security-groups/{name}/counters", RuleCounts(service).counts, Permission.READ, timeout_s=COUNTS_S),
         Call("/v1/schema", api.schema, Permission.READ, timeout_s=READ_S),
         *log_calls(service),
+        *operation_calls(service, layout),
         *pause_calls(service),
         *upgrade_calls(service, layout),
         *certificate_routes(service),

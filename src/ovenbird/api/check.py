@@ -10,12 +10,12 @@ import time
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from ovenbird.api.hosts.certificates import reported_certificates
-from ovenbird.api.hosts.members import local_raft_statuses, probe_members, with_raft_membership
+from ovenbird.central.member_probes import local_raft_statuses, probe_members, with_raft_membership
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Role
 from ovenbird.model.facts import AccessReport
 from ovenbird.model.layout import Layout
+from ovenbird.operations.certificates import reported_certificates
 from ovenbird.ovsdb import Client, OvsdbError, Row, Transaction
 from ovenbird.plan.admission.review.concerns import Site
 from ovenbird.plan.admission.review.rules import stored_concerns

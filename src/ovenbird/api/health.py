@@ -11,8 +11,8 @@ from starlette.responses import Response
 
 from ovenbird.api.boundary import NOT_FOUND, health_response
 from ovenbird.api.calls import Call, Permission
-from ovenbird.api.hosts.members import probe_member
 from ovenbird.api.status import StatusReporter
+from ovenbird.central.member_probes import probe_member
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import UserError

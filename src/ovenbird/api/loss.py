@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from ovenbird.api.hosts.unknown import unknown_host
 from ovenbird.api.status import StatusReporter
 from ovenbird.controller.service import ControllerService
+from ovenbird.operations.records import unknown_host
 from ovenbird.plan.health.failure_impact import consequences
 
 

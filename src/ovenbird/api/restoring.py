@@ -6,7 +6,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from ovenbird.api.workload_guards import guarded
 from ovenbird.controller.declared.proposals import ApplyOutcome, check_attachable
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.store import Store
@@ -14,6 +13,7 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.documents import Document
 from ovenbird.model.errors import OvenbirdError, Problem, Refused, UserError
 from ovenbird.model.objects import CLUSTER_KINDS
+from ovenbird.operations.workload_guards import guarded
 
 TABLES = frozenset({"Object", "Batch", "Attachment"})
 _HOST_KINDS = frozenset(kind.__name__ for kind in CLUSTER_KINDS)

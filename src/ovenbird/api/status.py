@@ -12,9 +12,15 @@ from collections.abc import Iterable, Mapping
 from dataclasses import asdict, replace
 from typing import Any
 
-from ovenbird.api.hosts.certificates import reported_certificates
 from ovenbird.api.hosts.contact import contact_hosts
-from ovenbird.api.hosts.members import (
+from ovenbird.api.northd_progress import NorthdProgress
+from ovenbird.api.operations import open_operations
+from ovenbird.api.pausing import cluster_pause, pause_json
+from ovenbird.api.render import render_diagnoses, render_status
+from ovenbird.api.southbound import Binding, Southbound, read_southbound
+from ovenbird.api.targets import load_balancer_views
+from ovenbird.central.backups import Backups
+from ovenbird.central.member_probes import (
     CONTROL_TIMEOUT_S,
     local_raft_statuses,
     probe_members,
@@ -24,13 +30,6 @@ from ovenbird.api.hosts.members import (
     with_raft_membership,
     with_terms,
 )
-from ovenbird.api.hosts.replicas import with_replicas
-from ovenbird.api.northd_progress import NorthdProgress
-from ovenbird.api.pausing import cluster_pause, pause_json
-from ovenbird.api.render import render_diagnoses, render_status
-from ovenbird.api.southbound import Binding, Southbound, read_southbound
-from ovenbird.api.targets import load_balancer_views
-from ovenbird.central.backups import Backups
 from ovenbird.controller.declared.nb_watch import NbChange
 from ovenbird.controller.declared.records import NodeRecord as Node
 from ovenbird.controller.events import DRIFT_REPAIRED
@@ -42,6 +41,9 @@ from ovenbird.model.cluster import Database, Role
 from ovenbird.model.facts import NORTHD, ActiveControllerReport, ClaimState, NorthdState, State, parse_northd
 from ovenbird.model.layout import Layout
 from ovenbird.model.objects import ExternalNetwork, Router
+from ovenbird.operations.certificates import reported_certificates
+from ovenbird.operations.records import Records
+from ovenbird.operations.replicas import with_replicas
 from ovenbird.ovsdb import DeadlineExceeded, OvsdbError, unixctl
 from ovenbird.pacemaker.status import StatusCache
 from ovenbird.plan.capabilities import feature_support
@@ -119,6 +121,7 @@ class StatusReporter:
             for each in feature_support(self._service.nb.capabilities)
         ]
         answer["pause"] = pause_json(cluster_pause(self._service))
+        answer["operations"] = open_operations(self._service)
         answer["backup"] = self.newest_backup()
         for view in snapshot.databases:
             answer["databases"][view.name] |= quorum_json(view)
@@ -214,6 +217,7 @@ class StatusReporter:
             drained=frozenset(service.store.state.drained),
             apart=partitions_in_nb(service.store.inventory, service.nb.index) if service.nb.synced else frozenset(),
             problems=self._problems() if active_report else None,
+            stuck_operations=Records(service).stuck(),
             warnings=(
                 *warnings(service.cluster, service.gateways.cpu_pressure(), now_s),
                 *conversion_warnings(service.store.state.marks),

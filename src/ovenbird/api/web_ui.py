@@ -22,6 +22,7 @@ from ovenbird.api.boundary import json_response
 from ovenbird.api.calls import Call, Permission
 from ovenbird.api.events import EventCalls, event_json
 from ovenbird.api.monitors import Monitors
+from ovenbird.api.operations import open_operations
 from ovenbird.api.pausing import cluster_pause, pause_json
 from ovenbird.api.render import render_diagnoses
 from ovenbird.api.web_ui_tables import tables
@@ -94,6 +95,7 @@ class WebUi:
             "verdict": health.verdict.value,
             "traffic": traffic(snapshot, health),
             "pause": pause_json(cluster_pause(service)),
+            "operations": open_operations(service),
             "matters": render_diagnoses(snapshot, health, addresses),
             "warnings": list(snapshot.warnings),
             "hosts": hosts(conditions, service.cluster.hosts),

@@ -45,6 +45,7 @@ SECTIONS: dict[str, dict[str, Entry]] = {
         "db": Entry("ovenbird.cli.db:db", "Inspect, maintain, convert and recover the databases."),
         "backup": Entry("ovenbird.cli.backup:backup", "Create, list, verify and restore backups."),
         "upgrade": Entry("ovenbird.cli.upgrade:upgrade", "Plan and run a rolling upgrade of the hosts."),
+        "operation": Entry("ovenbird.cli.operation:operation", "List, wait for and abort operations such as upgrades."),
         "pause": Entry("ovenbird.cli.pause:pause", "Suspend reconciliation for a time (maintenance mode)."),
         "resume": Entry("ovenbird.cli.pause:resume", "End a pause and resume reconciliation."),
     },

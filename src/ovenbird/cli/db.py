@@ -13,6 +13,7 @@ from ovenbird.cli.exec import exec_
 from ovenbird.cli.groups import AliasGroup, check_global_options
 from ovenbird.cli.help_text import example_list
 from ovenbird.cli.labels import label
+from ovenbird.cli.operation import run_operation
 from ovenbird.cli.output import emit, output_option, table
 from ovenbird.cli.recover import recover
 from ovenbird.cli.servers import Servers
@@ -20,9 +21,6 @@ from ovenbird.cli.steps import take_steps
 from ovenbird.cli.transfer import export, import_
 from ovenbird.cli.words import WORD
 from ovenbird.model.errors import UserError
-
-WORK_TIMEOUT_S = 600.0
-"""Covers three databases. The API times out much earlier if there is no progress."""
 
 
 @click.group(cls=AliasGroup)
@@ -64,7 +62,7 @@ def restart(servers: Servers, name: str, dry_run: bool, output: str) -> None:
     moves its routers to other gateways.
     """
     body = {"host": name, "dry_run": dry_run}
-    answer = servers.client().post("/v1/hosts/restart", body, timeout_s=WORK_TIMEOUT_S)
+    answer = run_operation(servers.client(), "/v1/hosts/restart", body)
     emit(answer, output, lambda: maintenance_text(answer))
 
 
@@ -87,7 +85,7 @@ def move_leader(servers: Servers, host: str, databases: tuple[str, ...], dry_run
     chooses the new leader. HOST may become the leader again in a later election.
     """
     body = {"host": host, "databases": list(databases), "dry_run": dry_run}
-    answer = servers.client().post("/v1/hosts/move-leader", body, timeout_s=WORK_TIMEOUT_S)
+    answer = run_operation(servers.client(), "/v1/hosts/move-leader", body)
     emit(answer, output, lambda: maintenance_text(answer))
 
 

@@ -12,6 +12,7 @@ import click
 from ovenbird.cli.gateway import since
 from ovenbird.cli.help_text import example_list
 from ovenbird.cli.labels import label
+from ovenbird.cli.operation import detail_text
 from ovenbird.cli.output import ago, emit, say, table
 from ovenbird.cli.pause import as_text as paused
 from ovenbird.cli.servers import Servers
@@ -113,6 +114,9 @@ def _head(seen: Status, *, is_wide: bool) -> Iterator[str]:
     yield f"{name}  cluster {seen['cluster']}, as seen from {seen['observer']} at {at}"
     if pause := seen.get("pause"):
         yield f"  {click.style(paused(pause), fg='yellow')}; `ovenbird resume` ends it"
+    for one in seen.get("operations", ()):
+        if not one["stuck"]:  # a stuck one is listed as a problem
+            yield f"  in progress: {one['title']} (operation {one['id']}): {detail_text(one) or 'starting'}"
     if (issues := seen.get("matters")) is not None:
         yield from (line for issue in issues for line in _issue_lines(issue, is_wide=is_wide))
         return

@@ -10,6 +10,7 @@ from typing import Any
 import click
 
 from ovenbird.cli.completion import complete_kind
+from ovenbird.cli.operation import run_operation
 from ovenbird.cli.output import emit, output_option, say, table
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.wait import finish, wait_until
@@ -17,8 +18,6 @@ from ovenbird.cli.words import WORD
 from ovenbird.client.client import path_to
 from ovenbird.model.errors import OvenbirdError, Timeout, Unavailable, UserError
 
-READY_TIMEOUT_S = 600.0
-"""Covers moving routers and leadership. The API times out much earlier if there is no progress."""
 BOOT_S = 30.0
 POLL_S = 1.0
 NAMES = {"ovenbird": "Ovenbird", "ovn": "OVN", "ovs": "Open vSwitch"}
@@ -113,7 +112,10 @@ def _advance(servers: Servers, name: str, **options: bool) -> dict[str, Any]:
     deadline_s = time.monotonic() + BOOT_S
     while True:
         try:
-            return servers.client().post("/v1/upgrade/hosts", {"host": name, **options}, timeout_s=READY_TIMEOUT_S)
+            body = {"host": name, **options}
+            return run_operation(
+                servers.client(), "/v1/upgrade/hosts", body, until=lambda now: "stage" in now["result"]
+            )
         except Unavailable:
             if time.monotonic() > deadline_s:
                 raise

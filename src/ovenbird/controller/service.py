@@ -22,7 +22,6 @@ from ovenbird.controller.declared.unpacking import Unpacking
 from ovenbird.controller.election.heartbeat import PulseWatch, send_heartbeats
 from ovenbird.controller.election.leadership import Leadership
 from ovenbird.controller.events import Events
-from ovenbird.controller.gateway_operations import GatewayOperations
 from ovenbird.controller.gateways.estimates import GatewayEstimates
 from ovenbird.controller.gateways.health import GatewayHealth
 from ovenbird.controller.gateways.history import GatewayHistory
@@ -120,7 +119,6 @@ class ControllerService:
             self.store,
             {Database.NB: self.nb.client, Database.SB: self.sb.client},
             self.events,
-            undrain=GatewayOperations(self).undrain,
             is_leader=lambda: self.leadership.is_leader and not self.store.paused,
             silent_s=self.realisation.heartbeat_age_s,
         )

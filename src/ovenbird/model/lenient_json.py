@@ -59,6 +59,8 @@ def _is_empty_section(each: Field[Any], value: Any) -> bool:
 
 def _read(kind: Any, raw: Any) -> Any:
     """Convert a JSON value to a type, or return `_INVALID`."""
+    if kind is Any:
+        return raw
     origin, inner = get_origin(kind), get_args(kind)
     if origin is UnionType:
         found = _read(next(one for one in inner if one is not NoneType), raw)

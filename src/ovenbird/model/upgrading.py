@@ -1,4 +1,4 @@
-"""The record of a host upgrade in `Cluster.marks`, which lets the upgrade be resumed through any central host."""
+"""The state of a host upgrade in `Cluster.marks`, in a format that central hosts of every version read."""
 
 from __future__ import annotations
 
@@ -26,6 +26,8 @@ class Upgrading:
     """Whether the host was already drained before the upgrade, in which case it stays drained."""
     ended_s: int = 0
     """When the host returned to service; 0 until then."""
+    operation: str = ""
+    """The ID of its operation; "" if an older version started it."""
 
     def to_text(self) -> str:
         """Serialize the record for `Cluster.marks`."""

@@ -60,21 +60,15 @@ def test_non_central_hosts_come_first_and_leaders_and_active_gateways_late() -> 
 
 def test_only_one_host_may_be_down_at_a_time() -> None:
     hosts = [host("h1"), host("h2", is_reporting=False), host("h3")]
-    upgrading = Upgrading(host="h2", boot_id="a", since_s=1)
-    assert list(upgrade_blockers(hosts[0], hosts, upgrading)) == [
-        "h2 is being upgraded",
-        "the agent on h2 is not reporting",
-    ]
-    ended = replace(upgrading, ended_s=2)
-    assert list(upgrade_blockers(hosts[0], hosts, ended)) == ["the agent on h2 is not reporting"]
+    assert list(upgrade_blockers(hosts[0], hosts)) == ["the agent on h2 is not reporting"]
 
 
 def test_central_host_waits_for_the_other_hosts() -> None:
     hosts = [host("h1"), host("n1", COMPUTE), host("n2", COMPUTE, versions=NEW)]
     assert [is_behind(one, newest_versions(hosts)) for one in hosts] == [True, True, False]
-    (why,) = upgrade_blockers(hosts[0], hosts, None)
+    (why,) = upgrade_blockers(hosts[0], hosts)
     assert why.startswith("n1 must be upgraded first")
-    assert not list(upgrade_blockers(hosts[1], hosts, None))
+    assert not list(upgrade_blockers(hosts[1], hosts))
 
 
 @pytest.mark.parametrize(

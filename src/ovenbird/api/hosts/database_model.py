@@ -17,11 +17,9 @@ from starlette.requests import Request
 
 from ovenbird import __version__
 from ovenbird.api.calls import Call, Permission
-from ovenbird.api.hosts.join_endpoint import declared_cluster
-from ovenbird.api.hosts.members import first_unsettled_member, probe_members
-from ovenbird.api.hosts.replicas import active_hosts, with_replicas
 from ovenbird.api.schemas.conversion import ConvertDatabases
 from ovenbird.central.backups import Backups
+from ovenbird.central.member_probes import first_unsettled_member, probe_members
 from ovenbird.controller.declared.maintenance_requests import drop_mark, put_mark
 from ovenbird.controller.service import ControllerService
 from ovenbird.install.system_setup import install, missing
@@ -31,6 +29,8 @@ from ovenbird.model.declared_cluster import objects_from_cluster
 from ovenbird.model.documents import Document
 from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.layout import Layout
+from ovenbird.operations.declared_hosts import declared_cluster
+from ovenbird.operations.replicas import active_hosts, with_replicas
 from ovenbird.pacemaker.host import PACKAGES, is_externally_managed
 from ovenbird.pacemaker.shared import new_shared, read_shared, write_shared
 from ovenbird.pacemaker.status import own_addresses, query_pacemaker

@@ -17,11 +17,8 @@ from starlette.requests import Request
 
 from ovenbird import __version__
 from ovenbird.api.calls import Call, Permission
-from ovenbird.api.hosts.certificates import reported_certificates
-from ovenbird.api.hosts.join_endpoint import declared_cluster, signing_ca
-from ovenbird.api.hosts.maintenance import run_maintenance
-from ovenbird.api.hosts.members import first_unsettled_member
 from ovenbird.api.schemas.base import DryRunOnly
+from ovenbird.central.member_probes import first_unsettled_member
 from ovenbird.controller.declared.join_tokens import store_token
 from ovenbird.controller.declared.maintenance_requests import put_mark
 from ovenbird.controller.declared.records import JoinTokenRecord
@@ -30,9 +27,12 @@ from ovenbird.install.enable_tls import begin, uses_cluster_file
 from ovenbird.model.cluster import Cluster
 from ovenbird.model.declared_cluster import objects_from_cluster
 from ovenbird.model.documents import Document
-from ovenbird.model.errors import Problem, Refused
+from ovenbird.model.errors import Problem, Refused, from_json
 from ovenbird.model.layout import Layout
 from ovenbird.model.objects import Key
+from ovenbird.operations.certificates import reported_certificates
+from ovenbird.operations.declared_hosts import declared_cluster, signing_ca
+from ovenbird.operations.maintenance import maintenance_step
 from ovenbird.pki.ca import fingerprint
 from ovenbird.pki.token import hash_secret, new_secret
 from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
@@ -48,6 +48,7 @@ from ovenbird.plan.operations.encryption import (
     next_step,
     tls_migration,
 )
+from ovenbird.plan.operations.progress import Failed, Waiting
 
 READY_S = 10.0
 TOKEN_LIFETIME_S = 24 * 3600
@@ -91,7 +92,11 @@ class Encryption:
             case Settle(why):
                 return _step_response(f"waiting for the databases: {why}", waits=True)
             case Restart(host):
-                await run_maintenance(self._service, self._layout, host, (), restarts=True, dry_run=False)
+                now = await maintenance_step(self._service, self._layout, f"encrypt-{host}", host, restarts=True)
+                if isinstance(now, Failed):
+                    raise from_json(dict(now.error))
+                if isinstance(now, Waiting):
+                    return _step_response(now.text, waits=True)
                 await self._record_progress((*sorted(restarted), host))
                 return _step_response(f"{host}: database servers restarted with TLS keys")
             case Encrypt(host):

@@ -18,12 +18,10 @@ from starlette.requests import Request
 
 from ovenbird.api.boundary import NOT_FOUND
 from ovenbird.api.calls import Call, Permission
-from ovenbird.api.hosts.join_endpoint import declared_cluster, signing_ca
 from ovenbird.api.hosts.leaving import remove_host
-from ovenbird.api.hosts.members import local_raft_statuses, probe_member
-from ovenbird.api.hosts.replicas import check_not_active, replica_status
-from ovenbird.api.hosts.voters import Voters, check_membership_known, probe_voters
 from ovenbird.api.schemas.hosts import Invite, RemoveHost
+from ovenbird.central.member_probes import local_raft_statuses, probe_member
+from ovenbird.central.voters import Voters, check_membership_known, probe_voters
 from ovenbird.controller.declared.join_tokens import store_token
 from ovenbird.controller.declared.records import JoinTokenRecord
 from ovenbird.controller.declared.writer import Proposal
@@ -35,6 +33,8 @@ from ovenbird.model.explain import did_you_mean, name_hint
 from ovenbird.model.layout import Layout
 from ovenbird.model.names import NAME_PATTERN
 from ovenbird.model.objects import Host as DeclaredHost
+from ovenbird.operations.declared_hosts import declared_cluster, signing_ca
+from ovenbird.operations.replicas import check_not_active, replica_status
 from ovenbird.ovsdb import OvsdbError, Transaction, unixctl
 from ovenbird.pki.ca import fingerprint
 from ovenbird.pki.token import Purpose, Scope, Token, hash_secret

@@ -31,18 +31,18 @@ from ovenbird.api.schemas.joining import Certify, Join, Leave, RegisterWitness
 from ovenbird.controller.declared import join_tokens, joins, proposals
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.service import ControllerService
-from ovenbird.model.cluster import KEY_FILES, Cluster, Role
+from ovenbird.model.cluster import KEY_FILES, Role
 from ovenbird.model.cluster import Host as Declared
 from ovenbird.model.cluster_file import render_cluster
-from ovenbird.model.declared_cluster import cluster_from_objects, objects_from_cluster
+from ovenbird.model.declared_cluster import objects_from_cluster
 from ovenbird.model.documents import Document
 from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.explain import explain
-from ovenbird.model.objects import Cluster as Settings
 from ovenbird.model.objects import Host, Key
+from ovenbird.operations.declared_hosts import declared_cluster, signing_ca
 from ovenbird.pacemaker.shared import read_shared
 from ovenbird.pki.ca import CertificateAuthority, public_key_digest
-from ovenbird.pki.key_files import CA_KEY, read_ca
+from ovenbird.pki.key_files import CA_KEY
 from ovenbird.pki.renewal import REJOIN_HINT
 from ovenbird.pki.token import Purpose, Scope, hash_secret
 
@@ -271,31 +271,6 @@ def _unauthenticated_error(name: str, shown: str) -> Refused:
         subject=name,
         hint=f"run `ovenbird host add {name}` on a central host, then `ovenbird join TOKEN` on {name}",
     )
-
-
-def signing_ca(cluster: Cluster) -> CertificateAuthority:
-    """Return the CA that this host signs with. Raises Refused if this host cannot sign certificates."""
-    if not cluster.declared:
-        raise Refused(
-            "hosts can only join clusters created with `ovenbird init`",
-            code="described_by_file",
-            subject=cluster.name,
-            hint=(
-                "this cluster is configured in /etc/ovenbird/cluster.yaml: add the new host to that file on every host"
-            ),
-        )
-    authority = read_ca(Path(cluster.tls))
-    if authority is None:
-        hint = "run the command on another central host, or select one with --server"
-        raise Refused("this host does not have the CA key", code="no_authority", hint=hint)
-    return authority
-
-
-def declared_cluster(service: ControllerService) -> Cluster:
-    """Return the cluster configuration according to the current Cluster and Host objects."""
-    inventory = service.store.inventory
-    hosts = {name: host.spec for name, host in inventory.of_kind("Host").items()}
-    return cluster_from_objects(service.cluster.name, inventory.spec(Settings, service.cluster.name), hosts).cluster
 
 
 async def declare_initial_config(service: ControllerService) -> None:

@@ -14,9 +14,7 @@ from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
-from ovenbird.api.hosts.certificates import reported_certificates
 from ovenbird.api.hosts.removals import removing
-from ovenbird.api.workload_guards import require_safe
 from ovenbird.controller.declared import joins
 from ovenbird.controller.declared.event_log import ChangeSummary
 from ovenbird.controller.declared.join_tokens import TABLE as TOKEN_TABLE
@@ -29,6 +27,8 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Refused, Timeout
 from ovenbird.model.objects import Host, Key
 from ovenbird.model.removed_hosts import MARK, with_removed
+from ovenbird.operations.certificates import reported_certificates
+from ovenbird.operations.workload_guards import require_safe
 from ovenbird.ovsdb import Transaction
 from ovenbird.pki.key_files import read_ca
 from ovenbird.plan.declared.rows import row_uuid

@@ -18,7 +18,13 @@ from typing import Any
 from starlette.requests import Request
 
 from ovenbird.api.calls import Call, Permission
-from ovenbird.api.hosts.certificates import (
+from ovenbird.api.schemas.base import Nothing
+from ovenbird.api.schemas.certificates import OwnAuthority, Renew
+from ovenbird.controller.declared import join_tokens
+from ovenbird.controller.declared.maintenance_requests import put_mark
+from ovenbird.controller.service import ControllerService
+from ovenbird.model.errors import Refused
+from ovenbird.operations.certificates import (
     READY_S,
     RENEWED_S,
     check_can_renew,
@@ -28,13 +34,7 @@ from ovenbird.api.hosts.certificates import (
     select_hosts,
     wait_for_hosts,
 )
-from ovenbird.api.hosts.join_endpoint import signing_ca
-from ovenbird.api.schemas.base import Nothing
-from ovenbird.api.schemas.certificates import OwnAuthority, Renew
-from ovenbird.controller.declared import join_tokens
-from ovenbird.controller.declared.maintenance_requests import put_mark
-from ovenbird.controller.service import ControllerService
-from ovenbird.model.errors import Refused
+from ovenbird.operations.declared_hosts import signing_ca
 from ovenbird.pki.ca import CertificateAuthority, are_pair, read_certificate
 from ovenbird.pki.external_ca import external_ca
 from ovenbird.pki.key_files import read_cas, write_cas

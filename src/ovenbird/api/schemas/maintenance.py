@@ -1,12 +1,11 @@
 """Restart of database servers and transfer of leadership."""
 
-from __future__ import annotations
-
-from typing import Annotated
+from typing import Annotated, NotRequired
 
 from pydantic import Field
 
-from ovenbird.api.schemas.base import Body, DryRun, one_of
+from ovenbird.api.schemas.base import Body, DryRun, Reply, one_of
+from ovenbird.api.schemas.operations import Wait
 from ovenbird.model.cluster import Database
 
 
@@ -15,6 +14,7 @@ class Restart(Body):
 
     host: str
     dry_run: DryRun = False
+    wait: Wait = True
 
 
 class MoveLeader(Body):
@@ -23,3 +23,24 @@ class MoveLeader(Body):
     host: str
     databases: list[Annotated[str, one_of(each.short for each in Database)]] = Field(default_factory=list)
     dry_run: DryRun = False
+    wait: Wait = True
+
+
+class MaintenanceStep(Reply):
+    """The work on one database."""
+
+    database: str
+    host: str
+    arithmetic: str
+    """The quorum check."""
+    leader: NotRequired[str]
+    took_ms: NotRequired[int]
+
+
+class Maintained(Reply):
+    """What was done, or would be done."""
+
+    host: str
+    restarts: bool
+    dry_run: bool
+    steps: list[MaintenanceStep]

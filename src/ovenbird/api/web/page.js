@@ -59,10 +59,12 @@ function verdict() {
   place.className = old ? "old" : data.verdict;
   document.querySelector("main").className = `${old ? "old" : ""} ${first || data.warnings.length ? "" : "fine"}`;
   document.title = `${old ? "?" : VERDICTS[data.verdict]} ${data.cluster}`;
-  show("verdict", [old, data.verdict, what, data.pause], () => [
+  show("verdict", [old, data.verdict, what, data.pause, data.operations], () => [
     el("strong", {}, old ? "? UNKNOWN" : VERDICTS[data.verdict]), el("span", {class: "what"}, what),
     el("span", {class: "seen", "aria-live": "off"}),
     !data.pause ? "" : el("span", {class: "pause"}, `‖ PAUSED by ${data.pause.by || "an unknown user"} until ${clock(1000 * data.pause.until_s)}: ${data.pause.reason}. `, code("ovenbird resume"), " ends it"),
+    ...(data.operations ?? []).map((each) => el("span", {class: "pause operation"},
+      `${each.stuck ? "STUCK" : "In progress"}: ${each.title} (${each.stuck || each.waiting || each.steps.at(-1) || "starting"}). `, code(`ovenbird operation wait ${each.id}`))),
   ]);
   place.querySelector(".seen").textContent = seen;
 }

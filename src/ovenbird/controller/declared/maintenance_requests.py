@@ -70,9 +70,10 @@ def propose_request(state: DeclaredState, request: MaintenanceRequest, now_s: fl
 
 
 def propose_progress(state: DeclaredState, request: MaintenanceRequest) -> Proposal[None]:
-    """Propose to record the progress of a request, unless another request has replaced it."""
+    """Propose to record the progress of a request, unless it is over or has been replaced."""
     current = latest_request(state)
-    return _put(state, request, "") if current is not None and current.id == request.id else Proposal(None, None)
+    is_current = current is not None and current.id == request.id and not current.is_over
+    return _put(state, request, "") if is_current else Proposal(None, None)
 
 
 def _put(state: DeclaredState, request: MaintenanceRequest, comment: str) -> Proposal[None]:

@@ -1,25 +1,21 @@
 """Upgrades a cluster created by an older version, as soon as all affected hosts support each step.
 
 The active controller converts the database schemas, writes the RBAC rows of the Ovenbird database, and advances the
-hosts through the stages that restrict each one to its own rows (`plan.operations.rbac`). It also returns a host to
-service after its upgrade reboot (`ovenbird upgrade host`), even if the command that started the upgrade has exited.
+hosts through the stages that restrict each one to its own rows (`plan.operations.rbac`).
 """
 
 from __future__ import annotations
 
 import asyncio
-import time
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import replace
 
 from ovenbird.controller.declared.maintenance_requests import put_mark
 from ovenbird.controller.declared.store import Store
-from ovenbird.controller.events import ACCESS_CHANGED, DATABASE_CONVERTED, HOST_UPGRADED, Events
+from ovenbird.controller.events import ACCESS_CHANGED, DATABASE_CONVERTED, Events
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import HostFacts
-from ovenbird.model.upgrading import MARK, read_upgrading
 from ovenbird.model.versions import is_older
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
 from ovenbird.plan.operations.ovn_releases import schema_upgrade_blockers
@@ -30,7 +26,6 @@ from ovenbird.plan.operations.rbac import (
     may_convert_schema,
     next_access_stage,
 )
-from ovenbird.plan.operations.upgrade_steps import is_operational
 from ovenbird.process.schemas import packaged_schema, packaged_version
 
 CHECK_INTERVAL_S = 2.0
@@ -51,21 +46,19 @@ class Upgrade:
         ovns: Mapping[Database, Client],
         events: Events,
         *,
-        undrain: Callable[[str], Awaitable[object]],
         is_leader: Callable[[], bool],
         silent_s: Callable[[str], float | None],
     ) -> None:
         """Set up the task.
 
-        `ovns` are the clients of NB and SB. `undrain` undrains a gateway. `silent_s` returns the age of a host's last
-        heartbeat, or None if it is unknown.
+        `ovns` are the clients of NB and SB. `silent_s` returns the age of a host's last heartbeat, or None if it is
+        unknown.
         """
         self._cluster = cluster
         self._node = node
         self._ovns = ovns
         self._store = store
         self._events = events
-        self._undrain = undrain
         self._is_leader = is_leader
         self._silent_s = silent_s
 
@@ -74,24 +67,8 @@ class Upgrade:
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
             if self._is_leader() and self._store.synced:
-                for step in (self._return_to_service, self._check):
-                    with suppress(OvsdbError, OvenbirdError):  # the next check retries
-                        await step()
-
-    async def _return_to_service(self) -> None:
-        """Return a host to service once it has rebooted for its upgrade."""
-        state = self._store.state
-        there = read_upgrading(state.cluster.marks) if state.cluster is not None else None
-        node = state.nodes.get(there.host) if there is not None else None
-        if there is None or there.ended_s or node is None or not self._is_reporting(there.host):
-            return
-        if node.boot_id == there.boot_id or not is_operational(node.facts):
-            return
-        if not there.was_drained and there.host in state.drained:
-            await self._undrain(there.host)
-        ended = replace(there, ended_s=int(time.time())).to_text()
-        await self._store.write(lambda: put_mark(self._store.state, MARK, ended, f"{there.host} is back in service"))
-        self._events.emit(HOST_UPGRADED, host=there.host)
+                with suppress(OvsdbError, OvenbirdError):  # the next check retries
+                    await self._check()
 
     async def _check(self) -> None:
         facts = {host.name: self._recent_facts(host.name) for host in self._cluster.centrals}

@@ -20,6 +20,7 @@ from ovenbird.plan.health.rules.databases import database_rules
 from ovenbird.plan.health.rules.gateways import gateway_findings, unanswered_next_hops
 from ovenbird.plan.health.rules.hosts import host_rules
 from ovenbird.plan.health.rules.load_balancers import load_balancer_rules
+from ovenbird.plan.health.rules.operations import operation_rules
 from ovenbird.plan.health.rules.pacemaker import pacemaker_rules
 from ovenbird.plan.health.rules.tunnels import tunnel_rules
 from ovenbird.plan.health.rules.workloads import workload_rules
@@ -355,5 +356,6 @@ RULES: tuple[Callable[[Snapshot], Iterator[Reason]], ...] = (
     workload_rules,
     load_balancer_rules,
     certificate_rules,
+    operation_rules,
     problem_rules,
 )

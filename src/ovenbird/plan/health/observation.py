@@ -12,6 +12,7 @@ from enum import Enum
 
 from ovenbird.model.cluster import Host
 from ovenbird.model.facts import CertificateReport, HostFacts, NorthdState
+from ovenbird.model.operation import Operation
 from ovenbird.plan.health.load_balancer_view import LoadBalancerView
 from ovenbird.plan.pacemaker.report import PacemakerReport
 from ovenbird.plan.raft.quorum import majority
@@ -324,6 +325,8 @@ class Snapshot:
     """Only from agents with a recent report."""
     certificates: Mapping[str, CertificateReport] = field(default_factory=dict)
     """By host, from its agent's last report."""
+    stuck_operations: tuple[tuple[Operation, str], ...] = ()
+    """Each with the reason."""
     manual_tls_dir: str = ""
     """Directory of the hosts' keys, if the operator issues and renews them manually."""
     chassis: tuple[Chassis, ...] = ()

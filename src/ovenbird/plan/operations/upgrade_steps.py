@@ -118,12 +118,8 @@ def reboot_impact(one: HostUpgradeState) -> Iterator[str]:
         yield "possibly guests and foreign routers: SB cannot be read"
 
 
-def upgrade_blockers(
-    one: HostUpgradeState, hosts: Sequence[HostUpgradeState], upgrading: Upgrading | None
-) -> Iterator[str]:
+def upgrade_blockers(one: HostUpgradeState, hosts: Sequence[HostUpgradeState]) -> Iterator[str]:
     """Yield the conditions on other hosts that block a host's upgrade."""
-    if upgrading is not None and not upgrading.ended_s and upgrading.host != one.host.name:
-        yield f"{upgrading.host} is being upgraded"
     yield from (f"the agent on {other.host.name} is not reporting" for other in hosts if not other.is_reporting)
     versions = newest_versions(hosts)
     first = [other.host.name for other in hosts if not other.host.is_central and is_behind(other, versions)]

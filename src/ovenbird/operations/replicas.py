@@ -12,7 +12,7 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from ovenbird.api.hosts.members import probe_members
+from ovenbird.central.member_probes import probe_members
 from ovenbird.central.promotion import PeerAttributes
 from ovenbird.controller.declared.records import NodeRecord
 from ovenbird.controller.service import ControllerService

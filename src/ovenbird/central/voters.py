@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from ovenbird.api.hosts.members import PROBE_TIMEOUT_S, local_raft_statuses, probe_members, with_raft_membership
+from ovenbird.central.member_probes import PROBE_TIMEOUT_S, local_raft_statuses, probe_members, with_raft_membership
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.layout import Layout

@@ -8,12 +8,12 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import asdict
 from typing import Any
 
-from ovenbird.api.hosts.unknown import unknown_host
 from ovenbird.controller.declared.maintenance_requests import put_mark
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Problem, Refused, Timeout
 from ovenbird.model.facts import CertificateReport
+from ovenbird.operations.records import unknown_host
 from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
 from ovenbird.plan.health.certificates import DAY_S, MARK, rejoin_hint, remaining_validity_s, requested_serial
 

@@ -13,8 +13,8 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
-from ovenbird.api.hosts.voters import MAINTENANCE_PROBE_S, Voters, check_membership_known, probe_voters
 from ovenbird.central.maintenance import DatabaseMaintenance
+from ovenbird.central.voters import MAINTENANCE_PROBE_S, Voters, check_membership_known, probe_voters
 from ovenbird.controller.declared.maintenance_requests import MaintenanceRequest, latest_request, propose_progress
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database
@@ -64,11 +64,12 @@ class Worker:
     async def _execute(self, request: MaintenanceRequest) -> None:
         try:
             for database in Database:
-                if database.short in request.databases:
+                # After a restart of this agent, some databases may be done already.
+                if database.short in request.databases[len(request.done) :] and self._is_wanted(request):
                     step = await self._run_step(database, restarts=request.restarts)
                     request = replace(request, done=(*request.done, step), until_s=int(time.time() + STEP_S))
                     await self._record_progress(request)
-            if request.restarts:
+            if request.restarts and self._is_wanted(request):
                 await self._work.restart_northd()
         except OvenbirdError as error:
             request = replace(request, error=error.to_json())
@@ -78,6 +79,11 @@ class Worker:
             )
             request = replace(request, error=unavailable.to_json())
         await self._record_progress(replace(request, is_over=True))
+
+    def _is_wanted(self, request: MaintenanceRequest) -> bool:
+        """Whether the request has not been withdrawn."""
+        now = latest_request(self._service.store.state)
+        return now is not None and now.id == request.id and not now.is_over
 
     async def _run_step(self, database: Database, *, restarts: bool) -> dict[str, Any]:
         began_s = time.monotonic()

@@ -1,0 +1,71 @@
+"""The endpoints behind `ovenbird operation`, and the response of every endpoint that starts an operation."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from starlette.requests import Request
+
+from ovenbird.api.calls import Call, Permission
+from ovenbird.api.schemas.operations import Abort, OneOperation, OperationList
+from ovenbird.controller.declared.event_log import current_requester
+from ovenbird.controller.service import ControllerService
+from ovenbird.model.errors import Refused
+from ovenbird.model.layout import Layout
+from ovenbird.model.operation import Kind, Operation
+from ovenbird.operations.procedures import runner_of
+from ovenbird.operations.records import Records, Started
+
+READY_S = 4.0
+READ_S = 10.0
+WRITE_S = 30.0
+_CENTRAL_ONLY = (Kind.ENCRYPT, Kind.CONVERT)
+"""Kinds that a remote user cannot start, and therefore cannot abort."""
+
+
+async def respond(
+    service: ControllerService, started: Started, *, wait: bool, until: Callable[[Operation], bool] = lambda _: False
+) -> dict[str, Any]:
+    """Return the operation at once, or its result when it has ended or `until` holds."""
+    if not isinstance(started, Operation):
+        return started
+    records = Records(service)
+    return dict((await records.wait(started.id, until)).result) if wait else {"operation": records.to_json(started)}
+
+
+def open_operations(service: ControllerService) -> list[dict[str, Any]]:
+    """Return the operations in progress, oldest first."""
+    records = Records(service)
+    return [records.to_json(each) for each in records.all() if each.is_open]
+
+
+def operation_calls(service: ControllerService, layout: Layout) -> list[Call]:
+    """Return the routes under /v1/operations."""
+    records, runner = Records(service), runner_of(service, layout)
+
+    async def listed(_: Request) -> Any:
+        """List the open and the most recent operations."""
+        await service.store.ready(READY_S)
+        return {"operations": [records.to_json(each) for each in reversed(records.all())]}
+
+    async def one(request: Request) -> Any:
+        """Return one operation with its progress."""
+        return {"operation": records.to_json(await records.find(request.path_params["id"]))}
+
+    async def abort(request: Request, body: Abort) -> Any:
+        """Ask for an operation to be aborted. It stays in the state `aborting` until its hosts are back in service."""
+        operation, by = await records.find(request.path_params["id"]), current_requester.get()
+        if operation.kind in _CENTRAL_ONLY and by is not None and by.address:
+            message = f"only a local user of a central host may abort the {operation.title}"
+            raise Refused(message, code="central_only", subject=operation.id, hint="run the command on a central host")
+        return {"operation": records.to_json(await runner.abort(operation.id, force=body.force))}
+
+    path = "/v1/operations"
+    return [
+        Call(path, listed, Permission.READ, timeout_s=READ_S, response=OperationList),
+        Call(f"{path}/{{id}}", one, Permission.READ, timeout_s=READ_S, response=OneOperation),
+        Call(
+            f"{path}/{{id}}/abort", abort, Permission.OPERATE, timeout_s=WRITE_S, method="POST", response=OneOperation
+        ),
+    ]

@@ -1,0 +1,32 @@
+"""The procedure for each kind of operation."""
+
+from __future__ import annotations
+
+import asyncio
+
+from ovenbird.controller.service import ControllerService
+from ovenbird.model.layout import Layout
+from ovenbird.model.operation import Kind
+from ovenbird.operations.database_worker import Worker
+from ovenbird.operations.maintenance import Maintenance
+from ovenbird.operations.procedure import Procedure
+from ovenbird.operations.runner import Runner
+from ovenbird.operations.upgrade import HostUpgrade
+
+PROCEDURES: dict[Kind, type[Procedure]] = {
+    Kind.UPGRADE: HostUpgrade,
+    Kind.RESTART: Maintenance,
+    Kind.MOVE_LEADER: Maintenance,
+}
+
+
+def runner_of(service: ControllerService, layout: Layout) -> Runner:
+    """Return the runner of a central host."""
+    return Runner(service, layout, {kind: make(service, layout) for kind, make in PROCEDURES.items()})
+
+
+async def run_operations(service: ControllerService, layout: Layout) -> None:
+    """Run this host's operations, and the maintenance that operations request of it, until cancelled."""
+    async with asyncio.TaskGroup() as group:
+        group.create_task(runner_of(service, layout).run())
+        group.create_task(Worker(service, layout).run())
