@@ -29,7 +29,7 @@ def ask_to_leave(address: str, trusted: Path, own: Path | None) -> Any:
     if own is not None:
         context.load_cert_chain(own / KEY_FILES[1], own / KEY_FILES[2])
     with contextlib.closing(HTTPSConnection(address, JOIN_PORT, timeout=10, context=context)) as connection:
-        connection.request("POST", "/v1/leave", json.dumps({"host": "g1", "force": True}))
+        connection.request("POST", "/v1/leave", json.dumps({"extensions": {"host": "g1"}, "force": True}))
         return json.loads(connection.getresponse().read())
 
 

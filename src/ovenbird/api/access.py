@@ -12,7 +12,8 @@ from typing import Any
 from starlette.requests import Request
 
 from ovenbird.api.calls import Call, Permission
-from ovenbird.api.schemas.access import Grant
+from ovenbird.api.schemas.access import Context, Grant, Granted, TrustedCertificates, Users
+from ovenbird.api.schemas.base import Empty
 from ovenbird.controller.declared import access
 from ovenbird.controller.declared.event_log import current_requester
 from ovenbird.controller.declared.records import AccessRecord
@@ -112,10 +113,12 @@ def access_calls(service: ControllerService) -> list[Call]:
     """Return the access endpoints."""
     handlers = AccessHandlers(service)
     return [
-        Call("/v1/access", handlers.list_users, Permission.READ, timeout_s=READ_S),
-        Call("/v1/access", handlers.add, Permission.CENTRAL, timeout_s=READ_S, method="POST"),
-        Call("/v1/access/{name}", handlers.remove, Permission.CENTRAL, timeout_s=READ_S, method="DELETE"),
-        Call("/v1/context", handlers.context, Permission.READ, timeout_s=READ_S),
+        Call("/v1/access", handlers.list_users, Permission.READ, timeout_s=READ_S, response=Users),
+        Call("/v1/access", handlers.add, Permission.CENTRAL, timeout_s=READ_S, method="POST", response=Granted),
+        Call(
+            "/v1/access/{name}", handlers.remove, Permission.CENTRAL, timeout_s=READ_S, method="DELETE", response=Empty
+        ),
+        Call("/v1/context", handlers.context, Permission.READ, timeout_s=READ_S, response=Context),
     ]
 
 
@@ -123,9 +126,10 @@ def trust_call(service: ControllerService) -> Call:
     """Return the endpoint that serves the cluster's CA certificates, which clients verify against their token."""
 
     async def trusted(_request: Request) -> Any:
+        """Return the cluster's CA certificates."""
         return {"trusted": _trusted_cas(service.cluster)}
 
-    return Call("/v1/trusted", trusted, Permission.NONE, timeout_s=READ_S)
+    return Call("/v1/trusted", trusted, Permission.NONE, timeout_s=READ_S, response=TrustedCertificates)
 
 
 def context_digest(cluster: Cluster) -> str:

@@ -21,7 +21,7 @@ from starlette.responses import Response, StreamingResponse
 from ovenbird.api.access import check_schema_supported
 from ovenbird.api.boundary import BAD_REQUEST, DRY_RUN, REFUSED, Endpoint
 from ovenbird.api.calls import Call, Permission
-from ovenbird.api.schemas.events import EventFilter, StreamStart
+from ovenbird.api.schemas.events import EventFilter, Events, StreamStart
 from ovenbird.client.event_stream import MAX_DELAY_MS
 from ovenbird.controller.declared import event_log
 from ovenbird.controller.declared.records import EventRecord
@@ -31,6 +31,7 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import OvenbirdError, Refused, UserError
 from ovenbird.ovsdb import Transaction
 
+STREAM_TYPE = "text/event-stream"
 READ_S = 10.0
 READY_S = 4.0
 KEEPALIVE_S = 5.0
@@ -91,7 +92,7 @@ class EventCalls:
         missed = [each for each in missed if event_id(each) != last]
         return StreamingResponse(
             self._stream_chunks(reader, missed, self._access_check()),
-            media_type="text/event-stream",
+            media_type=STREAM_TYPE,
             headers={"Cache-Control": "no-store"},
         )
 
@@ -166,8 +167,8 @@ class EventCalls:
 def event_calls(events: EventCalls) -> list[Call]:
     """Return the event endpoints."""
     return [
-        Call("/v1/events", events.list_events, Permission.READ, timeout_s=READ_S),
-        Call("/v1/events/stream", events.stream, Permission.READ, timeout_s=None),
+        Call("/v1/events", events.list_events, Permission.READ, timeout_s=READ_S, response=Events),
+        Call("/v1/events/stream", events.stream, Permission.READ, timeout_s=None, response=STREAM_TYPE),
     ]
 
 

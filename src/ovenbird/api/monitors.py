@@ -95,4 +95,7 @@ def _load() -> tuple[ModuleType, ModuleType]:
 
 def monitor_routes(monitors: Monitors) -> list[Call]:
     """Return the monitoring endpoints."""
-    return [Call("/metrics", monitors.metrics, Permission.MONITOR, timeout_s=READ_S), *health_routes(monitors.checks)]
+    return [
+        Call("/metrics", monitors.metrics, Permission.MONITOR, timeout_s=READ_S, response=METRICS_TYPE),
+        *health_routes(monitors.checks),
+    ]

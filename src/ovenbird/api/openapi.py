@@ -10,8 +10,9 @@ from pydantic import TypeAdapter
 from pydantic.json_schema import JsonSchemaMode
 
 from ovenbird import __version__
-from ovenbird.api.calls import Call
+from ovenbird.api.calls import Call, Permission
 from ovenbird.api.schemas.base import Failure
+from ovenbird.api.schemas.status import HealthCheck
 
 _PARAMETER = re.compile(r"{(\w+)}")
 _REQUEST: JsonSchemaMode = "validation"
@@ -52,12 +53,18 @@ def _operation(call: Call, schemas: Schemas) -> dict[str, Any]:
     elif call.response is not None:
         success["content"] = _json(schemas[call.response, _RESPONSE])
     failure = {"description": "An error", "content": _json(schemas[Failure, _RESPONSE])}
-    operation = {
+    responses = {"200": success, "default": failure}
+    if call.response is HealthCheck:
+        unhealthy = {"anyOf": [schemas[HealthCheck, _RESPONSE], schemas[Failure, _RESPONSE]]}
+        responses["503"] = {"description": "The check failed", "content": _json(unhealthy)}
+    operation: dict[str, Any] = {
         "description": call.summary,
         "x-right": call.right.value,
         "parameters": _parameters(call),
-        "responses": {"200": success, "default": failure},
+        "responses": responses,
     }
+    if call.right is Permission.NONE:
+        operation["security"] = []
     if call.body is None:
         return operation
     return operation | {"requestBody": {"required": True, "content": _json(schemas[call.body, _REQUEST])}}

@@ -9,7 +9,7 @@ from typing import Any
 from starlette.requests import Request
 
 from ovenbird.api.calls import Call, Permission
-from ovenbird.api.schemas.pause import StartPause
+from ovenbird.api.schemas.pause import Paused, Resumed, StartPause
 from ovenbird.controller.declared.event_log import current_requester
 from ovenbird.controller.declared.maintenance_requests import drop_mark, put_mark
 from ovenbird.controller.service import ControllerService
@@ -95,6 +95,6 @@ def pause_calls(service: ControllerService) -> list[Call]:
         return {"ended": pause_json(ended)}
 
     return [
-        Call("/v1/pause", pause, Permission.OPERATE, timeout_s=READ_S, method="POST"),
-        Call("/v1/pause", resume, Permission.OPERATE, timeout_s=READ_S, method="DELETE"),
+        Call("/v1/pause", pause, Permission.OPERATE, timeout_s=READ_S, method="POST", response=Paused),
+        Call("/v1/pause", resume, Permission.OPERATE, timeout_s=READ_S, method="DELETE", response=Resumed),
     ]

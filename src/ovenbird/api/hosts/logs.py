@@ -10,6 +10,7 @@ from starlette.requests import Request
 
 from ovenbird.api.calls import Call, Permission
 from ovenbird.api.host_requests import RequestKind, request_from_hosts
+from ovenbird.api.schemas.diagnosis import Logs
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.log_requests import MARK, LogReport, LogRequest, unpack
 
@@ -43,7 +44,7 @@ def log_calls(service: ControllerService) -> list[Call]:
             found |= {host: _logs_json(report) for host, report in reports.items()}
         return {"hosts": found}
 
-    return [Call("/v1/hosts/logs", logs, Permission.CENTRAL, timeout_s=None, method="POST")]
+    return [Call("/v1/hosts/logs", logs, Permission.CENTRAL, timeout_s=None, method="POST", response=Logs)]
 
 
 def _batches(hosts: Sequence[str]) -> Iterator[tuple[str, ...]]:

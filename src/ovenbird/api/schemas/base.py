@@ -51,6 +51,10 @@ class Empty(Reply):
     """An empty object."""
 
 
+FromTo = TypedDict("FromTo", {"from": str, "to": str})
+"""Base class for replies with the key `from`, which is a Python keyword."""
+
+
 class InputProblem(Reply):
     """One problem in the input. Unknown parts of the location are empty or 0."""
 

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal, Self
+from typing import Annotated, Literal, NotRequired, Self
 
 from pydantic import Field, model_validator
 
-from ovenbird.api.schemas.base import Body, DryRun, Query
+from ovenbird.api.schemas.base import Body, DryRun, FromTo, Query, Reply
+from ovenbird.plan.health.failure_impact import Impact
+from ovenbird.plan.health.topology import Severity
+from ovenbird.plan.packet.path import TraceResult
 
 PortNumber = Annotated[int, Field(ge=0, le=65535)]
 
@@ -47,3 +50,129 @@ class Probe(Body):
         if self.tcp and self.udp:
             raise ValueError("'tcp' and 'udp' are mutually exclusive")
         return self
+
+
+class DropReason(Reply):
+    """Why a packet does not arrive."""
+
+    rule: str
+    message: str
+    hint: str
+
+
+class Hop(Reply):
+    """An object on a packet's path."""
+
+    object: str
+    host: str
+    notes: list[str]
+
+
+class Trace(Reply, FromTo):
+    """The path of a packet."""
+
+    protocol: str
+    verdict: TraceResult
+    why: DropReason | None
+    hops: list[Hop]
+    warnings: list[str]
+    raw: NotRequired[list[str]]
+
+
+class ProbeResult(Reply, FromTo):
+    """The result of one probe."""
+
+    about: str
+    host: str
+    bytes: int
+    state: Literal["answered", "arrived", "sent", "closed", "small", "silent", "refused", "unknown"] | None
+    """Null in a dry run."""
+    why: DropReason | None
+
+
+class ProbeResults(Reply):
+    """The results of a connectivity check."""
+
+    cluster: str
+    observer: str
+    pings: list[ProbeResult]
+    workloads: int
+    attached: int
+    left_out: dict[str, str]
+    """The reason for each port that was not tested."""
+
+
+class RuleCounter(Reply):
+    """The traffic that a rule has allowed or dropped since it was installed."""
+
+    rule: str
+    text: str
+    packets: int
+    bytes: int
+
+
+class RuleCounters(Reply):
+    """The counters of a security group."""
+
+    rules: list[RuleCounter]
+    not_counted: dict[str, str]
+    """The reason for each host that sent no counters."""
+
+
+class Finding(Reply):
+    """A single point of failure or a misconfiguration."""
+
+    severity: Severity
+    rule: str
+    subject: str
+    message: str
+    hint: str
+
+
+class Findings(Reply):
+    """The result of `ovenbird check`."""
+
+    cluster: str
+    observer: str
+    findings: list[Finding]
+    unknown: list[str]
+    """What could not be checked."""
+
+
+class Consequence(Reply):
+    """The effect of a failure on one service. `weaker` means that it continues with less redundancy."""
+
+    fate: Impact
+    text: str
+
+
+class FailureImpact(Reply):
+    """The impact that the failure of a host would have now."""
+
+    host: str
+    consequences: list[Consequence]
+
+
+class Audit(Reply):
+    """What a full audit would still change in NB."""
+
+    revision: int
+    epoch: int
+    holder: str
+    steps: int
+    conflicts: int
+    shown: list[str]
+    """Up to 100 steps and 100 conflicts."""
+
+
+class HostLogs(Reply):
+    """The most recent lines of a host's log files, or why there are none."""
+
+    logs: dict[str, str]
+    why: str
+
+
+class Logs(Reply):
+    """The logs of all other hosts."""
+
+    hosts: dict[str, HostLogs]

@@ -6,7 +6,7 @@ from typing import Annotated
 
 from pydantic import Field
 
-from ovenbird.api.schemas.base import Query
+from ovenbird.api.schemas.base import Query, Reply
 
 UnixMs = Annotated[int, Field(ge=0, description="Unix time in milliseconds.")]
 
@@ -23,3 +23,26 @@ class StreamStart(Query):
     since_ms: UnixMs | None = None
     after: str = ""
     """An event id. The header Last-Event-ID overrides it."""
+
+
+class Event(Reply):
+    """An entry of the event log."""
+
+    id: str
+    at_ms: int
+    host: str
+    kind: str
+    subject: str
+    text: str
+    by: str
+    """The user, or "" if it happened automatically."""
+    address: str
+    """The user's IP address, or "" for a local user of `host`."""
+    revision: int
+    """0 if the desired state did not change."""
+
+
+class Events(Reply):
+    """Events, newest first."""
+
+    events: list[Event]

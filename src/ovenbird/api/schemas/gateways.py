@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ovenbird.api.schemas.base import Body, DryRun, Query
+from ovenbird.api.schemas.base import Body, DryRun, FromTo, Query, Reply
 
 
 class Drain(Body):
@@ -36,3 +36,128 @@ class HistoryFilter(Query):
 
     router: str = ""
     """If omitted, all routers."""
+
+
+class ActiveSince(Reply):
+    """When and why a gateway became active; null if that is no longer recorded."""
+
+    since_ms: int | None
+    cause: str | None
+
+
+class Gateway(Reply):
+    """A gateway's health and routers."""
+
+    name: str
+    drained: bool
+    unfit: bool
+    good: bool | None
+    why: str
+    carries: list[str]
+    """The routers that are active on it."""
+    home_of: list[str]
+    """The routers that prefer it."""
+
+
+class RouterPlacement(ActiveSince):
+    """A router's gateways. An active-active router has one entry per gateway port."""
+
+    name: str
+    mode: str
+    active: str | None
+    home: str
+    """The preferred gateway."""
+    order: list[str]
+    failback: str
+
+
+class ForeignRouter(Reply):
+    """The gateway port of a router that another system created."""
+
+    name: str
+    port: str
+    active: str
+    physnet: str
+
+
+class ForeignRouters(Reply):
+    """The routers that other systems created."""
+
+    foreign_routers: list[ForeignRouter]
+    foreign_routers_unknown: str
+    """Why SB cannot be read, or ""."""
+
+
+class Gateways(ForeignRouters):
+    """The gateways and routers."""
+
+    at_s: float
+    gateways: list[Gateway]
+    routers: list[RouterPlacement]
+
+
+class RouterMove(Reply, FromTo):
+    """A router that moves to another gateway."""
+
+    router: str
+
+
+class DelayedMove(RouterMove):
+    """A move that happens once the target gateway has been healthy for `after_s` seconds."""
+
+    after_s: float
+
+
+class Moves(Reply):
+    """The routers that move."""
+
+    moves: list[RouterMove]
+    later: list[DelayedMove]
+
+
+class Drained(Moves, ForeignRouters):
+    """The routers that move, and the routers of other systems, which stay."""
+
+
+class GatewayChange(RouterMove):
+    """A change of active gateway. The durations are estimates, and null if unknown."""
+
+    at_ms: int
+    cause: str
+    decided_by: str
+    detected_ms: int | None
+    outage_ms: int | None
+    outside: str
+    """Whether the upstream router responded to the new gateway."""
+    outside_ms: int | None
+    felt_by: str
+    """The affected traffic, if only some was affected."""
+    evidence: str
+
+
+class GatewayHistory(Reply):
+    """Changes of active gateway, newest first."""
+
+    changes: list[GatewayChange]
+
+
+class GatewayPriority(Reply):
+    """A gateway in a router's HA chassis group."""
+
+    chassis: str
+    priority: int
+    unfit: str
+    """Why it is unhealthy for this router, or ""."""
+
+
+class GatewayPort(Reply):
+    """A router's gateway port."""
+
+    name: str
+    address: str
+    active: str | None
+    since: str | None
+    cause: str | None
+    home: str
+    """The preferred gateway."""
+    gateways: list[GatewayPriority]

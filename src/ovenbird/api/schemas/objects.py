@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Self
+from typing import Annotated, Any, NotRequired, Self
 
 from pydantic import Field, SkipValidation, field_validator, model_validator
 
-from ovenbird.api.schemas.base import Body, DryRun, Force, Query, one_of
+from ovenbird.api.schemas.base import Body, DryRun, Force, InputProblem, Query, Reply, one_of
+from ovenbird.api.schemas.gateways import GatewayPort
+from ovenbird.api.schemas.workloads import FloatingAddresses, Placement
 from ovenbird.model.objects import KINDS
+from ovenbird.plan.declared.change import Action
+from ovenbird.plan.health.realised import Realised
 
 _EXAMPLE = "kind: Network\nname: blue\nspec: {cidr: 192.168.1.0/24}\n"
 Kind = Annotated[str, one_of(KINDS)]
@@ -90,3 +94,127 @@ class ObjectFilter(Query):
 
     kind: Kind = ""
     """If omitted, all kinds except Host and Cluster."""
+
+
+class Change(Reply):
+    """The effect of a request on one object."""
+
+    kind: Kind
+    name: str
+    action: Action
+    fields: dict[str, tuple[Any, Any]]
+    """The old and the new value of each changed field."""
+
+
+class Widening(Reply):
+    """A change that widens access."""
+
+    objects: list[str]
+    message: str
+
+
+class Outcome(Reply):
+    """The changes that were made, or that a dry run would make."""
+
+    revision: int
+    changes: list[Change]
+    widens: list[Widening]
+    warnings: list[InputProblem]
+
+
+class Assigned(Reply, total=False):
+    """The addresses that were allocated to an object."""
+
+    address: str
+    mac: str
+    others: list[str]
+
+
+class DeclaredObject(Reply):
+    """A declared object."""
+
+    kind: Kind
+    name: str
+    spec: dict[str, Any]
+    """It depends on the kind: see `GET /v1/schema`."""
+    assigned: Assigned
+    revision: int
+
+
+class Objects(Reply):
+    """Declared objects, sorted by name within each kind."""
+
+    revision: int
+    objects: list[DeclaredObject]
+
+
+class Realisation(Reply):
+    """Whether NB matches an object; null if NB cannot be read."""
+
+    nb: bool | None
+    detail: str
+
+
+class ObjectProblem(Reply):
+    """Why an object is not realised."""
+
+    code: str
+    detail: str
+
+
+class NorthboundRow(Reply):
+    """A row of NB."""
+
+    table: str
+    uuid: str
+    columns: dict[str, Any]
+
+
+class TargetHealth(Reply):
+    """The result of a load balancer's health check; null while it is unknown."""
+
+    port: str
+    address: str
+    answers: bool | None
+
+
+class ObjectDetails(DeclaredObject):
+    """An object with its status, the objects that refer to it, and its rows in NB."""
+
+    realised: Realisation
+    problems: list[ObjectProblem]
+    used_by: list[str]
+    rows: list[NorthboundRow]
+    addresses6: NotRequired[list[str]]
+    legs: NotRequired[list[GatewayPort]]
+    """Of a Router: its gateway ports."""
+    attachment: NotRequired[Placement | None]
+    """Of a Port; null if it is not attached."""
+    host: NotRequired[str | None]
+    """Of a Port: the host that it is bound to; "" if it is unbound, null if unknown."""
+    held_by: NotRequired[str]
+    """Of a virtual IP: the port that holds it now."""
+    floating_ips: NotRequired[list[FloatingAddresses]]
+    security_groups: NotRequired[list[str]]
+    targets: NotRequired[list[TargetHealth]]
+    """Of a LoadBalancer."""
+
+
+class ChassisProgress(Reply):
+    """Whether one chassis has applied a revision."""
+
+    name: str
+    state: Realised
+    nb_cfg: int | None
+    took_ms: int | None
+    detail: str
+
+
+class Progress(Reply):
+    """Whether every chassis has applied a revision."""
+
+    revision: int
+    nb_cfg: int
+    state: Realised
+    detail: str
+    chassis: list[ChassisProgress]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from ovenbird.api.schemas.base import Body, published
+from ovenbird.api.schemas.base import Body, Reply, published
 
 
 class StartPause(Body):
@@ -12,3 +12,25 @@ class StartPause(Body):
 
     reason: str
     for_s: Annotated[int, published(minimum=1, maximum=24 * 3600)] = 30 * 60
+
+
+class Pause(Reply):
+    """A pause of reconciliation."""
+
+    by: str
+    reason: str
+    since_s: int
+    until_s: int
+
+
+class Paused(Pause):
+    """The pause that has started."""
+
+    without_failover: list[str]
+    """The routers that cannot fail over during the pause."""
+
+
+class Resumed(Reply):
+    """The pause that has ended; null if the cluster was not paused."""
+
+    ended: Pause | None
