@@ -14,7 +14,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from ovenbird.api.access import access_calls
+from ovenbird.api.access import access_calls, trust_call
 from ovenbird.api.audit import audit_json
 from ovenbird.api.boundary import on_http_exception
 from ovenbird.api.calls import Call, Permission
@@ -27,23 +27,37 @@ from ovenbird.api.free_addresses import FreeAddresses
 from ovenbird.api.hosts.database_model import database_model_calls
 from ovenbird.api.hosts.encryption import encryption_routes
 from ovenbird.api.hosts.hosts import Hosts, host_routes
+from ovenbird.api.hosts.join_endpoint import join_calls
 from ovenbird.api.hosts.logs import log_calls
 from ovenbird.api.hosts.maintenance import maintenance_routes
 from ovenbird.api.hosts.rotation import certificate_routes
 from ovenbird.api.loss import loss_json
 from ovenbird.api.monitors import Monitors, monitor_routes
 from ovenbird.api.objects import describe_object, list_response, of_kind, outcome_json, parse_files
-from ovenbird.api.openapi import openapi_document as described_calls
+from ovenbird.api.openapi import openapi_document
 from ovenbird.api.operations import operation_calls
 from ovenbird.api.pausing import pause_calls, refuse_paused, refuse_waiting
 from ovenbird.api.ports import attachments_json, guests_json, where_bound
 from ovenbird.api.restoring import check_cluster, restore, state_from_rows
 from ovenbird.api.rule_counts import CALL_S as COUNTS_S
 from ovenbird.api.rule_counts import RuleCounts
-from ovenbird.api.schemas.base import DryRunOnly
-from ovenbird.api.schemas.gateways import Drain, HistoryFilter, Move, Undrain
-from ovenbird.api.schemas.objects import Apply, Delete, ObjectFilter, Restore, Wait
-from ovenbird.api.schemas.workloads import Attach
+from ovenbird.api.schemas.base import DryRunOnly, Empty
+from ovenbird.api.schemas.diagnosis import Audit, FailureImpact, Findings, ProbeResults, RuleCounters, Trace
+from ovenbird.api.schemas.documents import ManifestSchema, OpenApiDocument
+from ovenbird.api.schemas.gateways import Drain, Drained, GatewayHistory, Gateways, HistoryFilter, Move, Moves, Undrain
+from ovenbird.api.schemas.objects import (
+    Apply,
+    Delete,
+    ObjectDetails,
+    ObjectFilter,
+    Objects,
+    Outcome,
+    Progress,
+    Restore,
+    Wait,
+)
+from ovenbird.api.schemas.status import Status
+from ovenbird.api.schemas.workloads import Attach, Attachment, Attachments, Guests
 from ovenbird.api.trace import CALL_S, Tracer
 from ovenbird.api.upgrade import upgrade_calls
 from ovenbird.api.web_ui import WebUi, web_ui_calls
@@ -218,33 +232,48 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
     """Return all endpoints that a central host serves on its Unix socket."""
     api, layout, events = Api(service, monitors), monitors.reporter.layout, EventCalls(service)
     one, tracer = "/v1/objects/{kind}/{name}", Tracer(service)
+    get = partial(Call, right=Permission.READ, timeout_s=READ_S)
+    post = partial(Call, right=Permission.OPERATE, timeout_s=WRITE_S, method="POST")
     calls = [
-        Call("/v1/apply", api.apply, Permission.OPERATE, timeout_s=WRITE_S, method="POST"),
-        Call("/v1/restore", api.restore, Permission.OPERATE, timeout_s=WRITE_S, method="POST"),
-        Call("/v1/delete", api.delete, Permission.OPERATE, timeout_s=WRITE_S, method="POST"),
-        Call("/v1/objects", api.objects, Permission.READ, timeout_s=READ_S),
-        Call(one, api.one_object, Permission.READ, timeout_s=READ_S),
-        Call("/v1/wait", api.wait, Permission.READ, timeout_s=None, method="POST"),
-        Call("/v1/audit", api.audit, Permission.READ, timeout_s=AUDIT_S),
-        Call("/v1/check", api.check, Permission.READ, timeout_s=READ_S),
-        Call("/v1/hosts/{name}/loss", api.loss, Permission.READ, timeout_s=READ_S),
-        Call("/v1/status", api.status, Permission.READ, timeout_s=READ_S),
-        Call("/v1/attachments", api.attachments, Permission.READ, timeout_s=READ_S),
-        Call("/v1/guests", api.guests, Permission.READ, timeout_s=READ_S),
-        Call("/v1/attachments", api.attach, Permission.OPERATE, timeout_s=WRITE_S, method="POST"),
-        Call("/v1/attachments/{port}", api.detach, Permission.OPERATE, timeout_s=WRITE_S, method="DELETE"),
-        Call("/v1/gateways", api.gateways, Permission.READ, timeout_s=READ_S),
-        Call("/v1/gateways/history", api.gateway_history, Permission.READ, timeout_s=READ_S),
-        Call("/v1/gateways/drain", api.drain, Permission.OPERATE, timeout_s=WRITE_S, method="POST"),
-        Call("/v1/gateways/undrain", api.undrain, Permission.OPERATE, timeout_s=WRITE_S, method="POST"),
-        Call("/v1/gateways/move", api.move, Permission.OPERATE, timeout_s=WRITE_S, method="POST"),
-        Call("/v1/gateways/rebalance", api.rebalance, Permission.OPERATE, timeout_s=WRITE_S, method="POST"),
-        Call("/v1/trace", tracer.trace, Permission.READ, timeout_s=CALL_S),
+        post("/v1/apply", api.apply, response=Outcome),
+        post("/v1/restore", api.restore, response=Outcome),
+        post("/v1/delete", api.delete, response=Outcome),
+        get("/v1/objects", api.objects, response=Objects),
+        get(one, api.one_object, response=ObjectDetails),
+        Call("/v1/wait", api.wait, Permission.READ, timeout_s=None, method="POST", response=Progress),
+        Call("/v1/audit", api.audit, Permission.READ, timeout_s=AUDIT_S, response=Audit),
+        get("/v1/check", api.check, response=Findings),
+        get("/v1/hosts/{name}/loss", api.loss, response=FailureImpact),
+        get("/v1/status", api.status, response=Status),
+        get("/v1/attachments", api.attachments, response=Attachments),
+        get("/v1/guests", api.guests, response=Guests),
+        post("/v1/attachments", api.attach, response=Attachment),
         Call(
-            "/v1/connectivity", Connectivity(service, tracer).check, Permission.OPERATE, timeout_s=None, method="POST"
+            "/v1/attachments/{port}", api.detach, Permission.OPERATE, timeout_s=WRITE_S, method="DELETE", response=Empty
         ),
-        Call("/v1/security-groups/{name}/counters", RuleCounts(service).counts, Permission.READ, timeout_s=COUNTS_S),
-        Call("/v1/schema", api.schema, Permission.READ, timeout_s=READ_S),
+        get("/v1/gateways", api.gateways, response=Gateways),
+        get("/v1/gateways/history", api.gateway_history, response=GatewayHistory),
+        post("/v1/gateways/drain", api.drain, response=Drained),
+        post("/v1/gateways/undrain", api.undrain, response=Moves),
+        post("/v1/gateways/move", api.move, response=Moves),
+        post("/v1/gateways/rebalance", api.rebalance, response=Moves),
+        Call("/v1/trace", tracer.trace, Permission.READ, timeout_s=CALL_S, response=Trace),
+        Call(
+            "/v1/connectivity",
+            Connectivity(service, tracer).check,
+            Permission.OPERATE,
+            timeout_s=None,
+            method="POST",
+            response=ProbeResults,
+        ),
+        Call(
+            "/v1/security-groups/{name}/counters",
+            RuleCounts(service).counts,
+            Permission.READ,
+            timeout_s=COUNTS_S,
+            response=RuleCounters,
+        ),
+        get("/v1/schema", api.schema, response=ManifestSchema),
         *log_calls(service),
         *operation_calls(service, layout),
         *pause_calls(service),
@@ -265,10 +294,16 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
 
     async def openapi(_: Request) -> Any:
         """Return this OpenAPI document."""
-        return await asyncio.to_thread(described_calls, calls)
+        network_only = [trust_call(service), *join_calls(service, _not_served)]
+        return await asyncio.to_thread(openapi_document, [*calls, *network_only])
 
-    calls.append(Call("/v1/openapi.json", openapi, Permission.READ, timeout_s=READ_S))
+    calls.append(get("/v1/openapi.json", openapi, response=OpenApiDocument))
     return calls
+
+
+async def _not_served(*_: object) -> Any:
+    """Stand in for a dependency of endpoints that are only described here, and served on the network."""
+    raise NotImplementedError
 
 
 def make_app(calls: Iterable[Call]) -> Starlette:

@@ -11,6 +11,7 @@ from starlette.responses import Response
 
 from ovenbird.api.boundary import NOT_FOUND, health_response
 from ovenbird.api.calls import Call, Permission
+from ovenbird.api.schemas.status import HealthCheck
 from ovenbird.api.status import StatusReporter
 from ovenbird.central.member_probes import probe_member
 from ovenbird.controller.service import ControllerService
@@ -92,5 +93,6 @@ def health_routes(checks: HealthChecks) -> list[Call]:
         "gateway/{router}": checks.gateway,
     }
     return [
-        Call(f"/health/{path}", handler, Permission.MONITOR, timeout_s=READ_S) for path, handler in handlers.items()
+        Call(f"/health/{path}", handler, Permission.MONITOR, timeout_s=READ_S, response=HealthCheck)
+        for path, handler in handlers.items()
     ]

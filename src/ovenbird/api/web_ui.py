@@ -25,6 +25,7 @@ from ovenbird.api.monitors import Monitors
 from ovenbird.api.operations import open_operations
 from ovenbird.api.pausing import cluster_pause, pause_json
 from ovenbird.api.render import render_diagnoses
+from ovenbird.api.schemas.web_ui import Page
 from ovenbird.api.web_ui_tables import tables
 from ovenbird.client.remote import CUT_OFF_HEADER
 from ovenbird.controller.gateways.latest import active_since, latest_changes
@@ -135,8 +136,8 @@ class WebUi:
 def web_ui_calls(page: WebUi) -> list[Call]:
     """Return the web UI endpoints."""
     return [
-        Call("/page", page.page, Permission.READ, timeout_s=READ_S),
-        Call("/v1/page", page.data, Permission.READ, timeout_s=READ_S),
+        Call("/page", page.page, Permission.READ, timeout_s=READ_S, response="text/html"),
+        Call("/v1/page", page.data, Permission.READ, timeout_s=READ_S, response=Page),
     ]
 
 

@@ -27,7 +27,17 @@ from ovenbird.api.connections import PEER, PEER_CERTIFICATE
 from ovenbird.api.hosts.limits import Limits, attribute_to
 from ovenbird.api.hosts.witness import REGISTER_TIMEOUT_S, register_witness
 from ovenbird.api.monitor_token import client_address
-from ovenbird.api.schemas.joining import Certify, Join, Leave, RegisterWitness
+from ovenbird.api.schemas.joining import (
+    Authority,
+    Certify,
+    Credentials,
+    Join,
+    Joined,
+    Leave,
+    RegisterWitness,
+    WitnessRegistered,
+    WitnessSigningRequest,
+)
 from ovenbird.controller.declared import join_tokens, joins, proposals
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.service import ControllerService
@@ -59,10 +69,13 @@ _log = logging.getLogger(__name__)
 def make_join_app(
     service: ControllerService, remove: Callable[[str, bool], Awaitable[Any]], further: Sequence[BaseRoute] = ()
 ) -> Starlette:
-    """Return the ASGI application.
+    """Return the ASGI application. The routes in `further` do their own authentication."""
+    routes = [*join_calls(service, remove), *further]
+    return Starlette(routes=routes, exception_handlers={HTTPException: on_http_exception})
 
-    `remove(host, force)` removes a host. The routes in `further` do their own authentication.
-    """
+
+def join_calls(service: ControllerService, remove: Callable[[str, bool], Awaitable[Any]]) -> list[Call]:
+    """Return the join endpoints. `remove(host, force)` removes a host."""
     endpoint = JoinEndpoint(service)
     call = partial(Call, right=Permission.NONE, around=Limits().wrap)
 
@@ -79,15 +92,19 @@ def make_join_app(
         """Register a witness."""
         return await register_witness(service, request, body)
 
-    routes = [
-        call("/v1/witness", witness, timeout_s=REGISTER_TIMEOUT_S, method="POST"),
-        call("/v1/authority", endpoint.authority, timeout_s=JOIN_S),
-        call("/v1/join", endpoint.join, timeout_s=JOIN_S, method="POST"),
-        call("/v1/certificate", endpoint.certificate, timeout_s=JOIN_S, method="POST"),
+    return [
+        call(
+            "/v1/witness",
+            witness,
+            timeout_s=REGISTER_TIMEOUT_S,
+            method="POST",
+            response=WitnessSigningRequest | WitnessRegistered,
+        ),
+        call("/v1/authority", endpoint.authority, timeout_s=JOIN_S, response=Authority),
+        call("/v1/join", endpoint.join, timeout_s=JOIN_S, method="POST", response=Joined),
+        call("/v1/certificate", endpoint.certificate, timeout_s=JOIN_S, method="POST", response=Credentials),
         call("/v1/leave", leave, timeout_s=LEAVE_S, method="POST"),
-        *further,
     ]
-    return Starlette(routes=routes, exception_handlers={HTTPException: on_http_exception})
 
 
 class JoinEndpoint:

@@ -6,7 +6,7 @@ from typing import Any, ClassVar
 
 from pydantic import Field
 
-from ovenbird.api.schemas.base import Body
+from ovenbird.api.schemas.base import Body, Reply
 from ovenbird.model.names import Name
 
 MAX_BODY_BYTES = 64 * 1024
@@ -61,3 +61,49 @@ class RegisterWitness(HostBody):
     authority: str
     """The witness's CA certificate."""
     certificate: str = ""
+
+
+class Authority(Reply):
+    """The cluster's CA certificate, the settings for the join preflight checks, and the caller's membership."""
+
+    certificate: str
+    time_s: float
+    underlay_mtu: int
+    databases: str
+    datapath: str
+    needs_central: bool
+    is_removed: bool
+    description: str
+    """The cluster configuration in YAML; empty unless the caller is a cluster host."""
+
+
+class Credentials(Reply):
+    """A host's certificate and the cluster configuration. Certificates and keys are in PEM format."""
+
+    certificate: str
+    trusted: str
+    authority_key: str
+    """Empty unless the host is central."""
+    description: str
+    corosync: dict[str, str]
+    """The secrets that the two central hosts of an active-backup cluster share; empty for other hosts."""
+
+
+class Joined(Credentials):
+    """The credentials of a host that has joined."""
+
+    access: str
+    """The stage of database RBAC."""
+
+
+class WitnessSigningRequest(Reply):
+    """The cluster's certificate signing request, which the witness signs."""
+
+    request: str
+
+
+class WitnessRegistered(Reply):
+    """The cluster, and the address of its witness."""
+
+    cluster: str
+    witness: str

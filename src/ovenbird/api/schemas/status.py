@@ -6,6 +6,7 @@ from typing import NotRequired
 
 from ovenbird.api.schemas.base import Reply
 from ovenbird.api.schemas.gateways import ActiveSince, GatewayPriority
+from ovenbird.api.schemas.operations import OperationInfo
 from ovenbird.api.schemas.pause import Pause
 from ovenbird.model.facts import NorthdState
 from ovenbird.plan.health.observation import MemberState, Reach
@@ -227,6 +228,8 @@ class StatusSummary(Reply):
     matters: list[Diagnosis]
     warnings: list[str]
     pause: Pause | None
+    operations: list[OperationInfo]
+    """The operations in progress, oldest first."""
     backup: NewestBackup
 
 
