@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import http.client
 import json
 import re
@@ -19,7 +20,10 @@ from tests.interfaces.test_cli_drill_report import write
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
+from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database
+from ovenbird.model.operation import Activity, Kind, Operation
+from ovenbird.operations.records import Records
 
 HOSTILE = "</script><script>window.hostile=1</script><img src=x onerror=window.hostile=2>{{data}}"
 TAB = "\ue004"
@@ -128,6 +132,16 @@ def test_browser_updates_live_and_flags_stale_data(planted: None, address: str, 
         eventually_sync(lambda: "PAUSED by" in window.text("#verdict"), within_s=10)
         api.delete("/v1/pause")
         eventually_sync(lambda: "PAUSED" not in window.text("#verdict"), within_s=10)
+
+        async def begin_upgrade() -> str:
+            async with ControllerService(tier.cluster, "c1") as service:
+                request = Operation(kind=Kind.UPGRADE, activity=Activity.UPGRADE, host="n1")
+                return (await Records(service).start(request)).id
+
+        id_ = asyncio.run(begin_upgrade())
+        eventually_sync(lambda: f"ovenbird operation wait {id_}" in window.text("#verdict"), within_s=10)
+        api.delete("/v1/upgrade/hosts/n1")
+        eventually_sync(lambda: id_ not in window.text("#verdict"), within_s=10)
 
         for _ in range(4):
             window.press(TAB)

@@ -18,8 +18,11 @@ def has_rebooted(site: Site) -> None:
     """Simulate a reboot by changing the stored boot ID, because all lab nodes share their kernel's."""
     (row,) = site.ovenbird_rows("Cluster", "marks")
     mark = dict(row["marks"][1])[MARK]
-    before = json.dumps({**json.loads(mark), "boot_id": "an earlier one"})
-    steps = [["marks", "delete", ["set", [MARK]]], ["marks", "insert", ["map", [[MARK, before]]]]]
+    set_mark(site, MARK, json.dumps({**json.loads(mark), "boot_id": "an earlier one"}))
+
+
+def set_mark(site: Site, key: str, value: str) -> None:
+    steps = [["marks", "delete", ["set", [key]]], ["marks", "insert", ["map", [[key, value]]]]]
     change = {"op": "mutate", "table": "Cluster", "where": [], "mutations": steps}
     words = ["ovsdb-client", "--timeout=5", "transact", "unix:/run/ovenbird/db.sock", json.dumps(["Ovenbird", change])]
     site.central().run(words, timeout_s=10).checked(subject="transact")
@@ -37,7 +40,7 @@ def test_gateway_is_drained_and_returns_to_service_after_its_reboot(breakable: S
     assert drained(site) == [name]
     eventually_sync(lambda: site.active("r1") == other, within_s=10)
     refused = site.cli("upgrade", "host", other)
-    assert (refused.status, f"{name} is being upgraded" in refused.err) == (Refused.exit_status, True), refused
+    assert (refused.status, f"upgrade of {name}" in refused.err) == (Refused.exit_status, True), refused
 
     has_rebooted(site)
     back = site.cli("upgrade", "host", name)
@@ -50,8 +53,19 @@ def test_aborted_upgrade_leaves_a_previously_drained_gateway_drained(breakable: 
     site, standby = breakable, breakable.standby("r1")
     assert site.cli("gateway", "drain", standby).status == 0
     try:
-        assert site.cli("upgrade", "host", standby).status == 0
+        assert site.cli("upgrade", "host", standby, "--again").status == 0
         assert site.cli("upgrade", "host", standby, "--abort").status == 0
         assert drained(site) == [standby]
     finally:
         assert site.cli("gateway", "undrain", standby).status == 0
+
+
+def test_upgrade_that_an_older_version_began_is_finished(breakable: Site) -> None:
+    site, standby = breakable, breakable.standby("r1")
+    assert site.cli("gateway", "drain", standby).status == 0
+    begun = {"host": standby, "boot_id": "an earlier one", "since_s": 1, "was_drained": False, "ended_s": 0}
+    set_mark(site, MARK, json.dumps(begun))
+    eventually_sync(lambda: drained(site) == [], within_s=20)
+    assert site.cli("operation", "wait").status == 0
+    newest = site.api.get("/v1/operations")["operations"][0]
+    assert (newest["kind"], newest["host"], newest["state"]) == ("upgrade", standby, "done")
