@@ -183,7 +183,7 @@ def test_typo_suggests_the_current_name(line: str, suggestion: str, group: str) 
 
 def test_completion_offers_current_names_and_still_completes_after_old_ones() -> None:
     assert complete("ovenbird d") == ["describe", "delete", "db", "drill", "docs"]
-    assert complete("ovenbird host re") == ["remove", "replace"]
+    assert complete("ovenbird host re") == ["remove", "replace", "reset"]
     assert complete("ovenbird db convert r") == complete("ovenbird databases r") == ["raft"]
     assert complete("ovenbird host restart c1 --d") == ["--dry-run"]
     complete("ovenbird recovr ")

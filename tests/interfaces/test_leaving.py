@@ -1,10 +1,11 @@
-"""The leave endpoint: a cluster host can remove only itself."""
+"""The leave endpoint: a cluster host can remove only itself, and a copy of it cannot."""
 
 from __future__ import annotations
 
 import contextlib
 import json
 import ssl
+import time
 from http.client import HTTPSConnection
 from pathlib import Path
 from typing import Any
@@ -24,12 +25,13 @@ def write_keys(directory: Path, authority: CertificateAuthority, host: str, addr
     return directory
 
 
-def ask_to_leave(address: str, trusted: Path, own: Path | None) -> Any:
+def ask_to_leave(address: str, trusted: Path, own: Path | None, source: str = "127.0.0.1", **body: str) -> Any:
     context = ssl.create_default_context(cafile=trusted / KEY_FILES[0])
     if own is not None:
         context.load_cert_chain(own / KEY_FILES[1], own / KEY_FILES[2])
-    with contextlib.closing(HTTPSConnection(address, JOIN_PORT, timeout=10, context=context)) as connection:
-        connection.request("POST", "/v1/leave", json.dumps({"extensions": {"host": "g1"}, "force": True}))
+    connection = HTTPSConnection(address, JOIN_PORT, timeout=10, source_address=(source, 0), context=context)
+    with contextlib.closing(connection):
+        connection.request("POST", "/v1/leave", json.dumps({"extensions": {"host": "g1"}, "force": True, **body}))
         return json.loads(connection.getresponse().read())
 
 
@@ -41,5 +43,10 @@ def test_host_is_identified_by_its_certificate(tmp_path: Path) -> None:
         assert ask_to_leave(site.address, keys, None)["error"]["code"] == "no_certificate"
         with pytest.raises((ssl.SSLError, ConnectionError)):
             ask_to_leave(site.address, keys, strange)
-        assert ask_to_leave(site.address, keys, own)["left"]["host"] == "n1"
+        address = site.address.removesuffix(".1") + ".102"
+        assert ask_to_leave(site.address, keys, own)["error"]["code"] == "copied_host", "a copy with another address"
+        site.put("Node", "n1", name="n1", boot_id="original", heartbeat_s=int(time.time()))
+        assert ask_to_leave(site.address, keys, own, address, boot_id="copy")["error"]["code"] == "copied_host"
+        assert site.roles("n1") == ["compute"]
+        assert ask_to_leave(site.address, keys, own, address, boot_id="original")["left"]["host"] == "n1"
         assert (site.roles("n1"), site.roles("g1")) == (None, ["gateway"])

@@ -62,7 +62,9 @@ async def test_token_is_used_only_if_the_certificate_is_unusable(tmp_path: Path)
     )
     with pytest.raises(Refused, match="h2 does not trust the current CA of cluster blue") as caught:
         await certified(outdated, join_client(now))
-    assert "rm -r /etc/ovenbird/tls" in caught.value.hint
+    assert "ovenbird host reset" in caught.value.hint
+    with pytest.raises(UserError, match="the token is for h3, but this host is h2"):
+        await certified(current, join_client(now, "h3"))
     (current.keys / "host.pem").unlink()
     assert not await certified(current, join_client(now))
     with pytest.raises(UserError, match="the token is for h3, but this host is h2"):

@@ -12,32 +12,26 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
+from ovenbird.agent.leaving import ask_other_centrals, first_of
 from ovenbird.agent.rbac import read_access
-from ovenbird.central.port_filter import open_ports
-from ovenbird.central.retiring import retirement_tasks
-from ovenbird.host.chassis.daemons import ovn_controller
 from ovenbird.install.enable_tls import uses_cluster_file
-from ovenbird.model.cluster import Cluster, Database, Host
+from ovenbird.model.cluster import Cluster
 from ovenbird.model.cluster_file import ClusterFile, parse_cluster, render_cluster
 from ovenbird.model.declared_cluster import cluster_from_objects
 from ovenbird.model.decoding import decoded
-from ovenbird.model.errors import OvenbirdError, Timeout, UserError
+from ovenbird.model.errors import OvenbirdError, UserError
 from ovenbird.model.layout import Layout
+from ovenbird.model.membership import Standing
 from ovenbird.model.objects import KINDS, Key, Spec
-from ovenbird.ovsdb import Client, OvsdbError, Replica, Transaction
-from ovenbird.pki.key_files import delete_ca_key, write_secret
+from ovenbird.ovsdb import Client, Replica
+from ovenbird.pki.key_files import write_secret
 from ovenbird.pki.renewal import fetch_membership
-from ovenbird.plan.declared.rows import row_uuid
-from ovenbird.process import daemon
 from ovenbird.process.cluster_uuid import read_cluster_uuid
-from ovenbird.process.keys import tls_of
 
 CONFIG_CHANGED = "description.changed"
-HOST_LEFT = "host.left"
-CA_KEY_DELETED = "authority.key_given_up"
 CONFIG_INVALID = "description.odd"
-DELETE_REPORT_TIMEOUT_S = 5.0
 POLL_S = 10.0
+FIRST_RETRY_S = 1.0
 REMOVAL_CONFIRMATIONS = 2
 """Consecutive responses that must confirm that this host was removed."""
 _TABLES = {"Object": ("kind", "name", "spec")}
@@ -72,41 +66,14 @@ def read_cluster_config(layout: Layout, given: Path | None = None) -> ClusterFil
     )
 
 
-async def leave(cluster: Cluster, host: Host, layout: Layout) -> None:
-    """Shut down this host's roles after it was removed from the cluster; `cluster` still includes it.
-
-    Open vSwitch keeps running, because the host's own address may be on one of its bridges. The databases keep serving
-    until the other members no longer need them.
-    """
-    if delete_ca_key(layout.keys):  # first: the rest may take long, or be interrupted
-        _log.warning(CA_KEY_DELETED)
-    controller = replace(ovn_controller(cluster, layout, is_gateway=False), exit_command=("exit",))
-    with suppress(Timeout):
-        await daemon.stop(controller)  # this also removes the chassis and its tunnels (ovn-controller(8))
-        await _delete_host_report(cluster, host)
-    await asyncio.gather(*(end() for end in retirement_tasks(cluster, host, layout).values()))
-    if host.is_central and cluster.has_host_identities:
-        await open_ports()
-    layout.cached_cluster_file.replace(layout.cached_cluster_file.with_suffix(".left"))
-    _log.warning(HOST_LEFT, extra={"cluster": cluster.name})
-
-
-async def _delete_host_report(cluster: Cluster, host: Host) -> None:
-    """Delete this host's report so that nothing waits for it. The controller would delete it only after a delay."""
-    txn = Transaction(f"{host.name} has left")
-    txn.delete("Node", uuid=row_uuid("Node", host.name))
-    with suppress(OvsdbError):
-        async with Client(Database.OVENBIRD.value, cluster.remotes(Database.OVENBIRD), tls=tls_of(cluster)) as client:
-            await client.wait_connected(timeout_s=DELETE_REPORT_TIMEOUT_S)
-            await client.transact(txn, timeout_s=DELETE_REPORT_TIMEOUT_S)
-
-
 class ConfigWatcher:
     """Watches the declared hosts and cluster settings."""
 
     def __init__(self, cluster: Cluster, host: str, client: Client, layout: Layout) -> None:
         self.has_host = True
         """Whether this host is still part of the cluster."""
+        self.is_name_free = False
+        """Whether the database has said that no host has this name, so that the rows with it are this host's."""
         self._cluster = cluster
         self._host = host
         self._client = client
@@ -120,18 +87,32 @@ class ConfigWatcher:
         tasks = [asyncio.create_task(self._watch_database())]
         if self._cluster.tls:
             tasks.append(asyncio.create_task(self._poll_central_hosts()))
-        try:
-            ended, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-            for each in ended:
-                each.result()
-        finally:
-            for each in tasks:
-                each.cancel()
+            tasks.append(asyncio.create_task(self._watch_membership()))
+        await first_of(tasks)
+
+    async def _watch_membership(self) -> None:
+        """Return when a central host says that this installation was removed.
+
+        Central hosts keep asking while their databases work, because removed ones can have a majority among themselves.
+        Other hosts follow once those databases have stopped.
+        """
+        own = self._cluster.host(self._host)
+        is_central, is_confirmed, delay_s = own is not None and own.is_central, False, FIRST_RETRY_S
+        while True:
+            if is_central or not (is_confirmed and self._client.state.connected):
+                standing = (await ask_other_centrals(self._cluster, self._host, self._layout)).standing
+                if standing is Standing.REMOVED:
+                    self.has_host = False
+                    return
+                is_confirmed = standing is not Standing.UNKNOWN
+            delay_s = POLL_S if is_confirmed else min(POLL_S, 2 * delay_s)
+            await asyncio.sleep(delay_s)
 
     async def _poll_central_hosts(self) -> None:
-        """Return when the central hosts report that this host was removed, or that the databases have moved.
+        """Return when the central hosts report that the databases have moved, or that this host is not declared.
 
         A host that was down during such a change cannot learn of it from a database: it is rejected or finds none.
+        Central hosts of older versions report a removal only in this way.
         """
         times = 0
         while times < REMOVAL_CONFIRMATIONS:
@@ -161,7 +142,7 @@ class ConfigWatcher:
             async for _ in replica.changes():
                 found = self._read(replica)
                 if found is not None and found.host(self._host) is None:
-                    self.has_host = False
+                    self.has_host, self.is_name_free = False, True
                     return
                 if found is not None and self._save_if_changed(found):
                     return

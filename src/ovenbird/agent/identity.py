@@ -63,6 +63,11 @@ async def check_address(cluster: Cluster, host: Host, remembered: Path, *, wait_
         await asyncio.sleep(0.1)
 
 
+def has_address(host: Host, layout: Layout) -> bool:
+    """Whether this machine has the host's address, or has moved it to a bridge that is down."""
+    return is_local(host.address) or was_moved(host.address, layout.state_dir / "underlay.json")
+
+
 def is_local(address: str) -> bool:
     """Whether this host can listen on the address."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET

@@ -19,6 +19,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from ovenbird.agent.identity import check_address, is_local
+from ovenbird.agent.leaving import ask_other_centrals
 from ovenbird.agent.shutdown import Shutdown
 from ovenbird.agent.task_supervisor import supervise_task
 from ovenbird.central.active_backup import ActiveBackupTier
@@ -34,6 +35,7 @@ from ovenbird.host.chassis.vlan_bridges import move_vlans
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.errors import Refused
 from ovenbird.model.layout import Layout
+from ovenbird.model.membership import Standing
 from ovenbird.ovsdb import Client
 from ovenbird.process import cpu_priority
 from ovenbird.process.keys import tls_of
@@ -54,6 +56,8 @@ AGENT_STARTED = "agent.started"
 AGENT_STOPPED = "agent.stopped"
 HOST_WITHOUT_ADDRESS = "host.without_address"
 ADDRESS_POLL_S = 2.0
+BOOT_ANSWER_TIMEOUT_S = 1.0
+"""How long a central host that is down delays another host's start."""
 STOP_TIMEOUT_S = 1.5
 """Time that the tasks get to finish after SIGTERM, before the process exits anyway."""
 
@@ -66,6 +70,7 @@ class ExitReason(Enum):
     REQUESTED = "stop requested"
     CONFIG_CHANGED = "the cluster configuration has changed"
     HOST_REMOVED = "the host was removed from the cluster"
+    INSTALLATION_REMOVED = "this installation was removed earlier, and another machine may have the host's name"
 
 
 class Agent:
@@ -102,6 +107,8 @@ class Agent:
             if not self._cluster.declared:
                 raise
             return await self._wait_for_address(error, ended)
+        if await self._was_removed():
+            return ExitReason.INSTALLATION_REMOVED
         # Run every check that can refuse before starting anything.
         chassis = await Chassis.prepare(self._cluster, self._host, self._layout) if self._host.is_chassis else None
         if self._host.is_central:
@@ -134,11 +141,21 @@ class Agent:
             finally:
                 await self._stop()
 
+    async def _was_removed(self) -> bool:
+        """Ask the cluster before the first daemon starts, so that a removed host never claims its former routers."""
+        cluster, layout = self._cluster, self._layout
+        if cluster.declared and layout.leaving_flag.exists():
+            return True
+        if not (cluster.declared and cluster.tls) or any(layout.ovn_run.glob("ovn*.pid")):
+            return False
+        answer = await ask_other_centrals(cluster, self._host.name, layout, timeout_s=BOOT_ANSWER_TIMEOUT_S)
+        return answer.standing is Standing.REMOVED
+
     async def _wait_for_address(self, why: Refused, ended: asyncio.Event) -> ExitReason:
         """Start nothing until this host has its declared address, or the declaration changes."""
         hint = (
             f"if the address has changed, declare the new one: run `ovenbird apply` for Host/{self._host.name} on "
-            "another central host"
+            "another central host; if this machine is a copy of that host, run `ovenbird host reset` here"
         )
         _log.error(HOST_WITHOUT_ADDRESS, extra={"error": str(why), "hint": hint})
         remotes, tls = self._cluster.remotes(Database.OVENBIRD), tls_of(self._cluster)
@@ -173,7 +190,9 @@ class Agent:
             each.cancel()
         if ended.is_set():
             return ExitReason.REQUESTED
-        return ExitReason.CONFIG_CHANGED if watcher.has_host else ExitReason.HOST_REMOVED
+        if watcher.has_host:
+            return ExitReason.CONFIG_CHANGED
+        return ExitReason.HOST_REMOVED if watcher.is_name_free else ExitReason.INSTALLATION_REMOVED
 
     def _add(self, name: str, run: Callable[[], Awaitable[None]]) -> None:
         self._tasks.append(asyncio.create_task(supervise_task(name, run), name=name))

@@ -22,6 +22,7 @@ def render_status(snapshot: Snapshot, health: Health) -> dict[str, Any]:
         "verdict": health.verdict.value,
         "cluster": snapshot.cluster,
         "cluster_uuid": snapshot.cluster_uuid,
+        "installations": dict(snapshot.installations),
         "observer": snapshot.observer,
         "at_s": round(snapshot.at_s, 3),
         "cut_off": any(reason.rule == "database.cut_off" for reason in health.reasons),

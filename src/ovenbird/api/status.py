@@ -30,6 +30,7 @@ from ovenbird.central.member_probes import (
     with_raft_membership,
     with_terms,
 )
+from ovenbird.controller.declared.joins import installation_uuids
 from ovenbird.controller.declared.nb_watch import NbChange
 from ovenbird.controller.declared.records import NodeRecord as Node
 from ovenbird.controller.events import DRIFT_REPAIRED
@@ -178,6 +179,9 @@ class StatusReporter:
             observer=service.node,
             at_s=now_s,
             hosts=service.cluster.hosts,
+            installations=installation_uuids(service.store.state),
+            duplicated=frozenset(name for name, node in nodes.items() if node.is_duplicated),
+            second_cluster=service.installations.second_cluster,
             underlay_mtu=service.cluster.underlay_mtu,
             reports=reports,
             cut_off=tuple(cut_off_floating_ips(reports, running, service.store.inventory)),

@@ -33,8 +33,9 @@ def agent(cluster_file: Path | None, node: str, root: Path, verbose: bool) -> No
     import logging
     import os
 
-    from ovenbird.agent.cluster_config import leave, read_cluster_config
+    from ovenbird.agent.cluster_config import read_cluster_config
     from ovenbird.agent.identity import find_host, node_name
+    from ovenbird.agent.leaving import leave
     from ovenbird.agent.lock import agent_lock
     from ovenbird.agent.logs import start_logging
     from ovenbird.agent.main import Agent, ExitReason
@@ -56,14 +57,13 @@ def agent(cluster_file: Path | None, node: str, root: Path, verbose: bool) -> No
     start_logging(name, verbose=verbose)
     for warning in config.warnings:
         logging.getLogger(__name__).warning("cluster_file.warning", extra={"problem": warning.render()})
+
+    def run_once() -> ExitReason:
+        return asyncio.run(run_with_watchdog(Agent(config.cluster, find_host(config.cluster, name), layout).run()))
+
     with agent_lock(layout.agent_pidfile):
-        while True:
-            cluster, host = config.cluster, find_host(config.cluster, name)
-            match asyncio.run(run_with_watchdog(Agent(cluster, host, layout).run())):
-                case ExitReason.REQUESTED:
-                    break
-                case ExitReason.CONFIG_CHANGED:
-                    config = read_cluster_config(layout, cluster_file)
-                case ExitReason.HOST_REMOVED:
-                    asyncio.run(run_with_watchdog(leave(cluster, host, layout)))
-                    break
+        while (reason := run_once()) is ExitReason.CONFIG_CHANGED:
+            config = read_cluster_config(layout, cluster_file)
+        if reason is not ExitReason.REQUESTED:
+            host, deletes_rows = find_host(config.cluster, name), reason is ExitReason.HOST_REMOVED
+            asyncio.run(run_with_watchdog(leave(config.cluster, host, layout, deletes_rows=deletes_rows)))

@@ -1,4 +1,4 @@
-"""`ovenbird host add|remove|replace|witness|fencing|uninstall`."""
+"""`ovenbird host add|remove|replace|reset|witness|fencing|uninstall`."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from ovenbird.cli.init import parse_roles
 from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.removal import remove_host, removed_text
 from ovenbird.cli.replace import replace
+from ovenbird.cli.reset import reset
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.uninstall import uninstall
 from ovenbird.cli.witness import witness as witness_command
@@ -81,6 +82,7 @@ def remove(servers: Servers, name: str, dry_run: bool, force: bool, output: str)
 
 
 host.add_command(replace)
+host.add_command(reset)
 host.add_command(witness_command)
 host.add_command(fence)
 host.add_command(uninstall)

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from ovenbird.install.system_setup import MissingSetup
     from ovenbird.install.this_host import ThisHost
     from ovenbird.model.cluster import Cluster, Role
+    from ovenbird.model.layout import Layout
     from ovenbird.pki.ca import CertificateAuthority
     from ovenbird.pki.token import Token
 
@@ -169,6 +170,7 @@ def init(
         if own_ca is not None:
             hint = "to replace it, run `ovenbird cert rotate-ca --ca-cert FILE --ca-key FILE`"
             raise UserError(f"cluster {cluster.name} already has a CA", code="has_authority", hint=hint)
+        _refuse_stray(cluster, layout)
         say(f"{own} is already in cluster {cluster.name}")
         preflight.member(own, cluster)
         _prepare_system(missing, yes=yes, dry_run=dry_run)
@@ -203,6 +205,7 @@ def join(
     to run the command again.
 
     On a host that is already in the cluster, the command replaces an expired certificate and keeps everything else.
+    A machine that is a copy of a host, or was removed and has not left yet, needs `ovenbird host reset` first.
     """
     from ovenbird.install.bootstrap import join_cluster, known_cluster
     from ovenbird.install.system_setup import missing_setup
@@ -220,7 +223,10 @@ def join(
         raise Refused(
             f"this host is in cluster {cluster.name}, but the token is for cluster {join_token.cluster}",
             code="another_cluster",
-            hint="first remove this host from its current cluster with `ovenbird host remove`",
+            hint=(
+                "first remove this host from its current cluster with `ovenbird host remove`; if this machine is a "
+                "copy, or that cluster is gone, run `ovenbird host reset` here"
+            ),
         )
     if cluster is None:
         host = _check_token_host(join_token.host, _detect_host(name, address, "--address", uplinks))
@@ -237,6 +243,7 @@ def join(
         cluster = join_cluster(client, host, [Role(role) for role in roles], layout, _store_corosync_secrets)
     else:
         client = JoinClient(join_token)
+        _refuse_stray(cluster, layout, join_token.doors)
         preflight.member(join_token.host, cluster)
         is_new = not is_certified(layout, client, replace_ca=replace_ca)
         _prepare_system(missing, yes=yes, dry_run=dry_run)
@@ -248,6 +255,12 @@ def join(
             cluster = renew_with_token(client, layout)
             say(f"{join_token.host} has a new certificate from cluster {cluster.name}")
     _finish(cluster, join_token.host, changed=is_new or bool(missing), dry_run=dry_run, output=output)
+
+
+def _refuse_stray(cluster: Cluster, layout: Layout, more_addresses: Sequence[str] = ()) -> None:
+    from ovenbird.agent.reset import refuse_stray
+
+    asyncio.run(refuse_stray(cluster, layout, more_addresses))
 
 
 def _host_token(text: str, roles: Sequence[str]) -> Token:

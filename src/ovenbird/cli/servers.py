@@ -96,7 +96,7 @@ def _has_local_api() -> bool:
     """Whether to use this host's API. True while its agent starts too, or a command could go to another cluster."""
     from ovenbird.cli.local_api import is_expected
 
-    return LOCAL_SOCKET.exists() or is_expected()
+    return LOCAL_SOCKET.exists() or (is_expected() and not stray_hint())
 
 
 def socket_of(server: str) -> Path:
@@ -145,6 +145,8 @@ def only_lab() -> tuple[Path, ...]:
             evidence=", ".join(names),
             hint="select one with --lab NAME or OVENBIRD_LAB",
         )
+    if stray := stray_hint():
+        raise Unavailable("no API server: this machine is not working as a host", code="no_server", hint=stray)
     if is_central_host():
         raise Unavailable(
             "no API server: the agent on this central host is not running",
@@ -156,6 +158,28 @@ def only_lab() -> tuple[Path, ...]:
         f"no API server: {LOCAL_SOCKET} does not exist and no lab is running",
         code="no_server",
         hint=no_server_hint(),
+    )
+
+
+def stray_hint(root: Path = Path("/")) -> str:
+    """Return what to do on a removed host or on a copy of a host; "" on any other machine."""
+    from ovenbird.agent.identity import has_address, node_name
+    from ovenbird.model.cluster_file import parse_cluster
+    from ovenbird.model.layout import Layout
+
+    layout = Layout(root)
+    try:
+        if not layout.cached_cluster_file.exists():
+            has_left = layout.left_cluster_file.exists() and not layout.cluster_file.exists()
+            return "it was removed; add it again with `ovenbird host add` and `ovenbird join`" if has_left else ""
+        host = parse_cluster(layout.cached_cluster_file.read_text("utf-8")).cluster.host(node_name(layout))
+        if host is None or has_address(host, layout):
+            return ""
+    except (UserError, OSError):
+        return ""
+    return (
+        f"it has the keys of {host.name} but not its address {host.address}; restore that address or, if this machine "
+        "is a copy, run `ovenbird host reset`"
     )
 
 

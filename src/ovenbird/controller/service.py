@@ -29,6 +29,7 @@ from ovenbird.controller.gateways.mac_bindings import MacBindingUpdater
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.controller.reconcile.dead_targets import DeadTargets
 from ovenbird.controller.reconcile.holders import Holders
+from ovenbird.controller.reconcile.installations import Installations
 from ovenbird.controller.reconcile.realisation import Realisation
 from ovenbird.controller.reconcile.reconcile import AUDIT_EVERY_S, Reconciler
 from ovenbird.controller.reconcile.removed_hosts import RemovedHostCleanup
@@ -113,6 +114,7 @@ class ControllerService:
             is_leader=lambda: self.leadership.is_leader and not self.store.paused,
             silent_s=self.realisation.heartbeat_age_s,
         )
+        self.installations = Installations(self.store, lambda: self.leadership.is_leader)
         self.upgrade = Upgrade(
             cluster,
             node,
@@ -177,6 +179,8 @@ class ControllerService:
             "neighbors": self.neighbors.run,
             "dead-targets": self.dead_targets.run,
             "left-hosts": self.left_hosts.run,
+            "installations": self.installations.keep_records,
+            "second-cluster": self.installations.watch_removed,
             "used-invitations": lambda: delete_used_join_tokens(self.store, lambda: self.leadership.is_leader),
             "running": self.running.run,
             "upgrade": self.upgrade.run,

@@ -84,6 +84,7 @@ def create_cluster(cluster: Cluster, layout: Layout, authority: CertificateAutho
     create_first_keys(cluster.name, own, layout.keys, authority)
     write_public(layout.node_file, f"{own.name}\n")
     write_public(layout.bootstrap_flag, "")
+    layout.leaving_flag.unlink(missing_ok=True)
     store_cluster_uuid(layout, str(uuid4()))
     if not cluster.is_active_backup:
         write_public(layout.access_file, f"{Access.BY_ROLE.value}\n")
@@ -133,6 +134,7 @@ def join_cluster(
     write_public(layout.node_file, f"{host.name}\n")
     cluster = parse_cluster(answer["description"]).cluster
     write_public(layout.access_file, f"{answer.get('access', Access.SHARED.value)}\n")
+    layout.leaving_flag.unlink(missing_ok=True)
     store_cluster_uuid(layout, as_uuid(answer.get("cluster_uuid", "")))
     write_secret(layout.cached_cluster_file, answer["description"])
     return cluster

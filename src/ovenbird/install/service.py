@@ -37,6 +37,12 @@ def start(*, restart: bool) -> bool:
     return True
 
 
+def stop() -> None:
+    """Stop the agent if systemd runs it. The daemons keep running."""
+    if _SYSTEMD.exists():
+        subprocess.run(["systemctl", "stop", UNIT], check=False, capture_output=True, timeout=_START_S)
+
+
 async def await_up(cluster: Cluster, host: Host, *, timeout_s: float) -> None:
     """Wait until the host's agent reports that all of the host's roles work.
 

@@ -102,6 +102,8 @@ def _foreign_databases(layout: Layout) -> Iterator[Problem]:
             continue
         hint = f"move {file} elsewhere if it is not needed"
         if _succeeds("ovsdb-tool", "db-is-clustered", str(file)):
+            if layout.database_file(Database.OVENBIRD).exists():
+                hint = "run `ovenbird host reset` to archive the databases of this machine's former cluster"
             yield Problem(message=f"{file} is a member of another database cluster", hint=hint)
         elif database is Database.NB and _json_output("ovsdb-tool", "query", str(file), _ROWS) != _NO_ROWS:
             hint = f"move {file} elsewhere; once the cluster exists, you can import it with `ovenbird db import`"

@@ -30,6 +30,16 @@ class Layout:
         return self.state_dir / "cluster.yaml"
 
     @property
+    def left_cluster_file(self) -> Path:
+        """The cached cluster configuration, as archived when the host left its cluster."""
+        return self.state_dir / "cluster.left"
+
+    @property
+    def leaving_flag(self) -> Path:
+        """Exists from when this host learns that it was removed until it has left."""
+        return self.state_dir / "leaving"
+
+    @property
     def cluster_uuid_file(self) -> Path:
         """The host's cached copy of its cluster's UUID."""
         return self.state_dir / "cluster.uuid"

@@ -23,6 +23,11 @@ def blocked_addresses(marks: Mapping[str, str], now_s: float) -> frozenset[str]:
     )
 
 
+def removal_time_s(marks: Mapping[str, str], address: str) -> float | None:
+    """Return when a host with this address was last removed, or None."""
+    return _removed(marks).get(address)
+
+
 def with_removed(marks: Mapping[str, str], address: str, now_s: float) -> str:
     """Return the record with an address added and with expired entries removed."""
     there = {one: removed_s for one, removed_s in _removed(marks).items() if now_s - removed_s < RETENTION_S}

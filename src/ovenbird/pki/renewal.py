@@ -26,7 +26,6 @@ from ovenbird.pki.ca import (
     CertificateAuthority,
     are_pair,
     fingerprint,
-    join_id_of,
     new_key,
     pem_blocks,
     read_certificate,
@@ -40,12 +39,10 @@ from ovenbird.pki.key_files import (
     write_host,
     write_secret,
 )
+from ovenbird.pki.membership import installation_of
 from ovenbird.plan.health.certificates import describe_expiry, is_valid_at
 
-REJOIN_HINT = (
-    "to join it as a new host, run `systemctl stop ovenbird; rm -r /etc/ovenbird/tls "
-    "/var/lib/ovenbird/cluster.yaml`, then run the same command again"
-)
+REJOIN_HINT = "to join this machine as a new host, run `ovenbird host reset` on it, then `ovenbird join TOKEN`"
 
 _RESPONSE_TIMEOUT_S = 10.0
 """Short, because the agent's shutdown waits for the request."""
@@ -100,8 +97,13 @@ def renew(cluster: Cluster, host: Host, keys: Path, source: str = "") -> None:
 
 
 def _own_join_id(keys: Path) -> str:
+    """Return the join ID for a certificate that this host signs for itself.
+
+    Without an ID, the time of the first certificate is kept, so that a removed host cannot pass for a later one.
+    """
     try:
-        return join_id_of((keys / KEY_FILES[1]).read_text("ascii"))
+        own = installation_of((keys / KEY_FILES[1]).read_text("ascii"))
+        return f"{own.id}-{own.begins_s}"
     except (OSError, ValueError):  # a central host also replaces a certificate that is lost or damaged
         return ""
 
@@ -159,11 +161,11 @@ def is_certified(layout: Layout, client: JoinClient, *, replace_ca: bool = False
         is_usable = found.host == own and is_valid_at(found, time.time())
     with suppress(OSError, ValueError):
         has_other_ca = fingerprint((layout.keys / KEY_FILES[0]).read_text("ascii")) != token.authority
+    if own != token.host:
+        hint = f"run `ovenbird host add {own}` on a central host to get a token for it. Otherwise, {REJOIN_HINT}"
+        raise UserError(f"the token is for {token.host}, but this host is {own}", code="another_host", hint=hint)
     if is_usable and not (has_other_ca and _is_valid(client)):
         return True
-    if own != token.host:
-        hint = f"run `ovenbird host add {own}` on a central host to get a token for it"
-        raise UserError(f"the token is for {token.host}, but this host is {own}", code="another_host", hint=hint)
     if has_other_ca and not replace_ca:
         message = f"{own} does not trust the current CA of cluster {token.cluster}"
         hint = (

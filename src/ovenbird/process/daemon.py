@@ -252,3 +252,11 @@ async def stop(spec: DaemonSpec, *, timeout_s: float = STOP_TIMEOUT_S) -> None:
         raise Timeout(
             f"{spec.name} (pid {running.pid}) did not exit within {timeout_s:g} s", subject=spec.name
         ) from None
+
+
+async def stop_or_kill(spec: DaemonSpec) -> None:
+    """Stop the daemon gracefully, or kill it if it does not exit. Raises `Timeout` if even that fails."""
+    try:
+        await stop(spec)
+    except Timeout:
+        await kill(spec)

@@ -16,8 +16,7 @@ def restrict_old_files(layout: Layout) -> None:
     """Set mode 0600 on the files with BGP passwords that older versions left readable by all users."""
     database = layout.database_file(Database.OVENBIRD)
     copies = database.parent.glob(f"{database.name}.former-*")
-    left = layout.cached_cluster_file.with_suffix(".left")
-    for path in (layout.cached_cluster_file, left, layout.former_cluster_file, *copies):
+    for path in (layout.cached_cluster_file, layout.left_cluster_file, layout.former_cluster_file, *copies):
         with suppress(OSError):  # a missing file or read-only file system must not prevent the start
             path.chmod(0o600)
 

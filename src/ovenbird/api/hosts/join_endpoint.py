@@ -25,15 +25,18 @@ from ovenbird.api.boundary import BAD_REQUEST, on_http_exception
 from ovenbird.api.calls import Call, Permission
 from ovenbird.api.connections import PEER, PEER_CERTIFICATE
 from ovenbird.api.hosts.limits import Limits, attribute_to
+from ovenbird.api.hosts.membership import answer_membership, check_original
 from ovenbird.api.hosts.witness import REGISTER_TIMEOUT_S, register_witness
 from ovenbird.api.monitor_token import client_address
 from ovenbird.api.schemas.joining import (
+    AskMembership,
     Authority,
     Certify,
     Credentials,
     Join,
     Joined,
     Leave,
+    Membership,
     RegisterWitness,
     WitnessRegistered,
     WitnessSigningRequest,
@@ -48,11 +51,14 @@ from ovenbird.model.declared_cluster import objects_from_cluster
 from ovenbird.model.documents import Document
 from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.explain import explain
+from ovenbird.model.lenient_json import to_json
+from ovenbird.model.membership import Installation
 from ovenbird.model.objects import Host, Key
 from ovenbird.operations.declared_hosts import declared_cluster, signing_ca
 from ovenbird.pacemaker.shared import read_shared
 from ovenbird.pki.ca import CertificateAuthority, public_key_digest
 from ovenbird.pki.key_files import CA_KEY
+from ovenbird.pki.membership import PATH as MEMBERSHIP_PATH
 from ovenbird.pki.renewal import REJOIN_HINT
 from ovenbird.pki.token import Purpose, Scope, hash_secret
 
@@ -86,7 +92,13 @@ def join_calls(service: ControllerService, remove: Callable[[str, bool], Awaitab
             raise Refused("leaving the cluster requires a host certificate of this cluster", code="no_certificate")
         attribute_to(host, request)
         await endpoint.check_certificate(request)
+        check_original(service.store.state, host, client_address(request), body.boot_id)
         return await remove(host, body.force)
+
+    async def membership(request: Request, body: AskMembership) -> Any:
+        """Say whether an installation is a member. It needs no certificate, because its CA may have been replaced."""
+        asker = Installation(host=body.host, id=body.id, begins_s=body.begins_s, address=body.address, key=body.key)
+        return to_json(answer_membership(service, asker, body.boot_id, client_address(request)))
 
     async def witness(request: Request, body: RegisterWitness) -> Any:
         """Register a witness."""
@@ -103,6 +115,7 @@ def join_calls(service: ControllerService, remove: Callable[[str, bool], Awaitab
         call("/v1/authority", endpoint.authority, timeout_s=JOIN_S, response=Authority),
         call("/v1/join", endpoint.join, timeout_s=JOIN_S, method="POST", response=Joined),
         call("/v1/certificate", endpoint.certificate, timeout_s=JOIN_S, method="POST", response=Credentials),
+        call(MEMBERSHIP_PATH, membership, timeout_s=JOIN_S, method="POST", response=Membership),
         call("/v1/leave", leave, timeout_s=LEAVE_S, method="POST"),
     ]
 
@@ -141,7 +154,8 @@ class JoinEndpoint:
         _log.info(
             HOST_JOINED, extra={"host": name, "address": host.address, "roles": [one.value for one in host.roles]}
         )
-        return {**answer, "access": self._service.cluster.access.value}
+        uuid = self._service.store.state.cluster_uuid
+        return {**answer, "access": self._service.cluster.access.value, "cluster_uuid": uuid}
 
     async def certificate(self, request: Request, body: Certify) -> Any:
         """Issue a new certificate to a cluster host that authenticates with a join token or its current certificate."""

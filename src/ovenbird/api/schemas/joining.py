@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, ClassVar
+from typing import Any, ClassVar, NotRequired
 
 from pydantic import Field
 
@@ -49,6 +49,22 @@ class Leave(HostBody):
 
     force: bool = False
     """Proceed even if running workloads would be disconnected."""
+    boot_id: str = ""
+    """The caller's boot ID, which distinguishes a host from a copy with the same address."""
+
+
+class AskMembership(HostBody):
+    """An installation, as its certificate describes it."""
+
+    host: Name
+    id: str = ""
+    """The join ID; empty in a certificate from an older version."""
+    begins_s: int = 0
+    """Start of validity of its first certificate, in Unix seconds."""
+    address: str = ""
+    key: str = ""
+    """SHA-256 of its public key."""
+    boot_id: str = ""
 
 
 class RegisterWitness(HostBody):
@@ -94,6 +110,32 @@ class Joined(Credentials):
 
     access: str
     """The stage of database RBAC."""
+    cluster_uuid: str
+
+
+class RemovalRecord(Reply):
+    """The record of an installation's removal. Times are in Unix seconds."""
+
+    cluster_uuid: str
+    host: str
+    id: str
+    address: str
+    was_central: bool
+    removed_s: int
+    last_begins_s: int
+    signatures: list[str]
+    """By the CAs that the cluster had at the time."""
+
+
+class Membership(Reply):
+    """Whether an installation is a member of the cluster."""
+
+    standing: str
+    """member, duplicate, removed, undeclared or unknown."""
+    cluster_uuid: str
+    removal: NotRequired[RemovalRecord]
+    members: NotRequired[list[str]]
+    """For an installation that is not a member: the server ID prefixes of all Raft members, such as `nb:1f2e`."""
 
 
 class WitnessSigningRequest(Reply):

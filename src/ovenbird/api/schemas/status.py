@@ -237,6 +237,8 @@ class Status(StatusSummary):
     """The health of the cluster and its components. Null means unknown, and the adjacent `why` gives the reason."""
 
     cluster_uuid: str
+    installations: dict[str, str]
+    """Host -> the UUID of its installation."""
     reasons: list[Reason]
     databases: dict[str, DatabaseStatus]
     northd: NorthdStatus

@@ -1,23 +1,37 @@
-"""Records the latest join of each host in `Cluster.marks`, to distinguish it from earlier hosts with the same name.
+"""Records each host's installation in `Cluster.marks`, and the installations that have been removed or replaced.
 
-The certificate issued at a join contains the join ID, and each renewal copies it. So only the holder of the key that
-joined, or of one of its successors, can renew. A renewal writes nothing, so it can safely fail at any point.
+An installation's UUID is the ID of its join. The certificate issued at a join contains that ID, and each renewal copies
+it. So only the holder of the key that joined, or of one of its successors, can renew. A renewal writes nothing, so it
+can safely fail at any point.
 """
 
 from __future__ import annotations
 
 import json
+import time
 from dataclasses import asdict, dataclass
+from functools import lru_cache
+from uuid import uuid4
 
 from ovenbird.controller.declared.records import CLUSTER_UUID, JoinTokenRecord
 from ovenbird.controller.declared.state import DeclaredState
-from ovenbird.model.lenient_json import from_json
+from ovenbird.model.cluster import Role
+from ovenbird.model.identity import as_uuid
+from ovenbird.model.lenient_json import from_json, to_json
+from ovenbird.model.membership import Installation, Removal
+from ovenbird.model.objects import Host
+from ovenbird.model.removed_hosts import removal_time_s
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import Transaction
-from ovenbird.pki.ca import BACKDATE, join_id_of, read_certificate
+from ovenbird.pki.ca import BACKDATE, join_id_of
+from ovenbird.pki.membership import installation_of
 
 MARK = ":join:"
 """Key prefix, followed by the host name. The value is a `Join` as JSON."""
+REMOVAL_MARK = ":left:"
+"""Key prefix, followed by the host name and the join ID. The value is a `Removal` as JSON."""
+MAX_REMOVALS = 100
+"""Beyond this, the oldest records are deleted, those of central hosts last."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,7 +40,10 @@ class Join:
 
     id: str
     begins_s: int
-    """Start of validity, in Unix seconds, of a certificate issued at the time of the join."""
+    """Start of validity, in Unix seconds, of a certificate issued at the time of the join.
+
+    It is 0 if the ID was assigned later, to a host that ran `init` or joined with an older version.
+    """
 
     @property
     def in_certificate(self) -> str:
@@ -40,22 +57,100 @@ def id_of(secret_hash: str) -> str:
 
 
 def latest(state: DeclaredState, host: str) -> Join | None:
-    """Return a host's latest join, or None if it ran `init` or joined before joins were recorded."""
+    """Return a host's latest join, or None if the active controller has not assigned it an ID yet."""
     return from_json(Join, read_object(state.marks.get(MARK + host, "")))
 
 
+def installation_uuids(state: DeclaredState) -> dict[str, str]:
+    """Return the UUID of each declared host's installation, if it has one yet."""
+    found = {host: latest(state, host) for host in sorted(state.inventory.of_kind("Host"))}
+    return {host: as_uuid(join.id) for host, join in found.items() if join is not None}
+
+
 def record(txn: Transaction, state: DeclaredState, token: JoinTokenRecord, now_s: float) -> None:
-    """Add operations that replace the host's previous join record."""
-    if _has_marks(state):
-        join = Join(id=id_of(token.secret), begins_s=int(now_s - BACKDATE.total_seconds()))
+    """Add operations that replace the host's previous installation."""
+    join, before = Join(id=id_of(token.secret), begins_s=_begins_s(now_s)), latest(state, token.host)
+    if _has_marks(state) and (before is None or before.id != join.id):
         forget(txn, state, token.host)
-        txn.mutate("Cluster", "marks", "insert", {MARK + token.host: json.dumps(asdict(join))}, uuid=CLUSTER_UUID)
+        _insert(txn, token.host, join)
+
+
+def record_missing(txn: Transaction, state: DeclaredState) -> bool:
+    """Add operations that assign an ID to the installations without one, and return whether there are any."""
+    missing = [host for host in state.inventory.of_kind("Host") if MARK + host not in state.marks]
+    if missing:
+        txn.wait_exists("Cluster", uuid=CLUSTER_UUID, where=[("revision", "==", state.revision)])
+    for host in missing:
+        _insert(txn, host, Join(id=uuid4().hex, begins_s=0))
+    return bool(missing)
+
+
+def _insert(txn: Transaction, host: str, join: Join) -> None:
+    txn.mutate("Cluster", "marks", "insert", {MARK + host: json.dumps(asdict(join))}, uuid=CLUSTER_UUID)
 
 
 def forget(txn: Transaction, state: DeclaredState, host: str) -> None:
-    """Add an operation that deletes a host's join record."""
-    if _has_marks(state):
-        txn.mutate("Cluster", "marks", "delete", (MARK + host,), uuid=CLUSTER_UUID)
+    """Add operations that record the end of a host's installation. `state` must still declare the host."""
+    if not _has_marks(state):
+        return
+    txn.mutate("Cluster", "marks", "delete", (MARK + host,), uuid=CLUSTER_UUID)
+    spec, join, now_s = state.inventory.spec(Host, host), latest(state, host), time.time()
+    if spec is None:
+        return
+    kept_first = sorted(removals(state), key=lambda each: (each.was_central, each.removed_s), reverse=True)
+    if dropped := kept_first[MAX_REMOVALS - 1 :]:
+        txn.mutate("Cluster", "marks", "delete", tuple(map(_key_of, dropped)), uuid=CLUSTER_UUID)
+    removal = Removal(
+        cluster_uuid=state.cluster_uuid,
+        host=host,
+        id=join.id if join is not None else "",
+        address=spec.address,
+        was_central=Role.CENTRAL.value in spec.roles,
+        removed_s=int(now_s),
+        last_begins_s=_begins_s(now_s),
+    )
+    put_removal(txn, removal)
+
+
+def put_removal(txn: Transaction, removal: Removal) -> None:
+    """Add operations that store or replace the record of a removal."""
+    txn.mutate("Cluster", "marks", "delete", (_key_of(removal),), uuid=CLUSTER_UUID)
+    txn.mutate("Cluster", "marks", "insert", {_key_of(removal): json.dumps(to_json(removal))}, uuid=CLUSTER_UUID)
+
+
+def _key_of(removal: Removal) -> str:
+    return f"{REMOVAL_MARK}{removal.host}:{removal.id}"
+
+
+def _begins_s(now_s: float) -> int:
+    return int(now_s - BACKDATE.total_seconds())
+
+
+def removals(state: DeclaredState) -> list[Removal]:
+    """Return the records of removed installations, oldest first."""
+    found = (_read_removal(text) for key, text in state.marks.items() if key.startswith(REMOVAL_MARK))
+    return sorted((each for each in found if each is not None), key=lambda each: each.removed_s)
+
+
+@lru_cache(maxsize=2 * MAX_REMOVALS)
+def _read_removal(text: str) -> Removal | None:
+    return from_json(Removal, read_object(text))
+
+
+def removal_of(state: DeclaredState, installation: Installation) -> Removal | None:
+    """Return the record of an installation's removal, if there is one."""
+    return next((each for each in removals(state) if each.covers(installation)), None)
+
+
+def has_ended(state: DeclaredState, installation: Installation) -> bool:
+    """Whether the cluster has a record that an installation was removed or replaced."""
+    removal = removal_of(state, installation)
+    if removal is not None and installation.id:
+        return True
+    if state.inventory.spec(Host, installation.host) is not None:
+        return _is_before(installation, latest(state, installation.host))
+    removed_s = removal_time_s(state.marks, installation.address)  # all that an older version records
+    return removal is not None or (removed_s is not None and installation.begins_s <= _begins_s(removed_s))
 
 
 def id_in_certificate(state: DeclaredState, host: str, secret_hash: str) -> str:
@@ -66,21 +161,22 @@ def id_in_certificate(state: DeclaredState, host: str, secret_hash: str) -> str:
 
 def id_in_renewal(state: DeclaredState, certificate: str) -> str:
     """Return the join ID for the renewal of a certificate. A certificate without one gets the recorded join's ID."""
-    join = latest(state, read_certificate(certificate).host)
-    return join_id_of(certificate) or (join.in_certificate if join is not None else "")
+    own = installation_of(certificate)
+    join = latest(state, own.host)
+    return join_id_of(certificate) if own.id or join is None else join.in_certificate
 
 
 def is_superseded(state: DeclaredState, certificate: str) -> bool:
-    """Whether a host with the certificate's name has joined since it was issued, which invalidates it.
+    """Whether a certificate belongs to an earlier installation with a declared host's name, which invalidates it."""
+    own = installation_of(certificate)
+    return state.inventory.spec(Host, own.host) is not None and has_ended(state, own)
 
-    A certificate from a later join than the recorded one is valid: this copy of the database may be behind or restored.
-    """
-    found, (join_id, _, joined_s) = read_certificate(certificate), join_id_of(certificate).partition("-")
-    join = latest(state, found.host)
-    if join is None or join_id == join.id:
+
+def _is_before(installation: Installation, join: Join | None) -> bool:
+    """Whether an installation is older than a join. A later one is valid: this database may be behind or restored."""
+    if join is None or not join.begins_s or installation.id == join.id:
         return False
-    # Older versions issue certificates without an ID, also during a rolling upgrade. Then the time of issue decides.
-    return (int(joined_s) if joined_s.isdecimal() else found.begins_s or 0) <= join.begins_s
+    return installation.begins_s <= join.begins_s
 
 
 def is_reported(state: DeclaredState, token: JoinTokenRecord) -> bool:

@@ -23,6 +23,7 @@ from ovenbird.plan.health.outage_estimate import NO_ESTIMATE, Estimate, read_est
 
 _ASSIGNED = TypeAdapter(Assigned)
 CLUSTER_UUID = row_uuid("Cluster", "")
+DUPLICATED_FOR_S = 30.0
 
 
 class UnreadableRow(Exception):
@@ -57,6 +58,14 @@ class NodeRecord:
     """Monotonic time at which the heartbeat arrived here, or None if it was part of the initial content."""
     clock_ahead_s: float | None = None
     """How far the host's clock was ahead of ours when the heartbeat arrived."""
+    former_boot_id: str = ""
+    alternated_s: float | None = None
+    """Monotonic time at which the former boot ID last came back, which cannot happen on one machine."""
+
+    @property
+    def is_duplicated(self) -> bool:
+        """Whether two machines are writing this report."""
+        return self.alternated_s is not None and time.monotonic() - self.alternated_s < DUPLICATED_FOR_S
 
     def age_s(self, now_s: float) -> float:
         """Return the heartbeat's age. The host's clock may be wrong, so it is used only until a heartbeat arrives."""

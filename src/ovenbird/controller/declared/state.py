@@ -281,9 +281,16 @@ def _batch_key(row: Mapping[str, Any]) -> Key:
 
 
 def _with_arrival_time(node: NodeRecord, before: NodeRecord | None) -> NodeRecord:
-    """Return a host's record with the arrival time of its heartbeat."""
+    """Return a host's record with the arrival time of its heartbeat, and with what its previous reports show."""
     if before is None:
         return node
+    is_other = before.boot_id != node.boot_id
+    is_back = is_other and bool(node.boot_id) and node.boot_id == before.former_boot_id
+    node = replace(
+        node,
+        former_boot_id=before.boot_id if is_other else before.former_boot_id,
+        alternated_s=time.monotonic() if is_back else before.alternated_s,
+    )
     if before.heartbeat_s == node.heartbeat_s:
         return replace(node, came_s=before.came_s, clock_ahead_s=before.clock_ahead_s)
     return replace(node, came_s=time.monotonic(), clock_ahead_s=node.heartbeat_s - time.time())

@@ -289,6 +289,12 @@ class Snapshot:
     """Unix seconds."""
     hosts: tuple[Host, ...] = ()
     """All hosts of the cluster."""
+    installations: Mapping[str, str] = field(default_factory=dict)
+    """Host -> the UUID of its installation."""
+    duplicated: frozenset[str] = frozenset()
+    """The hosts whose reports come from two machines."""
+    second_cluster: Mapping[str, str] = field(default_factory=dict)
+    """Name -> address of the removed hosts that serve the databases of another cluster with this cluster's CA."""
     underlay_mtu: int = 1500
     reports: Mapping[str, Report] = field(default_factory=dict)
     """By host; only those whose last heartbeat is recent."""

@@ -72,7 +72,8 @@ def _quorum(database: DatabaseView, observer: str) -> Iterator[Reason]:
             name,
             f"split brain: the members of {name} belong to different Raft clusters: {ids}",
             "On each host of the wrong cluster, run `systemctl stop ovenbird 'ovenbird-*_db'`, move the database "
-            "file away and run `systemctl start ovenbird`; the host then joins the other cluster",
+            f"file and /var/lib/ovenbird/replaced-{name}.cids away, and run `systemctl start ovenbird`; the host then "
+            "joins the other cluster",
         )
 
 

@@ -19,6 +19,7 @@ def host_rules(snapshot: Snapshot) -> Iterator[Reason]:
         if contact.reach is Reach.REJECTED:
             message = f"{name} is reachable, but its certificate is rejected{because(contact.why)}"
             yield degraded("host.certificate_rejected", name, message, replace_ca_hint(name))
+    yield from _stray_machines(snapshot)
     for name, group in groupby(snapshot.cut_off, key=lambda each: each.host):
         cut_off = list(group)
         names = first_few([f"FloatingIP/{each.floating_ip}" for each in cut_off])
@@ -31,6 +32,18 @@ def host_rules(snapshot: Snapshot) -> Iterator[Reason]:
             yield from _switch(host.name, report.facts)
             for what, why in report.facts.unknown.items():
                 yield unknown("host.unknown", host.name, f"{host.name}: {what} is unknown: {why}")
+
+
+def _stray_machines(snapshot: Snapshot) -> Iterator[Reason]:
+    """Report the machines that act for this cluster without being its hosts."""
+    for name, address in sorted(snapshot.second_cluster.items()):
+        message = f"split brain: the removed host at {address}, formerly {name}, is serving a second cluster"
+        hint = f"Power off {address} now; with this version on it, run `ovenbird host reset` there before it is reused"
+        yield degraded("host.second_cluster", address, message, hint)
+    for name in sorted(snapshot.duplicated):
+        message = f"two machines are reporting as {name}: one is a copy of the other"
+        hint = "Power off the copy; to keep it, give it another address and run `ovenbird host reset` on it"
+        yield degraded("host.duplicate", name, message, hint)
 
 
 def _tasks(host: str, facts: HostFacts) -> Iterator[Reason]:

@@ -1,0 +1,77 @@
+"""Tells a machine whether its installation is a member of this cluster, and keeps copies from acting for a host."""
+
+from __future__ import annotations
+
+import time
+
+from ovenbird.controller.declared import joins
+from ovenbird.controller.declared.state import DeclaredState
+from ovenbird.controller.service import ControllerService
+from ovenbird.model.cluster import Database
+from ovenbird.model.errors import Refused
+from ovenbird.model.membership import Answer, Installation, Standing
+from ovenbird.model.objects import Host
+from ovenbird.plan.host.membership import Records, standing_in
+from ovenbird.plan.raft.peer_reports import FRESH_S
+
+RUNNING_S = 8.0
+"""A little more than one heartbeat interval, so that a host's own previous boot rarely counts as running."""
+
+
+def answer_membership(service: ControllerService, asker: Installation, boot_id: str, address: str) -> Answer:
+    """Return the standing of an installation that asks from `address`, and log the return of a removed one."""
+    state = service.store.state
+    token, removal = state.join_tokens.get(asker.host), joins.removal_of(state, asker)
+    records = Records(
+        is_current=service.store.synced,
+        is_declared=state.inventory.spec(Host, asker.host) is not None,
+        has_ended=joins.has_ended(state, asker),
+        is_rejoining=token is not None and bool(token.key) and token.key == asker.key,
+        runs_elsewhere=_runs_elsewhere(state, asker.host, boot_id),
+    )
+    standing = standing_in(records)
+    if standing is not Standing.REMOVED:
+        removal = None
+    if removal is not None:
+        service.installations.log_return(removal, address)
+    members = _members(state) if records.is_current and standing in (Standing.REMOVED, Standing.UNDECLARED) else None
+    return Answer(standing=standing, cluster_uuid=state.cluster_uuid, removal=removal, members=members)
+
+
+def check_original(state: DeclaredState, name: str, address: str, boot_id: str) -> None:
+    """Raise Refused if a request with a host's certificate may come from a copy of its disk."""
+    host = state.inventory.spec(Host, name)
+    if host is None or (address == host.address and not _runs_elsewhere(state, name, boot_id)):
+        return
+    raise Refused(
+        f"this machine may be a copy of {name}, so it cannot remove {name} from the cluster",
+        code="copied_host",
+        subject=name,
+        evidence=(
+            f"another machine is reporting as {name}"
+            if address == host.address
+            else f"the request came from {address}, but {name} has the address {host.address}"
+        ),
+        hint=f"only if {name} itself should leave, run `ovenbird host remove {name}` on a central host",
+    )
+
+
+def _runs_elsewhere(state: DeclaredState, name: str, boot_id: str) -> bool:
+    node = state.nodes.get(name)
+    if node is None:
+        return False
+    is_other_boot = bool(boot_id and node.boot_id) and boot_id != node.boot_id
+    return node.is_duplicated or (is_other_boot and node.age_s(time.time()) <= RUNNING_S)
+
+
+def _members(state: DeclaredState) -> tuple[str, ...] | None:
+    """Return the Raft members according to the leaders' reports, or None unless every database has one."""
+    now_s, found = time.time(), list[str]()
+    nodes = [node for node in state.nodes.values() if node.age_s(now_s) <= FRESH_S]
+    for database in Database:
+        reports = (node.facts.databases.get(database.short) for node in nodes)
+        sids = {sid for one in reports if one is not None and one.is_leader for sid in one.members or ()}
+        if not sids:
+            return None
+        found += (f"{database.short}:{sid}" for sid in sorted(sids))
+    return tuple(found)

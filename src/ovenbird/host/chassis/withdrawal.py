@@ -1,0 +1,40 @@
+"""Stops a host from forwarding for its cluster. Open vSwitch keeps running: the host's own address may depend on it."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import replace
+
+from ovenbird.host.chassis.daemons import ovn_controller
+from ovenbird.host.chassis.southbound import copy_spec, relay_spec
+from ovenbird.host.chassis.startup_gate import KEY as FLOW_RESTORE_WAIT
+from ovenbird.model.cluster import Cluster
+from ovenbird.model.errors import OvenbirdError
+from ovenbird.model.layout import Layout
+from ovenbird.plan.host.switch import INTEGRATION_BRIDGE
+from ovenbird.process import daemon
+from ovenbird.process.command import run
+
+_OVN_PORTS = ("ovn-chassis-id", "ovn-localnet-port")
+"""The external_ids keys of the tunnels and patch ports that ovn-controller creates."""
+
+
+async def withdraw(cluster: Cluster, layout: Layout, *, deletes_chassis: bool) -> None:
+    """Stop ovn-controller and delete its flows and ports, which would keep answering for the routers.
+
+    Without `deletes_chassis`, SB is not changed, because the chassis may belong to another machine with this name.
+    """
+    controller = ovn_controller(cluster, layout, is_gateway=False)
+    if deletes_chassis:
+        controller = replace(controller, exit_command=("exit",))  # ovn-controller(8)
+    for spec in (controller, relay_spec(cluster, layout), copy_spec(layout)):
+        await daemon.stop_or_kill(spec)
+    with suppress(OvenbirdError):  # without Open vSwitch, nothing is forwarded
+        await run("ovs-ofctl", "--timeout=5", "del-flows", f"unix:{layout.ovs_run / INTEGRATION_BRIDGE}.mgmt")
+    vsctl = ("ovs-vsctl", "--timeout=5", "--no-wait", f"--db={layout.ovs_socket}")
+    with suppress(OvenbirdError):
+        commands = ["remove", "Open_vSwitch", ".", "other_config", FLOW_RESTORE_WAIT]
+        for key in _OVN_PORTS:
+            ports = await run(*vsctl, "--bare", "--columns=name", "find", "Port", f'external_ids:{key}!=""')
+            commands += (word for port in ports.split() for word in ("--", "--if-exists", "del-port", port))
+        await run(*vsctl, *commands)
