@@ -20,6 +20,9 @@ from tests.hosts.machine import Machine
 from tests.hosts.wires import UNDERLAY, Wires
 from tests.waiting import eventually_sync
 
+from ovenbird.pacemaker.shared import new_shared
+from ovenbird.plan.pacemaker.corosync import corosync_name
+
 ADDRESS = f"{UNDERLAY}.100"
 AGENT = "ocf:pacemaker:Stateful"
 _FENCES = {"bookworm": ("fence-agents", "ipmitool"), "trixie": ("fence-agents-ipmilan",)}
@@ -70,12 +73,16 @@ class Timeline:
 class Pair:
     """The machines. They are initially powered off."""
 
-    def __init__(self, release: str, disks: Path, wires: Wires) -> None:
+    def __init__(self, release: str, disks: Path, wires: Wires, witness: Machine | None = None) -> None:
+        """With the running `witness` of another pair, this is a second cluster of the same name."""
         root = root_with(release, *packages_of(release))
         self.machines = {
             name: Machine(name, number, root, disks / f"{release}-{name}", wires, seen=_MOUNTS)
-            for number, name in enumerate(("h1", "h2", "witness"), 31)
+            for number, name in (enumerate(("h1", "h2"), 34) if witness else enumerate(("h1", "h2", "witness"), 31))
         }
+        self._own = tuple(self.machines)
+        self.machines |= {"witness": witness} if witness else {}
+        self.address = f"{UNDERLAY}.101" if witness else ADDRESS
         self.hosts = [self.machines["h1"], self.machines["h2"]]
         self.shared: dict[str, str] = {}
 
@@ -89,7 +96,7 @@ class Pair:
     def site(self, **settings: Any) -> dict[str, Any]:
         """Return the fields of the `Site` that is passed to Ovenbird's code."""
         hosts = {machine.name: machine.address for machine in self.hosts}
-        return {"cluster": "pair", "hosts": hosts, "address": ADDRESS, "prefix_length": 24, **settings}
+        return {"cluster": "pair", "hosts": hosts, "address": self.address, "prefix_length": 24, **settings}
 
     def call(self, name: str, code: str, **given: Any) -> Any:
         """Run a statement with Ovenbird's code on a machine, and return its result."""
@@ -101,11 +108,15 @@ class Pair:
     def certify(self) -> dict[str, str]:
         """Set up the witness, and return the secrets of a cluster that is registered with it."""
         authority = self.call("witness", "return await witness.start_witness()")
-        request = self.call("h1", "return await witness.create_request(given['a'], 'pair')", a=authority)
-        certificate = self.call("witness", "return await witness.sign('pair', given['r'])", r=request)
-        arguments = "shared.new_shared(), given['w'], given['a'], given['c']"
+        new = new_shared()
+        name = corosync_name("pair", new.key)
+        request = self.call("h1", "return await witness.create_request(given['a'], given['n'])", a=authority, n=name)
+        certificate = self.call("witness", "return await witness.sign(given['n'], given['r'])", n=name, r=request)
+        arguments = "given['shared'], given['w'], given['a'], given['c']"
         code = f"return (await witness.import_certificate({arguments})).to_json()"
-        return self.call("h1", code, w=self.machines["witness"].address, a=authority, c=certificate)
+        return self.call(
+            "h1", code, shared=new.to_json(), w=self.machines["witness"].address, a=authority, c=certificate
+        )
 
     def configure(self, site: Mapping[str, Any]) -> list[bool]:
         """Configure the site's hosts and Pacemaker; return for each of them whether anything changed."""
@@ -117,7 +128,7 @@ class Pair:
 
     def create_cluster(self) -> None:
         """Create the cluster in the documented order: the first host, the witness, the second host."""
-        self.boot(*self.machines)
+        self.boot(*self._own)
         self.shared = self.certify()
         first, _ = self.hosts
         self.configure(self.site(hosts={first.name: first.address}))
@@ -131,7 +142,7 @@ class Pair:
     def now(self) -> tuple[frozenset[str], frozenset[str]]:
         """Return the promoted hosts, and the hosts that have the virtual IP."""
         active = {each.name for each in self.hosts if each.read(_STATE).strip() == "Promoted"}
-        return frozenset(active), frozenset(each.name for each in self.hosts if ADDRESS in each.local_addresses())
+        return frozenset(active), frozenset(each.name for each in self.hosts if self.address in each.local_addresses())
 
     def await_active(self, *names: str, within_s: float = 60) -> str:
         """Wait until one of these hosts is promoted and has the virtual IP, and return its name."""
@@ -157,8 +168,8 @@ class Pair:
 
     def remove(self) -> None:
         """Stop the machines and delete their disks."""
-        for machine in self.machines.values():
-            machine.remove()
+        for name in self._own:
+            self.machines[name].remove()
 
 
 @contextmanager

@@ -10,6 +10,9 @@ from tests.hosts.pair import Pair
 from tests.hosts.wires import Wires
 from tests.waiting import eventually_sync
 
+from ovenbird.plan.pacemaker.corosync import corosync_name
+from ovenbird.plan.pacemaker.site import node_number
+
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800)]
 
 
@@ -52,3 +55,20 @@ def test_after_a_power_failure_a_host_waits_for_the_other_one(pair: Pair) -> Non
         pair.boot(active)
         pair.await_both()
     assert seen.most_active == 1
+
+
+def test_two_clusters_of_the_same_name_both_fail_over_with_one_witness(pair: Pair, disks: Path, wires: Wires) -> None:
+    namesake = Pair("bookworm", disks / "namesake", wires, pair.machines["witness"])
+    try:
+        namesake.create_cluster()
+        roles = {each: each.await_both() for each in (pair, namesake)}
+        for each in roles:
+            name = corosync_name("pair", each.shared["key"])
+            clients = each.call("witness", "return await witness.connected_clients(given['n'])", n=name)
+            assert clients == {str(node_number(host.address)): host.address for host in each.hosts}
+        for each, (active, _) in roles.items():
+            each.machines[active].pull_the_plug()
+        for each, (_, standby) in roles.items():
+            each.await_active(standby)
+    finally:
+        namesake.remove()

@@ -73,6 +73,10 @@ class Wires:
         """Reconnect a machine to the underlay."""
         ip("-n", self._name, "link", "set", f"under{number}", "up")
 
+    def isolate_uplink(self, number: int) -> None:
+        """Stop frames between a machine's uplink and other isolated ones, as a private VLAN does."""
+        ip("-n", self._name, "link", "set", f"outer{number}", "type", "bridge_slave", "isolated", "on")
+
     def add_underlay_address(self, address: str) -> None:
         """Give the upstream host an additional address on the underlay, so that it can act as a remote client."""
         ip("-n", self._name, "address", "replace", f"{address}/24", "dev", "under")

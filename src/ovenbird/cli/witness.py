@@ -49,9 +49,10 @@ def witness(token: str, address: str, ignore_firewall: bool, output: str) -> Non
 
 
 async def _register(client: JoinClient, address: str) -> dict[str, str]:
-    from ovenbird.pacemaker.witness import sign, start_witness
+    from ovenbird.pacemaker.witness import connected_clients, sign, start_witness
 
     authority = await start_witness()
-    response = await asyncio.to_thread(client.witness, address, authority)
-    certificate = await sign(client.token.cluster, response["request"])
-    return await asyncio.to_thread(client.witness, address, authority, certificate)
+    clients = await connected_clients(client.token.cluster)
+    response = await asyncio.to_thread(client.witness, address, authority, clients)
+    certificate = await sign(response.get("name", client.token.cluster), response["request"])
+    return await asyncio.to_thread(client.witness, address, authority, clients, certificate)

@@ -7,6 +7,7 @@ leaves. It is idempotent and can be interrupted at any point.
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from pathlib import Path
 
 from ovenbird.install.system_setup import install, missing
@@ -15,7 +16,7 @@ from ovenbird.pacemaker import witness
 from ovenbird.pacemaker.shared import AUTHORITY, KEY, PROOF, WITNESS, SharedSecrets, write_shared
 from ovenbird.pacemaker.witness import DEVICE
 from ovenbird.pki.key_files import write_public
-from ovenbird.plan.pacemaker.corosync import corosync_conf, is_ours, is_unconfigured
+from ovenbird.plan.pacemaker.corosync import corosync_conf, corosync_name, is_ours, is_unconfigured, name_in
 from ovenbird.plan.pacemaker.site import Site, check
 from ovenbird.process.command import CommandFailed, run
 
@@ -50,11 +51,13 @@ async def configure_host(site: Site, shared: SharedSecrets) -> bool:
             code="cluster_of_others",
             hint="Ovenbird only adds its resources to such a cluster",
         )
-    before, wanted = _text(CONF), corosync_conf(site)
+    before, wanted = _text(CONF), corosync_conf(replace(site, cluster=corosync_name(site.cluster, shared.key)))
     packages = PACKAGES + DEVICE_PACKAGES * site.uses_witness
     lacking = tuple(await asyncio.to_thread(lambda: list(missing(packages))))
     if not is_ours(before):
         await _archive_cib()
+    elif name_in(before) != name_in(wanted):  # an older version joined a cluster with a unique name
+        await _stop()
     write_shared(shared)
     if before != wanted:
         write_public(RELOAD_PENDING, "")

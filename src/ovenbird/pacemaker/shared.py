@@ -12,6 +12,7 @@ from dataclasses import asdict, dataclass, field, fields
 from pathlib import Path
 
 from ovenbird.pki.key_files import write_public, write_secret
+from ovenbird.plan.pacemaker.corosync import UNIQUE_NAME
 
 KEY = Path("/etc/corosync/authkey")
 WITNESS = Path("/etc/corosync/witness")
@@ -25,7 +26,7 @@ class SharedSecrets:
     """The secrets, as strings."""
 
     key: str = field(repr=False)
-    """Encrypts the Corosync traffic."""
+    """Encrypts the Corosync traffic, and determines the cluster's name in Corosync (`corosync_name`)."""
     witness: str = ""
     """Address of the witness that `proof` is for."""
     authority: str = ""
@@ -45,7 +46,7 @@ class SharedSecrets:
 
 def new_shared() -> SharedSecrets:
     """Generate the secrets of a new cluster. Witness credentials are added later (`ovenbird.pacemaker.witness`)."""
-    return SharedSecrets(key=secrets.token_hex(_KEY_BYTES))
+    return SharedSecrets(key=UNIQUE_NAME + secrets.token_hex(_KEY_BYTES))
 
 
 def read_shared() -> SharedSecrets | None:

@@ -21,6 +21,7 @@ from ovenbird.install.system_setup import install, missing
 from ovenbird.model.errors import Down
 from ovenbird.pacemaker.shared import SharedSecrets
 from ovenbird.pki.key_files import write_public
+from ovenbird.plan.pacemaker.corosync import witness_clients
 from ovenbird.process.command import run
 
 PORT = 5403
@@ -39,6 +40,11 @@ async def start_witness() -> str:
     await _install(_QNETD_PACKAGE)
     await run("systemctl", "enable", "--quiet", "--now", "corosync-qnetd.service", timeout_s=_STEP_S)
     return (_WITNESS / "qnetd-cacert.crt").read_text("ascii")
+
+
+async def connected_clients(name: str) -> dict[str, str]:
+    """Return the address of each node ID that is connected to this witness under a cluster name."""
+    return witness_clients(await run("corosync-qnetd-tool", "-l", timeout_s=_STEP_S), name)
 
 
 async def sign(cluster: str, request: str) -> str:

@@ -76,10 +76,14 @@ class JoinClient:
         own = {"host": self.token.host, "secret": self.token.secret}
         return self._request("POST", "/v1/certificate", {**own, "request": request})
 
-    def witness(self, address: str, authority: str, certificate: str = "") -> dict[str, Any]:
+    def witness(
+        self, address: str, authority: str, clients: Mapping[str, str], certificate: str = ""
+    ) -> dict[str, Any]:
         """Register a witness. The first call returns the cluster's signing request; the second delivers the result."""
         own = {"host": self.token.host, "secret": self.token.secret, "address": address, "authority": authority}
-        return self._request_once("POST", "/v1/witness", {**own, "certificate": certificate}, WITNESS_S)
+        return self._request_once(
+            "POST", "/v1/witness", {**own, "clients": dict(clients), "certificate": certificate}, WITNESS_S
+        )
 
     def _request(self, method: str, path: str, body: Any) -> dict[str, Any]:
         """Send a request that is safe to repeat, until a central host serves it or `RESTART_S` have passed."""

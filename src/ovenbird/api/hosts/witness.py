@@ -21,9 +21,11 @@ from ovenbird.model.documents import Document
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.explain import explain
 from ovenbird.model.objects import Cluster as Settings
-from ovenbird.pacemaker.shared import read_shared, write_shared
+from ovenbird.pacemaker.shared import SharedSecrets, read_shared, write_shared
 from ovenbird.pacemaker.witness import create_request, import_certificate
 from ovenbird.pki.token import Purpose, Scope, hash_secret
+from ovenbird.plan.pacemaker.corosync import check_name_is_free, corosync_name
+from ovenbird.plan.pacemaker.site import site_of
 
 WITNESS_REGISTERED = "witness.taken_in"
 REGISTER_TIMEOUT_S = 300.0
@@ -44,23 +46,30 @@ async def register_witness(service: ControllerService, request: Request, body: R
         token = join_tokens.valid(store.state, name, hash_secret(secret), key)
         Scope.of(secret).check(name, Purpose.WITNESS)
         _settings(service, address)  # validate first, so that a refused witness keeps its token
+        if corosync_name(cluster.name, _shared().key) == cluster.name:
+            check_name_is_free(site_of(cluster), body.clients)
         return join_tokens.use(store.state, token, key)
 
     await store.ready(REGISTER_TIMEOUT_S)
     await store.write(propose)
+    shared = _shared()
     if not certificate:
-        return {"request": await create_request(authority, cluster.name)}
-    shared = read_shared()
-    if shared is None:
+        known_as = corosync_name(cluster.name, shared.key)
+        return {"request": await create_request(authority, known_as), "name": known_as}
+    write_shared(await import_certificate(shared, address, authority, certificate))
+    await store.apply([Document("Cluster", cluster.name, _settings(service, address))])
+    _log.info(WITNESS_REGISTERED, extra={"witness": name, "address": address})
+    return {"cluster": cluster.name, "witness": address}
+
+
+def _shared() -> SharedSecrets:
+    if (shared := read_shared()) is None:
         raise Refused(
             "this host does not have the cluster's Corosync key",
             code="no_key",
             hint="select another central host with --server",
         )
-    write_shared(await import_certificate(shared, address, authority, certificate))
-    await store.apply([Document("Cluster", cluster.name, _settings(service, address))])
-    _log.info(WITNESS_REGISTERED, extra={"witness": name, "address": address})
-    return {"cluster": cluster.name, "witness": address}
+    return shared
 
 
 def _settings(service: ControllerService, address: str) -> Settings:

@@ -76,6 +76,8 @@ class RegisterWitness(HostBody):
     address: str
     authority: str
     """The witness's CA certificate."""
+    clients: dict[str, str] = Field(default_factory=dict)
+    """Corosync node ID -> address, for the hosts that the witness already serves under the cluster's name."""
     certificate: str = ""
 
 
@@ -142,6 +144,8 @@ class WitnessSigningRequest(Reply):
     """The cluster's certificate signing request, which the witness signs."""
 
     request: str
+    name: str
+    """The cluster's name in Corosync."""
 
 
 class WitnessRegistered(Reply):

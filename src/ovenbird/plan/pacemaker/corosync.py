@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
+from collections.abc import Mapping
 
+from ovenbird.model.errors import Refused
 from ovenbird.plan.pacemaker.site import Site, node_number
 
 HEADER = "# Written by Ovenbird from the declared hosts; what others change here is lost.\n"
@@ -11,6 +14,10 @@ HEADER = "# Written by Ovenbird from the declared hosts; what others change here
 TOKEN_MS = 1500
 """Time after which an unresponsive host is declared lost. Consensus then takes 1.2 times as long."""
 _WITNESS_MS = 3000
+UNIQUE_NAME = "unique-name:"
+"""The prefix of the key of a cluster whose Corosync name is unique."""
+_MAX_NAME = 64
+"""The name is also the common name of the certificate for the witness (RFC 5280, `ub-common-name`)."""
 
 # With two hosts, the survivor needs no consensus (corosync.conf(5)). A witness changes that: it must not give its vote
 # to one host long before the other host learns that it has lost quorum.
@@ -77,6 +84,43 @@ def _votes(site: Site) -> list[str]:
     if site.uses_witness:
         return [wait, _DEVICE.format(witness=site.witness, timeout_ms=_WITNESS_MS)]
     return [wait, "    two_node: 1\n"]
+
+
+def corosync_name(cluster: str, key: str) -> str:
+    """Return the name by which Corosync and the witness know a cluster.
+
+    The witness tells clusters apart by name alone. Deriving the name from the key makes it unique, and the same on all
+    hosts that can form a membership. A running Corosync cannot be renamed, so older keys keep the plain name.
+    """
+    if not key.startswith(UNIQUE_NAME):
+        return cluster
+    suffix = "-" + hashlib.sha256(key.encode()).hexdigest()[:12]
+    return cluster[: _MAX_NAME - len(suffix)] + suffix
+
+
+def name_in(text: str) -> str:
+    """Return the cluster name in a corosync.conf."""
+    found = re.search(r"^\s*cluster_name:\s*(\S+)", text, re.M)
+    return found[1] if found else ""
+
+
+def witness_clients(listing: str, name: str) -> dict[str, str]:
+    """Return the address of each node ID that has this cluster name in the output of `corosync-qnetd-tool -l`."""
+    section = listing.partition(f'Cluster "{name}":\n')[2].partition('\nCluster "')[0]
+    return dict(re.findall(r"Node ID (\d+):\s+Client address:\s+(?:::ffff:)?(\S+):\d+", section))
+
+
+def check_name_is_free(site: Site, clients: Mapping[str, str]) -> None:
+    """Raise Refused if a witness has clients under this site's name that are not its hosts."""
+    own = {str(node_number(address)) for address in site.hosts.values()}
+    if others := sorted(address for number, address in clients.items() if number not in own):
+        raise Refused(
+            f"this witness already serves another cluster named {site.cluster}; neither cluster could fail over",
+            code="witness_name_taken",
+            subject=site.cluster,
+            evidence=f"its hosts connect from {', '.join(others)}",
+            hint="run the command on another machine; see `ovenbird docs two-hosts#share-a-witness`",
+        )
 
 
 def is_ours(text: str) -> bool:

@@ -30,7 +30,7 @@ def pacemaker_rules(snapshot: Snapshot) -> Iterator[Reason]:
         message = "the witness is not voting: if a central host fails now, the databases stop"
         hint = (
             "On the witness, run `systemctl status corosync-qnetd`; to replace it, run `ovenbird host add NAME "
-            "--witness`"
+            "--witness`. If it serves several clusters, see `ovenbird docs two-hosts#share-a-witness`"
         )
         yield degraded("pacemaker.no_witness", observer, message, hint)
     serving = (MemberState.LEADER, MemberState.FOLLOWER)
