@@ -20,7 +20,7 @@ NETWORK = "kind: Network\nname: {}\nspec: {{cidr: 192.168.{}.0/24}}\n"
 
 
 def declare(api: Client, name: str, number: int) -> None:
-    api.post("/v1/apply", {"documents": [{"name": "x", "text": NETWORK.format(name, number)}]})
+    api.post("/v1/apply", {"documents": [{"file": "x", "text": NETWORK.format(name, number)}]})
 
 
 def texts(api: Client) -> list[str]:

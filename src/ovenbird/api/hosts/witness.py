@@ -7,13 +7,12 @@ cluster. Then it sends the signed certificate. Both calls can be repeated.
 from __future__ import annotations
 
 import logging
-from typing import Any
 
 from pydantic import ValidationError
 from starlette.requests import Request
 
 from ovenbird.api.hosts.limits import attribute_to
-from ovenbird.api.schemas.joining import RegisterWitness
+from ovenbird.api.schemas.joining import RegisterWitness, WitnessRegistered, WitnessSigningRequest
 from ovenbird.controller.declared import join_tokens
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.service import ControllerService
@@ -34,7 +33,9 @@ REGISTER_TIMEOUT_S = 300.0
 _log = logging.getLogger(__name__)
 
 
-async def register_witness(service: ControllerService, request: Request, body: RegisterWitness) -> Any:
+async def register_witness(
+    service: ControllerService, request: Request, body: RegisterWitness
+) -> WitnessSigningRequest | WitnessRegistered:
     """Register a witness."""
     attribute_to(body.host, request)
     name, secret, address = body.host, body.secret, body.address
