@@ -65,12 +65,23 @@ class Machine:
         self._cgroups: list[Path] = []
         self.replace_disk()
 
-    def replace_disk(self) -> None:
-        """Replace the disk with one that has only the base system."""
+    def snapshot(self, directory: Path) -> Path:
+        """Copy the disk to a new directory, and return that. A running machine is frozen meanwhile."""
+        self.freeze()
+        try:
+            subprocess.run(["cp", "--archive", self._directory / "disk", directory], check=True, timeout=BOOT_S)
+        finally:
+            self.thaw()
+        return directory
+
+    def replace_disk(self, snapshot: Path | None = None) -> None:
+        """Replace the disk with the base system, or with any machine's snapshot. Hostname and address are its own."""
         self.pull_the_plug()
         for part in ("disk", "work", "root"):
             shutil.rmtree(self._directory / part, ignore_errors=True)
             (self._directory / part).mkdir(parents=True)
+        if snapshot is not None:
+            subprocess.run(["cp", "--archive", f"{snapshot}/.", self._directory / "disk"], check=True, timeout=BOOT_S)
         (self._directory / "disk").chmod(0o755)
         self.write("/etc/hostname", f"{self.name}\n")
         network = f"[Match]\nName=eth0\n\n[Network]\nAddress={self.address}/24\n"
