@@ -60,6 +60,7 @@ nav:
       - how-to/add-host.md
       - Remove a host: how-to/remove-host.md
       - how-to/replace-host.md
+      - Reset a host: how-to/reset-host.md
       - Host networking: how-to/host-network.md
       - Automated installation: how-to/automation.md
       - Gateway maintenance: how-to/gateway-maintenance.md

@@ -133,7 +133,8 @@ def decide(seen: Observation) -> Decision:
         return Refuse(
             "two_clusters",
             f"{seen.database.value}: the other central hosts belong to different clusters ({clusters})",
-            "stop the database servers of the wrong cluster and move their database files away",
+            "stop the database servers of the wrong cluster, and move their database files and "
+            "/var/lib/ovenbird/replaced-*.cids away",
         )
     if cids and seen.former_is_listed:
         # Remove the former member first: while it is listed, one more failure would cost the quorum.
