@@ -17,15 +17,18 @@ from tests.interfaces.joining import NewHost, Site, joinable
 from tests.interfaces.test_host_access import certify_without_join_id, renewed
 from tests.waiting import eventually_sync
 
+from ovenbird.agent.cluster_config import ConfigWatcher
 from ovenbird.controller.reconcile import installations
+from ovenbird.model.cluster import Database, Host, Role
 from ovenbird.model.identity import as_uuid
 from ovenbird.model.layout import Layout
 from ovenbird.model.membership import Answer, Removal, Standing
+from ovenbird.ovsdb import Client
 from ovenbird.pki.ca import CertificateAuthority
 from ovenbird.pki.join_client import JoinClient
 from ovenbird.pki.key_files import CA_KEY
 from ovenbird.pki.membership import ask_membership, installation_of, is_signed, sign_removal
-from ovenbird.pki.renewal import create_first_keys, renew_with_token
+from ovenbird.pki.renewal import create_first_keys, fetch_membership, renew_with_token
 from ovenbird.process.cluster_uuid import read_cluster_uuid
 
 
@@ -78,6 +81,25 @@ def test_removed_installation_stays_removed_when_its_name_is_reused(
         return [each["subject"] for each in site.api.get("/v1/events")["events"] if each["kind"] == "host.returned"]
 
     assert eventually_sync(returns, within_s=20) == [old.name]
+
+
+async def test_database_that_merely_lacks_a_host_does_not_remove_it(site: Site) -> None:
+    """Hosts that were excluded by a recovery can return with a database from before another host joined."""
+    late = site.new_host()
+    certify_without_join_id(late, age=timedelta(0))
+    own = Host(name=late.name, address=late.address, roles=frozenset({Role.COMPUTE}))
+    cluster = replace(site.tier.cluster, hosts=(*site.tier.cluster.hosts, own))
+    assert (await ask_membership([site.address], late.layout.keys, "")).standing is Standing.UNDECLARED
+    assert await asyncio.to_thread(fetch_membership, cluster, late.name, late.layout.keys) == (False, None)
+    async with Client(Database.OVENBIRD.value, cluster.remotes(Database.OVENBIRD)) as client:
+        watcher = ConfigWatcher(cluster, late.name, client, late.layout)
+        await client.wait_connected(timeout_s=10)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(watcher.run(), 2)
+        await asyncio.to_thread(late.join, site.token(late.name), "compute")
+        await asyncio.to_thread(site.remove, late.name)
+        await asyncio.wait_for(watcher.run(), 30)
+    assert (watcher.has_host, watcher.is_name_free) == (False, True)
 
 
 def test_removed_central_host_cannot_renew_itself_into_its_successor(site: Site) -> None:

@@ -23,7 +23,8 @@ from ovenbird.model.errors import OvenbirdError, UserError
 from ovenbird.model.layout import Layout
 from ovenbird.model.membership import Standing
 from ovenbird.model.objects import KINDS, Key, Spec
-from ovenbird.ovsdb import Client, Replica
+from ovenbird.model.removed_hosts import removal_time_s
+from ovenbird.ovsdb import Client, Replica, Transaction
 from ovenbird.pki.key_files import write_secret
 from ovenbird.pki.renewal import fetch_membership
 from ovenbird.process.cluster_uuid import read_cluster_uuid
@@ -109,7 +110,7 @@ class ConfigWatcher:
             await asyncio.sleep(delay_s)
 
     async def _poll_central_hosts(self) -> None:
-        """Return when the central hosts report that the databases have moved, or that this host is not declared.
+        """Return when the central hosts report that the databases have moved, or that this host was removed.
 
         A host that was down during such a change cannot learn of it from a database: it is rejected or finds none.
         Central hosts of older versions report a removal only in this way.
@@ -141,11 +142,21 @@ class ConfigWatcher:
         async with Replica(self._client, _TABLES, where=_WHERE) as replica:
             async for _ in replica.changes():
                 found = self._read(replica)
-                if found is not None and found.host(self._host) is None:
+                if found is None:
+                    continue
+                if found.host(self._host) is not None:
+                    if self._save_if_changed(found):
+                        return
+                elif await self._is_removal_recorded():
                     self.has_host, self.is_name_free = False, True
                     return
-                if found is not None and self._save_if_changed(found):
-                    return
+
+    async def _is_removal_recorded(self) -> bool:
+        """Whether the database has removed this host. An old copy of it, from before the join, merely lacks it."""
+        own, txn = self._cluster.host(self._host), Transaction()
+        txn.select("Cluster")
+        rows = (await self._client.transact(txn, timeout_s=POLL_S)).rows(0)
+        return own is not None and any(removal_time_s(row.get("marks", {}), own.address) is not None for row in rows)
 
     def _read(self, replica: Replica) -> Cluster | None:
         """Return the declared configuration; None if there is none or this version cannot parse it."""

@@ -59,6 +59,7 @@ from ovenbird.pacemaker.shared import read_shared
 from ovenbird.pki.ca import CertificateAuthority, public_key_digest
 from ovenbird.pki.key_files import CA_KEY
 from ovenbird.pki.membership import PATH as MEMBERSHIP_PATH
+from ovenbird.pki.membership import installation_of
 from ovenbird.pki.renewal import REJOIN_HINT
 from ovenbird.pki.token import Purpose, Scope, hash_secret
 
@@ -129,8 +130,9 @@ class JoinEndpoint:
     async def authority(self, request: Request) -> Any:
         """Return the CA certificate, the settings for the join preflight checks, and whether the caller was removed."""
         cluster, host = self._service.cluster, getattr(request.state, PEER)
-        is_removed = bool(host) and self._service.store.synced and self._is_removed(request)
-        is_member = bool(host) and not is_removed and self._service.store.synced  # its own configuration may be stale
+        is_known = bool(host) and self._service.store.synced
+        is_removed = is_known and self._is_removed(request)
+        is_member = is_known and not is_removed and host in self._service.store.inventory.of_kind("Host")
         settings = {
             "time_s": time.time(),
             "underlay_mtu": cluster.underlay_mtu,
@@ -190,9 +192,7 @@ class JoinEndpoint:
         await store.write(check)  # writes nothing, but runs the check on the latest state
 
     def _is_removed(self, request: Request) -> bool:
-        state = self._service.store.state
-        is_declared = state.inventory.get(Key("Host", getattr(request.state, PEER))) is not None
-        return not is_declared or joins.is_superseded(state, getattr(request.state, PEER_CERTIFICATE))
+        return joins.has_ended(self._service.store.state, installation_of(getattr(request.state, PEER_CERTIFICATE)))
 
     def _pending_token_hash(self, name: str, request: Request) -> str:
         """Return the token hash for a host that has no credentials yet because TLS is only now being enabled.
