@@ -26,8 +26,8 @@ from tests.waiting import eventually_sync
 from ovenbird.client.client import Client
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Unavailable
-from ovenbird.pki.ca import CertificateAuthority, new_key, request
-from ovenbird.pki.key_files import write_host
+from ovenbird.pki.ca import new_key, request
+from ovenbird.pki.key_files import read_ca, write_host
 from ovenbird.process.keys import tls_options
 from ovenbird_lab.lab.faults import KINDS, heal
 from ovenbird_lab.lab.lab import Lab, remove
@@ -101,7 +101,6 @@ class MonitoredLab:
     def __init__(self, lab: Lab, watcher: str) -> None:
         self.lab = lab
         self.watcher = lab.node(watcher)
-        self._authority = CertificateAuthority.new(lab.name)
         self.over = threading.Event()
         """Set to end the ongoing faults."""
         self._threads: list[threading.Thread] = []
@@ -119,12 +118,14 @@ class MonitoredLab:
         KINDS[kind](lab=self.lab, **parameters).inject()
 
     def certify(self, name: str, life: timedelta = timedelta(days=365)) -> None:
-        """Issue a host a key and a certificate from this lab's own CA."""
+        """Issue a host a key and a certificate from the cluster's CA."""
         host, key = self.lab.spec.cluster().host(name), new_key()
+        authority = read_ca(self.lab.node("c1").path("/etc/ovenbird/tls"))
         assert host is not None
-        certificate = self._authority.sign(request(key, name), name, host.address, life=life)
+        assert authority is not None
+        certificate = authority.sign(request(key, name), name, host.address, life=life)
         keys = self.lab.node(name).path("/etc/ovenbird/tls")
-        write_host(keys, key=key, certificate=certificate, trusted=self._authority.certificate)
+        write_host(keys, key=key, certificate=certificate, trusted=authority.certificate)
 
     def store(self, operation: dict[str, object]) -> bool:
         """Change the table of declared objects directly. Return whether a database accepted the write."""
@@ -429,13 +430,8 @@ FAULTS = {
 @contextmanager
 def monitored_lab(spec: LabSpec, watcher: str, declared: str) -> Iterator[MonitoredLab]:
     try:
-        lab = Lab.create(spec, agents=False)
+        lab = Lab.create(spec)
         site = MonitoredLab(lab, watcher)
-        for name in lab.nodes:
-            site.certify(name)
-        with lab.file.change() as state:
-            state.agents = True
-        lab.up()
         wait_ready(lab, timeout_s=60, progress=lambda _line: None)
         site.declare(declared)
         site.api.post(

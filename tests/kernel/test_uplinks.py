@@ -41,7 +41,6 @@ def site(request: pytest.FixtureRequest) -> Iterator[Site]:
     try:
         site = Site(Lab.create(from_yaml(LAB_FILE, name=name), agents=False))
         host = site.lab.node("h1")
-        host.run(["sh", "-c", "rm -r /etc/ovenbird/*"]).checked(subject="h1")
         batch(host, BOND)
         if request.param == "bond0.7":
             batch(host, VLAN.format("bond0"))

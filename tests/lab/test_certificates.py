@@ -55,8 +55,6 @@ def pair() -> Iterator[Lab]:
     name = f"ct-{os.getpid()}"
     try:
         lab = Lab.create(sized(name, central=1, gateways=0, computes=1), agents=False)
-        for node in lab.nodes.values():
-            node.run(["sh", "-c", "rm -r /etc/ovenbird/*"]).checked(subject=node.name)
         enter(lab.node("c1"), "init", "--cluster", "blue", "--address", ADDRESS["c1"])
         eventually_sync(lambda: is_healthy(lab, 1), within_s=60, every_s=0.5)
         enter(lab.node("n1"), "join", token(lab, "n1"), "--roles", "compute")

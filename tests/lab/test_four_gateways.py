@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import signal
 import subprocess
@@ -10,17 +11,14 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from tests.lab.cluster.site import Site, ping, quiet
 from tests.lab.cluster.test_switch_restart import serving
-from tests.lab.test_agent import restart_agent
 from tests.waiting import eventually_sync
 
 from ovenbird.model.cluster import Timers
-from ovenbird.model.cluster_file import parse_cluster, render_cluster
 from ovenbird_lab.lab import wiring
 from ovenbird_lab.lab.faults import Kill, LinkDown, LinkFlap, Partition, PowerOff, heal
 from ovenbird_lab.lab.lab import Lab, remove
@@ -317,22 +315,19 @@ def test_no_failback_to_a_gateway_whose_switch_is_still_held(site: Four) -> None
     eventually_sync(lambda: not site.unreached(), within_s=20)
 
 
-def test_gateway_removed_from_the_cluster_file_leaves_all_groups_and_returns_with_last_priority(site: Four) -> None:
+def test_gateway_removed_from_the_cluster_leaves_all_groups_and_returns_with_last_priority(site: Four) -> None:
     before = site.orders()
-    file = site.lab.node("c1").path("/etc/ovenbird/cluster.yaml")
-    original = file.read_text()
-    cluster = parse_cluster(original).cluster
+    done = site.cli("host", "remove", "g4")
+    assert done.status == 0, done.err
     try:
-        file.write_text(render_cluster(replace(cluster, hosts=tuple(h for h in cluster.hosts if h.name != "g4"))))
-        restart_agent(site.lab, "c1")
         eventually_sync(lambda: all(set(order) == {"g1", "g2", "g3"} for order in site.orders().values()), within_s=40)
         without = site.orders()
         eventually_sync(lambda: site.bound() == {name: order[0] for name, order in without.items()}, within_s=20)
         assert all(without[name][0] == order[0] for name, order in before.items() if order[0] != "g4")
         eventually_sync(lambda: not site.unreached(), within_s=20)
     finally:
-        file.write_text(original)
-        restart_agent(site.lab, "c1")
+        eventually_sync(lambda: "agent" not in site.lab.node("g4").pids(), within_s=30)
+        site.lab.join("g4")
     eventually_sync(
         lambda: site.orders() == {name: [*order, "g4"] for name, order in without.items()}, within_s=40, every_s=0.5
     )
@@ -427,9 +422,11 @@ def allow(pid: int, cpus: set[int]) -> None:
 
 
 def test_bfd_is_slowed_for_a_busy_host_and_status_names_it(site: Four) -> None:
-    file = site.lab.node("c1").path("/etc/ovenbird/cluster.yaml")
-    original = file.read_text()
-    fast = replace(parse_cluster(original).cluster, timers=Timers.FAST)
+    original = site.api.get(f"/v1/objects/Cluster/{site.lab.name}")["spec"]
+    fast = Timers.FAST
+
+    def declare(spec: dict[str, object]) -> None:
+        site.apply(json.dumps({"kind": "Cluster", "name": site.lab.name, "spec": spec}))
 
     def interval_ms() -> int:
         (options,) = site.nb("NB_Global", "options")
@@ -445,12 +442,10 @@ def test_bfd_is_slowed_for_a_busy_host_and_status_names_it(site: Four) -> None:
         return fast.bfd.min_rx_ms < requested <= 4 * fast.bfd.min_rx_ms
 
     try:
-        file.write_text(render_cluster(fast))
-        restart_agent(site.lab, "c1")
+        declare({**original, "timers": fast.value})
         eventually_sync(lambda: interval_ms() <= 4 * fast.bfd.min_rx_ms, within_s=20)
         with cpu_starved(site, "g1"):
             eventually_sync(lambda: quiet(is_slowed), within_s=30, every_s=0.2)
     finally:
-        file.write_text(original)
-        restart_agent(site.lab, "c1")
+        declare(original)
     eventually_sync(lambda: not site.unreached(), within_s=30)

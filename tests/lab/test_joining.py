@@ -34,10 +34,7 @@ def bare() -> Iterator[Lab]:
     """Four hosts with only the packages installed."""
     name = f"joining-{os.getpid()}"
     try:
-        lab = Lab.create(sized(name, central=3, gateways=1, computes=0), agents=False)
-        for node in lab.nodes.values():
-            node.run(["sh", "-c", "rm -r /etc/ovenbird/*"]).checked(subject=node.name)
-        yield lab
+        yield Lab.create(sized(name, central=3, gateways=1, computes=0), agents=False)
     finally:
         remove(name)
 
@@ -205,7 +202,6 @@ def test_hosts_with_certificates_of_another_ca_are_not_reported_as_powered_off(b
     eventually_sync(lambda: titles() >= {f"{name} is down or unreachable" for name in names}, within_s=30, every_s=0.5)
     for name in names:
         bare.power_on(name)
-        bare.node(name).disk("/etc/ovenbird/cluster.yaml").unlink()  # the lab writes this file on power-on
         start_agent(bare.node(name))
     rejected = {f"{name} is reachable, but its certificate is rejected" for name in names}
 
@@ -325,7 +321,6 @@ def test_last_central_host_recovers_and_the_abandoned_host_leaves_automatically(
     assert eventually_sync(recovered, within_s=60, every_s=0.5) == ["nb", "sb", "ovenbird"]
     assert members(bare) == on_all("c1")
     bare.power_on("c2")  # with its old disk
-    second.disk("/etc/ovenbird/cluster.yaml").unlink()  # the lab writes this file on power-on
     eventually_sync(lambda: ovenbird(first, "host", "remove", "c2").ok, within_s=60, every_s=0.5)
     start_agent(second)  # immediately: its members can reach the others only until its address is blocked after 10 s
 

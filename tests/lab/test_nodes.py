@@ -36,14 +36,9 @@ def test_each_node_has_its_own_namespaces(lab: Lab) -> None:
 def test_hostname_names_and_identity(lab: Lab) -> None:
     node = lab.nodes["g1"]
     assert node.run(["hostname"]).stdout == "g1\n"
-    assert node.run(["cat", "/etc/hostname", "/etc/ovenbird/node"]).stdout == "g1\ng1\n"
+    assert node.run(["cat", "/etc/hostname"]).stdout == "g1\n"
     assert node.run(["getent", "ahostsv4", "c1"]).stdout.startswith("10.99.0.1 ")
-    assert "name: g1" in node.run(["cat", "/etc/ovenbird/cluster.yaml"]).stdout
-
-
-def test_only_the_first_central_may_create_the_databases(lab: Lab) -> None:
-    holders = [name for name, node in lab.nodes.items() if node.run(["test", "-e", "/etc/ovenbird/bootstrap"]).ok]
-    assert holders == ["c1"]
+    assert node.run(["ls", "-A", "/etc/ovenbird"]).checked().stdout == "", "it is like a host before `join`"
 
 
 def test_files_are_private(lab: Lab) -> None:
@@ -158,14 +153,6 @@ def test_power_off_kills_all_processes_and_keeps_the_disk(lab: Lab) -> None:
     assert pings(node, "10.99.0.1")
     assert node.run(["hostname"]).stdout == "g1\n"
     assert node.run(["cat", "/sys/class/net/eth0/address"]).stdout == mac, "a NIC keeps its MAC address"
-
-
-def test_bootstrap_flag_is_created_only_once(lab: Lab) -> None:
-    node = lab.nodes["c1"]
-    node.run(["mv", "/etc/ovenbird/bootstrap", "/etc/ovenbird/bootstrap.done"]).checked()
-    lab.power_off("c1")
-    lab.power_on("c1")
-    assert node.run(["ls", "/etc/ovenbird"]).stdout.split() == ["bootstrap.done", "cluster.yaml", "node", "tls"]
 
 
 def test_workload_namespaces_belong_to_the_node(lab: Lab) -> None:

@@ -16,7 +16,7 @@ from tests.lab.cluster.site import Site, ping, quiet
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.lab import Lab, remove
-from ovenbird_lab.lab.node import Node, start_agent
+from ovenbird_lab.lab.node import Node
 from ovenbird_lab.lab.spec import from_yaml
 
 pytestmark = pytest.mark.lab
@@ -70,8 +70,7 @@ def site() -> Iterator[Site]:
     try:
         site = Site(Lab.create(from_yaml(LAB_FILE, name=name), agents=False))
         site.lab.node("h3").run(["nft", DROP_BRIDGE_INPUT]).checked()
-        for node in site.lab.nodes.values():
-            start_agent(node)
+        site.lab.start_cluster()
         eventually_sync(lambda: quiet(lambda: site.apply(DECLARED)), within_s=60, every_s=1)
         for port in ("vm1", "vm2"):
             assert site.cli("port", "attach", port, "--node", "h2", "--wait").status == 0

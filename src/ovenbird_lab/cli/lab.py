@@ -69,6 +69,11 @@ lab.add_command(fault)
     help="Database mode; active-backup uses two central nodes under Pacemaker.  [default: raft]",
 )
 @click.option(
+    "--cluster-file",
+    is_flag=True,
+    help="Configure the nodes with a static cluster file instead of `ovenbird init` and `ovenbird join`.",
+)
+@click.option(
     "--file",
     "file",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
@@ -84,13 +89,15 @@ def up(
     computes: int | None,
     timers: str | None,
     databases: str | None,
+    cluster_file: bool,
     file: Path | None,
     wait: bool,
     timeout_s: float,
 ) -> None:
     """Create a lab, or repair an existing one.
 
-    On an existing lab, the command starts whatever is not running and reports what it did.
+    The cluster is built with `ovenbird init` and `ovenbird join`, as on real hosts. On an existing lab, the command
+    starts whatever is not running, joins nodes that are not in the cluster, and reports what it did.
     """
     from ovenbird_lab.lab.lab import Lab
     from ovenbird_lab.lab.readiness import wait_ready
@@ -103,7 +110,8 @@ def up(
         say(f"{time.monotonic() - started:5.1f} s  {line}")
 
     sizes = {"central": central, "gateways": gateways, "computes": computes, "timers": timers, "databases": databases}
-    spec = _requested_spec(name, {key: value for key, value in sizes.items() if value is not None}, file)
+    given = {key: value for key, value in sizes.items() if value is not None}
+    spec = _requested_spec(name, given | ({"cluster_file": True} if cluster_file else {}), file)
     made = Lab.create(spec, progress=progress)
     if wait:
         wait_ready(made, timeout_s=timeout_s, progress=progress)
@@ -118,7 +126,7 @@ def _requested_spec(name: str, sizes: dict[str, Any], file: Path | None) -> LabS
     if file is not None:
         if sizes:
             raise UserError(
-                "--file cannot be combined with the size, timer or database options",
+                "--file cannot be combined with the size, timer, database or cluster file options",
                 hint="set these values in the lab file",
             )
         return from_yaml(decoded(file.read_bytes(), str(file)), name=name, file=str(file))

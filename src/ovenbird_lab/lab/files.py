@@ -1,4 +1,4 @@
-"""Provisions a node before its first boot: host names, the cluster file, certificates and the bootstrap file.
+"""Provisions a node before its first boot: host names and, for a lab with a cluster file, that file and the keys.
 
 The files are written to the node's disk from the host while the node is off. This module must not write anywhere else.
 """
@@ -22,7 +22,7 @@ def write(disk: Path, name: str, spec: LabSpec) -> None:
     hosts = "".join(f"{node.address}\t{node.name}\n" for node in spec.nodes)
     _write(etc / "hostname", f"{name}\n")
     _write(etc / "hosts", f"127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost\n{hosts}")
-    if name != OUTSIDE:
+    if name != OUTSIDE and not spec.declared:
         _write(etc / "ovenbird" / "node", f"{name}\n")
         _write(etc / "ovenbird" / "cluster.yaml", render_cluster(spec.cluster()))
 

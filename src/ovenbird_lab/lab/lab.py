@@ -16,7 +16,7 @@ from pathlib import Path
 
 from ovenbird.model.cluster import Role
 from ovenbird.model.errors import Degraded, Refused, Timeout, UserError
-from ovenbird_lab.lab import boot, files, outside, pacemaker, partition, upstream, wiring
+from ovenbird_lab.lab import boot, files, joining, outside, pacemaker, partition, upstream, wiring
 from ovenbird_lab.lab import node as nodes
 from ovenbird_lab.lab.node import Node
 from ovenbird_lab.lab.process import Process, boot_id
@@ -56,7 +56,8 @@ class Lab:
     def create(cls, spec: LabSpec, *, agents: bool = True, root: Path = ROOT, progress: Progress = _no_progress) -> Lab:
         """Create the lab that `spec` describes, or repair it if it exists; see `up`.
 
-        Without `agents`, the nodes are bare hosts. Raises `Refused` if a lab with that name has a different topology.
+        Without `agents`, the nodes are bare hosts until `start_cluster`.
+        Raises `Refused` if a lab with that name has a different topology.
         """
         if spec.is_active_backup:
             pacemaker.require()
@@ -65,12 +66,15 @@ class Lab:
             state = file.read()
             if state is None:
                 file.write(State(spec=spec, boot=boot_id(), agents=agents))
+            elif state.spec == replace(spec, cluster_file=True):
+                spec = state.spec  # older versions created every lab with a cluster file
             elif state.spec != spec:
                 raise Refused(
                     f"lab {spec.name} already exists with a different topology",
                     code="lab_differs",
                     subject=spec.name,
-                    evidence=f"its nodes are {', '.join(node.name for node in state.spec.nodes)}",
+                    evidence=f"its nodes are {', '.join(node.name for node in state.spec.nodes)}"
+                    + ("; it has no cluster file" if spec.cluster_file and state.spec.declared else ""),
                     hint=f"remove it with `ovenbird lab down --name {spec.name}`, or choose another name",
                 )
             lab = cls(file, spec)
@@ -84,9 +88,21 @@ class Lab:
         return replace(self.spec, nodes=now)
 
     def up(self, *, progress: Progress = _no_progress) -> None:
-        """Boot the nodes that are off, connect their links, and start missing agents. Link faults stay active."""
+        """Boot the nodes that are off, start missing agents, and join missing hosts. Link faults stay active."""
         with self.file.locked():
             self._up(progress)
+
+    def start_cluster(self) -> None:
+        """Build the cluster of a lab that was created without agents."""
+        with self.file.locked():
+            with self.file.change() as state:
+                state.agents = True
+            self._up(_no_progress)
+
+    def join(self, name: str) -> None:
+        """Join a running node that has left the cluster or lost its disk, and start its agent."""
+        with self.file.locked():
+            self._join([self.node(name)], _no_progress)
 
     def power_on(self, name: str) -> bool:
         """Boot one node and start its agent. Return False if it was already on."""
@@ -161,16 +177,47 @@ class Lab:
                 progress("the switches are not running; power-cycling every node")
                 for node in running:
                     self._kill(node)
-        if self.spec.encrypted:
+        if self.spec.encrypted and not self.spec.declared:
             files.issue_certificates({name: node.directory for name, node in self.nodes.items()}, self.spec)
         self._boot([node for node in everyone if not node.is_up], progress)
         if self.file.require().agents:
-            started = [node.name for node in self.nodes.values() if node.is_up and nodes.start_agent(node)]
-            if started:
-                self._forget_faults(("kill",), started)
-                progress(f"restarted the agent on {', '.join(started)}")
+            self._start_agents(progress)
         if self.spec.routed and upstream.start(self.outside):
             progress("restarted BIRD on the upstream host")
+
+    def _start_agents(self, progress: Progress) -> None:
+        started = [node.name for node in self.nodes.values() if self._has_cluster(node) and nodes.start_agent(node)]
+        if started:
+            self._forget_faults(("kill",), started)
+            progress(f"restarted the agent on {', '.join(started)}")
+        if outsiders := [node for node in self.nodes.values() if not self._has_cluster(node)]:
+            self._join(outsiders, progress)
+
+    def _has_cluster(self, node: Node) -> bool:
+        """Whether a running node has all that its agent needs."""
+        return not self.spec.declared or (joining.is_member(node) and node.name not in self.file.require().joining)
+
+    def _join(self, outsiders: list[Node], progress: Progress) -> None:
+        """Add running nodes to the cluster, after creating it if the lab is new."""
+        with self.file.change() as state:
+            state.joining |= {node.name for node in outsiders}
+        cluster, is_new = self.current.cluster(), not state.bootstrapped
+        centrals = [self.nodes[host.name] for host in cluster.centrals]
+        if is_new:
+            joining.init(centrals[0], cluster)
+        central = joining.await_api(
+            centrals[:1] if is_new else [c for c in centrals if c.is_up and self._has_cluster(c)]
+        )
+        if is_new:
+            progress(f"{central.name} created the cluster")
+        joining.join(outsiders, central, cluster, lambda node: progress(f"{node.name} joined the cluster"))
+        joining.apply_settings(outsiders, central, cluster, is_new=is_new)
+        with self.file.change() as state:
+            state.bootstrapped = True
+            state.joining -= {node.name for node in outsiders}
+        for node in outsiders:
+            nodes.start_agent(node)
+        joining.await_configuration([central, *outsiders])
 
     def _boot(self, off: list[Node], progress: Progress) -> None:
         """Boot nodes in parallel, together with the fabric if it is not running."""
@@ -212,7 +259,7 @@ class Lab:
         if node.name != FABRIC:
             files.write(node.directory, node.name, self.current)
         first_central = self.spec.cluster().centrals[0].name
-        if node.name == first_central and not state.bootstrapped:
+        if node.name == first_central and not (state.bootstrapped or self.spec.declared):
             # Record this first: a crash in between then leaves a cluster that waits, not one that is created twice.
             with self.file.change() as changed:
                 changed.bootstrapped = True
@@ -243,7 +290,7 @@ class Lab:
         wiring.configure(init, interfaces)
         if self.spec.is_active_backup and Role.CENTRAL in node.spec.roles:
             pacemaker.start(node)
-        if self.file.require().agents:
+        if self.file.require().agents and self._has_cluster(node):
             nodes.start_agent(node)
         self._mark_booted(node)
         return node

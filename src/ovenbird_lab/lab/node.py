@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from ovenbird.model.errors import Refused, Timeout, UserError
+from ovenbird.model.errors import Down, Refused, Timeout, UserError
 from ovenbird_lab.lab import command, process
 from ovenbird_lab.lab.command import Completed
 from ovenbird_lab.lab.process import Process
@@ -52,6 +52,7 @@ class Node:
     def __init__(self, name: str, spec: NodeSpec | None, file: StateFile) -> None:
         self.name = name
         self.spec = spec
+        self.lab_name = file.name
         self.directory = file.directory / "nodes" / name
         self._file = file
 
@@ -178,10 +179,15 @@ def environment() -> Mapping[str, str]:
     return {"LANG": "C.UTF-8", **kept, "PATH": path, "HOME": os.environ.get("HOME", "/root")}
 
 
+def ovenbird_command() -> list[str]:
+    """Return the command line that runs the `ovenbird` of this installation."""
+    script = Path(sys.prefix) / "bin" / "ovenbird"
+    return [str(script)] if script.exists() else [sys.executable, "-m", "ovenbird.cli.main"]
+
+
 def agent_command() -> list[str]:
     """Return the command line of the production agent."""
-    script = Path(sys.prefix) / "bin" / "ovenbird"
-    return [str(script), "agent"] if script.exists() else [sys.executable, "-m", "ovenbird.cli.main", "agent"]
+    return [*ovenbird_command(), "agent"]
 
 
 def start_agent(node: Node, *, variables: Mapping[str, str] | None = None) -> bool:
@@ -200,6 +206,21 @@ def start_agent(node: Node, *, variables: Mapping[str, str] | None = None) -> bo
     # The agent's output goes to a file, because it must not keep our pipes open.
     node.run(["sh", "-c", script], timeout_s=20).checked(subject=node.name)
     return True
+
+
+def require_agent(node: Node) -> None:
+    """Raise `Down`, with the end of its log, if the node's agent has exited. Nothing would restart it."""
+    if "agent" in node.pids():
+        return
+    log = node.disk("/var/log/ovenbird/agent.log")
+    lines = log.read_text(encoding="utf-8", errors="replace").splitlines() if log.exists() else []
+    raise Down(
+        f"the agent on {node.name} has exited",
+        code="agent_ended",
+        subject=node.name,
+        evidence="\n".join(lines[-8:]) or "its log is empty",
+        hint=f"see {log}; `ovenbird lab up --name {node.lab_name}` restarts it",
+    )
 
 
 def restart_agent(node: Node) -> None:

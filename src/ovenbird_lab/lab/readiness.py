@@ -13,8 +13,9 @@ import time
 from pathlib import Path
 from typing import Any
 
-from ovenbird.model.errors import Down, Problem, Timeout
+from ovenbird.model.errors import Problem, Timeout
 from ovenbird_lab.lab.lab import Lab, Progress
+from ovenbird_lab.lab.node import require_agent
 
 POLL_S = 0.2
 REQUEST_TIMEOUT_S = 5.0
@@ -57,7 +58,9 @@ def wait_ready(lab: Lab, *, timeout_s: float, progress: Progress) -> dict[str, A
     reported: list[str] = []
     status: dict[str, Any] | None = None
     while True:
-        _check_agents(lab)
+        for node in lab.nodes.values():
+            if node.is_up:
+                require_agent(node)
         for path in lab.central_sockets():
             status = get_status(path) or status
             if status is not None:
@@ -83,20 +86,6 @@ def _reasons(status: dict[str, Any] | None) -> list[str]:
 def _report_waiting(waiting: list[str], progress: Progress) -> None:
     more = f" (and {len(waiting) - 1} more)" if len(waiting) > 1 else ""
     progress(f"waiting: {waiting[0]}{more}")
-
-
-def _check_agents(lab: Lab) -> None:
-    for node in lab.nodes.values():
-        if node.is_up and "agent" not in node.pids():
-            log = node.disk("/var/log/ovenbird/agent.log")
-            lines = log.read_text(encoding="utf-8", errors="replace").splitlines() if log.exists() else []
-            raise Down(
-                f"the agent on {node.name} has exited",
-                code="agent_ended",
-                subject=node.name,
-                evidence="\n".join(lines[-8:]) or "its log is empty",
-                hint=f"see {log}; `ovenbird lab up --name {lab.name}` restarts it",
-            )
 
 
 def _not_ready(lab: Lab, timeout_s: float, waiting: list[str]) -> Timeout:

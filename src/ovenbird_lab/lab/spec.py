@@ -30,6 +30,7 @@ def sized(
     computes: int = 2,
     timers: str = Timers.NORMAL.value,
     databases: str = RAFT,
+    cluster_file: bool = False,
 ) -> LabSpec:
     """Return a lab with the given node counts: c1.. (central), g1.. (gateway), n1.. (compute). Raises `UserError`."""
     centrals = central if central is not None else 2 if databases == ACTIVE_BACKUP else 3
@@ -37,7 +38,9 @@ def sized(
     wanted = [
         {"name": f"{letter}{i + 1}", "roles": [role.value]} for letter, role, count in groups for i in range(count)
     ]
-    return parse({"name": name, "nodes": wanted, "timers": timers, "databases": databases})
+    return parse(
+        {"name": name, "nodes": wanted, "timers": timers, "databases": databases, "cluster_file": cluster_file}
+    )
 
 
 def from_yaml(text: str, *, name: str, file: str = "") -> LabSpec:
@@ -77,6 +80,7 @@ def to_data(spec: LabSpec) -> dict[str, Any]:
         **({"bfd": asdict(spec.bfd)} if spec.bfd else {}),
         "gateways": asdict(spec.gateways),
         "encrypted": spec.encrypted,
+        "cluster_file": spec.cluster_file,
         "one_card": spec.one_card,
         "routed": spec.routed,
         "databases": spec.databases,
@@ -128,6 +132,7 @@ class _Parser:
             bfd=self.bfd(data["bfd"]) if "bfd" in data else None,
             gateways=self.gateways(data.get("gateways", {})),
             encrypted=self.flag(data, "encrypted", True),
+            cluster_file=self.flag(data, "cluster_file", False),
             one_card=self.flag(data, "one_card", False),
             routed=self.flag(data, "routed", False),
             databases=databases,

@@ -37,7 +37,9 @@ class State:
     agents: bool = True
     """Whether agents are started in the nodes."""
     bootstrapped: bool = False
-    """Whether a node has been allowed to create the databases. This happens only once."""
+    """Whether the cluster has been created or, with a cluster file, a node has been allowed to create it."""
+    joining: set[str] = field(default_factory=set)
+    """Nodes that are being added to the cluster. Their agents start when that is complete."""
     inits: dict[str, Process] = field(default_factory=dict)
     """Node name -> PID 1 of the node."""
     whole: set[str] = field(default_factory=set)
@@ -83,6 +85,7 @@ class StateFile:
             boot=boot_id(),
             agents=data.get("agents", True),
             bootstrapped=data.get("bootstrapped", True),
+            joining=set(data.get("joining", ())),
             inits=inits,
             whole=set(data.get("whole", inits)),
             faults=faults,
@@ -107,7 +110,7 @@ class StateFile:
         if (known := self._parsed) is not None and known[0] == data:
             return known[1]
         try:
-            spec = specs.parse({"encrypted": False, **data})
+            spec = specs.parse({"encrypted": False, "cluster_file": True, **data})
         except UserError as error:
             raise Refused(
                 f"lab {self.name} was created by a newer version of Ovenbird",
@@ -126,6 +129,7 @@ class StateFile:
             "boot": state.boot,
             "agents": state.agents,
             "bootstrapped": state.bootstrapped,
+            "joining": sorted(state.joining),
             "inits": {name: [process.pid, process.start_ticks] for name, process in state.inits.items()},
             "whole": sorted(state.whole),
             "faults": state.faults,

@@ -9,7 +9,7 @@ from __future__ import annotations
 import ipaddress
 from dataclasses import dataclass, field
 
-from ovenbird.model.cluster import Bfd, Bgp, Cluster, GatewayTimes, Host, Neighbor, Role, Timers
+from ovenbird.model.cluster import Access, Bfd, Bgp, Cluster, GatewayTimes, Host, Neighbor, Role, Timers
 from ovenbird.plan.pacemaker.site import RISK
 
 PHYSNET = "ext"
@@ -37,9 +37,9 @@ class NodeSpec:
     uplink: bool = True
     """If False, the chassis has no link to the external switch."""
     zone: str = ""
-    """Availability zone, as in the cluster file."""
+    """Availability zone, as in the Host object."""
     weight: int = 1
-    """The gateway weight, as in the cluster file."""
+    """The gateway weight, as in the Host object."""
 
     @property
     def has_uplink(self) -> bool:
@@ -88,15 +88,22 @@ class LabSpec:
     bfd: Bfd | None = None
     """If None, the BFD timers follow from `timers`."""
     gateways: GatewayTimes = field(default_factory=GatewayTimes)
-    """As in the cluster file."""
+    """As in the Cluster object."""
     encrypted: bool = True
     """Whether the databases use TLS, as in clusters created by `ovenbird init`."""
+    cluster_file: bool = False
+    """Whether the nodes are configured by a static cluster file, instead of by `ovenbird init` and `join`."""
     one_card: bool = False
     """Whether hosts have a single NIC, so that the underlay and the external network are one segment."""
     routed: bool = False
     """Whether each gateway has a routed link to the upstream host and advertises its active routers over BGP."""
     databases: str = RAFT
-    """As in the cluster file."""
+    """As in the Cluster object."""
+
+    @property
+    def declared(self) -> bool:
+        """Whether `init` and `join` build the cluster. They always enable TLS, so plain TCP needs a cluster file."""
+        return self.encrypted and not self.cluster_file
 
     @property
     def is_active_backup(self) -> bool:
@@ -132,14 +139,14 @@ class LabSpec:
         return ipaddress.ip_network(self.underlay).prefixlen
 
     def cluster(self) -> Cluster:
-        """Return the cluster configuration that every node's agent reads."""
+        """Return the cluster configuration that the lab starts with."""
         hosts = tuple(
             Host(
                 name=node.name,
                 address=node.address,
                 roles=node.roles,
                 uplinks={PHYSNET: self.uplink_interface} if node.has_uplink else {},
-                underlay_interface="" if self.one_card else UNDERLAY_INTERFACE,
+                underlay_interface="" if self.one_card or self.declared else UNDERLAY_INTERFACE,
                 zone=node.zone,
                 weight=node.weight,
                 bgp=_bgp(self.routed_link(node.name)),
@@ -154,6 +161,8 @@ class LabSpec:
             timers=self.timers,
             own_bfd=self.bfd,
             gateways=self.gateways,
+            declared=self.declared,
+            access=Access.BY_ROLE if self.declared and not self.is_active_backup else Access.SHARED,
             tls=TLS_DIRECTORY if self.encrypted else "",
             databases=self.databases,
             address=self.address,

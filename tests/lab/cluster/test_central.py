@@ -46,11 +46,12 @@ def raft(lab: Lab, node: str, control: str, database: str) -> dict[str, Any]:
     }
 
 
-@pytest.mark.parametrize("turn", range(5))
+@pytest.mark.parametrize("turn", range(4))
 def test_members_started_together_form_one_cluster_and_leave_nothing_behind(turn: int) -> None:
+    """Both ways race: concurrent joins, and hosts with a cluster file of which one may create the databases."""
     name, before = unique_name(), machine()
     try:
-        lab = Lab.create(sized(name, central=3, gateways=0, computes=0))
+        lab = Lab.create(sized(name, central=3, gateways=0, computes=0, cluster_file=turn % 2 == 1))
         wait_ready(lab, timeout_s=60, progress=lambda _line: None)
         for control, database in DATABASES.items():
             seen = [raft(lab, node, control, database) for node in CENTRALS]

@@ -83,7 +83,7 @@ def test_gateways_report_the_mac_address_of_the_upstream_router(site: Site) -> N
 
 
 def sbctl(site: Site, *words: str) -> None:
-    argv = ["ovn-sbctl", "--timeout=10", *command_options(site.lab.spec.cluster(), Database.SB), *words]
+    argv = ["ovenbird", "db", "exec", "ovn-sbctl", "--timeout=10", *words]
     site.central().run(argv, timeout_s=15).checked(subject="ovn-sbctl")
 
 
