@@ -56,6 +56,7 @@ nav:
       - VMs and containers: how-to/workloads.md
   - Operations:
       - Change the configuration: how-to/change-configuration.md
+      - Undo a change: how-to/rollback.md
       - Follow and abort operations: how-to/operations.md
       - how-to/add-host.md
       - Remove a host: how-to/remove-host.md

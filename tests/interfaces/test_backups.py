@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import subprocess
 from pathlib import Path
 
 import pytest
-from tests.interfaces.central import Central, describe
+from tests.interfaces.central import Central, central, describe
 from tests.interfaces.command import ovenbird
 from tests.waiting import eventually_sync
 
-from ovenbird.central.backups import Backups
+from ovenbird.central.backups import Backups, verify
+from ovenbird.cli.backup import make_first_backup
 from ovenbird.client.client import Client
 from ovenbird.model.errors import Refused
+from ovenbird.model.identity import UUID_MARK
 
 NETWORKS = """
 kind: Network
@@ -89,16 +92,47 @@ def test_a_dry_run_warns_of_attachments_that_cannot_be_restored(tier: Central) -
     assert ovenbird("delete", "port/orphan", "network/lost", server=tier.socket()).status == 0
 
 
-def test_backup_of_another_cluster_needs_confirmation(tier: Central, tmp_path: Path) -> None:
-    file, _ = asyncio.run(Backups("other", "c1", tier.layout("c1")).make(tmp_path / "b.tar.gz"))
-    words = ("backup", "restore", str(file))
-    before = declared(tier)
-    refused = ovenbird(*words, server=tier.socket())
-    assert refused.status == 3, refused
-    assert "the backup is from cluster other" in refused.err
-    assert declared(tier) == before != {}
-    for option in ("--dry-run", "--from-other-cluster"):
-        assert ovenbird(*words, option, server=tier.socket()).status == 0
+def test_backup_of_another_cluster_with_the_same_name_needs_confirmation(tier: Central, tmp_path: Path) -> None:
+    file, about = asyncio.run(Backups("test", "c1", tier.layout("c1")).make(tmp_path / "b.tar.gz"))
+    assert about.cluster_uuid == Client([tier.socket()]).get("/v1/status")["cluster_uuid"] != ""
+    words = ("backup", "restore", str(file), "-o", "json")
+    with central(tmp_path / "other") as other:
+        api = Client([other.socket()])
+        api.post("/v1/apply", {"documents": [{"text": "{kind: Network, name: own, spec: {cidr: 10.9.0.0/24}}"}]})
+        for options in ((), ("--dry-run",)):
+            refused = ovenbird(*words, *options, server=other.socket())
+            assert (refused.status, refused.json["error"]["code"]) == (3, "other_cluster"), refused
+        assert set(declared(other)) == {"own"}
+        confirmed = ovenbird(*words, "--from-other-cluster", server=other.socket())
+        assert set(declared(other)) == {"own", *declared(tier)}
+
+        # A cluster without networks may be the successor, and needs the backup again when surviving hosts have joined.
+        api.post("/v1/rollback", {"revision": confirmed.json["rollback_to"] - 1, "force": True})
+        for _ in range(2):
+            assert ovenbird(*words, server=other.socket()).status == 0
+        assert declared(other) == declared(tier)
+
+
+def test_backup_without_a_uuid_is_checked_by_name(tier: Central, tmp_path: Path) -> None:
+    file, _ = asyncio.run(Backups("test", "c1", tier.layout("c1")).make(tmp_path / "b.tar.gz"))
+    subprocess.run(["tar", "-xf", file, "-C", tmp_path], check=True)
+    about = json.loads((tmp_path / "about.json").read_text())
+    assert set(about) == {"cluster", "host", "made_s", "revision", "rows", "format"}, "older versions reject more"
+    forget = {"op": "mutate", "table": "Cluster", "where": [], "mutations": [["marks", "delete", ["set", [UUID_MARK]]]]}
+    subprocess.run(["ovsdb-tool", "transact", tmp_path / "ovenbird.db", json.dumps(["Ovenbird", forget])], check=True)
+    for name, status in (("test", 0), ("other", 3)):
+        (tmp_path / "about.json").write_text(json.dumps({**about, "cluster": name}))
+        subprocess.run(["tar", "-czf", file, "about.json", "nb.db", "sb.db", "ovenbird.db"], cwd=tmp_path, check=True)
+        assert asyncio.run(verify(file)).cluster_uuid == ""
+        done = ovenbird("backup", "restore", str(file), server=tier.socket())
+        assert (done.status, "no cluster UUID" in done.err) == (status, status == 0), done
+
+
+def test_a_new_cluster_gets_one_backup(tier: Central) -> None:
+    for _ in range(2):
+        make_first_backup(tier.cluster, "c1", tier.layout("c1"))
+    (file,) = Backups("test", "c1", tier.layout("c1")).times().values()
+    assert asyncio.run(verify(file)).cluster == "test"
 
 
 def test_damaged_backup_is_refused(tier: Central, tmp_path: Path) -> None:

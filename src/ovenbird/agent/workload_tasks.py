@@ -28,7 +28,7 @@ def workload_section(cluster: Cluster, host: Host, layout: Layout, chassis: Chas
     }
 
     def add_facts(facts: HostFacts) -> HostFacts:
-        report = strays.report and replace(strays.report, unattached=attachments.unattached())
+        report = strays.report and replace(strays.report, unattached=attachments.unattached(), kept=attachments.kept)
         return replace(
             facts, workload_hops=hops.report, stray_guests=strays.ports, guest_macs=strays.macs, workloads=report
         )

@@ -24,6 +24,7 @@ from ovenbird.api.connectivity import Connectivity
 from ovenbird.api.events import EventCalls, event_calls
 from ovenbird.api.foreign_routers import foreign_routers
 from ovenbird.api.free_addresses import FreeAddresses
+from ovenbird.api.history import history_calls
 from ovenbird.api.hosts.database_model import database_model_calls
 from ovenbird.api.hosts.encryption import encryption_routes
 from ovenbird.api.hosts.hosts import Hosts, host_routes
@@ -38,7 +39,7 @@ from ovenbird.api.openapi import openapi_document
 from ovenbird.api.operations import operation_calls
 from ovenbird.api.pausing import pause_calls, refuse_paused, refuse_waiting
 from ovenbird.api.ports import attachments_json, guests_json, where_bound
-from ovenbird.api.restoring import check_cluster, restore, state_from_rows
+from ovenbird.api.restoring import restore, state_from_rows
 from ovenbird.api.rule_counts import CALL_S as COUNTS_S
 from ovenbird.api.rule_counts import RuleCounts
 from ovenbird.api.schemas.base import DryRunOnly, Empty
@@ -110,19 +111,17 @@ class Api:
     async def restore(self, request: Request, body: Restore) -> Any:
         """Restore the objects in a backup."""
         backup_state = await asyncio.to_thread(state_from_rows, dict(body.rows))
-        if not body.dry_run:
-            await self._store.ready(READ_S)
-            check_cluster(self._store, body.cluster)
-        outcome = await restore(self._service, backup_state, dry_run=body.dry_run, force=body.force)
+        await self._store.ready(READ_S)
+        origin = {"cluster": body.cluster, "cluster_uuid": body.cluster_uuid}
+        outcome = await restore(self._service, backup_state, **origin, dry_run=body.dry_run, force=body.force)
         return await asyncio.to_thread(outcome_json, outcome)
 
     async def delete(self, request: Request, body: Delete) -> Any:
         """Delete objects."""
         documents = await asyncio.to_thread(parse_files, body.documents)
         keys = [Key(each.kind, each.name) for each in body.objects] + [each.key for each in documents]
-        outcome = await guarded(
-            self._service, lambda guard: self._store.delete(keys, dry_run=body.dry_run, guard=guard), force=body.force
-        )
+        delete = partial(self._store.delete, keys, dry_run=body.dry_run, detach=body.detach)
+        outcome = await guarded(self._service, lambda guard: delete(guard=guard), force=body.force)
         return await asyncio.to_thread(outcome_json, outcome)
 
     async def objects(self, request: Request, query: ObjectFilter) -> Any:
@@ -274,6 +273,7 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
             response=RuleCounters,
         ),
         get("/v1/schema", api.schema, response=ManifestSchema),
+        *history_calls(service),
         *log_calls(service),
         *operation_calls(service, layout),
         *pause_calls(service),

@@ -25,12 +25,11 @@ from ovenbird.model.documents import Document, bad_input, parse_documents
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.explain import MAX_SUGGESTION_CANDIDATES
 from ovenbird.model.objects import Declared, Key
+from ovenbird.model.redaction import without_passwords
 from ovenbird.model.rendering import spec_to_json
 from ovenbird.plan.admission.hosts import HOST_KINDS
 from ovenbird.plan.declared.addressing6 import addresses6_of
 from ovenbird.plan.declared.gateway_ports import gateway_ports_of
-
-HIDDEN = "(hidden)"
 
 
 def parse_files(files: Sequence[File]) -> list[Document]:
@@ -59,16 +58,10 @@ def object_json(declared: Declared) -> dict[str, Any]:
     return {
         "kind": declared.kind,
         "name": declared.name,
-        "spec": spec if by is None or by.may_change else _without_passwords(spec),
+        "spec": spec if by is None or by.may_change else without_passwords(spec),
         "assigned": {key: value for key, value in asdict(declared.assigned).items() if value},
         "revision": declared.revision,
     }
-
-
-def _without_passwords(value: Any) -> Any:
-    if isinstance(value, dict):
-        return {key: HIDDEN if key == "password" else _without_passwords(each) for key, each in value.items()}
-    return [_without_passwords(each) for each in value] if isinstance(value, list) else value
 
 
 def list_response(revision: int, kinds: Sequence[Sequence[Declared]]) -> Response:

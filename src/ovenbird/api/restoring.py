@@ -1,22 +1,28 @@
-"""Restores declared objects from the rows of a backup, with the addresses that were assigned to them."""
+"""Returns objects and attachments to an earlier state: that of a backup or, for `api.history`, of a revision."""
 
 from __future__ import annotations
 
+import asyncio
+import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from ovenbird.controller.declared.proposals import ApplyOutcome, check_attachable
+from ovenbird.controller.declared.proposals import ApplyOutcome
+from ovenbird.controller.declared.records import AttachmentRecord
+from ovenbird.controller.declared.reverting import EarlierState
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.service import ControllerService
-from ovenbird.model.documents import Document
-from ovenbird.model.errors import OvenbirdError, Problem, Refused, UserError
-from ovenbird.model.objects import CLUSTER_KINDS
-from ovenbird.operations.workload_guards import guarded
+from ovenbird.model.errors import Problem, Refused, UserError
+from ovenbird.model.operation import Activity
+from ovenbird.operations.records import Records
+from ovenbird.operations.workload_guards import POLL_S, SETTLE_S, TrackingWarnings, guarded
+from ovenbird.plan.admission.hosts import HOST_KINDS
 
 TABLES = frozenset({"Object", "Batch", "Attachment"})
-_HOST_KINDS = frozenset(kind.__name__ for kind in CLUSTER_KINDS)
+PREDECESSOR_MARK = ":restored-from"
+"""Key in `Cluster.marks`: the UUID of the cluster whose backup gave this one its first networks."""
 
 
 def state_from_rows(rows: Mapping[str, Sequence[Mapping[str, Any]]]) -> DeclaredState:
@@ -33,40 +39,72 @@ def state_from_rows(rows: Mapping[str, Sequence[Mapping[str, Any]]]) -> Declared
     return state
 
 
-def check_cluster(store: Store, backup_cluster: str) -> None:
-    """Raise Refused if the backup is from another cluster and this cluster already has networks."""
-    own = store.cluster.name
-    if backup_cluster in ("", own) or all(declared.kind in _HOST_KINDS for declared in store.inventory):
-        return
+async def restore(
+    service: ControllerService, backup: DeclaredState, *, cluster: str, cluster_uuid: str, dry_run: bool, force: bool
+) -> ApplyOutcome:
+    """Restore missing and changed objects, and missing attachments. The origin is not checked if it is empty."""
+    marks, warnings = _check_origin(service.store, cluster, cluster_uuid)
+    earlier = EarlierState(
+        objects={declared.key: declared for declared in backup.inventory},
+        attachments=[backup.attachments[port] for port in sorted(backup.attachments)],
+        cause="restored a backup",
+        marks=marks,
+    )
+    outcome = await revert(service, earlier, dry_run=dry_run, force=force)
+    return replace(outcome, warnings=(*warnings, *outcome.warnings))
+
+
+def _check_origin(store: Store, name: str, uuid: str) -> tuple[dict[str, str], list[Problem]]:
+    """Return the marks to set, and warnings. Raises Refused for another cluster's backup if this one has networks.
+
+    A cluster without networks accepts any backup: it may replace a lost cluster, and will then need that cluster's
+    backup again for the attachments of hosts that join later.
+    """
+    own_name, own_uuid = store.cluster.name, store.state.cluster_uuid
+    if not (name or uuid) or (uuid and uuid in (own_uuid, store.state.marks.get(PREDECESSOR_MARK))):
+        return {}, []
+    if all(declared.kind in HOST_KINDS for declared in store.inventory):
+        return {PREDECESSOR_MARK: uuid} if uuid and own_uuid else {}, []
+    if name == own_name and not (uuid and own_uuid):
+        message = f"the backup has no cluster UUID, so it may be from another cluster that is also called {name}"
+        return {}, [] if uuid else [Problem(message=message)]
     raise Refused(
-        f"the backup is from cluster {backup_cluster}, and {own} already has networks; nothing was changed",
+        f"the backup is from {'another cluster called' if name == own_name else 'cluster'} {name}, and this cluster "
+        "already has networks; nothing was changed",
         code="other_cluster",
-        subject=backup_cluster,
-        hint="preview the restore with `--dry-run`, and confirm it with `--from-other-cluster`",
+        subject=name,
+        evidence=f"cluster UUID of the backup: {uuid or 'none'}; of this cluster, {own_name}: {own_uuid or 'none'}",
+        hint="to restore it anyway, add `--from-other-cluster`; preview that with `--dry-run`",
     )
 
 
-async def restore(service: ControllerService, backup: DeclaredState, *, dry_run: bool, force: bool) -> ApplyOutcome:
-    """Restore missing and changed objects in one transaction, then reattach the ports that are not attached."""
-    store = service.store
-    documents = [
-        Document(declared.kind, declared.name, declared.spec, was=declared)
-        for declared in backup.inventory
-        if declared.kind not in _HOST_KINDS
-    ]
-    outcome = await guarded(service, lambda guard: store.apply(documents, dry_run=dry_run, guard=guard), force=force)
-    warnings, guests = [], {each.port: each.host for each in service.running.now().workloads()}
-    for port, record in sorted(backup.attachments.items()):
-        if port in store.state.attachments:
-            continue
-        try:
-            if port in guests:
-                raise Refused(f"a guest on {guests[port]} is using it")
-            if dry_run:
-                check_attachable(backup.inventory, store.cluster, port, record.node, record.spec)
-            else:
-                await store.attach(port, record.node, record.spec)
-        except OvenbirdError as error:
-            message = f"{'would not be' if dry_run else 'was not'} attached: {error.message}"
-            warnings.append(Problem(message=message, kind="Port", name=port, hint=error.hint))
-    return replace(outcome, warnings=(*outcome.warnings, *warnings))
+async def revert(service: ControllerService, earlier: EarlierState, *, dry_run: bool, force: bool) -> ApplyOutcome:
+    """Return to an earlier state in one transaction, subject to the guards of an apply."""
+    deadline_s = time.monotonic() + SETTLE_S
+    while (guests := _guests(service, earlier.attachments)) and time.monotonic() < deadline_s:
+        await asyncio.sleep(POLL_S)  # a workload that was just detached looks like a guest until it is unplugged
+    Records(service).check_conflicts(Activity.RESTORE)
+    tracking = TrackingWarnings(service)
+    outcome = await guarded(
+        service,
+        lambda guard: service.store.revert(earlier, dry_run=dry_run, guests=guests, guard=tracking.after(guard)),
+        force=force,
+        detaches=True,
+    )
+    return replace(outcome, warnings=(*outcome.warnings, *tracking.found()))
+
+
+def _guests(service: ControllerService, attachments: Sequence[AttachmentRecord]) -> dict[str, str]:
+    """Return the ports of missing attachments that a guest is using, with its host.
+
+    The attachment's own workload, which its host has kept through the loss of the databases, is not a guest.
+    """
+    state, running = service.store.state, service.running.now()
+    wanted = {each.port: each.node for each in attachments if each.port not in state.attachments}
+    reports = ((name, node.facts.workloads) for name, node in state.nodes.items())
+    kept = {(port, host) for host, report in reports if report for port in report.kept if wanted.get(port) == host}
+    return {
+        each.port: each.host
+        for each in running.workloads()
+        if each.port in wanted and (each.port, each.host) not in kept
+    }

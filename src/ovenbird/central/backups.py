@@ -15,7 +15,7 @@ import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -23,18 +23,18 @@ from typing import Any
 from ovenbird.central.consistency import is_inconsistent
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError, Refused, UserError
+from ovenbird.model.identity import UUID_MARK, as_uuid
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import NotConnected, OvsdbError, probe_server
-from ovenbird.plan.operations.backup_retention import expired_backups
+from ovenbird.plan.operations.backup_retention import expired_backups, is_backup_due
 from ovenbird.process.archive import MIB, BadArchive, Member, members
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.snapshot import write_snapshot
 
 BACKUP_MADE = "backup.made"
 BACKUP_FAILED = "backup.failed"
-EVERY_S = 3600.0
 FIRST_S = 300.0
-"""Delay of the first backup after the agent starts, unless there is a backup from the last hour."""
+"""The agent makes no backup until it has run for this long."""
 CHECK_INTERVAL_S = 60.0
 TOOL_S = 300.0
 PROBE_S = 10.0
@@ -65,6 +65,9 @@ class BackupMetadata:
     rows: Mapping[str, int]
     """Database -> number of rows counted in it: objects, switch ports and port bindings respectively."""
     format: int = FORMAT
+    cluster_uuid: str = ""
+    """Empty in a backup from before clusters had UUIDs. It is read from the Ovenbird database in the backup, because
+    older versions reject an `about.json` with an unknown key."""
 
 
 COUNTED = {Database.OVENBIRD: "Object", Database.NB: "Logical_Switch_Port", Database.SB: "Port_Binding"}
@@ -84,8 +87,7 @@ class Backups:
         began_s = time.monotonic()
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
-            newest_s = max(self.times(), default=0)
-            if time.monotonic() - began_s < FIRST_S or time.time() - newest_s < EVERY_S:
+            if time.monotonic() - began_s < FIRST_S or not is_backup_due(self.times(), time.time()):
                 continue
             try:
                 await self.make()
@@ -128,7 +130,8 @@ class Backups:
             for database in Database:  # desired state first, because NB and SB derive from it
                 await self._copy(database, Path(directory, f"{database.short}.db"))
             metadata = await _read_metadata(Path(directory), self._cluster, self._host, made_s)
-            Path(directory, METADATA_FILE).write_text(json.dumps(asdict(metadata)), encoding="utf-8")
+            about = {key: value for key, value in asdict(metadata).items() if key != "cluster_uuid"}
+            Path(directory, METADATA_FILE).write_text(json.dumps(about), encoding="utf-8")
             archive = Path(directory, "whole")
             await asyncio.to_thread(_pack, Path(directory), archive)
             # The size limit must never stop a cluster from backing itself up.
@@ -187,9 +190,9 @@ async def verify(file: Path, *, limit_mib: int | None = None) -> BackupMetadata:
     with tempfile.TemporaryDirectory(prefix="ovenbird-backup-") as directory:
         metadata = await _extract(file, Path(directory), limit_mib)
         found = await _read_metadata(Path(directory), metadata.cluster, metadata.host, metadata.made_s)
-        if found != metadata:
+        if replace(found, cluster_uuid="") != metadata:
             raise _bad_backup_error(file, f"its metadata is {metadata}, but its content is {found}")
-        return metadata
+        return found
 
 
 async def read_desired_state(file: Path) -> tuple[BackupMetadata, dict[str, list[dict[str, Any]]]]:
@@ -197,7 +200,8 @@ async def read_desired_state(file: Path) -> tuple[BackupMetadata, dict[str, list
     with tempfile.TemporaryDirectory(prefix="ovenbird-backup-") as directory:
         metadata = await _extract(file, Path(directory))
         content = Path(directory, f"{Database.OVENBIRD.short}.db")
-        return metadata, {table: await _select(content, table, names) for table, names in DECLARED_TABLES.items()}
+        rows = {table: await _select(content, table, names) for table, names in DECLARED_TABLES.items()}
+        return replace(metadata, cluster_uuid=(await _read_cluster_row(content))[1]), rows
 
 
 async def extract_database(file: Path, directory: Path, database: Database) -> Path:
@@ -254,17 +258,27 @@ def _bad_backup_error(file: Path, why: str) -> UserError:
 async def _read_metadata(directory: Path, cluster: str, host: str, made_s: int) -> BackupMetadata:
     """Compute the metadata of the databases in a directory."""
     files = {database: directory / f"{database.short}.db" for database in Database}
-    state = await _select(files[Database.OVENBIRD], "Cluster", ("revision",))
+    revision, uuid = await _read_cluster_row(files[Database.OVENBIRD])
     rows = {
         database.short: len(await _select(files[database], table, ("_uuid",))) for database, table in COUNTED.items()
     }
-    revision = int(state[0]["revision"]) if state else 0
-    return BackupMetadata(cluster=cluster, host=host, made_s=made_s, revision=revision, rows=rows)
+    return BackupMetadata(cluster=cluster, host=host, made_s=made_s, revision=revision, rows=rows, cluster_uuid=uuid)
 
 
-async def _select(file: Path, table: str, columns: Sequence[str]) -> list[dict[str, Any]]:
+async def _read_cluster_row(file: Path) -> tuple[int, str]:
+    """Return the revision and the cluster's UUID in a copy of the Ovenbird database."""
+    for row in await _select(file, "Cluster"):
+        _, marks = row.get("marks", ("map", ()))  # older schemas lack the column
+        return int(row.get("revision", 0)), as_uuid(dict(marks).get(UUID_MARK, ""))
+    return 0, ""
+
+
+async def _select(file: Path, table: str, columns: Sequence[str] = ()) -> list[dict[str, Any]]:
     database = next(database for database in Database if file.stem == database.short)
-    query = [database.value, {"op": "select", "table": table, "where": [], "columns": list(columns)}]
+    query = [
+        database.value,
+        {"op": "select", "table": table, "where": []} | ({"columns": list(columns)} if columns else {}),
+    ]
     try:
         answer = json.loads(await run("ovsdb-tool", "query", str(file), json.dumps(query), timeout_s=TOOL_S))
         rows: list[dict[str, Any]] = answer[0]["rows"]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from ovenbird.cli.changes import as_lines, summary, warn
+from ovenbird.cli.changes import as_lines, say_undo, summary, warn
 from ovenbird.cli.force import apply_force_option
 from ovenbird.cli.manifests import FilesCommand, documents, files_option
 from ovenbird.cli.output import emit, output_option, say
@@ -45,9 +45,11 @@ def apply(
     if not wait_ or dry_run:
         emit(answer, output, lambda: text)
         say(counts)
+        say_undo(answer)
         return
     from ovenbird.cli.wait import finish, shortfall, wait_for
 
     say(f"{counts}; waiting for the chassis")
+    say_undo(answer)
     realised = wait_for(client, answer["revision"], timeout_s)
     finish(ctx, {**answer, "realised": realised}, output, text, shortfall(realised, timeout_s))

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from ovenbird.cli.changes import as_lines, summary, warn
+from ovenbird.cli.changes import as_lines, attachment_lines, say_undo, summary, warn
 from ovenbird.cli.force import force_option
 from ovenbird.cli.output import emit, output_option, say, table
 from ovenbird.cli.servers import Servers
@@ -118,23 +118,41 @@ def restore(servers: Servers, file: Path, dry_run: bool, is_others: bool, force:
     """Restore the declared objects from a backup.
 
     Deleted objects are recreated with their former addresses, changed objects are reverted, and workloads are attached
-    again. Objects created after the backup are kept. Hosts and cluster settings are not changed. The backup may come
-    from this cluster or from another one.
+    again. Objects created after the backup are kept. Hosts and cluster settings are not changed. The backup of
+    another cluster is refused if this cluster already has networks, even if both have the same name.
     """
     import asyncio
 
     from ovenbird.central import backups
 
     about, rows = asyncio.run(backups.read_desired_state(file))
-    body = {"rows": rows, "dry_run": dry_run, "force": force, "cluster": "" if is_others else about.cluster}
+    origin = {} if is_others else {"cluster": about.cluster, "cluster_uuid": about.cluster_uuid}
+    body = {"rows": rows, "dry_run": dry_run, "force": force, **origin}
     answer = servers.client().post("/v1/restore", body, timeout_s=RESTORE_TIMEOUT_S)
     changes = answer["changes"]
     warn(answer)
-    emit(answer, output, lambda: as_lines(changes, dry_run=dry_run))
+    lines = (as_lines(changes, dry_run=dry_run), *attachment_lines(answer, dry_run=dry_run))
+    emit(answer, output, lambda: "\n".join(filter(None, lines)))
     say(
         f"{summary(changes, planned=dry_run)} (from the backup of cluster {about.cluster} of "
         f"{_format_time(about.made_s)})"
     )
+    say_undo(answer)
+
+
+def make_first_backup(cluster: Cluster, host: str, layout: Layout) -> None:
+    """Back up a new cluster, unless this host has a backup. A failure is only a warning, because the cluster works."""
+    import asyncio
+
+    from ovenbird.central.backups import Backups
+    from ovenbird.model.errors import OvenbirdError
+
+    backups = Backups(cluster.name, host, layout)
+    try:
+        if not backups.times():
+            asyncio.run(backups.make())
+    except (OvenbirdError, OSError) as error:
+        say(f"warning: the first backup failed: {error}; repeat it with `ovenbird backup create`")
 
 
 def _local_backups(root: Path = Path("/"), node: str = "") -> Backups:
@@ -169,8 +187,9 @@ def _as_json(about: BackupMetadata) -> dict[str, Any]:
 def as_text(about: BackupMetadata) -> str:
     """Return a summary of a backup's contents."""
     counts = f"{about.rows['ovenbird']} declared objects, {about.rows['nb']} ports in NB, {about.rows['sb']} in SB"
+    uuid = f" (UUID {about.cluster_uuid})" if about.cluster_uuid else ""
     return (
-        f"intact backup of cluster {about.cluster}, created on {about.host} at {_format_time(about.made_s)}, "
+        f"intact backup of cluster {about.cluster}{uuid}, created on {about.host} at {_format_time(about.made_s)}, "
         f"revision {about.revision}: {counts}"
     )
 

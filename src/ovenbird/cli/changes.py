@@ -1,4 +1,4 @@
-"""Renders changes to declared objects for plan, apply and delete."""
+"""Renders changes to declared objects."""
 
 from __future__ import annotations
 
@@ -70,6 +70,22 @@ def as_lines(changes: Sequence[Mapping[str, Any]], *, dry_run: bool) -> str:
     """Return one line per changed object."""
     note = " (dry run)" if dry_run else ""
     return "\n".join(f"{subject(change)} {PAST[change['action']]}{note}" for change in effective(changes))
+
+
+def attachment_lines(answer: Mapping[str, Any], *, dry_run: bool) -> list[str]:
+    """Return one line for each port that the changes of a response attach or detach."""
+    note = " (dry run)" if dry_run else ""
+    return [
+        f"Port/{each['port']} {key} {word} {each['node']}{note}"
+        for key, word in (("detached", "from"), ("attached", "to"))
+        for each in answer.get(key, ())
+    ]
+
+
+def say_undo(answer: Mapping[str, Any]) -> None:
+    """Print the command that undoes the changes of a response, if there is one."""
+    if answer.get("rollback_to") is not None:
+        say(f"to undo: ovenbird rollback {answer['rollback_to']}")
 
 
 def summary(changes: Sequence[Mapping[str, Any]], *, planned: bool) -> str:

@@ -24,6 +24,7 @@ SECTIONS: dict[str, dict[str, Entry]] = {
         "get": Entry("ovenbird.cli.get:get", "List declared objects."),
         "describe": Entry("ovenbird.cli.describe:describe", "Show the details and status of objects."),
         "delete": Entry("ovenbird.cli.delete:delete", "Delete declared objects."),
+        "rollback": Entry("ovenbird.cli.rollback:rollback", "Return the network objects to an earlier revision."),
         "wait": Entry("ovenbird.cli.wait:wait", "Wait until changes are realised or the cluster is healthy."),
         "port": Entry("ovenbird.cli.port:port", "Attach, detach and list workloads, and run commands in them."),
     },

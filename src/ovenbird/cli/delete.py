@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from ovenbird.cli.apply import APPLY_TIMEOUT_S
-from ovenbird.cli.changes import as_lines, summary
+from ovenbird.cli.changes import as_lines, say_undo, summary, warn
 from ovenbird.cli.force import force_option
 from ovenbird.cli.help_text import example_list
 from ovenbird.cli.kinds import named, objects_argument
@@ -28,7 +28,7 @@ Wanted = Sequence[tuple[str, str]]
 @objects_argument(required=False)
 @files_option(required=False)
 @click.option("--dry-run", is_flag=True, help="Validate and show the outcome without changing anything.")
-@click.option("--detach", is_flag=True, help="Detach the ports' workloads first.")
+@click.option("--detach", is_flag=True, help="Also detach the ports' workloads.")
 @click.option("--ignore-not-found", is_flag=True, help="Skip objects that do not exist.")
 @force_option
 @output_option
@@ -54,24 +54,26 @@ def delete(
         raise click.UsageError("give either KIND and NAMEs, or -f FILE")
     given = documents(files) if files else []
     client = servers.client()
-    if given and (detach or ignore_not_found):
+    if given and ignore_not_found:
         wanted, given = _keys(given), []
     if ignore_not_found:
         wanted = _existing(client, wanted)
     objects = [{"kind": one, "name": name} for one, name in wanted]
-    body = {"force": force, **({"documents": given} if given else {"objects": objects})}
-    attached = _attached(client, body) if detach else []
-    if attached and dry_run:
-        say(f"would detach first: {', '.join(attached)}")
-        answer = _simulated_response(client, wanted)
-    else:
-        for port in attached:
-            client.delete(path_to("attachments", port))
-            say(f"Port/{port} detached")
-        answer = client.post(path_to("delete"), {**body, "dry_run": dry_run}, timeout_s=APPLY_TIMEOUT_S)
-    changes = answer["changes"]
+    body = {"force": force, "dry_run": dry_run, **({"documents": given} if given else {"objects": objects})}
+    try:
+        answer = client.post(path_to("delete"), body | ({"detach": True} if detach else {}), timeout_s=APPLY_TIMEOUT_S)
+    except Refused as error:
+        if not detach or error.code != "attached":
+            raise
+        answer = _detach_separately(client, body, [problem.name for problem in error.problems], wanted or _keys(given))
+    changes, detached = answer["changes"], [each["port"] for each in answer.get("detached", ())]
+    if detached:
+        lines = (f"Port/{port} detached" for port in detached)
+        say(f"would detach first: {', '.join(detached)}" if dry_run else "\n".join(lines))
+    warn(answer)
     emit(answer, output, lambda: as_lines(changes, dry_run=dry_run))
     say(f"{summary(changes, planned=dry_run)} (revision {answer['revision']})")
+    say_undo(answer)
 
 
 def _keys(given: Sequence[dict[str, str]]) -> list[tuple[str, str]]:
@@ -89,19 +91,14 @@ def _existing(client: Client, wanted: Wanted) -> list[tuple[str, str]]:
     return [each for each in wanted if each in existing]
 
 
-def _simulated_response(client: Client, wanted: Wanted) -> dict[str, Any]:
-    """Return the dry-run response as if the workloads were detached. Everything else has been validated."""
-    revision = client.get(path_to("objects"), query={"kind": "Router"})["revision"]
-    changes = [{"kind": kind, "name": name, "action": "delete", "fields": {}} for kind, name in wanted]
-    return {"revision": revision, "changes": changes, "widens": [], "warnings": []}
-
-
-def _attached(client: Client, body: dict[str, Any]) -> list[str]:
-    """Return the ports whose deletion is blocked only by an attachment. Raises any other error."""
-    try:
-        client.post(path_to("delete"), {**body, "dry_run": True}, timeout_s=APPLY_TIMEOUT_S)
-    except Refused as error:
-        if error.code != "attached":
-            raise
-        return [problem.name for problem in error.problems]
-    return []
+def _detach_separately(client: Client, body: dict[str, Any], ports: Sequence[str], wanted: Wanted) -> dict[str, Any]:
+    """Detach and then delete, for an older server that ignores `detach`. It has validated everything else."""
+    if body["dry_run"]:
+        revision = client.get(path_to("objects"), query={"kind": "Router"})["revision"]
+        changes = [{"kind": kind, "name": name, "action": "delete", "fields": {}} for kind, name in wanted]
+        answer = {"revision": revision, "changes": changes, "widens": [], "warnings": []}
+    else:
+        for port in ports:
+            client.delete(path_to("attachments", port))
+        answer = client.post(path_to("delete"), body, timeout_s=APPLY_TIMEOUT_S)
+    return {**answer, "detached": [{"port": port} for port in ports]}

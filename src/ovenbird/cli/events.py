@@ -10,11 +10,14 @@ from typing import Any
 
 import click
 
+from ovenbird.cli.changes import as_diff
+from ovenbird.cli.help_text import example_list
 from ovenbird.cli.output import dumped, emit, output_option, say, visible
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.tables import wrapped_table
 from ovenbird.model.errors import UserError
 
+HISTORY_TIMEOUT_S = 120.0
 _SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 24 * 3600}
 
 
@@ -33,7 +36,7 @@ class Duration(click.ParamType):  # type: ignore[type-arg]  # generic only in ne
         return int(found[1]) * _SECONDS[found[2]]
 
 
-@click.command(epilog="Example: ovenbird events --since 10m")
+@click.command(epilog=example_list("ovenbird events --since 10m", "ovenbird events --revision 42"))
 @click.option(
     "--since",
     "since_s",
@@ -45,9 +48,15 @@ class Duration(click.ParamType):  # type: ignore[type-arg]  # generic only in ne
     "--last", default=50, show_default=True, type=click.IntRange(min=1), help="Maximum number of events to show."
 )
 @click.option("--follow", "-f", is_flag=True, help="Keep printing new events as they occur, newest last.")
+@click.option(
+    "--revision",
+    type=click.IntRange(min=1),
+    metavar="REVISION",
+    help="Show the event of this revision, and the old and new value of each field that it changed.",
+)
 @output_option
 @click.pass_obj
-def events(servers: Servers, since_s: int | None, last: int, follow: bool, output: str) -> None:
+def events(servers: Servers, since_s: int | None, last: int, follow: bool, revision: int | None, output: str) -> None:
     """Show the event log, newest first.
 
     The log records state changes, such as elections, gateway failovers, hosts going down or recovering, and repaired
@@ -56,6 +65,11 @@ def events(servers: Servers, since_s: int | None, last: int, follow: bool, outpu
 
     With --follow, -o json prints one event per line.
     """
+    if revision is not None:
+        if follow or since_s is not None:
+            raise click.UsageError("--revision cannot be combined with --follow or --since")
+        _show_revision(servers, revision, output)
+        return
     since_ms = max(0, int(1000 * (time.time() - since_s))) if since_s is not None else 0
     if follow and servers.bundle is not None:
         raise UserError("a support bundle has no new events to follow", code="is_bundle", hint="omit --follow")
@@ -69,6 +83,22 @@ def events(servers: Servers, since_s: int | None, last: int, follow: bool, outpu
         [_format_time(each["at_ms"]), _actor(each), each["revision"] or "", each["text"]] for each in shown["events"]
     ]
     emit(shown, output, lambda: wrapped_table(["time", "user", "revision", "event"], rows))
+    newest = max((each["revision"] for each in shown["events"]), default=0)
+    if newest and output == "table" and servers.bundle is None:
+        say(f"to see what a revision changed, and how to undo it: ovenbird events --revision {newest}")
+
+
+def _show_revision(servers: Servers, revision: int, output: str) -> None:
+    """Print the event and the changes of one revision."""
+    client = servers.client()
+    answer = client.get("/v1/history", query={"revision": str(revision)}, timeout_s=HISTORY_TIMEOUT_S)
+    found = [each for each in client.get("/v1/events")["events"] if each["revision"] == revision]
+    lines = (*(_line(each, "table") for each in found), as_diff(answer["changes"]))
+    emit({"events": found, **answer}, output, lambda: "\n".join(lines))
+    if any(each["kind"] not in ("Host", "Cluster") for each in answer["changes"]):
+        say(f"to undo this revision and all later ones: ovenbird rollback {revision - 1}")
+    else:
+        say("a rollback does not change Host and Cluster objects; to undo this revision, apply the old values")
 
 
 def _follow_events(servers: Servers, since_ms: int, last: int) -> Iterator[dict[str, Any]]:

@@ -7,10 +7,11 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import Any
 
 HIDDEN = "(hidden)"
+REPLACED = "(hidden, replaced)"
 SECRET_FIELDS = frozenset({"password", "secret", "token", "psk", "authkey"})
 MIN_SECRET_LENGTH = 4
 """A shorter secret could be part of any word, so it is redacted only after the name of a secret field."""
@@ -42,6 +43,18 @@ def secrets_in(data: Any) -> Iterator[str]:
     elif isinstance(data, list | tuple):
         for each in data:
             yield from secrets_in(each)
+
+
+def without_passwords(data: Any, kept: Container[str] | None = None) -> Any:
+    """Return parsed JSON with its passwords hidden. If `kept` is given, other passwords are marked as replaced."""
+    if isinstance(data, list):
+        return [without_passwords(each, kept) for each in data]
+    if not isinstance(data, dict):
+        return data
+    hidden = {key: without_passwords(each, kept) for key, each in data.items()}
+    if password := data.get("password"):
+        hidden["password"] = HIDDEN if kept is None or password in kept else REPLACED
+    return hidden
 
 
 def redacted(text: str, known: Iterable[str] = ()) -> str:

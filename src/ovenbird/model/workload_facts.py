@@ -19,3 +19,5 @@ class WorkloadsReport:
     """Ports that are still bound to an interface whose device is gone."""
     unattached: tuple[str, ...] = field(default_factory=tuple)
     """Attachments that the agent has failed to set up for a long time, unless the cause is a stopped machine."""
+    kept: tuple[str, ...] = field(default_factory=tuple)
+    """Attachments that the agent keeps plugged in although the databases were recreated without them."""

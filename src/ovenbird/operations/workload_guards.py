@@ -39,13 +39,18 @@ async def require_safe(service: ControllerService, refusal: Callable[[WorkloadIn
         await asyncio.sleep(POLL_S)
 
 
-async def guarded(service: ControllerService, change: Callable[[Guard | None], Awaitable[T]], *, force: bool) -> T:
-    """Change the desired state. Raises Refused if that would disconnect running workloads, unless forced."""
+async def guarded(
+    service: ControllerService, change: Callable[[Guard | None], Awaitable[T]], *, force: bool, detaches: bool = False
+) -> T:
+    """Change the desired state. Raises Refused if that would disconnect running workloads, unless forced.
+
+    `detaches` extends this to the attachments of deleted ports.
+    """
     state, cluster = service.store.state, service.cluster
 
     def guard(admission: Admission) -> None:
         namespaces = {port for port, each in state.attachments.items() if not is_machine(each)}
-        threats = disruptions_of(admission, state.inventory, cluster, namespaces)
+        threats = disruptions_of(admission, state.inventory, cluster, namespaces, detaches=detaches)
         if (threats.ports or threats.hosts) and change_refusal(threats, service.running.now(), cluster):
             raise _Threatened(threats)
 

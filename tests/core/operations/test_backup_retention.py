@@ -5,10 +5,17 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ovenbird.plan.operations.backup_retention import DAY_S, expired_backups
+from ovenbird.plan.operations.backup_retention import DAY_S, expired_backups, is_backup_due
 
 NOW_S = 1_800_000_000
 HOUR_S = 3600
+
+
+def test_the_backup_of_a_new_cluster_does_not_delay_the_next_one_by_an_hour():
+    made = [NOW_S]
+    for now_s in range(NOW_S, NOW_S + 2 * HOUR_S, 60):
+        made += [now_s] if is_backup_due(made, now_s) else []
+    assert [at_s - NOW_S for at_s in made] == [0, 300, 300 + HOUR_S]
 
 
 def test_year_of_hourly_backups_is_thinned_to_about_fifty_over_twelve_weeks():

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.lab.cluster.site import ADDRESS, DISTRIBUTED, OUTSIDE, Site
+from tests.lab.cluster.site import ADDRESS, DISTRIBUTED, OUTSIDE, Site, ping
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.faults import PowerOff
@@ -24,6 +24,22 @@ def test_command_runs_in_a_workload_on_any_host(site: Site) -> None:
 def test_port_list_shows_each_workloads_host_and_addresses(site: Site) -> None:
     rows = {line.split()[0]: line.split() for line in site.cli("port", "list").out.splitlines()[1:]}
     assert rows["vm3"][1:6] == ["n2", "namespace", "attached", ADDRESS["vm3"], DISTRIBUTED]
+
+
+def test_rollback_reconnects_a_deleted_port_with_its_addresses(site: Site) -> None:
+    port = "{kind: Port, name: undone, spec: {network: blue}}"
+    start = site.apply(f"{port}\n---\n{{kind: FloatingIP, name: undone, spec: {{network: public, port: undone}}}}")
+    try:
+        site.api.post("/v1/attachments", {"port": "undone", "node": "n1"})
+        public = site.api.get("/v1/objects/FloatingIP/undone")["assigned"]["address"]
+        eventually_sync(lambda: ping(site.lab.outside, public), within_s=20)
+        assert site.cli("delete", "port/undone", "floatingip/undone", "--detach").status == 0
+        eventually_sync(lambda: not ping(site.lab.outside, public), within_s=20)
+        done = site.cli("rollback", str(start["revision"]), "-o", "json")
+        assert (done.json["attached"], done.json["warnings"]) == ([{"port": "undone", "node": "n1"}], [])
+        eventually_sync(lambda: ping(site.lab.outside, public), within_s=20)
+    finally:
+        site.api.post("/v1/rollback", {"revision": start["rollback_to"], "force": True})
 
 
 def test_workload_on_a_powered_off_host_is_not_shown_as_attached(breakable: Site) -> None:

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from ovenbird.api.hosts.removals import removing
-from ovenbird.controller.declared import joins
+from ovenbird.controller.declared import history, joins
 from ovenbird.controller.declared.event_log import ChangeSummary
 from ovenbird.controller.declared.join_tokens import TABLE as TOKEN_TABLE
 from ovenbird.controller.declared.records import CLUSTER_UUID, gateway_uuid, object_uuid
@@ -31,6 +31,7 @@ from ovenbird.operations.certificates import reported_certificates
 from ovenbird.operations.workload_guards import require_safe
 from ovenbird.ovsdb import Transaction
 from ovenbird.pki.key_files import read_ca
+from ovenbird.plan.declared.change import change_of
 from ovenbird.plan.declared.rows import row_uuid
 from ovenbird.plan.workloads.workload_guard import removal_refusal
 
@@ -112,5 +113,8 @@ def _propose_host_deletion(state: DeclaredState, name: str) -> Proposal[None]:
         txn.mutate("Cluster", "marks", "delete", (MARK,), uuid=CLUSTER_UUID)
         removed = with_removed(marks, host.address, time.time())
         txn.mutate("Cluster", "marks", "insert", {MARK: removed}, uuid=CLUSTER_UUID)
-    summary = ChangeSummary(text=f"removed {name} from the cluster", subject=str(key), revision=revision)
+    previous = history.of_revision(revision, [change_of(key, state.inventory.get(key), None)])
+    summary = ChangeSummary(
+        text=f"removed {name} from the cluster", subject=str(key), revision=revision, previous=previous
+    )
     return Proposal(None, txn, lambda: state.inventory.get(key) is None, rows=4, summary=summary)

@@ -53,6 +53,8 @@ class Delete(Body):
 
     objects: list[Named] = Field(default_factory=list)
     documents: list[File] = Field(default_factory=list)
+    detach: bool = False
+    """Also detach the ports that are deleted. Otherwise, an attached port is refused."""
     dry_run: DryRun = False
     force: Force = False
 
@@ -77,6 +79,8 @@ class Restore(Body):
     rows: BackupRows
     cluster: str = ""
     """Name of the backup's cluster. Another cluster that already has networks refuses it; empty skips the check."""
+    cluster_uuid: str = ""
+    """UUID of the backup's cluster. If it is given, it decides instead of the name."""
     dry_run: DryRun = False
     force: Force = False
 
@@ -113,12 +117,23 @@ class Widening(Reply):
     message: str
 
 
+class PortOnHost(Reply):
+    """A port, and the host of its attachment."""
+
+    port: str
+    node: str
+
+
 class Outcome(Reply):
     """The changes that were made, or that a dry run would make."""
 
     revision: int
     changes: list[Change]
     widens: list[Widening]
+    attached: list[PortOnHost]
+    detached: list[PortOnHost]
+    rollback_to: int | None
+    """The revision to roll back to in order to undo the changes; null if a rollback cannot undo them."""
     warnings: list[InputProblem]
 
 

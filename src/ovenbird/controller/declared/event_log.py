@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from contextvars import ContextVar
 from dataclasses import asdict, dataclass
 
+from ovenbird.controller.declared.history import Previous
 from ovenbird.controller.declared.records import EventRecord
 from ovenbird.model.problems import first_few
 from ovenbird.ovsdb import Transaction
@@ -47,7 +48,7 @@ current_requester: ContextVar[Requester | None] = ContextVar("asker", default=No
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeSummary:
-    """Describes a change for the event log."""
+    """Describes a change for the event log and the history."""
 
     text: str
     subject: str = ""
@@ -55,13 +56,22 @@ class ChangeSummary:
     revision: int = 0
     """The revision of the desired state that the change creates, or 0 if it does not change the desired state."""
     kind: str = CHANGE
+    previous: Previous | None = None
+    """What the change replaces. A revision without it ends the history: no rollback can pass it."""
 
 
-def summarize(changes: Sequence[Change], revision: int) -> ChangeSummary:
+def summarize(
+    changes: Sequence[Change], revision: int, *, attached: Sequence[str] = (), cause: str = ""
+) -> ChangeSummary:
     """Summarize changes of declared objects in one line."""
-    names = {action: [str(each.key) for each in changes if each.action == action] for action in _PAST}
-    text = "; ".join(f"{_PAST[action]} {first_few(found)}" for action, found in names.items() if found)
-    return ChangeSummary(text=text, subject=str(changes[0].key) if len(changes) == 1 else "", revision=revision)
+    names = {past: [str(each.key) for each in changes if each.action == action] for action, past in _PAST.items()}
+    names["attached"] = [f"Port/{port}" for port in attached]
+    text = "; ".join(f"{past} {first_few(found)}" for past, found in names.items() if found)
+    return ChangeSummary(
+        text=f"{cause}: {text}" if cause else text,
+        subject=str(changes[0].key) if len(changes) == 1 else "",
+        revision=revision if changes else 0,
+    )
 
 
 def record_change(

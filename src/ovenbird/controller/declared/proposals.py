@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from ovenbird.controller.declared import batches, event_log
+from ovenbird.controller.declared import batches, event_log, history
 from ovenbird.controller.declared.attached import where_plugged
 from ovenbird.controller.declared.records import (
     CLUSTER_UUID,
@@ -33,7 +33,7 @@ from ovenbird.model.problems import first_few
 from ovenbird.ovsdb import Transaction
 from ovenbird.plan.admission.admit import AdmissionContext, admit, admit_delete
 from ovenbird.plan.admission.attached_ports import PortLocation, manual_change_warnings, misplaced_ports, unknown_hosts
-from ovenbird.plan.admission.hosts import check_hosts
+from ovenbird.plan.admission.hosts import HOST_KINDS, check_hosts
 from ovenbird.plan.admission.probed import ProbeResults
 from ovenbird.plan.admission.routed import routed_physnets
 from ovenbird.plan.capabilities import BASELINE, Capabilities
@@ -62,18 +62,29 @@ NOTHING_OBSERVED = Observed()
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ApplyOutcome:
-    """The result of an apply or delete, or of its dry run."""
+    """The result of a change to declared objects, or of its dry run."""
 
     revision: int
     """Revision of the desired state that contains the changes."""
     changes: tuple[Change, ...]
     warnings: tuple[Problem, ...] = ()
     widens: tuple[Widening, ...] = ()
+    attached: tuple[AttachmentRecord, ...] = ()
+    detached: tuple[AttachmentRecord, ...] = ()
+    rollback_to: int | None = None
+    """The revision to roll back to in order to undo the changes; None if a rollback cannot undo them."""
 
     def to_json(self) -> dict[str, Any]:
         """Return the API representation."""
         changes, widens = [each.to_json() for each in self.changes], [each.to_json() for each in self.widens]
-        return {"revision": self.revision, "changes": changes, "widens": widens}
+        return {
+            "revision": self.revision,
+            "changes": changes,
+            "widens": widens,
+            "attached": [{"port": each.port, "node": each.node} for each in self.attached],
+            "detached": [{"port": each.port, "node": each.node} for each in self.detached],
+            "rollback_to": self.rollback_to,
+        }
 
 
 def apply(
@@ -91,9 +102,25 @@ def apply(
 
     `batched` says whether the schema supports batches. `joining` names the hosts that may be new.
     """
+    admission = admitted(state, cluster, documents, joining=joining, capabilities=capabilities, observed=observed)
+    return propose_objects(state, admission, dry_run=dry_run, batched=batched)
+
+
+def admitted(
+    state: DeclaredState,
+    cluster: Cluster,
+    documents: Sequence[Document],
+    *,
+    deleted: Collection[Key] = (),
+    joining: Collection[str] = (),
+    capabilities: Capabilities,
+    observed: Observed,
+) -> Admission:
+    """Return the changes for these documents, once they have passed every check and the guard."""
     admission = admit(
         state.inventory,
         documents,
+        deleted=deleted,
         physnets=cluster.physnets,
         underlay_mtu=cluster.underlay_mtu,
         revision=state.revision + 1,
@@ -113,7 +140,7 @@ def apply(
     admission = _with_attached(state, cluster, documents, admission)
     if observed.guard is not None:
         observed.guard(admission)
-    return _propose_objects(state, admission, dry_run=dry_run, comment="apply", batched=batched)
+    return admission
 
 
 def _with_attached(
@@ -147,14 +174,20 @@ def gateways_by_physnet(cluster: Cluster) -> Counter[str]:
 
 
 def delete(
-    state: DeclaredState, keys: Sequence[Key], *, dry_run: bool, batched: bool = False, guard: Guard | None = None
+    state: DeclaredState,
+    keys: Sequence[Key],
+    *,
+    dry_run: bool,
+    detach: bool = False,
+    batched: bool = False,
+    guard: Guard | None = None,
 ) -> Proposal[ApplyOutcome]:
-    """Propose to delete these objects from the desired state."""
+    """Propose to delete these objects from the desired state. Attached ports are refused without `detach`."""
     admission = admit_delete(state.inventory, keys)
     if guard is not None:
         guard(admission)
     ports = [key.name for key in keys if key.kind == "Port"]
-    if attached := [state.attachments[port] for port in ports if port in state.attachments]:
+    if not detach and (attached := [state.attachments[port] for port in ports if port in state.attachments]):
         problems = [
             Problem(
                 message=f"is attached to {each.node}",
@@ -168,34 +201,75 @@ def delete(
         raise Refused(
             f"cannot delete attached ports: {names}", code="attached", hint="detach them first", problems=problems
         )
-    return _propose_objects(state, admission, dry_run=dry_run, comment="delete", batched=batched, detached=ports)
+    return propose_objects(state, admission, dry_run=dry_run, batched=batched)
 
 
-def _propose_objects(
+def propose_objects(
     state: DeclaredState,
     admission: Admission,
     *,
     dry_run: bool,
-    comment: str,
     batched: bool,
-    detached: Iterable[str] = (),
+    attach: Sequence[AttachmentRecord] = (),
+    cause: str = "",
 ) -> Proposal[ApplyOutcome]:
+    """Propose an admitted change with its history. It also detaches the deleted ports, and adds `attach`."""
     changes = admission.effective
     revision = state.revision + bool(changes)
+    deleted = [change.key.name for change in changes if change.new is None and change.key.kind == "Port"]
     outcome = ApplyOutcome(
         revision=state.revision if dry_run else revision,
         changes=admission.changes,
         warnings=admission.warnings,
         widens=admission.widens,
+        attached=tuple(attach),
+        detached=tuple(state.attachments[port] for port in deleted if port in state.attachments),
     )
-    if dry_run or not changes:
+    if dry_run or not (changes or attach):
         return Proposal(outcome, None)
     if (first := unpack_first(state, outcome)) is not None:
         return first
-    txn = Transaction(f"{comment}: revision {revision}")
+    txn = Transaction(f"revision {revision}")
     txn.wait_exists("Cluster", uuid=CLUSTER_UUID, where=[("revision", "==", state.revision)])
-    for port in detached:
-        txn.wait("Attachment", where=[("_uuid", "==", attachment_uuid(port))])
+    _write_attachments(txn, state, deleted, attach)
+    summary = event_log.summarize(changes, revision, attached=[each.port for each in attach], cause=cause)
+    if changes:
+        _write_objects(txn, state, changes, revision, batched=batched)
+        previous = history.of_revision(revision, changes, outcome.detached)
+        summary, outcome = replace(summary, previous=previous), _with_rollback(outcome, changes, previous)
+
+    def is_applied() -> bool:
+        return _is_applied(state, changes, revision) and all(_is_attached(state, each) for each in attach)
+
+    return Proposal(outcome, txn, is_applied, rows=len(changes) + len(attach), summary=summary)
+
+
+def _with_rollback(outcome: ApplyOutcome, changes: Sequence[Change], previous: history.Previous) -> ApplyOutcome:
+    if not previous.content:
+        message = f"revision {previous.revision} is too large for the history, so it cannot be rolled back"
+        return replace(outcome, warnings=(*outcome.warnings, Problem(message=message, hint=history.BACKUP_HINT)))
+    if all(change.key.kind in HOST_KINDS for change in changes):
+        return outcome
+    return replace(outcome, rollback_to=previous.revision - 1)
+
+
+def _write_attachments(
+    txn: Transaction, state: DeclaredState, deleted: Sequence[str], attach: Sequence[AttachmentRecord]
+) -> None:
+    for port in deleted:
+        if port in state.attachments:
+            txn.delete("Attachment", uuid=attachment_uuid(port))
+        else:
+            txn.wait("Attachment", where=[("_uuid", "==", attachment_uuid(port))])
+    for each in attach:
+        txn.wait("Attachment", where=[("_uuid", "==", attachment_uuid(each.port))])
+        row = {"port": each.port, "node": each.node, "spec": json.dumps(each.spec, separators=(",", ":"))}
+        txn.insert("Attachment", row, uuid=attachment_uuid(each.port))
+
+
+def _write_objects(
+    txn: Transaction, state: DeclaredState, changes: Sequence[Change], revision: int, *, batched: bool
+) -> None:
     if batched and len(changes) >= batches.MIN_OBJECTS:
         _write_batches(txn, state, changes, revision)
     else:
@@ -203,8 +277,6 @@ def _propose_objects(
     for gateway_port in _deleted_gateway_ports(state, changes):
         txn.delete("Home", uuid=preferred_gateway_uuid(gateway_port))
     txn.update("Cluster", {"revision": revision}, uuid=CLUSTER_UUID)
-    summary = event_log.summarize(changes, revision)
-    return Proposal(outcome, txn, lambda: _is_applied(state, changes, revision), rows=len(changes), summary=summary)
 
 
 def _write_rows(txn: Transaction, state: DeclaredState, changes: Sequence[Change]) -> None:
@@ -307,9 +379,7 @@ def attach(
         return first
     txn = Transaction(f"attached Port/{port} to {node}")
     txn.wait_exists("Object", uuid=object_uuid(Key("Port", port)))
-    txn.wait("Attachment", where=[("_uuid", "==", attachment_uuid(port))])
-    row = {"port": port, "node": node, "spec": json.dumps(wanted.spec, separators=(",", ":"))}
-    txn.insert("Attachment", row, uuid=attachment_uuid(port))
+    _write_attachments(txn, state, (), [wanted])
     return Proposal(wanted, txn, lambda: _is_attached(state, wanted), rows=1)
 
 
@@ -323,5 +393,8 @@ def detach(state: DeclaredState, port: str) -> Proposal[None]:
     if port not in state.attachments:
         raise UserError(f"Port/{port} is not attached", code="not_found")
     txn = Transaction(f"detached Port/{port}")
+    txn.wait_exists("Cluster", uuid=CLUSTER_UUID, where=[("revision", "==", state.revision)])  # orders the history
     txn.delete("Attachment", uuid=attachment_uuid(port))
-    return Proposal(None, txn, lambda: port not in state.attachments, rows=1)
+    previous = history.of_detachment(state.revision + 1, state.attachments[port])
+    summary = event_log.ChangeSummary(text=txn.purpose, previous=previous)
+    return Proposal(None, txn, lambda: port not in state.attachments, rows=1, summary=summary)

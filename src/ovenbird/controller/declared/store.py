@@ -10,11 +10,12 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
 from types import TracebackType
 from typing import Any, TypeVar
 from uuid import uuid4
 
-from ovenbird.controller.declared import event_log, proposals
+from ovenbird.controller.declared import event_log, history, proposals, reverting
 from ovenbird.controller.declared.proposals import ApplyOutcome, Guard
 from ovenbird.controller.declared.records import CLUSTER_UUID, AttachmentRecord, EventRecord, NodeRecord
 from ovenbird.controller.declared.state import DeclaredState, StateChange
@@ -43,12 +44,13 @@ from ovenbird.plan.declared.inventory import Inventory
 from ovenbird.plan.operations.rbac import ACCESS_MARK
 from ovenbird.process.keys import tls_of
 
-TABLES: Mapping[str, None] = dict.fromkeys(
+_WHOLE_TABLES: Mapping[str, None] = dict.fromkeys(
     (
         *("Cluster", "Object", "Batch", "Node", "Attachment", "Gateway", "Home", "Handover", "GatewayChange"),
         *("Invitation", "Access", event_log.TABLE, *RBAC_TABLES),
     )
 )
+TABLES = {**_WHOLE_TABLES, history.TABLE: history.REPLICATED_COLUMNS}
 INIT_TIMEOUT_S = 5.0
 FAST_BACKOFF = Backoff(cap_ms=500)
 """There are few central hosts and every request waits for them, so they look for a new leader often."""
@@ -157,6 +159,11 @@ class Store:
         return self._replica.has("Access") and self._replica.has(event_log.TABLE)
 
     @property
+    def keeps_history(self) -> bool:
+        """Whether the schema has the History table. Older schemas do not."""
+        return self._replica.has(history.TABLE)
+
+    @property
     def has_rbac(self) -> bool:
         """Whether the schema has the RBAC tables. Older schemas do not."""
         return self._replica.has("RBAC_Role")
@@ -178,7 +185,9 @@ class Store:
         return record.marks.get(self.events.node, "") if record is not None and record.marks is not None else None
 
     def sign(self, txn: Transaction, mark: str, summary: event_log.ChangeSummary) -> None:
-        """Add a write ID, by which the commit can be recognized if the reply is lost, and an event log entry."""
+        """Add a write ID, by which the commit can be recognized if the reply is lost, an event and the history."""
+        if summary.previous is not None and self.keeps_history:
+            history.record(txn, summary.previous, self._replica.table(history.TABLE).values())
         if self._replica.has("Cluster", "marks"):
             txn.mutate("Cluster", "marks", "delete", (self.events.node,), uuid=CLUSTER_UUID)
             txn.mutate("Cluster", "marks", "insert", {self.events.node: mark}, uuid=CLUSTER_UUID)
@@ -271,7 +280,7 @@ class Store:
 
         `joining` names the hosts that may be new.
         """
-        return await self._writer.write(
+        return await self._change(
             lambda: proposals.apply(
                 self.state,
                 self.cluster,
@@ -291,16 +300,44 @@ class Store:
         keys: Iterable[Key],
         *,
         dry_run: bool = False,
+        detach: bool = False,
         guard: Guard | None = None,
         timeout_s: float = WRITE_TIMEOUT_S,
     ) -> ApplyOutcome:
         """Delete objects atomically. Raises Refused if one is in use, naming the objects that use it."""
         wanted = tuple(keys)
-        return await self._writer.write(
-            lambda: proposals.delete(self.state, wanted, dry_run=dry_run, batched=self.takes_batches, guard=guard),
+        return await self._change(
+            lambda: proposals.delete(
+                self.state, wanted, dry_run=dry_run, detach=detach, batched=self.takes_batches, guard=guard
+            ),
             timeout_s=timeout_s,
             objects=len(wanted),
         )
+
+    async def revert(
+        self, earlier: reverting.EarlierState, *, dry_run: bool, guests: Mapping[str, str], guard: Guard | None
+    ) -> ApplyOutcome:
+        """Return objects and attachments to an earlier state atomically. See `reverting.revert`."""
+        return await self._change(
+            lambda: reverting.revert(
+                self.state,
+                self.cluster,
+                earlier,
+                dry_run=dry_run,
+                batched=self.takes_batches,
+                capabilities=self._capabilities(),
+                guests=guests,
+                guard=guard,
+            ),
+            timeout_s=WRITE_TIMEOUT_S,
+            objects=len(earlier.objects),
+        )
+
+    async def _change(
+        self, propose: Callable[[], Proposal[ApplyOutcome]], *, timeout_s: float, objects: int
+    ) -> ApplyOutcome:
+        outcome = await self._writer.write(propose, timeout_s=timeout_s, objects=objects)
+        return outcome if self.keeps_history else replace(outcome, rollback_to=None)
 
     async def attach(
         self, port: str, node: str, spec: Mapping[str, Any], *, timeout_s: float = WRITE_TIMEOUT_S

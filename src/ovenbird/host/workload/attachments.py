@@ -11,7 +11,7 @@ import json
 import logging
 import re
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -74,6 +74,8 @@ class Attachments:
         self._declared = DeclaredPorts(client, self._rows.keys, cluster.underlay_mtu)
         self._declared_change = Signal()
         self._failing_since_s: dict[str, float] = {}
+        self.kept: tuple[str, ...] = ()
+        """The ports that recreated databases lack. Reported, so that a restore does not take them for guests."""
 
     def unattached(self) -> tuple[str, ...]:
         """Return the first few ports that keep failing to attach, except those whose machine is powered off."""
@@ -93,7 +95,7 @@ class Attachments:
                 async for _ in replica.changes():
                     session = await self._client.session_after(None)
                     rows = dict(replica.table("Attachment"))
-                    self._record.bind_to_cluster(session.server.cid or "", {row["port"] for row in rows.values()})
+                    self._bind(session.server.cid or "", {row["port"] for row in rows.values()})
                     await self._reconcile(rows)
                     revisions = [row["revision"] for row in replica.table("Cluster").values()]
                     if (now := (revisions, frozenset(replica.table("Batch")))) != known:
@@ -104,6 +106,12 @@ class Attachments:
             for _, task in self._tasks.values():
                 task.cancel()
             self._tasks.clear()
+
+    def _bind(self, cluster_id: str, attached: Collection[str]) -> None:
+        before, self.kept = self.kept, self._record.orphans(cluster_id, attached)
+        if self.kept != before:
+            self._chassis.news.set()
+        self._record.bind_to_cluster(cluster_id, attached)
 
     async def _reconcile(self, rows: Mapping[str, Row]) -> None:
         wanted = {row["port"]: row for row in rows.values() if row["node"] == self._node}

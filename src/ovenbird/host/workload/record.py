@@ -55,13 +55,17 @@ class Record:
         self.made[port] = {**made, "settings": settings.to_json()} if settings else made
         self._save()
 
+    def orphans(self, cluster_id: str, attached: Collection[str]) -> tuple[str, ...]:
+        """Return the ports that were attached for another cluster ID and are not attached in this database."""
+        is_recreated = self.cluster_id not in ("", cluster_id)
+        return tuple(sorted(self.made.keys() - set(attached))) if is_recreated else ()
+
     def bind_to_cluster(self, cluster_id: str, attached: Collection[str]) -> None:
         """Record the cluster ID. Raises `Refused` if it changed and the new cluster lacks some local attachments.
 
         A recreated database may have no attachments at all, and that must not unplug every workload.
         """
-        unknown = sorted(self.made.keys() - set(attached))
-        if unknown and self.cluster_id and cluster_id != self.cluster_id:
+        if unknown := self.orphans(cluster_id, attached):
             names = ", ".join(unknown)
             raise Refused(
                 f"the databases were recreated and have no attachments for these workloads on this host: {names}",

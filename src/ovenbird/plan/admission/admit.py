@@ -9,7 +9,7 @@ They never modify the inventory that they are given. The caller stores the chang
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from ovenbird.model.addresses import parse_subnet
@@ -74,12 +74,13 @@ def admit(
     physnets: frozenset[str],
     underlay_mtu: int,
     revision: int,
+    deleted: Collection[Key] = (),
     around: AdmissionContext = UNKNOWN,
 ) -> Admission:
     """Return the changes that applying the documents would make. Changed objects get `revision`.
 
     Objects with an unchanged spec keep their revision. Raises UserError (`bad_input`) with all problems, each at the
-    line of the field that caused it.
+    line of the field that caused it. `deleted` is for the return to an earlier state, in which nothing uses them.
     """
     files = {document.file for document in documents}
     file = files.pop() if len(files) == 1 else ""
@@ -87,10 +88,14 @@ def admit(
     if len(requested) < len(documents):
         raise bad_input(file, _duplicate_problems(documents))
     draft = Draft(base)
+    for key in deleted:
+        draft.remove(key)
     changing = {
         key: document
         for key, document in requested.items()
-        if (old := base.get(key)) is None or old.spec != document.spec
+        if (old := base.get(key)) is None
+        or old.spec != document.spec
+        or (document.was is not None and document.was.assigned != old.assigned)
     }
     # Process networks before the objects that take addresses from them, so that an address is kept only if it still
     # fits.
@@ -118,7 +123,8 @@ def admit(
         review(base, Site(view=draft, capabilities=around.capabilities), changing, found)
     if found.problems:
         raise bad_input(file, found.problems)
-    changes = tuple(change_of(key, base.get(key), draft.get(key)) for key in (*requested, *reassigned))
+    keys = dict.fromkeys((*requested, *reassigned, *_in_deletion_order(deleted)))
+    changes = tuple(change_of(key, base.get(key), draft.get(key)) for key in keys)
     as_written = (warning for document in documents for warning in document.warnings)
     warnings = (*collapse_similar((*as_written, *found.warnings)), *allocated)  # a template repeats its mistakes
     return Admission(changes=changes, warnings=warnings, widens=widenings(changes, base, draft), view=draft)
@@ -151,9 +157,11 @@ def admit_delete(base: Inventory, keys: Iterable[Key]) -> Admission:
         names = first_few(list(dict.fromkeys(f"{problem.kind}/{problem.name}" for problem in problems)))
         hint = "change or delete the dependent objects first"
         raise Refused(f"{names} cannot be deleted: in use", code="in_use", hint=hint, problems=problems)
-    ordered = sorted(deleted, key=natural_order, reverse=True)
-    ordered.sort(key=lambda key: _DELETE_ORDER.index(key.kind))
-    return Admission(changes=tuple(change_of(key, base.get(key), None) for key in ordered))
+    return Admission(changes=tuple(change_of(key, base.get(key), None) for key in _in_deletion_order(deleted)))
+
+
+def _in_deletion_order(keys: Iterable[Key]) -> list[Key]:
+    return sorted(sorted(keys, key=natural_order, reverse=True), key=lambda key: _DELETE_ORDER.index(key.kind))
 
 
 def _release_stale_assignments(

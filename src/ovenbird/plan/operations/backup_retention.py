@@ -1,13 +1,20 @@
-"""The backup retention policy: all backups of the last day, then one per day, then one per week. Pure."""
+"""When to make backups, and which to keep: all of the last day, then one per day, then one per week. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
+EVERY_S = 3600
+SECOND_S = 300
 DAY_S = 24 * 3600
 HOURLY_S = DAY_S
 DAILY_S = 14 * DAY_S
 WEEKLY_S = 12 * 7 * DAY_S
+
+
+def is_backup_due(made_s: Collection[int], now_s: float) -> bool:
+    """Whether to make a backup. The second one follows sooner, because the one that `init` makes has no networks."""
+    return now_s - max(made_s, default=0) >= (EVERY_S if len(made_s) > 1 else SECOND_S)
 
 
 def expired_backups(made_s: Iterable[int], now_s: int) -> set[int]:

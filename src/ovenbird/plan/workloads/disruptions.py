@@ -24,11 +24,14 @@ COMPUTE, GATEWAY = Role.COMPUTE.value, Role.GATEWAY.value
 
 
 def disruptions_of(
-    admission: Admission, old: InventoryView, cluster: Cluster, namespaces: Collection[str]
+    admission: Admission, old: InventoryView, cluster: Cluster, namespaces: Collection[str], *, detaches: bool = False
 ) -> Disruptions:
-    """Return the possible disruptions of a change. `namespaces` has the ports that an agent reconfigures itself."""
+    """Return the possible disruptions of a change. `namespaces` has the ports that an agent reconfigures itself.
+
+    `detaches` says that the change detaches the ports that it deletes without having been asked to.
+    """
     ports, changes, new = defaultdict[str, list[PortDisruption]](list), admission.effective, admission.view
-    found = [each for change in changes for each in _deleted(change)]
+    found = [each for change in changes for each in _deleted(change, detaches=detaches)]
     hosts = {change.key.name: loss for change in changes if (loss := _host(change))}
     if new is not None:
         for change in changes:
@@ -44,12 +47,11 @@ def disruptions_of(
     return Disruptions(ports=ports, hosts=hosts)
 
 
-def _deleted(change: Change) -> PortDisruptions:
+def _deleted(change: Change, *, detaches: bool) -> PortDisruptions:
     if change.action == "delete" and change.key.kind == "Port":
-        # Deleting an attached port is refused elsewhere, and cannot be forced.
-        disruption = PortDisruption(
-            by=change.key, why="its port would be deleted", spared=ATTACHMENTS, is_deletion=True
-        )
+        # `delete` has its own rule for attached ports, which cannot be forced.
+        spared = frozenset() if detaches else ATTACHMENTS
+        disruption = PortDisruption(by=change.key, why="its port would be deleted", spared=spared, is_deletion=True)
         yield change.key.name, disruption
 
 
