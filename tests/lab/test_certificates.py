@@ -202,6 +202,8 @@ def test_a_host_writes_only_its_own_rows(pair: Lab) -> None:
         declares = {"op": "insert", "table": {6642: "DNS", 6661: "Object"}[port], "row": {}}
         assert "prohibit row insertion" in written(compute, port, database, declares)
         assert "prohibit" in written(compute, port, "Listening", {"op": "delete", "table": "Server", "where": []})
+    for operation in ({"op": "insert", "row": {}}, {"op": "delete", "where": []}):
+        assert "prohibit" in written(compute, 6661, "Ovenbird", {**operation, "table": "History"})
     assert written(compute, 6661, "Ovenbird", change("Node", "name", "n1", {"name": "n2"})) == "", "it is its own row"
     eventually_sync(lambda: reported(first) == {"c1", "n1"}, within_s=15)
     everything = {"op": "comment", "comment": "nothing"}

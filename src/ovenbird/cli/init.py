@@ -174,7 +174,7 @@ def init(
         say(f"{own} is already in cluster {cluster.name}")
         preflight.member(own, cluster)
         _prepare_system(missing, yes=yes, dry_run=dry_run)
-    _finish(cluster, own, changed=is_new or bool(missing), dry_run=dry_run, output=output)
+    _finish(cluster, own, changed=is_new or bool(missing), dry_run=dry_run, output=output, back_up=True)
     if not dry_run and len(cluster.hosts) == 1:
         say("next: run `ovenbird host add NAME` to get the join command for another host")
 
@@ -370,9 +370,11 @@ def _prepare_system(missing: MissingSetup, *, yes: bool, dry_run: bool) -> None:
     apply_setup(missing)
 
 
-def _finish(cluster: Cluster, own: str, *, changed: bool, dry_run: bool, output: str) -> None:
+def _finish(cluster: Cluster, own: str, *, changed: bool, dry_run: bool, output: str, back_up: bool = False) -> None:
     """Start the agent, wait for it, and print the host's cluster and roles."""
+    from ovenbird.cli.backup import make_first_backup
     from ovenbird.install.service import await_up, start
+    from ovenbird.model.layout import Layout
 
     host = cluster.host(own)
     roles: Sequence[Role] = sorted(host.roles, key=lambda role: role.value) if host is not None else ()
@@ -388,6 +390,8 @@ def _finish(cluster: Cluster, own: str, *, changed: bool, dry_run: bool, output:
     if not dry_run and host is not None:
         if start(restart=changed):
             asyncio.run(await_up(cluster, host, timeout_s=UP_S))
+            if back_up and host.is_central:
+                make_first_backup(cluster, own, Layout())
         else:
             say("this host has no systemd: run `ovenbird agent` under your own supervisor")
     verb = "would be" if dry_run else "is"
