@@ -33,6 +33,9 @@ CONFIG_CHANGED = "description.changed"
 CONFIG_INVALID = "description.odd"
 POLL_S = 10.0
 FIRST_RETRY_S = 1.0
+JOIN_QUIET_S = 1.0
+"""After a host has joined, the agent waits this long for the next one, so that it restarts once for all of them."""
+MAX_JOIN_WAITS = 5
 REMOVAL_CONFIRMATIONS = 2
 """Consecutive responses that must confirm that this host was removed."""
 _TABLES = {"Object": ("kind", "name", "spec")}
@@ -141,7 +144,7 @@ class ConfigWatcher:
     async def _watch_database(self) -> None:
         async with Replica(self._client, _TABLES, where=_WHERE) as replica:
             async for _ in replica.changes():
-                found = self._read(replica)
+                found = await self._read_after_joins(replica)
                 if found is None:
                     continue
                 if found.host(self._host) is not None:
@@ -150,6 +153,19 @@ class ConfigWatcher:
                 elif await self._is_removal_recorded():
                     self.has_host, self.is_name_free = False, True
                     return
+
+    async def _read_after_joins(self, replica: Replica) -> Cluster | None:
+        """Return the declared configuration: at once, unless its only change is that hosts keep joining."""
+        before, found = self._cluster, self._read(replica)
+        for _ in range(MAX_JOIN_WAITS):
+            if found is None or found == before or self._without_new_hosts(found) != self._cluster:
+                break
+            await asyncio.sleep(JOIN_QUIET_S)
+            before, found = found, self._read(replica)
+        return found
+
+    def _without_new_hosts(self, found: Cluster) -> Cluster:
+        return replace(found, hosts=tuple(host for host in found.hosts if self._cluster.host(host.name)))
 
     async def _is_removal_recorded(self) -> bool:
         """Whether the database has removed this host. An old copy of it, from before the join, merely lacks it."""

@@ -1,4 +1,4 @@
-"""A host can join while the central hosts restart their agents, as they do whenever another host joins."""
+"""Hosts can join at the same time, although the agents restart to follow the new configuration."""
 
 from __future__ import annotations
 
@@ -9,11 +9,16 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+from tests.interfaces.joining import joinable
 from tests.interfaces.test_leaving import write_keys
 
+from ovenbird.agent import cluster_config
 from ovenbird.api.hosts.join_endpoint import make_join_app
 from ovenbird.api.server import serve_tls
-from ovenbird.model.cluster import JOIN_PORT, Cluster
+from ovenbird.model.cluster import JOIN_PORT, Cluster, Database
+from ovenbird.model.layout import Layout
+from ovenbird.ovsdb import Client
 from ovenbird.pki.ca import CertificateAuthority, fingerprint
 from ovenbird.pki.join_client import JoinClient
 from ovenbird.pki.key_files import write_cas
@@ -37,3 +42,26 @@ async def test_request_is_repeated_when_the_endpoint_closes_the_connection(tmp_p
     finally:
         serving.cancel()
         await asyncio.gather(serving, return_exceptions=True)
+
+
+def test_agent_restarts_once_for_hosts_that_join_together(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cluster_config, "JOIN_QUIET_S", 2.0)
+    layout = Layout(tmp_path / "watcher")
+    with joinable(tmp_path) as site:
+        tokens = {host: site.token(host.name) for host in (site.new_host() for _ in range(4))}
+        first, *others = tokens
+        first.join(tokens[first], "compute")
+        known = cluster_config.read_cluster_config(first.layout).cluster
+        remote = f"unix:{site.tier.layout('c1').database_run(Database.OVENBIRD)}.sock"
+
+        async def watch_joins() -> None:
+            async with Client(Database.OVENBIRD.value, [remote]) as client, asyncio.timeout(30):
+                await client.wait_connected(timeout_s=10)
+                restart = asyncio.create_task(cluster_config.ConfigWatcher(known, "c1", client, layout).run())
+                for host in others:
+                    await asyncio.to_thread(host.join, tokens[host], "compute")
+                await restart
+
+        asyncio.run(watch_joins())
+    saved = cluster_config.read_cluster_config(layout).cluster
+    assert {host.name for host in saved.hosts} - {host.name for host in known.hosts} == {"h2", "h3", "h4"}
