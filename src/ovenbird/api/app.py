@@ -40,6 +40,7 @@ from ovenbird.api.operations import operation_calls
 from ovenbird.api.pausing import pause_calls, refuse_paused, refuse_waiting
 from ovenbird.api.ports import attachments_json, guests_json, where_bound
 from ovenbird.api.restoring import restore, state_from_rows
+from ovenbird.api.restoring_hosts import restore_hosts_calls
 from ovenbird.api.rule_counts import CALL_S as COUNTS_S
 from ovenbird.api.rule_counts import RuleCounts
 from ovenbird.api.schemas.base import DryRunOnly, Empty
@@ -113,7 +114,9 @@ class Api:
         backup_state = await asyncio.to_thread(state_from_rows, dict(body.rows))
         await self._store.ready(READ_S)
         origin = {"cluster": body.cluster, "cluster_uuid": body.cluster_uuid}
-        outcome = await restore(self._service, backup_state, **origin, dry_run=body.dry_run, force=body.force)
+        outcome = await restore(
+            self._service, backup_state, dict(body.southbound), **origin, dry_run=body.dry_run, force=body.force
+        )
         return await asyncio.to_thread(outcome_json, outcome)
 
     async def delete(self, request: Request, body: Delete) -> Any:
@@ -274,6 +277,7 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
         ),
         get("/v1/schema", api.schema, response=ManifestSchema),
         *history_calls(service),
+        *restore_hosts_calls(service),
         *log_calls(service),
         *operation_calls(service, layout),
         *pause_calls(service),

@@ -11,6 +11,7 @@ from typing import Any
 from ovenbird.controller.declared.proposals import ApplyOutcome
 from ovenbird.controller.declared.records import AttachmentRecord
 from ovenbird.controller.declared.reverting import EarlierState
+from ovenbird.controller.declared.sb_seed import WireRows, has_network_objects, seeded
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.service import ControllerService
@@ -18,7 +19,6 @@ from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.operation import Activity
 from ovenbird.operations.records import Records
 from ovenbird.operations.workload_guards import POLL_S, SETTLE_S, TrackingWarnings, guarded
-from ovenbird.plan.admission.hosts import HOST_KINDS
 
 TABLES = frozenset({"Object", "Batch", "Attachment"})
 PREDECESSOR_MARK = ":restored-from"
@@ -40,7 +40,14 @@ def state_from_rows(rows: Mapping[str, Sequence[Mapping[str, Any]]]) -> Declared
 
 
 async def restore(
-    service: ControllerService, backup: DeclaredState, *, cluster: str, cluster_uuid: str, dry_run: bool, force: bool
+    service: ControllerService,
+    backup: DeclaredState,
+    southbound: WireRows,
+    *,
+    cluster: str,
+    cluster_uuid: str,
+    dry_run: bool,
+    force: bool,
 ) -> ApplyOutcome:
     """Restore missing and changed objects, and missing attachments. The origin is not checked if it is empty."""
     marks, warnings = _check_origin(service.store, cluster, cluster_uuid)
@@ -50,8 +57,9 @@ async def restore(
         cause="restored a backup",
         marks=marks,
     )
-    outcome = await revert(service, earlier, dry_run=dry_run, force=force)
-    return replace(outcome, warnings=(*warnings, *outcome.warnings))
+    async with seeded(service.store, service.nb, service.sb, {} if dry_run else southbound) as about_keys:
+        outcome = await revert(service, earlier, dry_run=dry_run, force=force)
+    return replace(outcome, warnings=(*warnings, *outcome.warnings, *about_keys))
 
 
 def _check_origin(store: Store, name: str, uuid: str) -> tuple[dict[str, str], list[Problem]]:
@@ -63,7 +71,7 @@ def _check_origin(store: Store, name: str, uuid: str) -> tuple[dict[str, str], l
     own_name, own_uuid = store.cluster.name, store.state.cluster_uuid
     if not (name or uuid) or (uuid and uuid in (own_uuid, store.state.marks.get(PREDECESSOR_MARK))):
         return {}, []
-    if all(declared.kind in HOST_KINDS for declared in store.inventory):
+    if not has_network_objects(store):
         return {PREDECESSOR_MARK: uuid} if uuid and own_uuid else {}, []
     if name == own_name and not (uuid and own_uuid):
         message = f"the backup has no cluster UUID, so it may be from another cluster that is also called {name}"
@@ -97,12 +105,14 @@ async def revert(service: ControllerService, earlier: EarlierState, *, dry_run: 
 def _guests(service: ControllerService, attachments: Sequence[AttachmentRecord]) -> dict[str, str]:
     """Return the ports of missing attachments that a guest is using, with its host.
 
-    The attachment's own workload, which its host has kept through the loss of the databases, is not a guest.
+    The attachment's own workload, which its host has kept through the loss of the databases, is not a guest. Nor
+    is the restored binding to a host that has not joined again yet.
     """
     state, running = service.store.state, service.running.now()
     wanted = {each.port: each.node for each in attachments if each.port not in state.attachments}
     reports = ((name, node.facts.workloads) for name, node in state.nodes.items())
     kept = {(port, host) for host, report in reports if report for port in report.kept if wanted.get(port) == host}
+    kept |= {(port, host) for port, host in wanted.items() if host not in state.nodes}
     return {
         each.port: each.host
         for each in running.workloads()

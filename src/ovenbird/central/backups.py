@@ -27,6 +27,7 @@ from ovenbird.model.identity import UUID_MARK, as_uuid
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import NotConnected, OvsdbError, probe_server
 from ovenbird.plan.operations.backup_retention import expired_backups, is_backup_due
+from ovenbird.plan.transfer.sb_seed import SEEDED_COLUMNS
 from ovenbird.process.archive import MIB, BadArchive, Member, members
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.snapshot import write_snapshot
@@ -48,6 +49,8 @@ DECLARED_TABLES = {
     "Batch": ("revision", "part", "objects"),
     "Attachment": ("port", "node", "spec", "status"),
 }
+Rows = dict[str, list[dict[str, Any]]]
+"""Rows in wire format, by table."""
 
 _log = logging.getLogger(__name__)
 
@@ -195,13 +198,15 @@ async def verify(file: Path, *, limit_mib: int | None = None) -> BackupMetadata:
         return found
 
 
-async def read_desired_state(file: Path) -> tuple[BackupMetadata, dict[str, list[dict[str, Any]]]]:
-    """Return the metadata and the desired state in a backup, as rows of the Ovenbird database by table."""
+async def read_desired_state(file: Path) -> tuple[BackupMetadata, Rows, Rows]:
+    """Return a backup's metadata, its desired state, and the SB rows on which the flows of its hosts depend."""
     with tempfile.TemporaryDirectory(prefix="ovenbird-backup-") as directory:
         metadata = await _extract(file, Path(directory))
         content = Path(directory, f"{Database.OVENBIRD.short}.db")
         rows = {table: await _select(content, table, names) for table, names in DECLARED_TABLES.items()}
-        return replace(metadata, cluster_uuid=(await _read_cluster_row(content))[1]), rows
+        sb = Path(directory, f"{Database.SB.short}.db")
+        southbound = {table: await _select(sb, table, ("_uuid", *names)) for table, names in SEEDED_COLUMNS.items()}
+        return replace(metadata, cluster_uuid=(await _read_cluster_row(content))[1]), rows, southbound
 
 
 async def extract_database(file: Path, directory: Path, database: Database) -> Path:

@@ -29,6 +29,7 @@ async def hold_elections(member: Member, cluster: Cluster, host: Host) -> None:
     while True:
         await asyncio.sleep(POLL_S)
         if is_in_contact(member.contact, time.monotonic()):
+            timer_ms, waiting_since_s = 0, None
             continue
         with suppress(OvsdbError, OSError):
             status = await member.status()

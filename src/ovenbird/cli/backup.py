@@ -14,11 +14,12 @@ from ovenbird.cli.output import emit, output_option, say, table
 from ovenbird.cli.servers import Servers
 
 if TYPE_CHECKING:
-    from ovenbird.central.backups import BackupMetadata, Backups
+    from ovenbird.central.backups import BackupMetadata, Backups, Rows
     from ovenbird.model.cluster import Cluster, Host
     from ovenbird.model.layout import Layout
 
 RESTORE_TIMEOUT_S = 120.0
+RETRY_S = 0.5
 FILE = click.Path(path_type=Path)
 STDOUT = Path("-")
 ROOT = click.option("--root", type=click.Path(path_type=Path), default=Path("/"), hidden=True)
@@ -111,10 +112,17 @@ def verify(file: Path, output: str) -> None:
     is_flag=True,
     help="Restore another cluster's backup even if this cluster already has networks.",
 )
+@click.option(
+    "--hosts",
+    is_flag=True,
+    help="Only declare the backup's gateway and compute hosts: the first step after all central hosts were lost.",
+)
 @force_option
 @output_option
 @click.pass_obj
-def restore(servers: Servers, file: Path, dry_run: bool, is_others: bool, force: bool, output: str) -> None:
+def restore(
+    servers: Servers, file: Path, dry_run: bool, is_others: bool, hosts: bool, force: bool, output: str
+) -> None:
     """Restore the declared objects from a backup.
 
     Deleted objects are recreated with their former addresses, changed objects are reverted, and workloads are attached
@@ -125,10 +133,12 @@ def restore(servers: Servers, file: Path, dry_run: bool, is_others: bool, force:
 
     from ovenbird.central import backups
 
-    about, rows = asyncio.run(backups.read_desired_state(file))
+    about, rows, southbound = asyncio.run(backups.read_desired_state(file))
+    if hosts:
+        return _restore_hosts(servers, rows, dry_run=dry_run, output=output)
     origin = {} if is_others else {"cluster": about.cluster, "cluster_uuid": about.cluster_uuid}
     body = {"rows": rows, "dry_run": dry_run, "force": force, **origin}
-    answer = servers.client().post("/v1/restore", body, timeout_s=RESTORE_TIMEOUT_S)
+    answer = servers.client().post("/v1/restore", _with_southbound(body, southbound), timeout_s=RESTORE_TIMEOUT_S)
     changes = answer["changes"]
     warn(answer)
     lines = (as_lines(changes, dry_run=dry_run), *attachment_lines(answer, dry_run=dry_run))
@@ -138,6 +148,45 @@ def restore(servers: Servers, file: Path, dry_run: bool, is_others: bool, force:
         f"{_format_time(about.made_s)})"
     )
     say_undo(answer)
+
+
+def _with_southbound(body: dict[str, Any], southbound: Rows) -> dict[str, Any]:
+    """Add the SB rows to a request, unless they make it too large to send."""
+    import json
+
+    from ovenbird.client.client import MAX_REQUEST_BYTES
+
+    whole = {**body, "southbound": southbound}
+    if len(json.dumps(whole)) <= MAX_REQUEST_BYTES:
+        return whole
+    say("warning: the backup has too many ports to restore their tunnel keys; only a new cluster would need them")
+    return body
+
+
+def _restore_hosts(servers: Servers, rows: Rows, *, dry_run: bool, output: str) -> None:
+    """Declare the hosts, and wait until the agents have restarted with them."""
+    from ovenbird.model.errors import Timeout, Unavailable
+
+    def post(*, dry_run: bool) -> dict[str, Any]:
+        body = {"rows": rows, "dry_run": dry_run}
+        return servers.client().post("/v1/restore/hosts", body, timeout_s=RESTORE_TIMEOUT_S)
+
+    answer = post(dry_run=dry_run)
+    deadline_s = time.monotonic() + RESTORE_TIMEOUT_S
+    while not dry_run:
+        try:
+            post(dry_run=True)
+            break
+        except (Unavailable, Timeout):
+            if time.monotonic() > deadline_s:
+                raise
+            time.sleep(RETRY_S)
+    warn(answer)
+    emit(answer, output, lambda: as_lines(answer["changes"], dry_run=dry_run))
+    if not answer["changes"]:
+        say("the backup has no gateway or compute host that is not declared yet")
+    elif not dry_run:
+        say("next: run this command without --hosts, then let these hosts join")
 
 
 def make_first_backup(cluster: Cluster, host: str, layout: Layout) -> None:

@@ -73,10 +73,29 @@ class BackupRows(Body):
     Attachment: Rows = Field(default_factory=list)
 
 
+class SouthboundRows(Body):
+    """Rows of the southbound database, by table."""
+
+    Chassis: Rows = Field(default_factory=list)
+    Encap: Rows = Field(default_factory=list)
+    Datapath_Binding: Rows = Field(default_factory=list)
+    Port_Binding: Rows = Field(default_factory=list)
+    MAC_Binding: Rows = Field(default_factory=list)
+
+
+class RestoreHosts(Body):
+    """The rows of a backup whose gateway and compute hosts are to be declared."""
+
+    rows: BackupRows
+    dry_run: DryRun = False
+
+
 class Restore(Body):
     """The rows of a backup to restore."""
 
     rows: BackupRows
+    southbound: SouthboundRows = Field(default_factory=SouthboundRows)
+    """Tunnel keys and bindings, which are restored only if the cluster has no networks."""
     cluster: str = ""
     """Name of the backup's cluster. Another cluster that already has networks refuses it; empty skips the check."""
     cluster_uuid: str = ""

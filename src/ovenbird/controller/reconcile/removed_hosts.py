@@ -1,7 +1,7 @@
 """Deletes what removed hosts have left behind: first their chassis, then their host report.
 
 A running host cleans up after itself when it leaves. Only the active controller writes, and only for Ovenbird's own
-hosts: a chassis managed by other software has no host report.
+hosts: a chassis managed by other software has no host report, and was not inserted by a restore.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from ovenbird.controller.declared.store import Store
 from ovenbird.controller.events import HOST_FORGOTTEN, Events
 from ovenbird.ovsdb import OvsdbError, Transaction
 from ovenbird.plan.declared.rows import row_uuid
+from ovenbird.plan.transfer.sb_seed import RESTORED_KEY
 
 CHECK_INTERVAL_S = 2.0
 GRACE_S = 15.0
@@ -53,7 +54,9 @@ class RemovedHostCleanup:
         if not declared:  # the cluster is configured with cluster files
             return []
         ages_s = {node.name: self._silent_s(node.name) for node in self._store.nodes() if node.name not in declared}
-        return [name for name, age_s in ages_s.items() if age_s is not None and age_s > GRACE_S]
+        restored = (name for name, row in self._sb.chassis().items() if RESTORED_KEY in row["external_ids"])
+        never_joined = [name for name in restored if name not in declared and name not in ages_s]
+        return [*never_joined, *(name for name, age_s in ages_s.items() if age_s is not None and age_s > GRACE_S)]
 
     async def _delete_rows(self, host: str) -> None:
         chassis, report = Transaction(f"{host} has left"), Transaction(f"{host} has left")

@@ -1,7 +1,8 @@
 """Decides when ovn-controller may connect to a recreated SB database.
 
 After the loss of all central hosts, the new databases are empty until a backup is restored. If ovn-controller connected
-then, it would delete every flow that the new SB lacks. While it stays disconnected, it keeps the old flows.
+then, it would delete every flow that the new SB lacks. While it stays disconnected, it keeps the old flows. A
+restore inserts the ports before ovn-northd computes their logical flows, so the ports alone are not enough.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Collection
 
-from ovenbird.ovsdb import Client, OvsdbError, Transaction
+from ovenbird.ovsdb import Client, OvsdbError, Transaction, WaitFailed
 
 MAX_PORTS_CHECKED = 20
 """Finding any one of this many ports is enough, because they are restored together."""
@@ -36,18 +37,18 @@ class RebuiltSouthbound:
         if not served:
             return True
         txn = Transaction()
-        txn.select("Datapath_Binding", columns=["tunnel_key"])
+        txn.wait("Logical_Flow", where=[], until="!=")
         for name in served:
             txn.select("Port_Binding", where=[("logical_port", "==", name)], columns=["type"])
         try:
             result = await client.transact(txn, timeout_s=QUERY_S)
+        except WaitFailed:
+            self._filled_s = None
+            return False
         except OvsdbError:
             return False
         if any(result.rows(number) for number in range(1, 1 + len(served))):
             return True
-        if not result.rows(0):
-            self._filled_s = None
-            return False
         self._filled_s = self._filled_s or time.monotonic()
         return time.monotonic() - self._filled_s > PORTS_TIMEOUT_S
 

@@ -133,7 +133,7 @@ def schedule(
                 )
             )
             continue
-        there = current.routers.get(router.name, ())
+        there = current.routers.get(router.name) or _already_active(router.name, active_gateways)
         members = [member for member in there if member[0] in eligible[router.name]]
         held = _must_keep(router.name, members, active_gateways)
         kept[router.name] = tuple(each for at, each in enumerate(members) if at < router.count or each[0] in held)
@@ -213,6 +213,12 @@ def renumbered(members: Sequence[tuple[str, int]], order: Sequence[str]) -> tupl
     names = [gateway for gateway, _ in members]
     shared = min(len(names), len(order))
     return _with_priorities(members[:shared] if names[:shared] == list(order[:shared]) else (), order)
+
+
+def _already_active(router: str, active_gateways: Mapping[str, str | None] | None) -> tuple[tuple[str, int], ...]:
+    """Return the start of a new order: the gateway that already serves the router, as it does after a restore."""
+    active = (active_gateways or {}).get(router)
+    return ((active, TOP_PRIORITY),) if active else ()
 
 
 def _must_keep(

@@ -1,4 +1,4 @@
-"""Temporarily adds central hosts as an operator would: by editing every cluster file and restarting the agents.
+"""Temporarily adds central hosts as an operator would: with `ovenbird apply`, or by editing every cluster file.
 
 This is not a failure. It is recorded as a fault so that healing the lab also removes the role.
 """
@@ -13,7 +13,7 @@ from ovenbird.client.client import Client
 from ovenbird.model.cluster import Cluster, Database, Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.lab.faults.fault import Fault
-from ovenbird_lab.lab.members import MEMBERS_S, POLL_S, apply_cluster_file, await_members, online_members
+from ovenbird_lab.lab.members import MEMBERS_S, POLL_S, apply_cluster_file, apply_hosts, await_members, online_members
 
 
 @dataclass(kw_only=True)
@@ -29,14 +29,17 @@ class CentralRole(Fault):
         return f"central role for {', '.join(self.nodes)}"
 
     def available(self) -> str | None:
-        """Refuse if a node already has the role, or if any node is off."""
+        """Refuse if a node already has the role, or if a node that must take part is off."""
+        if self.lab.spec.is_active_backup:
+            return "it requires Raft databases"
         if have := [host.name for host in self._original_cluster.centrals if host.name in self.nodes]:
             return f"{', '.join(have)} already has the role"
-        off = [node.name for node in self.lab.nodes.values() if not node.is_up]
-        return f"{', '.join(off)} is off, and all hosts must get the same cluster file" if off else None
+        needed = self.nodes if self.lab.spec.declared else self.lab.nodes
+        off = [name for name in needed if not self.lab.node(name).is_up]
+        return f"{', '.join(off)} is off, and would not get the new configuration" if off else None
 
     def act(self) -> None:
-        """Configure the larger cluster on all nodes, and wait until the new members are online."""
+        """Configure the larger cluster, and wait until the new members are online."""
         hosts = tuple(
             replace(host, roles=host.roles | {Role.CENTRAL}) if host.name in self.nodes else host
             for host in self._original_cluster.hosts
@@ -50,10 +53,10 @@ class CentralRole(Fault):
         return bool(found) and all(set(self.nodes) <= each for each in found)
 
     def undo(self) -> None:
-        """Restore the original configuration and remove the extra members one at a time."""
+        """Restore the original configuration and wait until the extra members are removed."""
         self._configure(self._original_cluster)
         for host in self._original_cluster.hosts:
-            if host.name in self.nodes:
+            if host.name in self.nodes and not self.lab.spec.declared:
                 self._remove(host.address)
         own = [{host.name for host in self._original_cluster.centrals}] * len(Database)
         await_members(
@@ -65,11 +68,15 @@ class CentralRole(Fault):
         return self.lab.current.cluster()
 
     def _configure(self, cluster: Cluster) -> None:
-        """Write the cluster file on every running node and restart its agent (docs/reference/cluster-file.md).
+        """Declare the nodes' roles, or write the cluster file on every running node (docs/reference/cluster-file.md).
 
         The leader must be in every host's cluster file, so hosts that gain the role are updated last, and hosts that
         lose it first.
         """
+        if self.lab.spec.declared:
+            roles = {host.name: sorted(role.value for role in host.roles) for host in cluster.hosts}
+            apply_hosts(self.lab, {name: {"roles": roles[name]} for name in self.nodes})
+            return
         order = sorted(
             self.lab.nodes.values(), key=lambda node: node.name in self.nodes, reverse=cluster == self._original_cluster
         )

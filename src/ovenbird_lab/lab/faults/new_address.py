@@ -1,4 +1,4 @@
-"""Temporarily changes the address of a central node, following the steps in docs/reference/cluster-file.md."""
+"""Temporarily changes the address of a central node, as in docs/how-to/change-configuration.md."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import ClassVar
 
 from ovenbird.model.cluster import Database, Role
 from ovenbird_lab.lab.faults.fault import Fault
-from ovenbird_lab.lab.members import apply_cluster_file, await_members, online_members
+from ovenbird_lab.lab.members import apply_cluster_file, apply_hosts, await_members, online_members
 
 
 @dataclass(kw_only=True)
@@ -50,8 +50,12 @@ class NewAddress(Fault):
         self.lab.power_off(self.node)
         with self.lab.file.change() as state:
             state.moved = moved
-        apply_cluster_file(self.lab, self.lab.current.cluster(), self.lab.nodes.values())
-        self.lab.power_on(self.node)
+        if self.lab.spec.declared:
+            self.lab.power_on(self.node)
+            apply_hosts(self.lab, {self.node: {"address": self.lab.node(self.node).address}})
+        else:
+            apply_cluster_file(self.lab, self.lab.current.cluster(), self.lab.nodes.values())
+            self.lab.power_on(self.node)
         await_members(self.lab, f"{self.node} did not rejoin the databases", self._all_members_up)
 
     def _all_members_up(self) -> bool:

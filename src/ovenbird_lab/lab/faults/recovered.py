@@ -13,6 +13,7 @@ from typing import ClassVar
 from ovenbird.model.cluster import Database, Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.lab.faults.fault import Act
+from ovenbird_lab.lab.node import ovenbird_command
 
 COMMAND_S = 90.0
 SETTLED_S = 30.0
@@ -42,7 +43,7 @@ class Recover(Act):
     def act(self) -> None:
         """Run the command, and retry until the surviving members have detected the loss of quorum."""
         without = [word for name in self._offline_centrals for word in ("--without", name)]
-        command = ["ovenbird", "recover", *without, "-o", "json"]
+        command = [*ovenbird_command(), "db", "recover", *without, "-o", "json"]
         deadline_s = time.monotonic() + SETTLED_S
         while True:
             done = self.lab.node(self.node).run(command, timeout_s=COMMAND_S)

@@ -13,15 +13,17 @@ from pathlib import Path
 from typing import ClassVar
 
 from ovenbird.client.client import Client
+from ovenbird.model.cluster import Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird_lab.lab.faults.fault import Act
+from ovenbird_lab.lab.members import central_members, run_command
+from ovenbird_lab.lab.node import Node
 
-COMMAND_S = 120.0
 BEGIN_S = 60.0
 """How long the new databases may take to become writable."""
 AGAIN_S = 1.0
-_INSIDE = "/run/ovenbird/lab-backup.tar.gz"
+BACKUP_FILE = "/run/lab-backup.tar.gz"
 
 
 @dataclass(kw_only=True)
@@ -43,9 +45,9 @@ class Backup(Act):
     def act(self) -> None:
         """Create the backup and move it out of the node."""
         node = self.lab.node(self.node)
-        node.run(["ovenbird", "backup", "create", _INSIDE], timeout_s=COMMAND_S).checked(subject=self.node)
+        run_command(node, "backup", "create", BACKUP_FILE)
         self.copy.parent.mkdir(parents=True, exist_ok=True)
-        shutil.move(node.path(_INSIDE), self.copy)
+        shutil.move(node.path(BACKUP_FILE), self.copy)
 
     def took_effect(self) -> bool:
         """Return whether the backup file exists."""
@@ -59,7 +61,7 @@ class Backup(Act):
 
 @dataclass(kw_only=True)
 class Restore(Backup):
-    """Create new databases on a central node after total data loss, and restore the last backup."""
+    """Restore the last backup after all central nodes lost their disks (docs/troubleshooting/disaster-recovery.md)."""
 
     kind: ClassVar[str] = "restore"
     _restored: bool = False
@@ -69,23 +71,53 @@ class Restore(Backup):
         return f"restore of the last backup into new databases on {self.node}"
 
     def available(self) -> str | None:
-        """Refuse if there is no backup."""
-        return super().available() or (
-            None if self.copy.exists() else "there is no backup; inject the `backup` fault first"
-        )
+        """Refuse if there is no backup, or if a central node is off or still has its cluster."""
+        if not self.copy.exists():
+            return "there is no backup; inject the `backup` fault first"
+        if self.lab.spec.declared:
+            if off := [host.name for host in self.lab.spec.cluster().centrals if not self.lab.node(host.name).is_up]:
+                return f"{', '.join(off)} is off; run `ovenbird lab fault heal` first"
+            if members := [node.name for node in central_members(self.lab)]:
+                return f"{', '.join(members)} is still in the cluster; inject `disk-replaced` on it first"
+        return super().available()
 
     def act(self) -> None:
-        """Allow the node to bootstrap new databases, wait until they respond, and restore the backup."""
+        """Create new databases, restore the backup, and move the surviving nodes to a new cluster."""
+        self.create_cluster()
+        if self.lab.spec.declared:
+            survivors = [host for host in self.lab.spec.cluster().hosts if not host.is_central]
+            for host in sorted(survivors, key=lambda host: Role.GATEWAY not in host.roles):
+                self.move(host.name)
+        self._restored = True
+
+    def create_cluster(self) -> None:
+        """Create new databases on the central nodes, and restore the backup."""
         node = self.lab.node(self.node)
+        shutil.copyfile(self.copy, node.path(BACKUP_FILE))
+        if self.lab.spec.declared:
+            with self.lab.file.change() as state:
+                state.bootstrapped = False
+            self.lab.up()  # runs `init` and `join` on the central nodes
+            run_command(node, "backup", "restore", BACKUP_FILE, "--hosts")
+        else:
+            self._bootstrap(node)
+        run_command(node, "backup", "restore", BACKUP_FILE)
+
+    def move(self, name: str) -> None:
+        """Make a surviving node leave the lost cluster and join the new one. Its daemons keep running."""
+        node = self.lab.node(name)
+        if node.is_up:
+            run_command(node, "host", "reset")
+            self.lab.join(name)
+
+    def _bootstrap(self, node: Node) -> None:
+        """Allow a node with a cluster file to create new databases, and wait until they respond."""
         node.path(str(Layout().bootstrap_flag)).touch()
-        shutil.copyfile(self.copy, node.path(_INSIDE))
         deadline_s = time.monotonic() + BEGIN_S
         while not self._api_is_ready():
             if time.monotonic() > deadline_s:
                 raise OvenbirdError(f"{self.node} did not create new databases within {BEGIN_S:g} s", subject=self.node)
             time.sleep(AGAIN_S)
-        node.run(["ovenbird", "backup", "restore", _INSIDE], timeout_s=COMMAND_S).checked(subject=self.node)
-        self._restored = True
 
     def took_effect(self) -> bool:
         """Return whether the restore command succeeded."""

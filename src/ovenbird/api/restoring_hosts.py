@@ -1,0 +1,64 @@
+"""Declares the gateway and compute hosts of a backup in the new cluster that replaces the lost one.
+
+They survive the central hosts and keep forwarding. Once they are declared, the restore of the objects keeps their
+routers, attachments and tunnels in place, and each can join like a reinstalled host.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from starlette.requests import Request
+
+from ovenbird.api.calls import Call, Permission
+from ovenbird.api.objects import outcome_json
+from ovenbird.api.restoring import state_from_rows
+from ovenbird.api.schemas.objects import Outcome, RestoreHosts
+from ovenbird.controller.declared.sb_seed import has_network_objects
+from ovenbird.controller.service import ControllerService
+from ovenbird.model.cluster import Role
+from ovenbird.model.documents import Document
+from ovenbird.model.errors import Refused, Unavailable
+from ovenbird.model.objects import Host
+
+READY_S = 20.0
+CALL_S = 60.0
+
+
+def restore_hosts_calls(service: ControllerService) -> list[Call]:
+    """Return the endpoint."""
+    store = service.store
+
+    async def restore_hosts(request: Request, body: RestoreHosts) -> Any:
+        """Declare the hosts of a backup that are not central, in a cluster that has no networks yet."""
+        backup = await asyncio.to_thread(state_from_rows, dict(body.rows))
+        await store.ready(READY_S)
+        _require_new_cluster(service)
+        declared = store.inventory.of_kind("Host")
+        documents = [
+            Document("Host", name, host.spec)
+            for name, host in sorted(backup.inventory.of_kind("Host").items())
+            if name not in declared and isinstance(host.spec, Host) and Role.CENTRAL.value not in host.spec.roles
+        ]
+        outcome = await store.apply(documents, dry_run=body.dry_run, joining={each.name for each in documents})
+        return outcome_json(outcome)
+
+    path = "/v1/restore/hosts"
+    return [Call(path, restore_hosts, Permission.OPERATE, timeout_s=CALL_S, method="POST", response=Outcome)]
+
+
+def _require_new_cluster(service: ControllerService) -> None:
+    cluster, declared = service.cluster, service.store.inventory.of_kind("Host")
+    if not cluster.declared:
+        hint = "the hosts are in that file already; restore the backup without `--hosts`"
+        raise Refused("this cluster is configured by a cluster file", code="described_by_file", hint=hint)
+    if has_network_objects(service.store):
+        raise Refused(
+            f"cluster {cluster.name} already has networks, so it is too late to restore hosts; nothing was changed",
+            code="has_networks",
+            subject=cluster.name,
+            hint="add each host with `ovenbird host add`",
+        )
+    if declared.keys() != {host.name for host in cluster.hosts}:
+        raise Unavailable(f"the agent on {service.node} is restarting with the new hosts", hint="try again")
