@@ -15,10 +15,10 @@ from tests.daemons.test_older_database import schema_1_7
 from tests.waiting import eventually
 
 from ovenbird.api.history import History
-from ovenbird.api.hosts.leaving import _propose_host_deletion
 from ovenbird.api.restoring import restore
 from ovenbird.api.schemas.history import OneRevision, Rollback
 from ovenbird.controller.declared import batches, history
+from ovenbird.controller.declared.host_deletion import delete_host
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database
@@ -141,7 +141,7 @@ async def test_hosts_are_not_rolled_back_and_their_passwords_are_not_kept(servic
     await store.apply(gateway("first-secret"))
     await store.apply(documents(BLUE))
     assert (await store.apply(gateway("second-secret"))).rollback_to is None
-    await store.write(lambda: _propose_host_deletion(store.state, "h1"))
+    await store.write(lambda: delete_host(store.state, "h1", Transaction("remove h1")))
     before = declared(service)
 
     shown = [await History(service).changes(None, OneRevision(revision=revision)) for revision in (2, 4)]

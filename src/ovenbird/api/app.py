@@ -27,7 +27,7 @@ from ovenbird.api.free_addresses import FreeAddresses
 from ovenbird.api.history import history_calls
 from ovenbird.api.hosts.database_model import database_model_calls
 from ovenbird.api.hosts.encryption import encryption_routes
-from ovenbird.api.hosts.hosts import Hosts, host_routes
+from ovenbird.api.hosts.hosts import host_routes
 from ovenbird.api.hosts.join_endpoint import join_calls
 from ovenbird.api.hosts.logs import log_calls
 from ovenbird.api.hosts.maintenance import maintenance_routes
@@ -70,6 +70,8 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import UserError
 from ovenbird.model.objects import KINDS, Key
 from ovenbird.model.schema import json_schema
+from ovenbird.operations.guards import check_undrain, without_conflicts
+from ovenbird.operations.raft_members import RaftMembers
 from ovenbird.operations.workload_guards import TrackingWarnings, guarded, reported_interfaces, require_no_guest
 from ovenbird.plan.admission.hosts import HOST_KINDS, check_remote
 from ovenbird.plan.declared.change import Admission
@@ -91,20 +93,22 @@ class Api:
         self._addresses = FreeAddresses(service.store)
         self._reporter = monitors.reporter
         self._gateways = GatewayOperations(service)
-        self._hosts = Hosts(service, monitors.reporter.layout)
+        self._members = RaftMembers(service, monitors.reporter.layout)
 
     async def apply(self, request: Request, body: Apply) -> Any:
         """Create or update objects."""
         dry_run, force = body.dry_run, body.force
         documents = await asyncio.to_thread(parse_files, body.documents)
-        quorum_warnings = await self._hosts.check_roles(documents)
+        quorum_warnings = await self._members.check_roles(documents)
         interfaces = None if force else reported_interfaces(self._service)
         apply = partial(self._store.apply, documents, dry_run=dry_run, interfaces=interfaces)
         tracking = TrackingWarnings(self._service)
+
+        def checked(guard: Guard | None) -> Guard:
+            return tracking.after(_authorized(without_conflicts(self._service, guard)))
+
         outcome = await self._addresses.probing(
-            lambda probed: guarded(
-                self._service, lambda guard: apply(guard=tracking.after(_authorized(guard)), probed=probed), force=force
-            )
+            lambda probed: guarded(self._service, lambda guard: apply(guard=checked(guard), probed=probed), force=force)
         )
         warnings = (*outcome.warnings, *quorum_warnings, *tracking.found())
         return await asyncio.to_thread(outcome_json, replace(outcome, warnings=warnings))
@@ -205,6 +209,7 @@ class Api:
     async def undrain(self, request: Request, body: Undrain) -> Any:
         """Return a drained gateway to service."""
         refuse_paused(self._service)
+        await check_undrain(self._service, body.node)
         return (await self._gateways.undrain(body.node, dry_run=body.dry_run)).to_json()
 
     async def move(self, request: Request, body: Move) -> Any:

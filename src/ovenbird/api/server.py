@@ -15,6 +15,7 @@ import socket
 import ssl
 import sys
 from collections.abc import Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -82,10 +83,8 @@ async def serve_network(service: ControllerService, host: Host, layout: Layout, 
     if cluster.declared:
         join_endpoint = await asyncio.to_thread(importlib.import_module, "ovenbird.api.hosts.join_endpoint")
         await join_endpoint.declare_initial_config(service)
-        hosts = (await asyncio.to_thread(importlib.import_module, "ovenbird.api.hosts.hosts")).Hosts(service, layout)
-        app = join_endpoint.make_join_app(
-            service, lambda name, force: hosts.remove(name, dry_run=False, force=force), app.routes
-        )
+        hosts = await asyncio.to_thread(importlib.import_module, "ovenbird.api.hosts.hosts")
+        app = join_endpoint.make_join_app(service, partial(hosts.leave, service, layout), app.routes)
     await serve_tls(app, host.address, Path(cluster.tls))
 
 

@@ -9,8 +9,9 @@ from ovenbird.cli.fence import fence
 from ovenbird.cli.force import force_option
 from ovenbird.cli.groups import AliasGroup, check_global_options
 from ovenbird.cli.init import parse_roles
+from ovenbird.cli.operation import run_operation
 from ovenbird.cli.output import emit, output_option, say
-from ovenbird.cli.removal import remove_host, removed_text
+from ovenbird.cli.removal import removed_text
 from ovenbird.cli.replace import replace
 from ovenbird.cli.reset import reset
 from ovenbird.cli.servers import Servers
@@ -67,12 +68,15 @@ def remove(servers: Servers, name: str, dry_run: bool, force: bool, output: str)
     that host. The command is refused if a database would lose quorum. Without --force, it is also refused if the host
     has attachments, guests or gateway ports of other systems' routers, or had them when it went down.
 
+    The removal continues if the command is interrupted. A host that is down can be removed during a pause and during
+    any other operation.
+
     In a cluster that is configured by a cluster file, only the database members are removed. Use this for a host that
     is permanently lost or no longer central; NAME may then also be an address.
 
     To remove the stale member of a host that has rejoined, give the member's ID from `ovenbird db members` as NAME.
     """
-    answer = remove_host(servers.client(), name, dry_run=dry_run, force=force)
+    answer = run_operation(servers.client(), "/v1/hosts/remove", {"host": name, "dry_run": dry_run, "force": force})
     emit(answer, output, lambda: removed_text(answer))
     if answer.get("left") and not dry_run:
         say(

@@ -99,9 +99,11 @@ def run_operation(client: Client, path: str, body: Mapping[str, Any], *, until: 
     A response without an operation is the result itself: that of a dry run, of nothing to do, or of an older server.
     """
     response = client.post(path, {**body, "wait": False}, timeout_s=START_TIMEOUT_S)
-    if "operation" not in response:
-        return response
-    started = response["operation"]
+    return await_result(client, response["operation"], until=until) if "operation" in response else response
+
+
+def await_result(client: Client, started: Mapping[str, Any], *, until: Until | None = None) -> dict[str, Any]:
+    """Show the progress of an operation that a request has started or joined, and return its result."""
     say(f"operation {started['id']}: {started['title']} (it continues if this command is interrupted)")
     return dict(_succeeded(follow(client, started, until=until))["result"])
 

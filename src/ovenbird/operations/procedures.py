@@ -10,6 +10,8 @@ from ovenbird.model.operation import Kind
 from ovenbird.operations.database_worker import Worker
 from ovenbird.operations.maintenance import Maintenance
 from ovenbird.operations.procedure import Procedure
+from ovenbird.operations.removal import HostRemoval
+from ovenbird.operations.replacement import HostReplacement
 from ovenbird.operations.runner import Runner
 from ovenbird.operations.upgrade import HostUpgrade
 
@@ -17,6 +19,8 @@ PROCEDURES: dict[Kind, type[Procedure]] = {
     Kind.UPGRADE: HostUpgrade,
     Kind.RESTART: Maintenance,
     Kind.MOVE_LEADER: Maintenance,
+    Kind.REMOVE_HOST: HostRemoval,
+    Kind.REPLACE_HOST: HostReplacement,
 }
 
 

@@ -28,6 +28,7 @@ from ovenbird.api.hosts.limits import Limits, attribute_to
 from ovenbird.api.hosts.membership import answer_membership, check_original
 from ovenbird.api.hosts.witness import REGISTER_TIMEOUT_S, register_witness
 from ovenbird.api.monitor_token import client_address
+from ovenbird.api.schemas.hosts import Removed
 from ovenbird.api.schemas.joining import (
     AskMembership,
     Authority,
@@ -55,6 +56,7 @@ from ovenbird.model.lenient_json import to_json
 from ovenbird.model.membership import Installation
 from ovenbird.model.objects import Host, Key
 from ovenbird.operations.declared_hosts import declared_cluster, signing_ca
+from ovenbird.operations.joining import admit_join
 from ovenbird.pacemaker.shared import read_shared
 from ovenbird.pki.ca import CertificateAuthority, public_key_digest
 from ovenbird.pki.key_files import CA_KEY
@@ -117,7 +119,7 @@ def join_calls(service: ControllerService, remove: Callable[[str, bool], Awaitab
         call("/v1/join", endpoint.join, timeout_s=JOIN_S, method="POST", response=Joined),
         call("/v1/certificate", endpoint.certificate, timeout_s=JOIN_S, method="POST", response=Credentials),
         call(MEMBERSHIP_PATH, membership, timeout_s=JOIN_S, method="POST", response=Membership),
-        call("/v1/leave", leave, timeout_s=LEAVE_S, method="POST"),
+        call("/v1/leave", leave, timeout_s=LEAVE_S, method="POST", response=Removed),
     ]
 
 
@@ -220,7 +222,7 @@ class JoinEndpoint:
         if token.key and existing is not None:
             _check_repeat(name, existing, spec)
             return join_tokens.NOTHING
-        documents = [Document("Host", name, spec)]
+        documents = [Document("Host", name, admit_join(state, name, spec))]
         change = proposals.apply(state, self._service.cluster, documents, dry_run=False, joining={name})
         return join_tokens.use_to_join(state, token, key, change)
 

@@ -40,6 +40,8 @@ def conflicting(activity: Activity, host: str, operations: Iterable[Operation]) 
 def _blocks(running: Operation, activity: Activity, host: str) -> bool:
     if activity is Activity.REMOVE_DOWN_HOST:
         return False
+    if running.activity is Activity.REMOVE_DOWN_HOST and running.needs_operator:
+        return False  # a replacement whose old host is gone
     return not are_compatible(activity, running.activity) or (bool(host) and host == running.host)
 
 

@@ -1,0 +1,48 @@
+"""Deletes a Host object and every record that refers to the host.
+
+The rest follows automatically: the host's agent stops its daemons, the leaders remove its database members, and the
+active controller deletes its rows (`ovenbird.controller.reconcile.removed_hosts`).
+"""
+
+from __future__ import annotations
+
+import time
+
+from ovenbird.controller.declared import history, joins
+from ovenbird.controller.declared.event_log import ChangeSummary
+from ovenbird.controller.declared.join_tokens import TABLE as TOKEN_TABLE
+from ovenbird.controller.declared.records import CLUSTER_UUID, gateway_uuid, object_uuid
+from ovenbird.controller.declared.state import DeclaredState
+from ovenbird.controller.declared.unpacking import unpack_first
+from ovenbird.controller.declared.writer import Proposal
+from ovenbird.model.objects import Host, Key
+from ovenbird.model.removed_hosts import MARK, with_removed
+from ovenbird.ovsdb import Transaction
+from ovenbird.plan.declared.change import change_of
+from ovenbird.plan.declared.rows import row_uuid
+
+
+def delete_host(state: DeclaredState, name: str, txn: Transaction) -> Proposal[None]:
+    """Propose to delete a host in the caller's transaction."""
+    key = Key("Host", name)
+    host = state.inventory.spec(Host, name)
+    if host is None:
+        return Proposal(None, None)
+    if (first := unpack_first(state, None, key)) is not None:
+        return first
+    revision = state.revision + 1
+    txn.wait_exists("Cluster", uuid=CLUSTER_UUID, where=[("revision", "==", state.revision)])
+    txn.delete("Object", uuid=object_uuid(key))
+    txn.delete("Gateway", uuid=gateway_uuid(name))
+    txn.delete("Attachment", where=[("node", "==", name)])
+    txn.delete(TOKEN_TABLE, uuid=row_uuid(TOKEN_TABLE, name))
+    joins.forget(txn, state, name)
+    txn.update("Cluster", {"revision": revision}, uuid=CLUSTER_UUID)
+    txn.mutate("Cluster", "marks", "delete", (MARK,), uuid=CLUSTER_UUID)
+    removed = with_removed(state.marks, host.address, time.time())
+    txn.mutate("Cluster", "marks", "insert", {MARK: removed}, uuid=CLUSTER_UUID)
+    previous = history.of_revision(revision, [change_of(key, state.inventory.get(key), None)])
+    summary = ChangeSummary(
+        text=f"removed {name} from the cluster", subject=str(key), revision=revision, previous=previous
+    )
+    return Proposal(None, txn, lambda: state.inventory.get(key) is None, rows=4, summary=summary)

@@ -1,0 +1,42 @@
+"""Applies the conflict table to the commands that change hosts without a record: apply, join and undrain. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from ovenbird.model.objects import Cluster, Host, Spec
+from ovenbird.model.operation import Activity, Kind, Operation
+from ovenbird.plan.operations.conflicts import conflicting
+from ovenbird.plan.operations.removal import is_removing
+from ovenbird.plan.operations.succession import is_central, replacement_by
+
+DATABASE_SETTINGS = (
+    *("databases", "election_timer_ms", "tls", "unencrypted"),
+    *("address", "load_balancer", "witness", "accepted_risk"),
+)
+
+
+def changes_centrals(old: Spec, new: Spec) -> bool:
+    """Whether a change of an object affects the central hosts' roles or addresses, or the database settings."""
+    if isinstance(old, Host) and isinstance(new, Host):
+        return is_central(old) != is_central(new) or (is_central(old) and old.address != new.address)
+    return isinstance(old, Cluster) and any(getattr(old, name) != getattr(new, name) for name in DATABASE_SETTINGS)
+
+
+def join_conflict(name: str, before: Host | None, after: Host, operations: Sequence[Operation]) -> Operation | None:
+    """Return an operation that blocks a join. `before` is the Host object if the host joins again."""
+    if removal := next((each for each in operations if is_removing(each) and each.host == name), None):
+        return removal
+    if before is not None and is_central(before) == is_central(after):
+        return None  # another operation may be waiting for this host to return
+    awaiting = replacement_by(name, operations)
+    if awaiting is not None and is_removing(awaiting):
+        return awaiting  # a dead member and one that is still joining could cost the quorum
+    activity = Activity.CHANGE_CENTRALS if is_central(before) or is_central(after) else Activity.CHANGE_OTHER_HOST
+    return conflicting(activity, "", (each for each in operations if each is not awaiting))
+
+
+def undrain_conflict(name: str, operations: Iterable[Operation]) -> Operation | None:
+    """Return an operation that needs a gateway to stay drained."""
+    its = (each for each in operations if each.is_open and each.host == name)
+    return next((each for each in its if each.kind is Kind.UPGRADE or is_removing(each)), None)

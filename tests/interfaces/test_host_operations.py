@@ -1,0 +1,135 @@
+"""Removal, replacement, join and apply beside other operations: the real API and databases, without agents."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import pytest
+from tests.core.operations.test_host_removal import BGP
+from tests.interfaces.command import Done, ovenbird
+from tests.interfaces.joining import NewHost, Site, joinable, refusal
+
+from ovenbird.controller.service import ControllerService
+from ovenbird.model.operation import Activity, Kind, Operation
+from ovenbird.operations.records import Records
+from ovenbird.pki.token import read_token
+
+SETTINGS = {"zone": "east", "weight": 7, "bgp": BGP}
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    with joinable(tmp_path_factory.mktemp("operations")) as running:
+        yield running
+
+
+def cli(site: Site, *words: str) -> Done:
+    return ovenbird(*words, "-o", "json", server=site.tier.socket())
+
+
+def spec(site: Site, name: str, kind: str = "Host") -> dict[str, Any]:
+    return site.api.get(f"/v1/objects/{kind}/{name}")["spec"]
+
+
+def declare(site: Site, name: str, changes: dict[str, Any], kind: str = "Host") -> None:
+    document = {"kind": kind, "name": name, "spec": spec(site, name, kind) | changes}
+    site.api.post("/v1/apply", {"documents": [{"text": json.dumps(document)}], "force": True})
+
+
+def gateway(site: Site, *more_roles: str, address: str = "") -> NewHost:
+    """Join a gateway that has all the settings that `join` has no options for."""
+    host = site.new_host()
+    host.address = address or host.address
+    host.join(site.token(host.name), "gateway", *more_roles)
+    declare(site, host.name, SETTINGS)
+    return host
+
+
+def settings(site: Site, name: str) -> dict[str, Any]:
+    return {key: spec(site, name).get(key) for key in SETTINGS}
+
+
+@contextmanager
+def in_progress(site: Site, activity: Activity, host: str) -> Iterator[None]:
+    """Keep an operation open: an upgrade that waits for a reboot, in any row of the conflict table."""
+
+    async def start() -> str:
+        async with ControllerService(site.tier.cluster, "c9") as service:
+            request = Operation(kind=Kind.UPGRADE, activity=activity, host=host, executor="c1")
+            return (await Records(service).start(request)).id
+
+    id_ = asyncio.run(start())
+    site.api.get(f"/v1/operations/{id_}")
+    try:
+        yield
+    finally:
+        site.api.post(f"/v1/operations/{id_}/abort", {"force": True})
+
+
+def test_successor_of_a_dead_host_inherits_its_settings_even_after_a_typo_in_its_name(site: Site) -> None:
+    old, new = gateway(site, "central"), site.new_host()
+    declare(site, old.name, {"underlay_interface": "bond0"})
+    before = settings(site, old.name)
+    preview = cli(site, "host", "replace", old.name, new.name, "--dry-run", "--force").json
+    assert (preview["inherited"], preview["join"], site.roles(old.name) is None) == ([*SETTINGS], "", False)
+
+    typo = cli(site, "host", "replace", old.name, "typo", "--force").json
+    assert typo.keys() >= {"old", "new", "old_lives", "dry_run", "join", "removed"}
+    assert (typo["old_lives"], site.roles(old.name)) == (False, None)
+    assert [each.partition(":")[0] for each in typo["not_inherited"]] == ["underlay_interface"]
+    assert cli(site, "host", "replace", old.name, new.name).json["error"]["code"] == "busy"
+    assert cli(site, "operation", "abort", site.api.get("/v1/operations")["operations"][0]["id"]).status == 0
+    assert "typo" not in site.invited()
+
+    first, second = (cli(site, "host", "replace", old.name, new.name).json["join"].split() for _ in range(2))
+    assert second[3:] == ["--roles", "gateway,central"]
+    shown = json.dumps([site.api.get(path) for path in ("/v1/operations", "/v1/events", "/v1/status")])
+    assert not any(secret in shown for secret in ("s3cret", second[2], read_token(second[2]).secret))
+    assert refusal(new.join, read_token(first[2])) == "token_unknown"
+    new.join(read_token(second[2]))
+    assert settings(site, new.name) == before
+    assert cli(site, "operation", "abort", site.api.get("/v1/operations")["operations"][0]["id"]).status == 0
+    site.remove(new.name)
+
+
+def test_host_that_joins_again_keeps_its_settings_also_during_an_operation(site: Site) -> None:
+    host = gateway(site)
+    before = settings(site, host.name)
+    with in_progress(site, Activity.ROTATE_CA, "n1"):
+        host.join(site.token(host.name))
+    assert settings(site, host.name) == before
+
+
+def test_commands_without_a_record_respect_an_open_operation(site: Site) -> None:
+    running, other = gateway(site, address="127.0.0.1"), site.new_host()  # the source of this test's requests
+    token = site.token(other.name)
+    with in_progress(site, Activity.UPGRADE, "n1"):
+        assert refusal(other.join, token, "central") == "busy"
+        assert refusal(declare, site, running.name, {"roles": ["central", "gateway"]}) == "busy"
+        assert refusal(declare, site, "blue", {"election_timer_ms": 3000}, "Cluster") == "busy"
+        declare(site, running.name, {"weight": 2})
+        other.join(token, "compute")
+    running.report()
+    with in_progress(site, Activity.ROTATE_CA, "n1"):
+        assert refusal(site.post, "/v1/leave", {"force": True}, running.layout.keys) == "busy"
+        assert refusal(site.remove, running.name) == "busy"
+    site.api.post("/v1/gateways/drain", {"node": "g1", "force": True})
+    with in_progress(site, Activity.UPGRADE, "g1"):
+        assert refusal(site.api.post, "/v1/gateways/undrain", {"node": "g1"}) == "busy"
+    site.api.post("/v1/gateways/undrain", {"node": "g1"})
+
+
+def test_dead_host_is_removed_during_another_operation_and_a_pause(site: Site) -> None:
+    host = gateway(site)
+    with in_progress(site, Activity.CONVERT, "n1"):
+        site.api.post("/v1/pause", {"reason": "a test", "for_s": 60})
+        try:
+            done = cli(site, "host", "remove", host.name, "--force")
+        finally:
+            site.api.delete("/v1/pause")
+    left = {"host": host.name, "routers": [], "workloads": [], "dry_run": False}
+    assert (done.json, site.roles(host.name)) == ({"removed": [], "left": left, "dry_run": False}, None)

@@ -1,0 +1,251 @@
+"""Hosts are removed and replaced although commands and agents are killed halfway, in a real cluster."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from typing import Any
+
+import pytest
+from tests.lab.cluster.test_operations import kill_agent
+from tests.waiting import eventually_sync
+
+from ovenbird.client.client import Client
+from ovenbird.model.errors import OvenbirdError
+from ovenbird_lab.lab.joining import is_member
+from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.node import Node, start_agent
+from ovenbird_lab.lab.spec import parse
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
+GATEWAYS = ("c2", "c3", "c4")
+ROUTER = """
+{kind: ExternalNetwork, name: public, spec: {physnet: ext, cidr: 172.16.0.0/24, gateway: 172.16.0.254}}
+---
+{kind: Router, name: r1, spec: {external: {network: public, address: 172.16.0.1}}}
+"""
+
+
+class Site:
+    """c1, which is never removed, and three central gateways that take turns in leaving."""
+
+    def __init__(self, lab: Lab) -> None:
+        self.lab = lab
+        self.first = lab.node("c1")
+
+    def ask(self, path: str, body: Any = None, on: str = "c1") -> dict[str, Any]:
+        """Send a request, and repeat it while the agents restart."""
+        api = Client([self.lab.node(on).path("/run/ovenbird/api.sock")])
+
+        def once() -> dict[str, Any]:
+            try:
+                return api.get(path) if body is None else api.post(path, body)
+            except OvenbirdError as error:
+                raise AssertionError(error.to_json()) from None
+
+        return eventually_sync(once, within_s=60, every_s=0.3)
+
+    def run(self, *words: str, on: str = "c1") -> dict[str, Any]:
+        return json.loads(self.lab.node(on).run(["ovenbird", *words, "-o", "json"], timeout_s=120).stdout)
+
+    def refusal(self, *words: str) -> str:
+        return self.run(*words).get("error", {}).get("code", "")
+
+    def newest(self, on: str = "c1") -> dict[str, Any]:
+        return next(iter(self.ask("/v1/operations", on=on)["operations"]), {"id": ""})
+
+    def ended(self, id_: str, on: str = "c1") -> dict[str, Any]:
+        def now() -> Any:
+            found = self.ask(f"/v1/operations/{id_}", on=on)["operation"]
+            assert found["ended_s"], found
+            return found
+
+        return eventually_sync(now, within_s=120, every_s=0.3)
+
+    def hosts(self) -> dict[str, dict[str, Any]]:
+        return {one["name"]: one["spec"] for one in self.run("get", "hosts")["objects"]}
+
+    def members(self) -> list[list[str]]:
+        """Return the hosts of each database's members. A member of a removed host has no name."""
+        return [sorted(one["host"] for one in each["members"]) for each in self.ask("/v1/hosts")["databases"].values()]
+
+    def drained(self) -> list[str]:
+        return [one["name"] for one in self.ask("/v1/gateways")["gateways"] if one["drained"]]
+
+    def active(self) -> str:
+        return eventually_sync(lambda: self.ask("/v1/gateways")["routers"][0]["active"], within_s=60, every_s=0.3)
+
+    def declare(self, name: str, **changes: Any) -> dict[str, Any]:
+        document = {"kind": "Host", "name": name, "spec": self.ask(f"/v1/objects/Host/{name}")["spec"] | changes}
+        return json.loads(self.first.run(["ovenbird", "apply", "-f-", "-ojson"], stdin=json.dumps(document)).stdout)
+
+    def settle(self) -> list[str]:
+        """Wait until every host could be removed, and return the gateways."""
+
+        def gateways() -> list[str]:
+            found = self.ask("/v1/gateways")["gateways"]
+            assert all(one["good"] for one in found), found
+            assert not self.refusal("host", "remove", self.active(), "--dry-run")
+            assert self.members() == [["c1", *(one["name"] for one in found)]] * 3
+            return [one["name"] for one in found]
+
+        return eventually_sync(gateways, within_s=120, every_s=1)
+
+    def spare(self) -> Node:
+        """Return a machine that has left the cluster, after removing one if necessary."""
+        members = self.settle()
+        name = next((each for each in GATEWAYS if each not in members), "c4")
+        if name in members:
+            assert self.run("host", "remove", name)["left"]["host"] == name
+        eventually_sync(lambda: "agent" not in self.lab.node(name).pids(), within_s=60)
+        return self.lab.node(name)
+
+    def join(self, node: Node, command: str) -> None:
+        node.run([*command.split(), "--address", node.address], timeout_s=120).checked(subject=node.name)
+        start_agent(node)
+
+    @contextmanager
+    def started(self, *words: str, on: str = "c1") -> Iterator[tuple[str, subprocess.Popen[str]]]:
+        """Run a command in the background, yield its operation's ID, and kill the command."""
+        earlier = self.newest(on)["id"]
+        options = {"start_new_session": True, "stderr": subprocess.PIPE, "text": True}
+        with self.lab.node(on).popen(["ovenbird", *words], **options) as command:
+            try:
+                yield eventually_sync(lambda: (now := self.newest(on)["id"]) != earlier and now, within_s=30), command
+            finally:
+                os.killpg(command.pid, signal.SIGKILL)
+
+
+@contextmanager
+def suspended(*nodes: Node, daemon: str) -> Iterator[None]:
+    processes = [node.daemon(daemon) for node in nodes]
+    try:
+        for each in processes:
+            each.signal(signal.SIGSTOP)
+        yield
+    finally:
+        for each in processes:
+            each.signal(signal.SIGCONT)
+
+
+@pytest.fixture(scope="module")
+def site() -> Iterator[Site]:
+    name = f"members-{os.getpid()}"
+    nodes = [{"name": "c1", "roles": ["central"]}, *({"name": n, "roles": ["central", "gateway"]} for n in GATEWAYS)]
+    try:
+        made = Site(Lab.create(parse({"name": name, "nodes": nodes})))
+        made.ask("/v1/apply", {"documents": [{"text": ROUTER}]})
+        yield made
+    finally:
+        remove(name)
+
+
+def test_removal_ends_with_the_last_member_although_its_command_and_its_agent_are_killed(site: Site) -> None:
+    staying = ["c1", *site.settle()]
+    target = site.lab.node(site.active())
+    staying.remove(target.name)
+    with site.started("host", "remove", target.name) as (id_, _):
+        pass
+    eventually_sync(lambda: any("deleted" in step for step in site.newest()["steps"]), within_s=60)
+    kill_agent(site.first)
+    start_agent(site.first)
+    ended = site.ended(id_)
+    assert (ended["state"], site.members(), site.drained()) == ("done", [staying] * 3, []), ended
+    assert (ended["result"]["left"]["routers"], site.active() in staying) == (["r1"], True)
+    eventually_sync(lambda: not is_member(target), within_s=60)
+
+
+def test_replacement_waits_without_its_command_excludes_other_changes_and_passes_the_settings_on(site: Site) -> None:
+    new = site.spare()
+    old, other = site.settle()
+    assert "error" not in site.declare(old, zone="east", weight=7)
+    eventually_sync(lambda: "weight: 7" in site.first.path("/var/lib/ovenbird/cluster.yaml").read_text(), within_s=30)
+    site.settle()
+    with site.started("host", "replace", old, new.name) as (id_, command):
+        join = next(line for line in command.stderr if line.startswith("ovenbird join"))
+    eventually_sync(lambda: site.newest()["needs_operator"], within_s=30)
+    assert site.refusal("host", "remove", other) == site.refusal("db", "restart", other) == "busy"
+    assert site.declare(other, roles=["gateway"])["error"]["code"] == "busy"
+    kill_agent(site.first)
+    start_agent(site.first)
+    site.join(new, join)
+    ended = site.ended(id_)
+    assert (ended["state"], site.members()) == ("done", [sorted(["c1", other, new.name])] * 3), ended
+    assert {key: site.hosts()[new.name][key] for key in ("zone", "weight")} == {"zone": "east", "weight": 7}
+
+
+@pytest.mark.long
+def test_aborted_removal_undrains_its_host(site: Site) -> None:
+    gateways, target = site.settle(), site.active()
+    standbys = [site.lab.node(name) for name in gateways if name != target]
+    with suspended(*standbys, daemon="ovn-controller"), site.started("host", "remove", target) as (id_, _):
+        eventually_sync(lambda: site.drained() == [target], within_s=30)
+        assert site.refusal("gateway", "undrain", target) == "busy"
+        assert site.run("operation", "abort", id_)["operation"]["state"] == "aborted"
+    assert (site.drained(), site.settle()) == ([], gateways)
+
+
+@pytest.mark.long
+def test_upgrade_excludes_the_removal_of_a_host_whose_agent_alone_is_down(site: Site) -> None:
+    upgraded, other = site.settle()[:2]
+    assert "error" not in site.run("upgrade", "host", upgraded, "--again")
+    id_ = site.newest()["id"]
+    try:
+        assert site.refusal("host", "remove", other) == "busy"
+        kill_agent(site.lab.node(other))
+        eventually_sync(lambda: any(one["subject"] == other for one in site.run("status")["reasons"]), within_s=40)
+        assert site.refusal("host", "remove", other, "--force") == "busy"
+    finally:
+        start_agent(site.lab.node(other))
+        site.run("operation", "abort", id_)
+
+
+@pytest.mark.long
+def test_of_two_crossed_removals_one_completes_and_nothing_stays_drained(site: Site) -> None:
+    spare = site.spare()
+    pair = site.settle()
+    with ThreadPoolExecutor(2) as pool:
+        done = list(pool.map(lambda target, on: site.run("host", "remove", target, on=on), pair, reversed(pair)))
+    assert sorted(one.get("error", {}).get("code", "") for one in done) == ["", "busy"], done
+    assert (site.drained(), len(site.hosts())) == ([], 2)
+    site.lab.join(spare.name)
+
+
+@pytest.mark.long
+def test_another_host_finishes_a_removal_whose_agent_stays_down(site: Site) -> None:
+    site.lab.join(site.spare().name)
+    gateways, target = site.settle(), site.active()
+    executor, _ = others = [site.lab.node(name) for name in gateways if name != target]
+    with suspended(*others, daemon="ovn-controller"), site.started("host", "remove", target, on=executor.name) as run:
+        kill_agent(executor)
+    try:
+        ended = site.ended(run[0])
+    finally:
+        start_agent(executor)
+    assert (ended["state"], ended["executor"] in (executor.name, target)) == ("done", False), ended
+
+
+@pytest.mark.long
+def test_dead_host_is_replaced_during_a_pause_and_the_wait_for_its_successor_blocks_nothing(site: Site) -> None:
+    new = site.spare()
+    old, other = site.settle()
+    site.declare(old, weight=9)
+    site.settle()
+    site.ask("/v1/pause", {"reason": "a test", "for_s": 600})
+    site.lab.power_off(old)
+    join = eventually_sync(lambda: site.run("host", "replace", old, new.name).get("join"), within_s=60, every_s=1)
+    id_ = site.newest()["id"]
+    assert site.members() == [["c1", other]] * 3
+    eventually_sync(lambda: not site.refusal("resume"), within_s=30)
+    eventually_sync(lambda: not site.refusal("db", "move-leader", other), within_s=30, every_s=1)
+    kill_agent(site.first)
+    start_agent(site.first)
+    site.join(new, join)
+    assert (site.ended(id_)["state"], site.hosts()[new.name]["weight"]) == ("done", 9)
+    about_old = [one["kind"] for one in site.run("events")["events"] if one["subject"] == old]
+    assert about_old.count("host.back") < about_old.count("host.lost") or "host.lost" not in about_old, about_old
