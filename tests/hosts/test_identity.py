@@ -24,7 +24,8 @@ FLOATING_IP = "172.16.0.101"
 """Of vm1, which runs on h1."""
 CA_KEY = "/etc/ovenbird/tls/ca-key.pem"
 UPLINK = ("--uplink", "ext=eth1")
-SLOW_S = 120
+SLOW_S = 150
+WAIT_S = 50
 
 
 @dataclass(frozen=True)
@@ -36,6 +37,8 @@ class Site:
     h3: Machine
     h4: Machine
     wires: Wires
+    installed: Path
+    """A disk with only the package installed."""
 
     def join(self, machine: Machine, *options: str) -> None:
         machine.do("ovenbird", "join", self.token(machine.name), *options, timeout_s=SLOW_S)
@@ -49,7 +52,7 @@ class Site:
         def succeeds() -> bool:
             return bool(self.h1.do("ovenbird", *words, timeout_s=SLOW_S)) or True
 
-        eventually_sync(succeeds, within_s=SLOW_S, every_s=2)
+        eventually_sync(succeeds, within_s=WAIT_S, every_s=2)
 
     def rules(self) -> set[str]:
         return {each["rule"] for each in result(self.h1, "status").get("reasons", [{"rule": "no status"}])}
@@ -63,7 +66,7 @@ class Site:
             assert sorted(status["installations"]) == list(names)
             return dict(status["installations"])
 
-        return eventually_sync(installations, within_s=SLOW_S, every_s=3)
+        return eventually_sync(installations, within_s=WAIT_S, every_s=3)
 
     def subjects(self, kind: str) -> list[str]:
         events = result(self.h1, "events", "--last", "1000").get("events", [])
@@ -84,7 +87,7 @@ def boot(*machines: Machine) -> None:
 def await_left(machines: Sequence[Machine]) -> None:
     """Wait until the machines have left, and check that they serve nothing and have archived their databases."""
     for machine in machines:
-        eventually_sync(machine.path("/var/lib/ovenbird/cluster.left").exists, within_s=SLOW_S, every_s=1)
+        eventually_sync(machine.path("/var/lib/ovenbird/cluster.left").exists, within_s=WAIT_S, every_s=1)
         assert not machine.path(CA_KEY).exists()
         assert not machine.path("/var/lib/ovenbird/ovenbird.db").exists()
         assert not machine.run("pgrep", "^ovn-").ok
@@ -95,14 +98,14 @@ def await_left(machines: Sequence[Machine]) -> None:
 def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Site]:
     root = root_with("bookworm", *required_packages())
     machines = [Machine(f"h{n}", n, root, disks / f"identity-h{n}", wires) for n in (1, 2, 3, 4)]
-    made = Site(machines[0], machines[1], machines[2], machines[3], wires)
+    made = Site(machines[0], machines[1], machines[2], machines[3], wires, disks / "identity-installed")
     try:
         made.h1.place(PACKAGE).write_bytes(packages("bookworm").read_bytes())
         boot(made.h1)
         made.h1.do("apt-get", "install", "--yes", "--no-install-recommends", PACKAGE, timeout_s=1200)
-        installed = made.h1.snapshot(disks / "identity-installed")
+        made.h1.snapshot(made.installed)
         for machine in (made.h2, made.h3):
-            machine.replace_disk(installed)
+            machine.replace_disk(made.installed)
         boot(made.h2, made.h3)
         made.h1.do("ovenbird", "init", *UPLINK, timeout_s=SLOW_S)
         for machine in (made.h2, made.h3):
@@ -114,7 +117,9 @@ def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Site]:
     finally:
         for machine in machines:
             if not machine.is_off:
-                print(machine.name, machine.run("journalctl", "-u", "ovenbird", "-n", "40", "-o", "cat").stdout)  # noqa: T201
+                lines = machine.run("journalctl", "-u", "ovenbird", "-o", "cat").stdout.splitlines()
+                print(*[line for line in lines if '"level": "info"' not in line][-40:], sep="\n")  # noqa: T201 - on failure
+        for machine in machines:
             machine.remove()
 
 
@@ -144,6 +149,10 @@ def test_clone_neither_joins_as_the_original_nor_removes_it(site: Site, tmp_path
 
 
 def test_removed_and_reverted_hosts_join_again_after_a_ca_rotation(site: Site, tmp_path: Path) -> None:
+    if site.h4.is_off:  # the previous test did not run
+        site.h4.replace_disk(site.installed)
+        boot(site.h4)
+        site.join(site.h4, "--roles", "compute")
     before, removed, reverted = site.await_healthy("h1", "h2", "h3", "h4"), site.h4, site.h3
     snapshot = reverted.snapshot(tmp_path / "h3")
     removed.pull_the_plug()
@@ -153,7 +162,7 @@ def test_removed_and_reverted_hosts_join_again_after_a_ca_rotation(site: Site, t
     reverted.replace_disk(snapshot)
     boot(removed, reverted)
     await_left([removed])
-    eventually_sync(lambda: "host.certificate_rejected" in site.rules(), within_s=SLOW_S, every_s=3)
+    eventually_sync(lambda: "host.certificate_rejected" in site.rules(), within_s=WAIT_S, every_s=3)
     assert reverted.path(CA_KEY).exists(), "a rejected certificate does not mean that the host was removed"
     assert "ovenbird host reset" in result(reverted, "join", site.token("h3"))["error"]["hint"]
     assert result(reverted, "host", "reset")["condition"] == "other_ca"
@@ -175,13 +184,13 @@ def test_replaced_hosts_that_return_together_stop(site: Site, tmp_path: Path) ->
     site.change("db", "recover", "--without", "h2", "--without", "h3")
     site.change("host", "replace", "h2", "h5", "--force")
     site.change("host", "replace", "h3", "h6", "--force")
-    eventually_sync(lambda: pings(site), within_s=SLOW_S, every_s=1)
+    eventually_sync(lambda: pings(site), within_s=WAIT_S, every_s=1)
 
     def is_shut_out() -> bool:
         rules = site.h1.do("nft", "list", "table", "inet", "ovenbird_central").splitlines()
         return any("tcp reset" in rule and all(each.address in rule for each in lost) for rule in rules)
 
-    eventually_sync(is_shut_out, within_s=SLOW_S, every_s=1)
+    eventually_sync(is_shut_out, within_s=WAIT_S, every_s=1)
     assert result(site.h1, "status")["cluster_uuid"] == uuid
     ping = site.wires.start_outside(tmp_path / "ping", "ping", "-q", "-i", "0.2", "-w", "600", FLOATING_IP)
     try:
@@ -202,7 +211,7 @@ def test_replaced_hosts_that_return_together_stop(site: Site, tmp_path: Path) ->
     for machine, snapshot in zip(lost, snapshots, strict=True):
         machine.replace_disk(snapshot)
     boot(*lost)
-    eventually_sync(lambda: "host.second_cluster" in site.rules(), within_s=SLOW_S, every_s=3)
+    eventually_sync(lambda: "host.second_cluster" in site.rules(), within_s=WAIT_S, every_s=3)
     assert all(machine.path(CA_KEY).exists() for machine in lost), "silence does not mean that they were removed"
     site.h1.do("nft", "delete", "table", "inet", "no_answers")
     await_left(lost)

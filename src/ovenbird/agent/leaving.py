@@ -11,7 +11,7 @@ from pathlib import Path
 from ovenbird.agent.identity import has_address
 from ovenbird.central.port_filter import open_ports
 from ovenbird.central.retiring import abandon_databases, own_members, retirement_tasks
-from ovenbird.host.chassis.withdrawal import withdraw
+from ovenbird.host.chassis.withdrawal import revert_pending_moves, withdraw
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.layout import Layout
 from ovenbird.model.membership import Answer
@@ -52,6 +52,7 @@ async def leave(cluster: Cluster, host: Host, layout: Layout, *, deletes_rows: b
         write_public(layout.leaving_flag, "")
     if delete_ca_key(layout.keys):  # first: the rest may take long
         _log.warning(CA_KEY_DELETED)
+    await revert_pending_moves(layout)
     await stop_forwarding(cluster, layout, deletes_chassis=deletes_rows)
     if deletes_rows:
         await _delete_host_report(cluster, host)

@@ -20,6 +20,7 @@ from ovenbird.agent.lock import agent_lock, is_agent_running
 from ovenbird.central.port_filter import open_ports
 from ovenbird.central.retiring import abandon_databases, database_files
 from ovenbird.host.chassis.underlay import read_underlay
+from ovenbird.host.chassis.withdrawal import revert_pending_moves
 from ovenbird.install import service
 from ovenbird.install.bootstrap import known_cluster
 from ovenbird.model.cluster import Cluster, Host
@@ -153,6 +154,7 @@ async def _carry_out(outcome: Outcome, layout: Layout) -> None:
     host = machine.host if machine else Host(name="", address="127.0.0.1", roles=frozenset())
     if outcome.plan.deletes_ca_key:
         delete_ca_key(layout.keys)
+    await revert_pending_moves(layout)
     if outcome.plan.stops_forwarding:
         await stop_forwarding(cluster, layout)
     await abandon_databases(cluster, host, layout)

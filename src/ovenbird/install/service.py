@@ -12,6 +12,7 @@ from ovenbird.model.errors import Down, Problem, Timeout
 from ovenbird.model.facts import CONNECTED, MEMBER, HostFacts, State, read_facts
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
+from ovenbird.pki.renewal import inspect_certificate
 from ovenbird.plan.host.evidence import MOVE
 from ovenbird.process.abandoned_moves import all_abandoned_moves
 from ovenbird.process.keys import tls_of
@@ -59,7 +60,8 @@ async def await_up(cluster: Cluster, host: Host, *, timeout_s: float) -> None:
             try:
                 await client.wait_connected(timeout_s=_CONNECT_S)
                 rows = (await client.transact(txn, timeout_s=5)).rows(0)
-                why = not_ready_reason(host, read_facts(rows[0]["facts"])) if rows else "its agent has not reported"
+                facts = read_facts(rows[0]["facts"] if rows else "")
+                why = not_ready_reason(host, facts) if _is_own(facts, cluster) else "its agent has not reported"
                 if not why:
                     _raise_if_given_up(host)
                     return
@@ -68,6 +70,11 @@ async def await_up(cluster: Cluster, host: Host, *, timeout_s: float) -> None:
             await asyncio.sleep(_POLL_S)
     hint = f"the agent keeps trying; `journalctl -u {UNIT}` on {host.name} shows what it is waiting for"
     raise Timeout(f"{host.name} is not up after {timeout_s:g} s: {why}", subject=host.name, hint=hint)
+
+
+def _is_own(facts: HostFacts, cluster: Cluster) -> bool:
+    """Whether a report is from this installation. The last report of a previous one stays until it is overwritten."""
+    return facts.certificate is not None and facts.certificate.serial == inspect_certificate(Path(cluster.tls)).serial
 
 
 def _raise_if_given_up(host: Host) -> None:

@@ -5,7 +5,9 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import replace
 
+from ovenbird.host.chassis.address_move import AddressMove
 from ovenbird.host.chassis.daemons import ovn_controller
+from ovenbird.host.chassis.rollback import moves_dir
 from ovenbird.host.chassis.southbound import copy_spec, relay_spec
 from ovenbird.host.chassis.startup_gate import KEY as FLOW_RESTORE_WAIT
 from ovenbird.model.cluster import Cluster
@@ -38,3 +40,14 @@ async def withdraw(cluster: Cluster, layout: Layout, *, deletes_chassis: bool) -
             ports = await run(*vsctl, "--bare", "--columns=name", "find", "Port", f'external_ids:{key}!=""')
             commands += (word for port in ports.split() for word in ("--", "--if-exists", "del-port", port))
         await run(*vsctl, *commands)
+
+
+async def revert_pending_moves(layout: Layout) -> None:
+    """Undo the address moves that a stopped agent has not confirmed.
+
+    Otherwise their watchdogs would record a failure up to a minute later, which the next agent would not retry.
+    """
+    for folder in sorted(moves_dir(layout).glob("*")):
+        move = AddressMove(folder.name, layout, in_userspace=False)  # the rollback script exists already
+        if move.is_pending:
+            await move.revert()

@@ -92,7 +92,7 @@ class Condition(Enum):
     COPY = "copy"
     """It lacks the host's address, or shares its installation with another running machine."""
     OTHER_CA = "other_ca"
-    """It was reverted to before a CA rotation, or its cluster was lost and created anew."""
+    """It was reverted to before a CA rotation, or its cluster was lost and has been recreated."""
     MEMBER = "member"
     UNKNOWN = "unknown"
 
