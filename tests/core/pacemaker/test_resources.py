@@ -37,10 +37,23 @@ def test_other_resources_are_never_modified():
     cib = merged(OTHERS, TWO, alone=False)
     assert ids(cib) - ids(OTHERS) == {
         "ovenbird-databases-clone", "ovenbird-address", "ovenbird-address-with-active", "ovenbird-address-after-active",
+        "ovenbird-databases-on-central-hosts",
     }  # fmt: skip
     assert value(cib, "no-quorum-policy") is None
     assert ids(without_our_resources(cib)) == ids(OTHERS)
     assert without_our_resources(OTHERS) == OTHERS
+
+
+def test_databases_run_only_on_nodes_that_have_joined_and_an_outdated_host_bans_none():
+    def allowed(cib: str) -> set[str | None]:
+        return {each.get("value") for each in fromstring(cib).findall(".//rule[@score='-INFINITY']/*[@operation='ne']")}
+
+    first = min(TWO.hosts)
+    alone = replace(TWO, hosts={first: TWO.hosts[first]})
+    before = merged(OTHERS, alone, alone=False)
+    after = merged(before, TWO, alone=False)
+    assert (allowed(before), allowed(after)) == ({first}, set(TWO.hosts))
+    assert merged(after, alone, alone=False) == after
 
 
 def test_added_settings_are_kept_and_changed_ones_are_restored():

@@ -96,6 +96,6 @@ def _same(one: Element, other: Element) -> bool:
         return False
     keys = {"nvpair": ("name",), "op": ("name", "interval"), "primitive": ("id",), "clone": ("id",)}
     keys["cluster_property_set"] = ("id",)
-    if one.tag.startswith("rsc_"):
+    if one.tag.startswith("rsc_") or one.tag == "expression":
         return one.get("id") == other.get("id")
     return all(one.get(key) == other.get(key) for key in keys.get(one.tag, ()))

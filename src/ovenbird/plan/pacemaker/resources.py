@@ -27,6 +27,7 @@ CLONE = "ovenbird-databases-clone"
 ADDRESS = "ovenbird-address"
 WITH_ACTIVE = "ovenbird-address-with-active"
 AFTER_ACTIVE = "ovenbird-address-after-active"
+ON_CENTRALS = "ovenbird-databases-on-central-hosts"
 
 DATABASE_OPERATIONS = (
     Operation("start", 120),
@@ -62,7 +63,8 @@ def merged(cib: str, site: Site, *, agent: str = AGENT, alone: bool) -> str:
         resources, constraints = (section_of(configuration, name) for name in ("resources", "constraints"))
         wanted = [_databases(agent), *([_address(site)] if site.address else [])]
         _reconcile_section(resources, wanted)
-        _reconcile_section(constraints, list(_address_constraints()) if site.address else [])
+        placed = [] if alone else [_only_on_central_hosts(site)]
+        _reconcile_section(constraints, [*placed, *(_address_constraints() if site.address else ())])
         if alone:
             _set_properties(section_of(configuration, "crm_config"))
             fences.reconcile_fencing(configuration, site)
@@ -116,8 +118,22 @@ def _address_constraints() -> Iterator[Element]:
     yield Element("rsc_order", {"id": AFTER_ACTIVE, **then})
 
 
+def _only_on_central_hosts(site: Site) -> Element:
+    """Return the constraint that keeps the databases off the other nodes of an externally managed Pacemaker.
+
+    On a node that has not joined yet, their start would hang and block the promotion that its `join` needs. Merging
+    only adds hosts, so a host with an outdated configuration cannot ban the active one.
+    """
+    constraint = Element("rsc_location", {"id": ON_CENTRALS, "rsc": CLONE})
+    rule = SubElement(constraint, "rule", {"id": f"{ON_CENTRALS}-rule", "score": "-INFINITY", "boolean-op": "and"})
+    for host in sorted(site.hosts):
+        other = {"attribute": "#uname", "operation": "ne", "value": host, "type": "string"}
+        SubElement(rule, "expression", {"id": f"{ON_CENTRALS}-not-{host}", **other})
+    return constraint
+
+
 def _is_ours(element: Element) -> bool:
-    return element.get("id") in {CLONE, ADDRESS, WITH_ACTIVE, AFTER_ACTIVE}
+    return element.get("id") in {CLONE, ADDRESS, WITH_ACTIVE, AFTER_ACTIVE, ON_CENTRALS}
 
 
 def _reconcile_section(section: Element, wanted: list[Element]) -> None:
