@@ -320,9 +320,15 @@ def test_last_central_host_recovers_and_the_abandoned_host_leaves_automatically(
 
     assert eventually_sync(recovered, within_s=60, every_s=0.5) == ["nb", "sb", "ovenbird"]
     assert members(bare) == on_all("c1")
-    bare.power_on("c2")  # with its old disk
     eventually_sync(lambda: ovenbird(first, "host", "remove", "c2").ok, within_s=60, every_s=0.5)
-    start_agent(second)  # immediately: its members can reach the others only until its address is blocked after 10 s
+    port_filter = ["nft", "list", "table", "inet", "ovenbird_central"]
+
+    def is_shut_out() -> bool:
+        return any(second.address in rule and "reset" in rule for rule in first.run(port_filter).stdout.splitlines())
+
+    eventually_sync(is_shut_out, within_s=60, every_s=0.5)
+    bare.power_on("c2")  # with its old disk
+    start_agent(second)
 
     def hosts() -> list[str]:
         done = ovenbird(first, "get", "hosts", "-o", "json")
@@ -331,6 +337,15 @@ def test_last_central_host_recovers_and_the_abandoned_host_leaves_automatically(
     eventually_sync(lambda: hosts() == ["c1", "g1"], within_s=60, every_s=0.5)
     eventually_sync(lambda: second.path("/var/lib/ovenbird/cluster.left").exists(), within_s=60, every_s=0.5)
     assert members(bare) == on_all("c1")
+    assert not second.path("/etc/ovenbird/tls/ca-key.pem").exists()
+    assert not second.pids().keys() & {"ovn-controller", "ovn-northd", "ovnnb_db"}
+
+    def returned() -> list[str]:
+        return [one["subject"] for one in asked(first, "events")["events"] if one["kind"] == "host.returned"]
+
+    assert eventually_sync(returned, within_s=20, every_s=0.5) == ["c2"]
+    assert json.loads(ovenbird(first, "host", "reset", "--force", "-o", "json").stdout)["error"]["code"] == "is_member"
+    assert "/etc/ovenbird/tls" in asked(second, "host", "reset")["files"]
     enter(second, "join", token(bare, "c2"))
     eventually_sync(lambda: members(bare) == on_all("c1", "c2"), within_s=60, every_s=0.5)
     eventually_sync(lambda: is_healthy(bare, 3), within_s=90, every_s=0.5)
