@@ -344,7 +344,7 @@ def test_last_central_host_recovers_and_the_abandoned_host_leaves_automatically(
         return [one["subject"] for one in asked(first, "events")["events"] if one["kind"] == "host.returned"]
 
     assert eventually_sync(returned, within_s=20, every_s=0.5) == ["c2"]
-    assert json.loads(ovenbird(first, "host", "reset", "--force", "-o", "json").stdout)["error"]["code"] == "is_member"
+    assert json.loads(ovenbird(first, "host", "reset", "-o", "json").stdout)["error"]["code"] == "is_member"
     assert "/etc/ovenbird/tls" in asked(second, "host", "reset")["files"]
     enter(second, "join", token(bare, "c2"))
     eventually_sync(lambda: members(bare) == on_all("c1", "c2"), within_s=60, every_s=0.5)

@@ -78,14 +78,19 @@ def is_signed(removal: Removal, trusted: str) -> bool:
 
 
 async def ask_membership(
-    addresses: Iterable[str], keys: Path, cluster_uuid: str, *, timeout_s: float = ANSWER_TIMEOUT_S
+    addresses: Iterable[str],
+    keys: Path,
+    cluster_uuid: str,
+    *,
+    is_leaving: bool = False,
+    timeout_s: float = ANSWER_TIMEOUT_S,
 ) -> Answer:
     """Ask these central hosts at the same time, and return what this host may believe. Never raises."""
     trusted_file, certificate_file, _ = (keys / name for name in KEY_FILES)
     try:
         trusted, certificate = trusted_file.read_text("ascii"), certificate_file.read_text("ascii")
         own, context = installation_of(certificate), ssl.create_default_context(cadata=trusted)
-        body = json.dumps({**asdict(own), "boot_id": BOOT_ID.read_text("ascii").strip()})
+        body = json.dumps({**asdict(own), "boot_id": BOOT_ID.read_text("ascii").strip(), "is_leaving": is_leaving})
         tasks = [asyncio.create_task(_ask(each, body, context, trusted, timeout_s)) for each in set(addresses)]
         answer = await _first_conclusive(own, cluster_uuid, tasks)
         # `join` may have replaced the certificate meanwhile, and the answer is about the former one.

@@ -53,7 +53,6 @@ from ovenbird.model.documents import Document
 from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.explain import explain
 from ovenbird.model.lenient_json import to_json
-from ovenbird.model.membership import Installation
 from ovenbird.model.objects import Host, Key
 from ovenbird.operations.declared_hosts import declared_cluster, signing_ca
 from ovenbird.operations.joining import admit_join
@@ -100,8 +99,7 @@ def join_calls(service: ControllerService, remove: Callable[[str, bool], Awaitab
 
     async def membership(request: Request, body: AskMembership) -> Any:
         """Say whether an installation is a member. It needs no certificate, because its CA may have been replaced."""
-        asker = Installation(host=body.host, id=body.id, begins_s=body.begins_s, address=body.address, key=body.key)
-        return to_json(answer_membership(service, asker, body.boot_id, client_address(request)))
+        return to_json(answer_membership(service, body, client_address(request)))
 
     async def witness(request: Request, body: RegisterWitness) -> Any:
         """Register a witness."""

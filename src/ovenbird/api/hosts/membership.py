@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 
+from ovenbird.api.schemas.joining import AskMembership
 from ovenbird.controller.declared import joins
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.service import ControllerService
@@ -18,21 +19,22 @@ RUNNING_S = 8.0
 """A little more than one heartbeat interval, so that a host's own previous boot rarely counts as running."""
 
 
-def answer_membership(service: ControllerService, asker: Installation, boot_id: str, address: str) -> Answer:
+def answer_membership(service: ControllerService, body: AskMembership, address: str) -> Answer:
     """Return the standing of an installation that asks from `address`, and log the return of a removed one."""
     state = service.store.state
+    asker = Installation(host=body.host, id=body.id, begins_s=body.begins_s, address=body.address, key=body.key)
     token, removal = state.join_tokens.get(asker.host), joins.removal_of(state, asker)
     records = Records(
         is_current=service.store.synced,
         is_declared=state.inventory.spec(Host, asker.host) is not None,
         has_ended=joins.has_ended(state, asker),
         is_rejoining=token is not None and bool(token.key) and token.key == asker.key,
-        runs_elsewhere=_runs_elsewhere(state, asker.host, boot_id),
+        runs_elsewhere=_runs_elsewhere(state, asker.host, body.boot_id),
     )
     standing = standing_in(records)
     if standing is not Standing.REMOVED:
         removal = None
-    if removal is not None:
+    if removal is not None and not body.is_leaving:
         service.installations.log_return(removal, address)
     members = _members(state) if records.is_current and standing in (Standing.REMOVED, Standing.UNDECLARED) else None
     return Answer(standing=standing, cluster_uuid=state.cluster_uuid, removal=removal, members=members)

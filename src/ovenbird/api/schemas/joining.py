@@ -65,6 +65,8 @@ class AskMembership(HostBody):
     key: str = ""
     """SHA-256 of its public key."""
     boot_id: str = ""
+    is_leaving: bool = False
+    """Whether it already knows of its removal, so that the request is not logged as a return."""
 
 
 class RegisterWitness(HostBody):
