@@ -1,4 +1,6 @@
-"""Fuzzes the API with valid and nearly valid requests from its OpenAPI document. None may cause a server error.
+"""Fuzzes the API with valid and nearly valid requests from its OpenAPI document.
+
+None may cause a server error or a response that differs from its schema.
 
 `OVENBIRD_FUZZ=200` sends more requests.
 """
@@ -16,6 +18,7 @@ import schemathesis
 from hypothesis import HealthCheck, given, seed, settings
 from requests import Request
 from schemathesis import GenerationMode
+from tests.api_contract import Contract
 from tests.interfaces.central import Central
 
 from ovenbird.client.client import Client
@@ -52,7 +55,13 @@ def send(path: Path, case: Any) -> tuple[int, dict[str, Any]]:
 
 def test_no_request_makes_the_api_fail(tier: Central) -> None:
     description = Client([tier.socket()]).get("/v1/openapi.json")
-    schema = json_schema()
+    # The socket does not serve the join endpoints; test_requests.py and test_host_access.py send them bad requests.
+    description["paths"] = {
+        path: methods
+        for path, methods in description["paths"].items()
+        if all(each["x-right"] != "none" for each in methods.values())
+    }
+    schema, contract = json_schema(), Contract()
     body = {"required": True, "content": {"application/json": {"schema": schema}}}
     description["paths"][DECLARED] = {"post": {"requestBody": body, "responses": {"200": {"description": "done"}}}}
     loaded = schemathesis.openapi.from_dict(description)
@@ -68,6 +77,9 @@ def test_no_request_makes_the_api_fail(tier: Central) -> None:
                 status, response = send(tier.socket(), case)
                 if status >= 500 and "ok" not in response:  # a failed health check returns 503 with "ok"
                     failures.append((case.method, case.formatted_path, case.body, status, response))
+                if response and case.path != DECLARED:
+                    contract.check(case.method, case.path, status, response)
 
             ask()
     assert not failures
+    assert not contract.mismatches

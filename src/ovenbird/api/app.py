@@ -54,8 +54,8 @@ from ovenbird.api.schemas.objects import (
     ObjectFilter,
     Objects,
     Outcome,
-    Progress,
     Restore,
+    RevisionProgress,
     Wait,
 )
 from ovenbird.api.schemas.status import Status
@@ -247,7 +247,7 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
         post("/v1/delete", api.delete, response=Outcome),
         get("/v1/objects", api.objects, response=Objects),
         get(one, api.one_object, response=ObjectDetails),
-        Call("/v1/wait", api.wait, Permission.READ, timeout_s=None, method="POST", response=Progress),
+        Call("/v1/wait", api.wait, Permission.READ, timeout_s=None, method="POST", response=RevisionProgress),
         Call("/v1/audit", api.audit, Permission.READ, timeout_s=AUDIT_S, response=Audit),
         get("/v1/check", api.check, response=Findings),
         get("/v1/hosts/{name}/loss", api.loss, response=FailureImpact),

@@ -244,7 +244,7 @@ class ChassisProgress(Reply):
     detail: str
 
 
-class Progress(Reply):
+class RevisionProgress(Reply):
     """Whether every chassis has applied a revision."""
 
     revision: int
