@@ -53,7 +53,8 @@ def test_databases_are_converted_to_active_backup_and_back(site: Trio) -> None:
     to_backups = ("ovenbird", "databases", "active-backup", "--address", ADDRESS)
     with site.no_packet_loss(), site.no_packet_loss("vm2", OUTSIDE):
         first.run("timeout", "-s", "INT", "20", *to_backups, timeout_s=60)  # interrupts it at an arbitrary step
-        first.do(*to_backups, timeout_s=CHANGE_S)
+        first.do("systemctl", "kill", "--kill-who=main", "--signal=KILL", "ovenbird")
+        first.do(*to_backups, timeout_s=CHANGE_S)  # joins the operation, which the restarted agent has resumed
     site.await_healthy()
     assert ADDRESS in first.do("ip", "-brief", "-4", "address")
     assert (content(site), counted(site)) == (before, {(3, 3)})

@@ -17,6 +17,7 @@ from pathlib import Path
 from threading import Event
 
 import pytest
+from tests.lab.operations import ended, kill_agent, killed, newest, refusal
 from tests.lab.test_joining import (
     FAKETIME,
     OVENBIRD,
@@ -33,7 +34,7 @@ from tests.waiting import eventually_sync
 from ovenbird.client.client import Client
 from ovenbird.model.cluster import Database
 from ovenbird.pki.ca import CertificateAuthority, new_key, read_certificate, request
-from ovenbird.pki.key_files import read_ca, write_host
+from ovenbird.pki.key_files import read_ca, read_cas, write_host
 from ovenbird.pki.token import read_token
 from ovenbird.plan.health.certificates import DAY_S
 from ovenbird.process.schemas import SCHEMAS
@@ -342,40 +343,43 @@ def test_host_that_becomes_central_can_issue_join_tokens(pair: Lab) -> None:
     eventually_sync(lambda: present(second)[1] > 360, within_s=20)
 
 
-def test_ca_is_rotated_without_interruption(pair: Lab) -> None:
+def test_ca_rotation_is_aborted_and_survives_a_killed_command_and_agent(pair: Lab) -> None:
     first, second, old = pair.node("c1"), pair.node("n1"), authority(pair)
     declare(pair, "central, compute")
     eventually_sync(second.path(AUTHORITY).exists, within_s=60)
     second.run(["cp", "-rL", KEYS, "/etc/ovenbird/old"]).checked(subject="cp")
-    words = [OVENBIRD, "cert", "rotate-ca"]
-    with first.popen(words, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as begun:
-        try:
-            eventually_sync(lambda: second.path(f"{KEYS}/ca.pem").read_text().count("BEGIN") == 2, within_s=30)
-            agent = first.pids()["agent"]
-            agent.signal(signal.SIGKILL)
-            agent.wait_gone(timeout_s=10)
-            assert begun.wait(timeout=30) != 0
-        finally:
-            begun.kill()
-    start_agent(first)
-    eventually_sync(lambda: is_healthy(pair, 2), within_s=30, every_s=0.5)
+    eventually_sync(lambda: is_healthy(pair, 2), within_s=60, every_s=0.5)
+    held = second.daemon("agent")
+    held.signal(signal.SIGSTOP)  # keeps each rotation in its first phase
+    try:
+        with killed(first, "cert", "rotate-ca") as aborted:
+            eventually_sync(lambda: len(read_cas(first.path(KEYS))) == 2, within_s=10)
+        assert asked(first, "operation", "abort", aborted)["operation"]["state"] == "aborted"
+        assert read_cas(first.path(KEYS)) == [old]
+        with killed(first, "cert", "rotate-ca") as id_:
+            eventually_sync(lambda: "n1" in newest(first)["waiting"], within_s=10)
+        assert refusal(first, "cert", "rotate-ca", *own_authority_of(first)) == "busy"
+        assert asked(first, "cert", "list")["rotation"]["operation"] == id_
+        dump = first.run(["ovsdb-client", "dump", "unix:/run/ovenbird/db.sock", "Ovenbird", "Cluster"]).stdout
+        assert id_ in dump
+        assert "PRIVATE KEY" not in dump
+        kill_agent(first)
+    finally:
+        held.signal(signal.SIGCONT)
 
     def options(keys: str) -> list[str]:
         return [f"--private-key={keys}/host-key.pem", f"--certificate={keys}/host.pem", f"--ca-cert={KEYS}/ca.pem"]
 
-    remote, before = f"ssl:{ADDRESS['c1']}:6641", daemons(pair)
+    remote = f"ssl:{ADDRESS['c1']}:6641"
     monitor = ["ovsdb-client", *options("/etc/ovenbird/old"), "monitor", remote, "OVN_Northbound", "NB_Global"]
     old_client = second.popen(monitor, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
     assert old_client.stdout is not None
     assert old_client.stdout.readline(), "the certificate from the old CA is still accepted"
-    ovenbird(first, "access", "add", "anna", "--role", "read").checked(subject="access")
-    with busy(pair, "second"):
-        output = first.run(words, timeout_s=200).checked(subject="rotate-ca").stderr  # resumes the interrupted rotation
-    assert "Prometheus" in output
-    assert "anna: users who did not connect during the rotation need a new login token" in output
+    start_agent(first)
+    assert ended(first)["state"] == "done", "the restarted agent finishes the rotation without a command"
     assert old_client.wait(timeout=20) != 0, "the connection with the old certificate is closed"
     old_client.stdout.close()
-    assert daemons(pair) == before, "no daemon was restarted"
+    assert asked(first, "cert", "list")["rotation"] is None
     new = authority(pair)
     assert new.certificate != old.certificate
     for node in pair.nodes.values():
@@ -398,14 +402,23 @@ def test_host_that_is_no_longer_central_deletes_the_ca_key(pair: Lab) -> None:
     assert authority(pair)
 
 
-def test_ca_is_replaced_by_a_site_ca(pair: Lab) -> None:
+def test_ca_is_replaced_by_a_site_ca_without_interruption(pair: Lab) -> None:
     first = pair.node("c1")
     certificate, key = own_authority_of(first)[1::2]
     wrong = ovenbird(first, "cert", "rotate-ca", "--ca-cert", certificate, "--ca-key", f"{KEYS}/host-key.pem")
     assert (wrong.status, "the key does not match the certificate" in wrong.stderr) == (2, True)
     unused = read_token(token(pair, "n2"))
-    with pinging(pair):
-        output = asked(first, "cert", "rotate-ca", "--ca-cert", certificate, "--ca-key", key)["certificates"]
+    ovenbird(first, "access", "add", "anna", "--role", "read").checked(subject="access")
+    eventually_sync(lambda: is_healthy(pair, 2), within_s=60, every_s=0.5)
+    with busy(pair, "second"):
+        before = daemons(pair)
+        done = ovenbird(first, "cert", "rotate-ca", "--ca-cert", certificate, "--ca-key", key, "-o", "json")
+    assert daemons(pair) == before, "no daemon was restarted"
+    answer = json.loads(done.checked(subject="rotate-ca").stdout)
+    assert answer.keys() >= {"cluster", "observer", "encrypted", "certificates", "people"}
+    assert (answer["people"], "anna" in done.stderr, "Prometheus" in done.stderr) == (["anna"], True, True)
+    assert not list(first.path(KEYS).glob("next-ca-*"))
+    output = answer["certificates"]
     body = json.dumps({"host": "n2", "secret": unused.secret, "request": request(new_key(), "n2"), "settings": {}})
     joined = first.run(["curl", "-sSk", "-d", body, f"https://{ADDRESS['c1']}:6660/v1/join"]).checked(subject="curl")
     assert json.loads(joined.stdout)["error"]["code"] == "token_unknown"

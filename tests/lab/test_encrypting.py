@@ -4,23 +4,25 @@ from __future__ import annotations
 
 import json
 import os
-import subprocess
+import signal
+import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import replace
-from itertools import takewhile
 from threading import Event
 
 import pytest
+from tests.lab.operations import ended, kill_agent, killed, newest, refusal, remove_dead, write_mark
 from tests.lab.test_certificates import pinging
-from tests.lab.test_joining import OVENBIRD, asked, ovenbird
+from tests.lab.test_joining import asked, ovenbird
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
 from ovenbird.model.errors import Timeout, Unavailable
 from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.node import start_agent
 from ovenbird_lab.lab.readiness import wait_ready
 from ovenbird_lab.lab.spec import parse
 
@@ -81,9 +83,9 @@ def tried(api: Client, body: dict) -> bool:
     return True
 
 
-def protocols(lab: Lab) -> dict[str, set[str]]:
+def protocols(lab: Lab, observer: str = "c1") -> dict[str, set[str]]:
     """Return the protocols that the members of each database currently use."""
-    databases = asked(lab.node("c1"), "host", "list")["databases"]
+    databases = asked(lab.node(observer), "host", "list")["databases"]
     return {name: {one["address"].split(":")[0] for one in each["members"]} for name, each in databases.items()}
 
 
@@ -92,17 +94,14 @@ def test_plain_tcp_cluster_is_encrypted_while_running(plain: Lab) -> None:
     output = ovenbird(first, "cert", "encrypt", "--dry-run").stderr
     assert "4 hosts would get certificates, and 3 central hosts" in output
     with pinging(plain, "c2"), changing(plain):
-        # After an interruption, the operator runs the same command again.
-        with first.popen([OVENBIRD, "cert", "encrypt"], stderr=subprocess.PIPE, text=True) as begun:
-            assert begun.stderr is not None
-            output = iter(begun.stderr.readline, "")
-            lines = [*takewhile(lambda line: "database servers restarted with TLS keys" not in line, output)]
-            assert begun.poll() is None, lines
-            begun.kill()
-        assert protocols(plain) == {name: {"tcp"} for name in ("nb", "sb", "ovenbird")}
+        with killed(first, "cert", "encrypt"):
+            eventually_sync(lambda: any("restarted" in step for step in newest(first)["steps"]), within_s=90)
+        kill_agent(first)
+        assert protocols(plain, "c2") == {name: {"tcp"} for name in ("nb", "sb", "ovenbird")}
+        assert refusal(plain.node("c2"), "operation", "abort", newest(plain.node("c2"))["id"]) == "too_late"
         plain.power_off("n1")
-        done = first.run([OVENBIRD, "cert", "encrypt"], timeout_s=120).checked(subject="encrypt")
-    assert "all databases now accept only TLS" in done.stderr
+        start_agent(first)
+        assert ended(first)["state"] == "done"
     assert protocols(plain) == {name: {"ssl"} for name in ("nb", "sb", "ovenbird")}
     assert not first.run(["ovsdb-client", "--timeout=5", "list-dbs", "tcp:10.99.0.2:6642"]).ok
 
@@ -121,3 +120,45 @@ def is_signed(lab: Lab, signs: dict[str, bool]) -> bool:
     found = json.loads(listed.stdout)["certificates"]
     assert {one["issuer"] for one in found} == {f"Ovenbird cluster {lab.name}"}
     return {one["host"]: one["signs"] for one in found} == signs
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("lost", ["c1", "c3"], ids=["executor", "other-central"])
+def test_migration_finishes_after_a_central_host_is_lost_and_removed(plain: Lab, lost: str) -> None:
+    first, second, late = plain.node("c1"), plain.node("c2"), plain.node("n1").daemon("agent")
+    late.signal(signal.SIGSTOP)  # n1 keeps its cluster file, which lists the lost host
+    with killed(first, "cert", "encrypt"):
+        eventually_sync(lambda: newest(first)["waiting"].startswith("issuing certificates to n1"), within_s=90)
+    plain.power_off(lost)
+    remove_dead(second, lost)
+    late.signal(signal.SIGCONT)
+    operation = ended(second)
+    assert (operation["state"], operation["executor"] == "c1") == ("done", lost != "c1"), operation
+    assert protocols(plain, "c2") == {name: {"ssl"} for name in ("nb", "sb", "ovenbird")}
+    assert not asked(second, "get", "cluster", plain.name)["spec"].get("unencrypted")
+
+
+BEGIN_WITHOUT_RECORD = """
+from ovenbird.agent.cluster_config import read_cluster_config
+from ovenbird.install.enable_tls import begin
+from ovenbird.model.layout import Layout
+from ovenbird.pki.ca import fingerprint
+cluster = read_cluster_config(Layout()).cluster
+begin(cluster, cluster.host("c1"), Layout())
+print(fingerprint((Layout().keys / "ca.pem").read_text()), end="")
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("has_mark", [False, True])
+def test_migration_that_an_older_version_began_is_finished(plain: Lab, has_mark: bool) -> None:
+    first = plain.node("c1")
+    kill_agent(first)
+    authority = first.run([sys.executable, "-c", BEGIN_WITHOUT_RECORD]).checked(subject="begin").stdout
+    if has_mark:
+        write_mark(first, ":encryption", {"at": "c1", "address": "10.99.0.1", "authority": authority, "restarted": []})
+    start_agent(first)
+    operation = ended(first)
+    assert (operation["kind"], operation["state"]) == ("encrypt", "done")
+    assert protocols(plain) == {name: {"ssl"} for name in ("nb", "sb", "ovenbird")}

@@ -22,7 +22,6 @@ from ovenbird.ovsdb import OvsdbError, unixctl
 from ovenbird.pki.key_files import CA_KEY
 from ovenbird.pki.renewal import inspect_certificate, other_host_has_ca_key, renew
 from ovenbird.plan.health.certificates import (
-    ca_rotation,
     ca_source,
     describe_expiry,
     is_renewal_overdue,
@@ -31,6 +30,7 @@ from ovenbird.plan.health.certificates import (
     renewal_reason,
     requested_serial,
 )
+from ovenbird.plan.operations.ca_rotation import ca_rotation
 
 CERTIFICATE_RENEWED = "certificate.renewed"
 CERTIFICATE_NOT_RENEWED = "certificate.not_renewed"

@@ -25,13 +25,12 @@ from ovenbird.api.events import EventCalls, event_calls
 from ovenbird.api.foreign_routers import foreign_routers
 from ovenbird.api.free_addresses import FreeAddresses
 from ovenbird.api.history import history_calls
-from ovenbird.api.hosts.database_model import database_model_calls
-from ovenbird.api.hosts.encryption import encryption_routes
+from ovenbird.api.hosts.certificates import certificate_routes
+from ovenbird.api.hosts.conversion import conversion_routes
 from ovenbird.api.hosts.hosts import host_routes
 from ovenbird.api.hosts.join_endpoint import join_calls
 from ovenbird.api.hosts.logs import log_calls
 from ovenbird.api.hosts.maintenance import maintenance_routes
-from ovenbird.api.hosts.rotation import certificate_routes
 from ovenbird.api.loss import loss_json
 from ovenbird.api.monitors import Monitors, monitor_routes
 from ovenbird.api.objects import describe_object, list_response, of_kind, outcome_json, parse_files
@@ -287,9 +286,8 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
         *operation_calls(service, layout),
         *pause_calls(service),
         *upgrade_calls(service, layout),
-        *certificate_routes(service),
-        *encryption_routes(service, layout),
-        *database_model_calls(service, layout),
+        *certificate_routes(service, layout),
+        *conversion_routes(service, layout),
         *host_routes(service, layout),
         *maintenance_routes(service, layout),
         *access_calls(service),

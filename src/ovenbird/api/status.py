@@ -78,7 +78,7 @@ from ovenbird.plan.health.rules.hosts import cluster_file_warnings
 from ovenbird.plan.health.rules.load_balancers import target_warnings
 from ovenbird.plan.health.rules.workloads import workload_warnings
 from ovenbird.plan.health.state_changes import LEADER_CHANGED
-from ovenbird.plan.operations.conversion import conversion_warnings
+from ovenbird.plan.health.unfinished import unfinished_warnings
 from ovenbird.plan.raft.log_size import log_warnings
 
 MAX_DRIFT_SHOWN = 5
@@ -224,7 +224,7 @@ class StatusReporter:
             stuck_operations=Records(service).stuck(),
             warnings=(
                 *warnings(service.cluster, service.gateways.cpu_pressure(), now_s),
-                *conversion_warnings(service.store.state.marks),
+                *unfinished_warnings(service.cluster, service.store.state.marks, reported_certificates(service)),
                 *cluster_file_warnings(reports),
                 *workload_warnings(running),
                 *self._flapping(now_s),

@@ -10,15 +10,14 @@ import click
 
 from ovenbird.cli.ca_options import ca_options, read_ca_options
 from ovenbird.cli.completion import complete_kind
+from ovenbird.cli.conversion import run_conversion
 from ovenbird.cli.help_text import example_list
+from ovenbird.cli.operation import run_operation
 from ovenbird.cli.output import emit, output_option, say, table
 from ovenbird.cli.servers import Servers
-from ovenbird.cli.steps import take_steps
 from ovenbird.cli.words import WORD
 
 RENEW_TIMEOUT_S = 70.0
-ROTATE_TIMEOUT_S = 300.0
-"""Covers three steps. The API times out much earlier if there is no progress."""
 
 
 @click.group()
@@ -33,7 +32,8 @@ def list_(servers: Servers, output: str) -> None:
     """List each host's certificate, its issuer and its expiry.
 
     Hosts renew their certificates automatically when a third of the lifetime remains. The CA KEY column shows which
-    hosts hold the CA's private key and can issue certificates to other hosts.
+    hosts hold the CA's private key and can issue certificates to other hosts. A CA rotation in progress is shown
+    below the table.
     """
     response = servers.client().get("/v1/certificates")
     emit(response, output, lambda: as_text(response))
@@ -63,11 +63,14 @@ def rotate(servers: Servers, ca_cert: Path | None, ca_key: Path | None, output: 
     rotation has three steps: all hosts trust both CAs, all hosts get new certificates, and the old CA is removed.
     Neither traffic nor changes are interrupted.
 
-    All hosts must be online. If the command is interrupted, run it again to resume. Unused join tokens become invalid.
+    All hosts must be online. Unused join tokens become invalid. The rotation continues if the command is interrupted;
+    `ovenbird operation abort ID` rolls it back until all hosts trust both CAs.
     """
     own = read_ca_options(ca_cert, ca_key)
     path = f"/v1/certificates/{'own-authority' if own else 'rotate-authority'}"
-    answer = servers.client().post(path, own, timeout_s=ROTATE_TIMEOUT_S)
+    client = servers.client()
+    result = run_operation(client, path, own)
+    answer = client.get("/v1/certificates") | result
     emit(answer, output, lambda: as_text(answer))
     say("Prometheus cannot scrape until you replace its copy of the CA certificate with /etc/ovenbird/tls/ca.pem")
     if users := answer.get("people"):
@@ -88,9 +91,9 @@ def encrypt(servers: Servers, dry_run: bool, output: str) -> None:
     changes are interrupted. Every host gets a certificate, which it then renews automatically. The hosts become Host
     objects, and the cluster file is no longer used.
 
-    If the command is interrupted, run it again to resume.
+    The migration continues if the command is interrupted, and cannot be rolled back.
     """
-    done = take_steps(servers.client(), "/v1/encryption", {"dry_run": dry_run})
+    done = run_conversion(servers.client(), "/v1/encryption", {"dry_run": dry_run})
     emit(done, output, lambda: "")
 
 
@@ -110,4 +113,8 @@ def as_text(response: Mapping[str, Any]) -> str:
         ]
         for one in response["certificates"]
     ]
-    return table(["host", "issued by", "days left", "ca key", "problem"], rows)
+    text = table(["host", "issued by", "days left", "ca key", "problem"], rows)
+    if not (rotation := response.get("rotation")):
+        return text
+    running = f"a CA rotation is in progress (operation {rotation['operation']})" if rotation["operation"] else ""
+    return f"{text}\n\n{': '.join(filter(None, (running, rotation['detail'])))}"

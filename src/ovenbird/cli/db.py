@@ -9,6 +9,7 @@ import click
 
 from ovenbird.cli.accept_risk import accept_risk_option
 from ovenbird.cli.completion import complete_kind
+from ovenbird.cli.conversion import run_conversion
 from ovenbird.cli.exec import exec_
 from ovenbird.cli.groups import AliasGroup, check_global_options
 from ovenbird.cli.help_text import example_list
@@ -17,7 +18,6 @@ from ovenbird.cli.operation import run_operation
 from ovenbird.cli.output import emit, output_option, table
 from ovenbird.cli.recover import recover
 from ovenbird.cli.servers import Servers
-from ovenbird.cli.steps import take_steps
 from ovenbird.cli.transfer import export, import_
 from ovenbird.cli.words import WORD
 from ovenbird.model.errors import UserError
@@ -107,14 +107,14 @@ def convert(servers: Servers, model: str, address: str, accept_risk: str | None,
     others replicate from it.
 
     Run this on a central host. For about two minutes, that host has the only copy of the databases. Traffic is not
-    interrupted, and no declared objects are lost. If the command is interrupted, run it again to resume, or run it with
-    the previous model to roll back.
+    interrupted, and no declared objects are lost. The conversion continues if the command is interrupted. To roll it
+    back, run `ovenbird operation abort ID`, or this command with the previous model.
     """
     if (model == "active-backup") != bool(address):
         hint = "example: ovenbird db convert active-backup --address 10.0.0.100"
         raise UserError("--address is required for active-backup, and not allowed for raft", code="usage", hint=hint)
     body = {"databases": model, "address": address, "accepted_risk": accept_risk or "", "dry_run": dry_run}
-    done = take_steps(servers.client(), "/v1/databases", body)
+    done = run_conversion(servers.client(), "/v1/databases", body)
     emit(done, output, lambda: "")
 
 

@@ -51,7 +51,7 @@ def follow(cluster: Cluster, host: Host, layout: Layout, offer: TlsMigration) ->
     key = key_file.read_text("ascii")
     answer = client.certificate(request(key, host.name))
     received = parse_cluster(answer["description"]).cluster
-    if not is_same_config(received, cluster):
+    if not is_same_config(received, cluster, offer.removed):
         raise Refused(
             f"{layout.cluster_file} differs from the cluster file on {offer.at}",
             code="files_differ",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import asdict
 from typing import Any
 
@@ -13,11 +13,12 @@ from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Problem, Refused, Timeout
 from ovenbird.model.facts import CertificateReport
-from ovenbird.operations.records import unknown_host
-from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
+from ovenbird.model.operation import Kind
+from ovenbird.operations.records import Records, unknown_host
 from ovenbird.plan.health.certificates import DAY_S, MARK, rejoin_hint, remaining_validity_s, requested_serial
+from ovenbird.plan.health.unfinished import rotation_warning
+from ovenbird.plan.operations.preflight import Requirements
 
-READY_S = 4.0
 RENEWED_S = 30.0
 """How long to wait for a renewal. Agents poll for requests every few seconds."""
 
@@ -31,23 +32,26 @@ def reported_certificates(service: ControllerService) -> dict[str, CertificateRe
 
 def list_certificates(service: ControllerService) -> dict[str, Any]:
     """Return the response of `GET /v1/certificates`."""
-    reported, now_s = reported_certificates(service), time.time()
+    reported, now_s, records = reported_certificates(service), time.time(), Records(service)
     return {
         "cluster": service.cluster.name,
         "observer": service.node,
         "encrypted": bool(service.cluster.tls),
         "certificates": [
-            _certificate_json(host.name, reported.get(host.name), now_s)
-            | {"current": _is_reporting(service, host.name)}
+            _certificate_json(host.name, reported.get(host.name), now_s) | {"current": records.is_reporting(host.name)}
             for host in service.cluster.hosts
         ],
+        "rotation": _rotation_json(service, reported),
     }
 
 
-def _is_reporting(service: ControllerService, host: str) -> bool:
-    """Whether the host's agent still reports. If not, the reported certificate may be out of date."""
-    age_s = service.realisation.heartbeat_age_s(host)
-    return age_s is not None and age_s <= HEARTBEAT_STALE_S
+def _rotation_json(service: ControllerService, reported: Mapping[str, CertificateReport]) -> dict[str, str] | None:
+    records = Records(service)
+    for each in records.all():
+        if each.is_open and each.kind is Kind.ROTATE_CA:
+            return {"operation": each.id, "detail": records.stuck_reason(each) or each.waiting}
+    warning = rotation_warning(service.cluster, service.store.state.marks, reported)
+    return {"operation": "", "detail": warning} if warning else None
 
 
 def _certificate_json(host: str, reported: CertificateReport | None, now_s: float) -> dict[str, Any]:
@@ -64,7 +68,7 @@ async def renew_certificates(service: ControllerService, name: str) -> dict[str,
     """Renew the certificate of one host, or of all hosts if `name` is empty, and return the new certificates."""
     hosts = select_hosts(service, name)
     before = reported_certificates(service)
-    check_can_renew(service, hosts, before)
+    check_can_renew(service, hosts)
     wanted = {host: before[host].serial for host in hosts}
     await service.store.write(lambda: _propose_renewal(service, wanted))
 
@@ -72,35 +76,18 @@ async def renew_certificates(service: ControllerService, name: str) -> dict[str,
         reported = reported_certificates(service)
         return [host for host in hosts if host in reported and reported[host].serial == before[host].serial]
 
-    hint = "the agents keep retrying; run `journalctl -u ovenbird` on those hosts for details"
-    await wait_for_hosts(
-        service, waiting, "no new certificate was issued", timeout_s=RENEWED_S, subject=name, hint=hint
-    )
-    answer = list_certificates(service)
-    return {**answer, "certificates": [one for one in answer["certificates"] if one["host"] in hosts]}
-
-
-async def wait_for_hosts(
-    service: ControllerService,
-    waiting: Callable[[], list[str]],
-    failure: str,
-    *,
-    timeout_s: float,
-    subject: str,
-    hint: str,
-) -> None:
-    """Wait until `waiting` returns no hosts. Raises Timeout with the remaining hosts and their reported errors."""
     try:
-        await service.store.wait_for(lambda: not waiting(), timeout_s=timeout_s)
+        await service.store.wait_for(lambda: not waiting(), timeout_s=RENEWED_S)
     except TimeoutError:
         reported, late = reported_certificates(service), waiting()
-        errors = {
-            one: (reported[one].trouble or "no response") if one in reported else "its agent is not reporting"
-            for one in late
-        }
-        problems = [Problem(message=message, kind="Host", name=one) for one, message in errors.items()]
-        message = f"{failure} within {timeout_s:g} s: {', '.join(late)}"
-        raise Timeout(message, subject=subject, problems=problems, hint=hint) from None
+        raise Timeout(
+            f"no new certificate was issued within {RENEWED_S:g} s: {', '.join(late)}",
+            subject=name,
+            problems=[Problem(message=reported[one].trouble or "no response", kind="Host", name=one) for one in late],
+            hint="the agents keep retrying; run `journalctl -u ovenbird` on those hosts for details",
+        ) from None
+    answer = list_certificates(service)
+    return {**answer, "certificates": [one for one in answer["certificates"] if one["host"] in hosts]}
 
 
 def select_hosts(service: ControllerService, name: str) -> list[str]:
@@ -119,17 +106,15 @@ def select_hosts(service: ControllerService, name: str) -> list[str]:
     return [name] if name else existing
 
 
-def check_can_renew(
-    service: ControllerService, hosts: Collection[str], reported: Mapping[str, CertificateReport]
-) -> None:
+def check_can_renew(service: ControllerService, hosts: Collection[str]) -> None:
     """Raise Refused, listing every host that cannot renew its certificate, before any request is sent."""
-    now_s, problems = time.time(), []
+    now_s, reported, problems = time.time(), reported_certificates(service), []
+    silent = {each.name: each for each in Records(service).problems(Requirements(reporting=hosts))}
     for host in hosts:
-        age_s = service.realisation.heartbeat_age_s(host)
         if host in reported and remaining_validity_s(reported[host], now_s) < 0:
             message, hint = "its certificate has expired", rejoin_hint(host)
-        elif age_s is None or age_s > HEARTBEAT_STALE_S:
-            message, hint = "its agent is not reporting", f"run `systemctl status ovenbird` on {host}"
+        elif host in silent:
+            message, hint = silent[host].message, silent[host].hint
         elif host not in reported:
             message, hint = "its agent is too old to renew certificates", f"upgrade the ovenbird package on {host}"
         else:

@@ -89,7 +89,9 @@ class Worker:
         began_s = time.monotonic()
         voters = await probe_voters(self._service.cluster, self._layout, MAINTENANCE_PROBE_S)
         check_membership_known(voters, self._host.name)
-        pause = check_pause(voters, database, self._host.name, restarts=restarts)
+        # Two members cannot get their TLS keys without a moment in which writes wait.
+        may_lose_quorum = bool(self._service.cluster.unencrypted) and len(self._service.cluster.centrals) == 2
+        pause = check_pause(voters, database, self._host.name, restarts=restarts and not may_lose_quorum)
         leader = await self._work.transfer_leadership(database)
         if restarts:
             await self._work.restart(database)

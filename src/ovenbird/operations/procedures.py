@@ -7,7 +7,10 @@ import asyncio
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.layout import Layout
 from ovenbird.model.operation import Kind
+from ovenbird.operations.ca_rotation import RotateCa
+from ovenbird.operations.conversion import ConvertDatabases
 from ovenbird.operations.database_worker import Worker
+from ovenbird.operations.encryption import EnableTls
 from ovenbird.operations.maintenance import Maintenance
 from ovenbird.operations.procedure import Procedure
 from ovenbird.operations.removal import HostRemoval
@@ -17,6 +20,9 @@ from ovenbird.operations.upgrade import HostUpgrade
 
 PROCEDURES: dict[Kind, type[Procedure]] = {
     Kind.UPGRADE: HostUpgrade,
+    Kind.ROTATE_CA: RotateCa,
+    Kind.ENCRYPT: EnableTls,
+    Kind.CONVERT: ConvertDatabases,
     Kind.RESTART: Maintenance,
     Kind.MOVE_LEADER: Maintenance,
     Kind.REMOVE_HOST: HostRemoval,

@@ -100,8 +100,13 @@ class Records:
         """Raise Refused for a conflict, or with all unmet requirements and the caller's `own` problems."""
         await self._store.ready(READY_S)
         self.check_conflicts(request.activity, request.host)
+        self.require(needs, own, request.host)
+
+    def require(self, needs: Requirements, own: Iterable[Problem] = (), host: str = "") -> None:
+        """Raise Refused with all unmet requirements and the caller's `own` problems, whatever else is running."""
+        self._check_schema()
         if problems := [*self.problems(needs), *own]:
-            subject = request.host or self._service.cluster.name
+            subject = host or self._service.cluster.name
             message = "preflight checks failed; nothing was changed"
             raise Refused(message, code="not_ready", subject=subject, problems=problems)
 

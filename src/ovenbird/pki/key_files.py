@@ -17,6 +17,8 @@ from ovenbird.pki.ca import CertificateAuthority, are_pair, pem_blocks
 
 CA_KEY = "ca-key.pem"
 """The CA's private key, which exists only on central hosts."""
+_STAGED = "next-ca-{}.pem"
+"""The certificate and key of a new CA, from the request for a rotation until its first phase."""
 _CURRENT = "current"
 """Symlink to the directory of the pair in use. It is created at the first renewal."""
 _PUBLIC, _PRIVATE, _EXECUTABLE = 0o644, 0o600, 0o755
@@ -45,8 +47,30 @@ def write_cas(directory: Path, *authorities: CertificateAuthority) -> None:
     write_public(directory / KEY_FILES[0], "".join(each.certificate for each in authorities))
 
 
+def stage_ca(directory: Path, name: str, authority: CertificateAuthority) -> None:
+    """Store a CA that no host trusts yet."""
+    write_secret(directory / _STAGED.format(name), authority.certificate + authority.key)
+
+
+def read_staged_ca(directory: Path, name: str) -> CertificateAuthority | None:
+    """Return a CA that `stage_ca` has stored; None if there is none with this name."""
+    try:
+        text = (directory / _STAGED.format(name)).read_text("ascii")
+    except FileNotFoundError:
+        return None
+    certificate = pem_blocks(text)[0]
+    return CertificateAuthority(certificate, text.removeprefix(certificate))
+
+
+def delete_staged_cas(directory: Path, name: str = "*") -> None:
+    """Delete one staged CA, or all."""
+    for file in directory.glob(_STAGED.format(name)):
+        file.unlink(missing_ok=True)
+
+
 def delete_ca_key(directory: Path) -> bool:
     """Delete the CA key; return whether there was one."""
+    delete_staged_cas(directory)
     try:
         (directory / CA_KEY).unlink()
     except FileNotFoundError:

@@ -10,18 +10,16 @@ import pytest
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.facts import CertificateReport
 from ovenbird.plan.health.certificates import (
-    CA_ROTATION_MARK,
     DAY_S,
     MARK,
-    ca_rotation,
     ca_source,
     certificate_problems,
     describe_expiry,
     is_renewal_overdue,
-    is_rotated,
     renewal_reason,
     requested_serial,
 )
+from ovenbird.plan.operations.ca_rotation import CA_ROTATION_MARK, ca_rotation, is_rotated
 
 NOW_S = 20_000 * DAY_S
 COMPUTE = Host(name="h2", address="10.0.0.2", roles=frozenset({Role.COMPUTE}))

@@ -7,14 +7,12 @@ from dataclasses import replace
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.plan.operations.encryption import (
     AwaitCertificates,
-    Done,
     Encrypt,
     Restart,
-    Settle,
-    Step,
     is_same_config,
     next_step,
 )
+from ovenbird.plan.operations.progress import Finished, Waiting
 
 CENTRALS = ("c1", "c2", "c3")
 HOSTS = tuple(
@@ -26,23 +24,32 @@ BEGUN = replace(PLAIN, tls="/etc/ovenbird/tls", unencrypted=CENTRALS, declared=T
 ALL = frozenset(host.name for host in HOSTS)
 
 
-def test_hosts_are_restarted_then_encrypted_one_at_a_time() -> None:
-    cluster, restarted, taken = BEGUN, frozenset[str](), list[Step]()
-    while not taken or not isinstance(taken[-1], Done):
-        taken.append(next_step(cluster, ALL, restarted, ""))
-        match taken[-1]:
+def steps(cluster: Cluster) -> list[object]:
+    restarted, taken = set[str](), list[object]()
+    while not isinstance(step := next_step(cluster, ALL, restarted, ""), Finished):
+        taken.append(step)
+        assert len(taken) < 9
+        match step:
             case Restart(host):
-                restarted |= {host}
+                restarted.add(host)
             case Encrypt(host):
                 cluster = replace(cluster, unencrypted=tuple(name for name in cluster.unencrypted if name != host))
-    assert taken == [*map(Restart, CENTRALS), *map(Encrypt, CENTRALS), Done()]
+    return taken
+
+
+def test_hosts_are_restarted_then_encrypted_one_at_a_time() -> None:
+    assert steps(BEGUN) == [*map(Restart, CENTRALS), *map(Encrypt, CENTRALS)]
+
+
+def test_host_that_was_removed_halfway_is_taken_off_the_list() -> None:
+    left = ("c2", "c3")
+    assert steps(replace(BEGUN, hosts=HOSTS[1:])) == [*map(Restart, left), *map(Encrypt, left), Encrypt("c1")]
 
 
 def test_migration_waits_for_all_certificates_and_members() -> None:
     assert next_step(BEGUN, ALL - {"n1"}, frozenset(), "nb of c2") == AwaitCertificates(("n1",))
-    assert next_step(BEGUN, ALL, frozenset(), "nb of c2") == Settle("nb of c2")
-    last = replace(BEGUN, unencrypted=())
-    assert next_step(last, ALL, frozenset(), "sb of c3") == Settle("sb of c3")
+    assert isinstance(next_step(BEGUN, ALL, frozenset(), "nb of c2"), Waiting)
+    assert isinstance(next_step(replace(BEGUN, unencrypted=()), ALL, frozenset(), "sb of c3"), Waiting)
 
 
 def test_single_member_needs_no_restart() -> None:
@@ -67,3 +74,4 @@ def test_clients_try_both_tcp_and_tls_for_a_member_not_yet_migrated() -> None:
 def test_cluster_file_with_other_hosts_does_not_match() -> None:
     assert is_same_config(replace(BEGUN, hosts=HOSTS[::-1]), PLAIN)
     assert not is_same_config(replace(BEGUN, hosts=HOSTS[:3]), PLAIN)
+    assert is_same_config(replace(BEGUN, hosts=HOSTS[:3]), PLAIN, removed=("n1",))

@@ -1,13 +1,27 @@
-"""Conversion between Raft and active-backup."""
+"""The migration to TLS, and the conversion between Raft and active-backup."""
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Annotated, Literal
 
-from ovenbird.api.schemas.base import Body, DryRun
+from pydantic import Field
+
+from ovenbird.api.schemas.base import Body, DryRun, Reply
+
+Poll = Annotated[
+    bool,
+    Field(description="If true, respond with the progress so far. If false, respond with the operation."),
+]
 
 
-class ConvertDatabases(Body):
+class Encrypt(Body):
+    """How to migrate to TLS."""
+
+    dry_run: DryRun = False
+    wait: Poll = True
+
+
+class Convert(Body):
     """The database model to convert to."""
 
     databases: Literal["raft", "active-backup"]
@@ -16,3 +30,13 @@ class ConvertDatabases(Body):
     accepted_risk: Literal["", "two-actives"] = ""
     """`two-actives` accepts the risk of split brain."""
     dry_run: DryRun = False
+    wait: Poll = True
+
+
+class Progress(Reply):
+    """The latest step. Repeat the request until `is_over` is true."""
+
+    text: str
+    waits: bool
+    """Whether to pause before the next request."""
+    is_over: bool

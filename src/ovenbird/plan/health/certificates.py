@@ -7,12 +7,11 @@ operator is warned only after renewal has failed for a long time, and is given t
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 
 from ovenbird.model.cluster import Host
 from ovenbird.model.facts import CertificateReport
-from ovenbird.model.lenient_json import from_json
 from ovenbird.model.untrusted_json import read_object
+from ovenbird.plan.operations.ca_rotation import CaRotation
 
 DAY_S = 86400
 WARN_S = 60 * DAY_S
@@ -21,30 +20,6 @@ MARK = ":renew"
 
 Because the request names the certificate, it is executed exactly once, regardless of clocks and repeated reads.
 """
-CA_ROTATION_MARK = ":authority"
-"""Key in `Cluster.marks` during and after a CA rotation: the `CaRotation` as JSON."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CaRotation:
-    """The state of a CA rotation: the CAs that all hosts must currently trust."""
-
-    at: str
-    """The central host from which the others fetch the CA certificates."""
-    trusted: tuple[str, ...]
-    """As `CertificateReport.trusted`."""
-    new: str = ""
-    """The CA that will remain; "" if an older version started the rotation, which means the last to expire."""
-
-
-def ca_rotation(marks: Mapping[str, str]) -> CaRotation | None:
-    """Return the cluster's CA rotation; None if it still has its first CA."""
-    return from_json(CaRotation, read_object(marks.get(CA_ROTATION_MARK, "")))
-
-
-def is_rotated(certificate: CertificateReport | None, trusted: tuple[str, ...]) -> bool:
-    """Whether a host trusts exactly these CAs, and its certificate was issued by the one that signs."""
-    return certificate is not None and certificate.trusted == trusted and certificate.signed_by == trusted[0]
 
 
 def remaining_validity_s(certificate: CertificateReport, now_s: float) -> float:
