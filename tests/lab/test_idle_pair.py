@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from contextlib import AbstractContextManager
+from pathlib import Path
 
 import pytest
+from tests.gateway_monitor import Traffic, monitor_traffic, shell
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
-from ovenbird_lab.lab.faults import PowerOff
+from ovenbird_lab.lab.faults import Partition, PowerOff
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.readiness import wait_ready
 from ovenbird_lab.lab.spec import from_yaml
@@ -41,7 +44,13 @@ spec: {cidr: 192.168.1.0/24, router: r1}
 kind: Port
 name: vm
 spec: {network: blue}
+---
+kind: FloatingIP
+name: vm
+spec: {network: public, address: 172.16.0.101, port: vm}
 """
+OUTAGE_LIMIT_S = 4.0
+"""Generous for a busy machine, but less than the controller needs to find a gateway dead."""
 
 
 @pytest.fixture(scope="module")
@@ -72,7 +81,7 @@ def test_survivor_becomes_active_and_the_failed_gateway_returns_as_standby(lab: 
     assert causes[0] == "unpaired"
 
 
-def test_active_gateway_keeps_serving_its_own_workloads_when_the_standby_fails(lab: Lab) -> None:
+def test_active_gateway_keeps_serving_its_own_workloads_when_the_standby_fails(lab: Lab, tmp_path: Path) -> None:
     api = Client(lab.central_sockets())
     api.post("/v1/apply", {"documents": [{"file": "test", "text": DECLARED + BEHIND}], "dry_run": False})
     eventually_sync(lambda: len(order(api)) == 2 and active(api) == order(api)[0], within_s=60)
@@ -80,12 +89,39 @@ def test_active_gateway_keeps_serving_its_own_workloads_when_the_standby_fails(l
     api.post("/v1/attachments", {"port": "vm", "node": first, "spec": {"type": "namespace"}})
     eventually_sync(lambda: reaches_outside(lab, first), within_s=20)
     fault = PowerOff(lab=lab, node=standby)
-    fault.inject()
-    eventually_sync(lambda: "gateway.apart" in rules(api), within_s=30)
-    eventually_sync(lambda: reaches_outside(lab, first), within_s=10)
+    with monitor(lab, first, tmp_path) as traffic:
+        fault.inject()
+        eventually_sync(lambda: "gateway.apart" in rules(api), within_s=30)
+        eventually_sync(lambda: last_outage(api) == (first, first, "resumed"), within_s=20)
+        fault.heal()
+        eventually_sync(lambda: order(api) == [first, standby], within_s=60)
+        eventually_sync(traffic.flows, within_s=10)
+        print(f"outage {traffic.outage_s():.2f} s")  # noqa: T201 - `pytest -rP` shows it
+        assert traffic.outage_s() < OUTAGE_LIMIT_S
+        assert not traffic.duplicates()
+
+
+def test_only_one_gateway_answers_while_the_underlay_of_the_other_is_cut(lab: Lab, tmp_path: Path) -> None:
+    api = Client(lab.central_sockets())
+    first, standby = eventually_sync(lambda: len(found := order(api)) == 2 and found, within_s=60)
+    wait_ready(lab, timeout_s=60, progress=lambda _line: None)
+    fault = Partition(lab=lab, nodes=(standby,))
+    with monitor(lab, first, tmp_path) as traffic:
+        fault.inject()
+        eventually_sync(lambda: order(api) == [first] and traffic.flows(), within_s=30)
+        assert not traffic.duplicates()
+        print(f"outage {traffic.outage_s():.2f} s")  # noqa: T201
     fault.heal()
-    eventually_sync(lambda: order(api) == [first, standby], within_s=60)
-    assert reaches_outside(lab, first)
+
+
+def monitor(lab: Lab, node: str, directory: Path) -> AbstractContextManager[Traffic]:
+    upstream = shell(lab.outside)
+    return monitor_traffic(shell(lab.node(node)), "vm", OUTSIDE, upstream, "eth0", "172.16.0.101", directory / "arp")
+
+
+def last_outage(api: Client) -> tuple[str, str, str] | None:
+    last = api.get("/v1/gateways/history")["changes"][0]
+    return (last["from"], last["to"], last["cause"]) if last["outage_ms"] else None
 
 
 def reaches_outside(lab: Lab, node: str) -> bool:

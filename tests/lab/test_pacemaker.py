@@ -1,6 +1,6 @@
 """Active-backup databases under Pacemaker: no fault of the active host may let two hosts accept writes.
 
-Skipped if Pacemaker is not installed. `OVENBIRD_FAILOVERS=20` sets the number of failovers.
+Skipped unless Pacemaker is installed, which scripts/test does. `OVENBIRD_FAILOVERS=20` sets the number of failovers.
 """
 
 from __future__ import annotations
@@ -9,15 +9,20 @@ import os
 import shutil
 import time
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
+from typing import Any
 
 import pytest
+from tests.gateway_monitor import monitor_traffic, shell
 from tests.hosts.write_monitor import monitor_writes
 from tests.lab.conftest import unique_name
 from tests.waiting import eventually_sync
 
+from ovenbird.client.client import Client
+from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.lab.faults import Fault, Kill, MoveLeader, Partition, PowerOff, StandStill
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.node import Node
@@ -31,13 +36,43 @@ pytestmark = [
 ]
 
 FAILOVERS = int(os.environ.get("OVENBIRD_FAILOVERS", "5"))
-LAB_FILE = """
+TWO_HOSTS = """
+databases: active-backup
+nodes:
+  - {name: c1, roles: [central, gateway, compute]}
+  - {name: c2, roles: [central, gateway, compute]}
+"""
+THREE_HOSTS = """
 databases: active-backup
 nodes:
   - {name: c1, roles: [central]}
   - {name: c2, roles: [central]}
   - {name: c3, roles: [central, gateway]}
 """
+OUTSIDE, FLOATING_IP = "172.16.0.254", "172.16.0.101"
+DECLARED = f"""
+kind: ExternalNetwork
+name: public
+spec: {{physnet: ext, cidr: 172.16.0.0/24, gateway: {OUTSIDE}, pool: [172.16.0.100-172.16.0.199]}}
+---
+kind: Router
+name: r1
+spec: {{external: {{network: public}}}}
+---
+kind: Network
+name: blue
+spec: {{cidr: 192.168.1.0/24, router: r1}}
+---
+kind: Port
+name: vm
+spec: {{network: blue}}
+---
+kind: FloatingIP
+name: vm
+spec: {{network: public, address: {FLOATING_IP}, port: vm}}
+"""
+OUTAGE_LIMIT_S = 5.0
+"""Generous for a busy machine, but less than a failover of the databases and the controller."""
 
 
 @dataclass(frozen=True)
@@ -65,15 +100,68 @@ class Host:
         return {above.split()[-1] for above, line in pairwise(lines) if "host LOCAL" in line}
 
 
-@pytest.fixture(scope="module")
-def lab() -> Iterator[Lab]:
+@contextmanager
+def running(lab_file: str) -> Iterator[Lab]:
     name = unique_name()
     try:
-        made = Lab.create(from_yaml(LAB_FILE, name=name))
+        made = Lab.create(from_yaml(lab_file, name=name))
         wait_ready(made, timeout_s=180, progress=lambda _line: None)
         yield made
     finally:
         remove(name)
+
+
+@pytest.fixture
+def pair() -> Iterator[Lab]:
+    with running(TWO_HOSTS) as made:
+        yield made
+
+
+@pytest.fixture
+def lab() -> Iterator[Lab]:
+    with running(THREE_HOSTS) as made:
+        yield made
+
+
+def test_survivor_of_two_hosts_takes_over_the_router_first_and_then_the_databases(pair: Lab, tmp_path: Path) -> None:
+    lost = eventually_sync(lambda: active(pair), within_s=60, every_s=1)
+    (survivor,) = (node for name, node in pair.nodes.items() if name != lost)
+    api = Client(pair.central_sockets())
+    api.post("/v1/apply", {"documents": [{"file": "test", "text": DECLARED}]})
+    api.post("/v1/attachments", {"port": "vm", "node": survivor.name, "spec": {"type": "namespace"}})
+    eventually_sync(lambda: gateway(api) and active(pair), within_s=60, every_s=1)
+    if gateway(api) != lost:
+        api.post("/v1/gateways/move", {"router": "r1", "to": lost})
+    eventually_sync(lambda: gateway(api) == lost == active(pair), within_s=60, every_s=1)
+    places = (shell(survivor), "vm", OUTSIDE, shell(pair.outside), "eth0", FLOATING_IP)
+    with (
+        monitor_traffic(*places, tmp_path / "arp") as traffic,
+        monitor_writes([Host(node) for node in pair.nodes.values()], pair.spec.address) as seen,
+    ):
+        eventually_sync(lambda: seen.taken, within_s=20)
+        PowerOff(lab=pair, node=lost, limit_s=120).inject()
+        eventually_sync(lambda: seen.write_periods()[-1][0] == survivor.name, within_s=60)
+        api = Client(pair.central_sockets())
+        change = eventually_sync(lambda: failover(api, lost), within_s=60, every_s=1)
+        eventually_sync(lambda: "ovnsb_copy" not in survivor.pids() and traffic.flows(), within_s=30)
+        print(f"traffic outage {traffic.outage_s():.2f} s, write outage {seen.longest_wait_s():.1f} s, {change}")  # noqa: T201
+        assert traffic.outage_s() < OUTAGE_LIMIT_S
+        assert change["outage_ms"] / 1000 == pytest.approx(traffic.outage_s(), abs=2)
+    assert not seen.overlaps()
+    assert not seen.vip_without_databases
+
+
+def gateway(api: Client) -> str:
+    return next((router["active"] for router in api.get("/v1/gateways")["routers"]), "")
+
+
+def failover(api: Client, lost: str) -> dict[str, Any] | None:
+    """Return the history's record of a failover, once it has an estimate."""
+    try:
+        changes = api.get("/v1/gateways/history")["changes"]
+    except OvenbirdError:  # the controller is not active yet
+        return None
+    return next((each for each in changes if each["from"] == lost and each["outage_ms"] is not None), None)
 
 
 EVENTS: dict[str, tuple[Callable[[Lab, str], Fault], float]] = {
@@ -86,6 +174,7 @@ EVENTS: dict[str, tuple[Callable[[Lab, str], Fault], float]] = {
 """The faults to inject into the active host, and their durations."""
 
 
+@pytest.mark.long
 def test_no_split_brain_and_the_vip_follows_the_active_databases(lab: Lab) -> None:
     hosts = [Host(node) for node in lab.nodes.values()]
     for number in range(FAILOVERS):

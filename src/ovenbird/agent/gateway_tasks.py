@@ -22,6 +22,7 @@ from ovenbird.host.gateway.health_checks import GatewayHealthChecks
 from ovenbird.host.gateway.isolation import IsolationGuard
 from ovenbird.host.gateway.move_pause import MovePause
 from ovenbird.host.gateway.next_hop_confirmation import NextHopConfirmation
+from ovenbird.host.gateway.pair import PeerWatch, run_responder
 from ovenbird.host.gateway.recompute import Recompute
 from ovenbird.host.gateway.stale_flows import StaleFlows
 from ovenbird.model.cluster import Cluster, Host, Role
@@ -85,5 +86,9 @@ def gateway_tasks(
         "recompute": Recompute(host.name, chassis, rows, announcer).run,
         "handover": partial(moves.run, announcer),
     }
+    if len(gateways) == 2:
+        peer = next(each for each in cluster.hosts if each.name in gateways and each.name != host.name)
+        tasks["responder"] = partial(run_responder, host, chassis, layout)
+        tasks["peer-watch"] = PeerWatch(cluster, host, peer, chassis, southbound, rows, announcer, gateway_health).run
     addresses = address_section(host, chassis, client, announcer, lambda: is_ours() and not isolated.is_blocked)
     return GatewayTasks(tasks, outside, lambda: len(rows.claimed_by(host.name)) + moves.holding, addresses)

@@ -111,6 +111,8 @@ class SouthboundReport:
     """"connected" or "not connected"."""
     works_alone: bool | None = None
     why: str = ""
+    failed_peer: str = ""
+    """The only other gateway, if it has fallen silent on both the underlay and the external network."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -183,7 +185,9 @@ class ClaimReport:
     answered_ms: int | None = None
     """Time from the takeover until the next hop answered."""
     lost: Mapping[str, int] = field(default_factory=dict)
-    """Peer whose BFD session went down shortly before the takeover -> how many milliseconds before."""
+    """Peer whose BFD session went down before the takeover -> how many milliseconds before."""
+    gap_ms: int | None = None
+    """How long this gateway did not serve the address, if it had released it after losing a BFD peer."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -167,3 +167,11 @@ def test_estimate_is_only_ever_extended() -> None:
     assert merge_estimates(answered, Estimate(outage_ms=5, outside="answered", outside_ms=3)) == answered, (
         "another claim"
     )
+
+
+def test_takeover_that_sb_recorded_only_after_a_database_failover_has_its_outage() -> None:
+    assert seen("unpaired", {**ANSWERED, "taken_ms": AT_MS - 40_000, "lost": {"g1": 400}}).outage_ms == 1008
+
+
+def test_router_that_resumed_on_the_same_gateway_has_the_gap_as_its_outage() -> None:
+    assert seen("resumed", {**ANSWERED, "gap_ms": 12_000}).outage_ms == 12_008

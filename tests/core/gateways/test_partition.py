@@ -227,3 +227,12 @@ def test_router_always_keeps_a_gateway(
         watch = evaluate(hosts, watch, 5.0 * at, HOLD_DOWN)
         for size in (1, 2, 3):
             assert keep(order[:size], watch, active=active)
+
+
+def test_peer_that_a_gateway_reports_as_failed_leaves_all_groups_unless_it_reported_later() -> None:
+    survivor = replace(host("g2", confirms=False, g1=False), failed_peer="g1")  # its ovn-controller uses the copy
+    watch = run(STEADY, (host("g1", heartbeat_age_s=2.0, matters=False, g2=True), survivor), 10.0)
+    assert keep(("g2", "g1"), watch, active="g2") == ("g2",)
+    assert not run(STEADY, (host("g1", heartbeat_age_s=0.5, g2=True), survivor), 10.0).partitions
+    accuser = replace(host("g1", heartbeat_age_s=2.0, g2=False), failed_peer="g2")
+    assert not run(STEADY, (accuser, survivor), 10.0).partitions

@@ -146,3 +146,12 @@ def test_announcements_continue_longer_while_unconfirmed() -> None:
         schedule.due(now_s, {MAC})
         moments.append(round(now_s - 100.0, 6))
     assert tuple(moments) == OFFSETS_S + LATE_OFFSETS_S
+
+
+def test_claim_reports_the_gap_only_if_the_address_was_released_because_of_a_peer_failure() -> None:
+    for lost, gap_ms in (({"g1": 110.1}, 12_000), ({"g1": 121.0}, None), ({}, None)):
+        claims = serving(one())
+        claims.set_served([], lost, 110.0, 15_000)
+        claims.set_served([one()], lost, 122.0, 27_000)
+        assert claims.report(122.0).claims[MAC].gap_ms == gap_ms
+        assert claims.report(122.0).claims[MAC].lost.keys() == lost.keys()

@@ -5,7 +5,15 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ovenbird.plan.host.southbound_path import BACK_S, LOST_S, Path, SouthboundState, Step, next_step, works_alone
+from ovenbird.plan.host.southbound_path import (
+    BACK_S,
+    LOST_S,
+    Path,
+    SouthboundState,
+    Step,
+    next_step,
+    works_alone,
+)
 
 
 def seen(path: Path = Path.MEMBERS, **known: object) -> SouthboundState:
@@ -63,3 +71,8 @@ def test_every_step_is_possible_in_the_state_that_causes_it(there: SouthboundSta
     if step is Step.LEAVE_COPY:
         assert there.path is Path.COPY
         assert there.members
+
+
+def test_gateway_without_a_peer_uses_a_copy_at_once_even_if_the_members_work() -> None:
+    assert next_step(seen(members=True, relay_filled=True, needs_copy=True)) is Step.TAKE_COPY
+    assert next_step(seen(Path.COPY, members=True, needs_copy=True)) is Step.STAY

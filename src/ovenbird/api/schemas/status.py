@@ -178,6 +178,7 @@ class GatewayAutonomy(Reply):
     path: str
     relay: str
     why: str
+    failed_peer: str
 
 
 class Autonomy(Reply):

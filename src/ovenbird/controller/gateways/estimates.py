@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from ovenbird.controller.declared.fence import begin_in_store
@@ -21,7 +21,7 @@ from ovenbird.controller.gateways.health import GatewayHealth
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.model.facts import DaemonReport
 from ovenbird.ovsdb import OvsdbError, WaitFailed
-from ovenbird.plan.health.outage_estimate import FailoverEvidence, estimate, merge_estimates
+from ovenbird.plan.health.outage_estimate import RESUMED, FailoverEvidence, estimate, is_resumed, merge_estimates
 from ovenbird.plan.host.switch import Datapath
 
 POLL_S = 1.0
@@ -59,6 +59,19 @@ class GatewayEstimates:
         """Record the failed health check behind a change; it is known only at the moment the change is observed."""
         if (bad := self._health.failed_check(change.router, change.before)) is not None:
             self._failed_checks[change.at_ms, change.router] = bad
+
+    def resumed_routers(self, recorded: Iterable[GatewayChangeRecord]) -> Iterator[GatewayChangeRecord]:
+        """Yield a record for each router that was interrupted without changing its gateway, which SB may never show."""
+        claims = {name: node.facts.outside.claims for name, node in self._store.state.nodes.items()}
+        if all(claim.gap_ms is None for found in claims.values() for claim in found.values()):
+            return
+        macs, active_gateways = self._view.macs(), self._view.active_gateways()
+        for router, last in {each.router: each for each in sorted(recorded, key=lambda each: each.at_ms)}.items():
+            claim = claims.get(last.after, {}).get(macs.get(router, ""))
+            if claim and claim.taken_ms and active_gateways.get(router) == last.after and is_resumed(claim, last.at_ms):
+                yield GatewayChangeRecord(
+                    at_ms=claim.taken_ms, router=router, before=last.after, after=last.after, cause=RESUMED
+                )
 
     async def run(self) -> None:
         """Update estimates until cancelled."""

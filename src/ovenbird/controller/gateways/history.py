@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Protocol
 
@@ -27,6 +28,7 @@ from ovenbird.ovsdb import OvsdbError, WaitFailed
 from ovenbird.plan.declared.gateway_ports import router_of
 from ovenbird.plan.gateways.failback import Cause
 from ovenbird.plan.gateways.partition import PairFault
+from ovenbird.plan.health.outage_estimate import RESUMED
 
 MAX_CHANGES = 1000
 """Size of the history; the oldest changes are deleted."""
@@ -35,6 +37,7 @@ BATCH_SIZE = 200
 WRITE_TIMEOUT_S = 5.0
 RETRY_S = 1.0
 READY_POLL_S = 0.1
+RESUMED_POLL_S = 1.0
 WRITE_DELAY_S = 1.5
 """An unplanned change is written after this delay, because its cause, or that it was transient, may be known only then.
 """
@@ -53,6 +56,7 @@ _CAUSE_TEXT = {
     Cause.DRAIN.value: "{before} was drained",
     Cause.MOVE.value: "requested by an operator",
     Cause.REBALANCE.value: "routers were rebalanced",
+    RESUMED: "it had lost its last BFD peer",
     PairFault.PARTITION.value: "network partition between {before} and {after}",
 }
 """Cause -> its description in the event log."""
@@ -156,11 +160,16 @@ class GatewayHistory:
     async def run(self) -> None:
         """Write queued changes until cancelled."""
         while True:
-            await self._woken.wait()
-            self._woken.clear()
-            while self._leadership.is_leader and not self._is_ready:
-                await asyncio.sleep(READY_POLL_S)
-            self.observe()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(RESUMED_POLL_S):
+                    await self._woken.wait()
+            if self._woken.is_set():
+                self._woken.clear()
+                while self._leadership.is_leader and not self._is_ready:
+                    await asyncio.sleep(READY_POLL_S)
+                self.observe()
+            if self._leadership.is_leader and self._is_ready and not self._unwritten:
+                self._unwritten += self._estimates.resumed_routers(self._store.state.gateway_changes.values())
             while self._unwritten and self._leadership.is_leader:
                 changes = await self._with_causes(self._unwritten[:BATCH_SIZE])
                 if changes:
@@ -255,7 +264,8 @@ def change_events(changes: Sequence[GatewayChangeRecord], host: str) -> list[Eve
         routers = [change.router for change in same]
         direction = f"from {before} to {after}" if before else f"to {after}"
         why = _CAUSE_TEXT.get(cause, cause).format(before=before, after=after)
-        text = f"{first_few(routers)} moved {direction}: {why} ({cause})"
+        what = f"resumed on {after} after an outage" if cause == RESUMED else f"moved {direction}"
+        text = f"{first_few(routers)} {what}: {why} ({cause})"
         subject = f"Router/{router_of(routers[0])}" if len(routers) == 1 else ""
         found.append(event_log.system_event(GATEWAY_CHANGED, subject, text, host, max(change.at_ms for change in same)))
     return found

@@ -96,6 +96,7 @@ class GatewayView:
                         confirms=progress["nb_cfg"] >= wanted if progress is not None and wanted is not None else None,
                         matters=host.name in matter,
                         bfd=node.facts.bfd_up if node else {},
+                        failed_peer=node.facts.southbound.failed_peer if node and node.facts.southbound else "",
                     )
                 )
         return tuple(found)

@@ -4,6 +4,9 @@ A gateway's ovn-controller normally connects directly to the SB members. A local
 holds all of SB in memory. When no member is reachable, the agent copies the relay's contents to a file, serves that
 copy, and points ovn-controller to it until a member is back (docs/adr/0006-southbound-copy.md). The agent never writes
 to the relay, and never points ovn-controller to an empty SB.
+
+The copy is also used when the only other gateway has failed (`ovenbird.host.gateway.pair`). It then omits that gateway
+from the HA chassis groups, because ovn-controller serves a router without any BFD peer only as its sole candidate.
 """
 
 from __future__ import annotations
@@ -15,12 +18,13 @@ import time
 from collections.abc import Callable, Collection
 from dataclasses import replace
 
+from ovenbird.host.chassis.pause import RECOMPUTE
 from ovenbird.host.chassis.rebuilt import RebuiltSouthbound
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import SouthboundReport
 from ovenbird.model.layout import Layout
-from ovenbird.ovsdb import Client, OvsdbError
+from ovenbird.ovsdb import Client, OvsdbError, Transaction
 from ovenbird.plan.host.southbound_path import Path, SouthboundState, Step, next_step, works_alone
 from ovenbird.process import daemon
 from ovenbird.process.command import run
@@ -35,6 +39,8 @@ COPY_FAILED = "southbound.copy_failed"
 REBUILT = "southbound.rebuilt"
 POLL_S = 0.25
 COPY_TIMEOUT_S = 30.0
+RESTORE_TIMEOUT_S = 1.0
+"""Less than the time that a stopping agent waits for its tasks."""
 RETRY_S = 2.0
 """Delay before retrying a failed copy."""
 PROBE_MS = 2500
@@ -66,6 +72,32 @@ def _server(name: str, database: str, stem: str, layout: Layout, options: tuple[
         control=f"{stem}.ctl",
         log=layout.ovn_log / f"{name}.log",
     )
+
+
+async def omit_gateway(remote: str, name: str) -> bool:
+    """Take one chassis, or none, out of the HA chassis groups of a copy, and return whether that changed anything.
+
+    A chassis that was omitted before is restored: its rows keep its name (ovn-sb(5), `HA_Chassis`).
+    """
+    async with Client(Database.SB.value, [remote], leader_only=False) as client:
+        await client.wait_connected(timeout_s=COPY_TIMEOUT_S)
+        query = Transaction("read the HA chassis groups")
+        query.select("Chassis", columns=["name"])
+        query.select("HA_Chassis", columns=["chassis", "external_ids"])
+        found = await client.transact(query)
+        chassis = {row["name"]: row.uuid for row in found.rows(0)}
+        omitted = chassis.pop(name, None)
+        wanted = {row.uuid: chassis.get(row["external_ids"].get("chassis-name")) for row in found.rows(1)}
+        changed = [row.uuid for row in found.rows(1) if row["chassis"] != wanted[row.uuid]]
+        if not changed:
+            return False
+        txn = Transaction("omit a failed gateway")
+        for uuid in changed:
+            txn.update("HA_Chassis", {"chassis": wanted[uuid]}, uuid=uuid)
+        if omitted is not None:  # keeps its BFD session, which shows when it returns
+            txn.mutate("HA_Chassis_Group", "ref_chassis", "insert", [omitted], where=[])
+        await client.transact(txn)
+    return True
 
 
 class Southbound:
@@ -101,6 +133,12 @@ class Southbound:
         self._had_members = False
         self._changed_s = time.monotonic()
         self._report: SouthboundReport | None = None
+        self._woken = asyncio.Event()
+        self.failed_peer = ""
+        """The only other gateway, while it is known to have failed."""
+        self._needs_copy = False
+        self._omitted: str | None = None
+        """The gateway that the copy omits; None if that is unknown."""
         if is_gateway and daemon.find(self._copy.spec) is not None:
             # Only the agent was restarted; ovn-controller is still using the copy.
             self._switch_to(Path.COPY)
@@ -129,6 +167,12 @@ class Southbound:
         """Return the state for a gateway's host report; None on other hosts."""
         return self._report
 
+    def work_without(self, peer: str, *, needs_copy: bool = False) -> None:
+        """Set the failed peer, or "". `needs_copy` is whether SB still has it in the groups of routers."""
+        if (peer, needs_copy) != (self.failed_peer, self._needs_copy):
+            self.failed_peer, self._needs_copy = peer, needs_copy
+            self._woken.set()
+
     async def run(self) -> None:
         """Manage the SB connection until cancelled."""
         remotes = self._cluster.remotes(Database.SB)
@@ -145,9 +189,20 @@ class Southbound:
                 group.create_task(self._run_relay(members))
                 if self._path is Path.COPY:
                     self._copy_task = group.create_task(self._copy.run())
+            stack.push_async_callback(self._restore_peer)
             while True:
+                self._woken.clear()
                 await self._step(group, members)
-                await asyncio.sleep(POLL_S)
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(POLL_S):
+                        await self._woken.wait()
+
+    async def _restore_peer(self) -> None:
+        """Leave no modified copy behind: without the agent, nothing would notice that the peer has returned."""
+        if self._omitted:
+            with contextlib.suppress(OvsdbError, TimeoutError):
+                async with asyncio.timeout(RESTORE_TIMEOUT_S):
+                    await self._omit("")
 
     async def _run_relay(self, members: Client) -> None:
         """Start the relay once a member responds. A relay that finds no member reconnects with a growing backoff."""
@@ -165,6 +220,8 @@ class Southbound:
             self._filled = self._relay.running
         seen = self._observe(members)
         try:
+            if self._path is Path.COPY and self._copy.up.is_set():
+                await self._omit(self.failed_peer)
             match next_step(seen):
                 case Step.TAKE_COPY:
                     await self._make_copy()
@@ -187,12 +244,15 @@ class Southbound:
             for_s=time.monotonic() - self._changed_s,
             relay_filled=self._filled is not None and self._filled == self._relay.running,
             copy_on_disk=self._layout.southbound_copy_file.exists(),
+            needs_copy=self._needs_copy,
         )
 
     def _update_report(self, seen: SouthboundState) -> None:
         ready, why = works_alone(seen, copy_served=self._copy.up.is_set())
         relay = "connected" if self._relayed.connected else "not connected"
-        report = SouthboundReport(path=seen.path.value, relay=relay, works_alone=ready, why=why)
+        report = SouthboundReport(
+            path=seen.path.value, relay=relay, works_alone=ready, why=why, failed_peer=self.failed_peer
+        )
         if report != self._report:
             self._report = report
             self._news.set()
@@ -218,11 +278,24 @@ class Southbound:
             self._copy_task = group.create_task(self._copy.run())
         async with asyncio.timeout(COPY_TIMEOUT_S):
             await self._copy.up.wait()
+        self._omitted = None
+        await self._omit(self.failed_peer)
         self._switch_to(Path.COPY)
+
+    async def _omit(self, peer: str) -> None:
+        if peer == self._omitted:
+            return
+        self._omitted = None
+        is_changed = await omit_gateway(f"unix:{self._layout.southbound_copy}.sock", peer)
+        self._omitted = peer
+        if is_changed and self._path is Path.COPY:  # ovn-controller 23.03 misses changes of a group's members
+            with contextlib.suppress(OvsdbError, OSError):
+                await daemon.appctl(self._controller, RECOMPUTE)
 
     async def _leave_copy(self) -> None:
         """Point ovn-controller to the members, then stop the copy. ovn-controller repeats its writes there."""
         self._switch_to(Path.MEMBERS)
+        self._omitted = None
         if self._copy_task is not None:
             self._copy_task.cancel()
             await asyncio.gather(self._copy_task, return_exceptions=True)

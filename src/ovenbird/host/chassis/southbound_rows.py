@@ -8,16 +8,17 @@ SB is unreachable, it keeps the last known rows.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Collection
 
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.ovsdb import Client, Replica, Row
+from ovenbird.plan.declared.rows import OWNER
 from ovenbird.process.keys import tls_of
 
 TABLES = {
     "Port_Binding": (
         *("logical_port", "type", "datapath", "nat_addresses", "options", "tag", "external_ids"),
-        *("chassis", "mac", "tunnel_key"),
+        *("chassis", "mac", "tunnel_key", "ha_chassis_group"),
     ),
     "Datapath_Binding": ("tunnel_key",),
     "HA_Chassis_Group": ("name", "ha_chassis"),
@@ -80,6 +81,22 @@ class SouthboundRows:
             return frozenset()
         rows = self._replica.table("Port_Binding").values()
         return frozenset(_router_port(row) for row in rows if row["type"] == CLAIMED and not row["chassis"])
+
+    def share_a_router(self, chassis: Collection[str], ports: Collection[str]) -> bool:
+        """Return whether one of these router ports is Ovenbird's, and has all these chassis in its HA chassis group."""
+        if self._replica is None:
+            return False
+        names = {uuid: row["name"] for uuid, row in self._replica.table("Chassis").items()}
+        members = {uuid: names.get(row["chassis"]) for uuid, row in self._replica.table("HA_Chassis").items()}
+        used = {
+            row["ha_chassis_group"]
+            for row in self._replica.table("Port_Binding").values()
+            if row["type"] == CLAIMED and OWNER in row["external_ids"] and _router_port(row) in ports
+        }
+        return any(
+            uuid in used and set(map(members.get, row["ha_chassis"])).issuperset(chassis)
+            for uuid, row in self._replica.table("HA_Chassis_Group").items()
+        )
 
     async def changes(self, *tables: str) -> AsyncIterator[Replica]:
         """Yield the replica immediately, and again after each change to one of these tables."""

@@ -38,6 +38,22 @@ QUERY_TIMEOUT_S = 0.5
 _log = logging.getLogger(__name__)
 
 
+def bfd_sessions(chassis: Chassis) -> dict[str, bool | None]:
+    """Return the BFD session states by peer; empty while the startup gate, which has its own logic, is closed."""
+    replica = chassis.replica
+    if replica is None or not replica.synced or chassis.held:
+        return {}
+    interfaces = replica.table("Interface")
+    found: dict[str, bool | None] = {}
+    for port in replica.table("Port").values():
+        peer = port["external_ids"].get("ovn-chassis-id", "").partition("@")[0]
+        for uuid in port["interfaces"] if peer else ():
+            if (row := interfaces.get(uuid)) is not None and (status := row["bfd_status"]):
+                up = {"up": True, "down": False, "init": False}.get(str(status.get("state")))
+                found[peer] = True if found.get(peer) else up
+    return found
+
+
 class IsolationGuard:
     """Detects the isolation of one gateway, and applies the resulting rules."""
 
@@ -75,7 +91,8 @@ class IsolationGuard:
             await asyncio.sleep(RECOVERY_POLL_S if self._known.recovering else POLL_S)
 
     async def _check(self) -> None:
-        sessions = self._sessions()
+        # A gateway whose only peer has failed is not isolated.
+        sessions = {} if self._southbound.failed_peer else bfd_sessions(self._chassis)
         # Query ovn-controller only when the result matters.
         works = await self._controller_works() if is_isolated(sessions) or self._known.restricted else None
         fresh = self._southbound.on_members
@@ -110,21 +127,6 @@ class IsolationGuard:
                 self._announcer.wake()
                 if stale:
                     _log.warning(STALE_FLOWS, extra={"addresses": len(stale)})
-
-    def _sessions(self) -> dict[str, bool | None]:
-        """Return the BFD session states by peer; empty while the startup gate, which has its own logic, is closed."""
-        replica = self._chassis.replica
-        if replica is None or not replica.synced or self._chassis.held:
-            return {}
-        interfaces = replica.table("Interface")
-        found: dict[str, bool | None] = {}
-        for port in replica.table("Port").values():
-            peer = port["external_ids"].get("ovn-chassis-id", "").partition("@")[0]
-            for uuid in port["interfaces"] if peer else ():
-                if (row := interfaces.get(uuid)) is not None and (status := row["bfd_status"]):
-                    up = {"up": True, "down": False, "init": False}.get(str(status.get("state")))
-                    found[peer] = True if found.get(peer) else up
-        return found
 
     async def _controller_works(self) -> bool:
         """Return whether ovn-controller responds and has a working SB connection.

@@ -54,6 +54,8 @@ class Host:
     """Peer -> whether the BFD session is up, according to the last report."""
     matters: bool = False
     """Whether SB shows it as a router's active gateway, or as a group member of a router that has none."""
+    failed_peer: str = ""
+    """The gateway that it has found dead on both networks (`ovenbird.plan.host.gateway_pair`)."""
 
     @property
     def has_heartbeat(self) -> bool:
@@ -68,6 +70,8 @@ class Partition:
     why: PairFault
     lost: str = ""
     """The dead gateway; "" if both work, in which case each router keeps its current one."""
+    is_alone: bool = False
+    """Whether the survivor has no BFD peer left, so that it cannot even keep the routers that are active on it."""
     recovered_since_s: float | None = None
     """Since when their session has been up again."""
     failures_s: tuple[float, ...] = ()
@@ -108,7 +112,9 @@ def evaluate(hosts: Sequence[Host], before: PartitionState, now_s: float, hold_d
         if why is not None and (now is None or (lost and now.lost != lost)):
             since_s = before.suspect_since_s.get((pair, why), now_s)
             if now_s - since_s >= _settle_s(why, pair, seen, now_s):
-                now = Partition(why=why, lost=lost, failures_s=hold_down.add_failure(failures.pop(pair, ()), now_s))
+                failures_s = hold_down.add_failure(failures.pop(pair, ()), now_s)
+                is_alone = _outlives(one, other) or _outlives(other, one)
+                now = Partition(why=why, lost=lost, is_alone=is_alone, failures_s=failures_s)
             else:
                 suspects[pair, why] = since_s
         if now is not None:
@@ -129,7 +135,9 @@ def allowed_members(
     lost = {
         one.lost
         for pair, one in partitions.items()
-        if one.lost and pair.issubset(candidates) and (active in (one.lost, None) or one.lost not in members)
+        if one.lost
+        and pair.issubset(candidates)
+        and (one.is_alone or active in (one.lost, None) or one.lost not in members)
     }
     alive = [name for name in candidates if name not in lost] or list(candidates)
     cut = {pair for pair, one in partitions.items() if not one.lost}
@@ -186,7 +194,7 @@ def seen_by(hosts: Sequence[Host]) -> dict[str, frozenset[str]]:
 def _suspected_fault(one: Host, other: Host, hosts: Sequence[Host]) -> tuple[PairFault | None, str]:
     """Return the suspected fault of a pair, and the dead gateway if there is one."""
     for alive, dead in ((one, other), (other, one)):
-        if _misses(alive, dead) and _is_dead(dead, alive, hosts):
+        if _outlives(alive, dead) or (_misses(alive, dead) and _is_dead(dead, alive, hosts)):
             return PairFault.UNPAIRED, dead.name
     if (
         one.has_heartbeat
@@ -201,6 +209,14 @@ def _suspected_fault(one: Host, other: Host, hosts: Sequence[Host]) -> tuple[Pai
         gone = _is_gone(one, other, hosts) or _is_gone(other, one, hosts)
         return (PairFault.PARTITION, "") if not gone and (all(sees) or not any(nobody)) else (None, "")
     return None, ""
+
+
+def _outlives(alive: Host, dead: Host) -> bool:
+    """Return whether `alive` has found `dead` silent on both networks, and nothing newer contradicts that."""
+    if alive.failed_peer != dead.name or alive.heartbeat_age_s is None or alive.heartbeat_age_s >= MISSED_HEARTBEAT_S:
+        return False
+    silent_s = MISSED_HEARTBEAT_S if dead.failed_peer else alive.heartbeat_age_s
+    return dead.heartbeat_age_s is None or dead.heartbeat_age_s > silent_s
 
 
 def _misses(alive: Host, dead: Host) -> bool:

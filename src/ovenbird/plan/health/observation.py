@@ -200,6 +200,8 @@ class Autonomy:
     relay: str = "unknown"
     """Whether its SB relay is connected to a member: connected, not connected, or unknown."""
     why: str = ""
+    failed_peer: str = ""
+    """The only other gateway, if it has failed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

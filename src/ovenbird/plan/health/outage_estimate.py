@@ -19,6 +19,8 @@ from ovenbird.plan.host.next_hop_answers import REPORT_FOR_S
 
 PREEMPTED = "preempted"
 PARTITION = "partition"
+RESUMED = "resumed"
+"""The cause of a record without a change of gateway: OVN released the router when its gateway lost its last peer."""
 BY_BFD = frozenset({Cause.FAILOVER.value, Cause.UNPAIRED.value})
 NEW_CONNECTIONS = "new connections"
 """While ovs-vswitchd is down, the kernel keeps forwarding cached flows.
@@ -96,7 +98,11 @@ class FailoverEvidence:
 def estimate(seen: FailoverEvidence) -> Estimate:
     """Return the estimate that the evidence supports."""
     claim = _effective_claim(seen)
-    if claim is None or claim.taken_ms is None or not _is_near(claim.taken_ms, seen.at_ms):
+    if claim is None or claim.taken_ms is None:
+        return NO_ESTIMATE
+    # While the databases fail over too, SB learns of a takeover long after it happened.
+    is_recorded_late = seen.cause == Cause.UNPAIRED.value and seen.before in claim.lost and claim.taken_ms < seen.at_ms
+    if not (is_recorded_late or _is_near(claim.taken_ms, seen.at_ms)):
         return NO_ESTIMATE
     outside, answered_ms = claim.state.value if claim.state else "", claim.answered_ms
     known = Estimate(outside=outside, outside_ms=answered_ms)
@@ -125,6 +131,11 @@ def estimate(seen: FailoverEvidence) -> Estimate:
         felt_by=NEW_CONNECTIONS if kept_forwarding else "",
         evidence=f"{why}; {reply}",
     )
+
+
+def is_resumed(claim: ClaimReport, last_change_ms: int) -> bool:
+    """Return whether a claim ended an interruption that began after the router's last recorded change."""
+    return claim.taken_ms is not None and claim.gap_ms is not None and last_change_ms < claim.taken_ms - claim.gap_ms
 
 
 def merge_estimates(known: Estimate, found: Estimate) -> Estimate:
@@ -159,6 +170,8 @@ def _effective_claim(seen: FailoverEvidence) -> ClaimReport | None:
 
 def _until_claim(seen: FailoverEvidence, claim: ClaimReport, taken_ms: int) -> tuple[int | None, int | None, str]:
     """Return the detection time, the time from the last sign of health to the claim, and the evidence."""
+    if seen.cause == RESUMED:
+        return None, claim.gap_ms, f"{seen.before} lost its last BFD peer and released the port for {claim.gap_ms} ms"
     down_ms = claim.lost.get(seen.before)
     if seen.cause in BY_BFD:
         if down_ms is None:

@@ -9,6 +9,7 @@ A missing reply proves nothing if the next hop is down or has never answered suc
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from ipaddress import ip_address, ip_network
@@ -20,8 +21,10 @@ REPLY_TIMEOUT_S = 5.0
 """No reply within this time, which covers all early announcements, indicates a problem."""
 REPORT_FOR_S = 120.0
 """How long a confirmed or released MAC address stays in the report. The controller has read it by then."""
-LOST_S = 10.0
-"""A peer failure that is older than this is unrelated to a claim."""
+LOST_S = 3600.0
+"""A peer failure that is older than this is unrelated to a claim. A takeover may have had to wait for a controller."""
+RELEASE_LEAD_S = 1.0
+"""The agent may see the flows of an address disappear this long before it sees the BFD change that caused it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,7 +55,8 @@ class Claim:
     taken_ms: int
     """Unix milliseconds."""
     lost: Mapping[str, int]
-    """Peer whose BFD session went down just before the claim -> how many milliseconds before."""
+    """Peer whose BFD session went down before the claim -> how many milliseconds before."""
+    gap_ms: int | None = None
     address: str = ""
     """The sender address of the request."""
     upstream: Upstream | None = None
@@ -85,6 +89,7 @@ class Claim:
             state=self.state,
             answered_ms=answered_ms,
             lost=self.lost,
+            gap_ms=self.gap_ms,
         )
 
 
@@ -109,8 +114,9 @@ class Claims:
             self._released[mac] = (now_s, now_ms)
         before = {peer: round(1000 * (now_s - at_s)) for peer, at_s in lost.items() if now_s - at_s < LOST_S}
         for mac in new:
-            self._released.pop(mac, None)
-            self._claims[mac] = Claim(now_s, now_ms, before)
+            released_s, _ = self._released.pop(mac, (-math.inf, 0))
+            is_resumed = any(released_s >= at_s - RELEASE_LEAD_S for at_s in lost.values())
+            self._claims[mac] = Claim(now_s, now_ms, before, round(1000 * (now_s - released_s)) if is_resumed else None)
         return bool(gone or new)
 
     @property

@@ -1,8 +1,10 @@
 """Decides whether a gateway's ovn-controller uses the SB members or, while none is reachable, a local copy. Pure.
 
 ovn-controller takes over a router only while it is connected to SB. When the central hosts become unreachable, a
-gateway therefore serves a local copy, taken at that moment. It never leaves working members, and never switches to a
-copy that could not be made.
+gateway therefore serves a local copy, taken at that moment. It never switches to a copy that could not be made.
+
+It leaves working members only when its last BFD peer has failed (`ovenbird.plan.host.gateway_pair`). The copy then
+omits that peer, until the controller has removed it from the routers' groups in SB itself.
 """
 
 from __future__ import annotations
@@ -51,13 +53,15 @@ class SouthboundState:
     """Whether the local relay holds SB: it was connected to a member and has not restarted since."""
     copy_on_disk: bool = False
     """Whether a copy from the current outage is on disk."""
+    needs_copy: bool = False
+    """Whether the routers depend on a copy without the failed peer."""
 
 
 def next_step(seen: SouthboundState) -> Step:
     """Return the next action."""
     if seen.path is Path.COPY:
-        return Step.LEAVE_COPY if seen.members and seen.for_s >= BACK_S else Step.STAY
-    if seen.members or seen.for_s < LOST_S:
+        return Step.LEAVE_COPY if seen.members and seen.for_s >= BACK_S and not seen.needs_copy else Step.STAY
+    if not seen.needs_copy and (seen.members or seen.for_s < LOST_S):
         return Step.STAY
     if seen.relay_filled:
         return Step.TAKE_COPY

@@ -73,7 +73,13 @@ def _autonomy(snapshot: Snapshot) -> Iterator[GatewayFinding]:
                 message,
                 "see the logs of ovnsb_relay and the agent on that gateway",
             )
-        if one.path == "copy":
+        if one.path == "copy" and one.failed_peer:
+            message = (
+                f"{one.name} is serving the routers from its local replica of SB, because {one.failed_peer} failed"
+            )
+            hint = "it receives changes again once a controller is active and not in maintenance mode"
+            yield "gateway.on_copy", one.name, message, hint
+        elif one.path == "copy":
             message = f"ovn-controller on {one.name} cannot reach any SB member and is using its local replica"
             yield (
                 "gateway.on_copy",
