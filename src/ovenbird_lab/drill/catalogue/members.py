@@ -9,17 +9,17 @@ from __future__ import annotations
 from functools import partial
 
 from ovenbird_lab.drill.catalogue.control import CONTROL_PLANE, ELECTION_MS
-from ovenbird_lab.drill.catalogue.defaults import PEER_LOST
+from ovenbird_lab.drill.catalogue.defaults import LOW_WRITE_RATE, PEER_LOST
 from ovenbird_lab.drill.catalogue.script import Detector, Drill, Each, Heal, Hold, Inject, Needs, Ready, once
 from ovenbird_lab.drill.judge.expect import Expect
-from ovenbird_lab.drill.judge.invariants import ALWAYS, BACKED_UP
+from ovenbird_lab.drill.judge.invariants import BACKED_UP
 
 WRITABLE = Expect(write_outage_ms=ELECTION_MS, streams={"nb": ELECTION_MS}, invariants=CONTROL_PLANE)
 """A majority of the members stays up throughout."""
-RESTORED = (*(name for name in ALWAYS if name not in ("no-lost-write", "one-controller")), BACKED_UP)
+RESTORED = (*(name for name in CONTROL_PLANE if name not in ("no-lost-write", "one-controller")), BACKED_UP)
 """Writes made after the backup are lost with the hosts, and the controller epoch restarts."""
-REBUILT_MS = 10_000.0
-"""Hosts connect to the new SB one by one, and its tunnel keys are different. TCP backs off in the meantime."""
+NO_KEYS = r"stream_ssl: (SSL_use_(certificate|PrivateKey)_file|failed to load client certificates)"
+"""What the daemons of a surviving host log between `host reset` and `join`."""
 _member = partial(
     Drill,
     expect=WRITABLE,
@@ -124,7 +124,7 @@ MEMBERS: tuple[Drill, ...] = (
     ),
     _member(
         name="all-lost-restore",
-        what="all central hosts lose their disks; a backup is restored into new databases",
+        what="all central hosts lose their disks; a backup is restored into a new cluster, and the others move to it",
         steps=(
             Inject("backup", "one-central"),
             Hold(1.0),
@@ -133,7 +133,9 @@ MEMBERS: tuple[Drill, ...] = (
             Heal(),
             Inject("restore", "one-central"),
         ),
-        expect=Expect(invariants=RESTORED, return_outage_ms=REBUILT_MS),
-        announced=(*PEER_LOST, r"part\.failed"),  # agents report attachments that the new databases lack
+        expect=Expect(invariants=RESTORED),
+        writes_per_s=LOW_WRITE_RATE,
+        # With a cluster file, agents report attachments that the new databases lack.
+        announced=(*PEER_LOST, NO_KEYS, r"part\.failed"),
     ),
 )
