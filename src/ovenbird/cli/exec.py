@@ -48,4 +48,4 @@ def exec_(tool: str, arguments: tuple[str, ...], root: Path, node: str) -> None:
     program = shutil.which(tool)
     if program is None:
         raise UserError(f"{tool} is not installed on this host", subject=tool, hint="on Debian, install ovn-common")
-    os.execv(program, [tool, *command_options(cluster, database), *arguments])
+    os.execv(program, [tool, *command_options(cluster, database, is_central=host.is_central), *arguments])

@@ -27,6 +27,10 @@ def tls_options(cluster: Cluster) -> tuple[str, ...]:
     return (f"--private-key={tls.private_key}", f"--certificate={tls.certificate}", f"--ca-cert={tls.ca_certificate}")
 
 
-def command_options(cluster: Cluster, database: Database) -> tuple[str, ...]:
-    """Return the options that connect ovn-nbctl or ovn-sbctl on any host to all members of a database."""
-    return (f"--db={','.join(cluster.remotes(database))}", *tls_options(cluster))
+def command_options(cluster: Cluster, database: Database, *, is_central: bool = True) -> tuple[str, ...]:
+    """Return the options that connect ovn-nbctl or ovn-sbctl to all members of a database.
+
+    Central hosts use their own ports, because RBAC on the others would refuse an operator's changes.
+    """
+    remotes = cluster.central_remotes(database) if is_central else cluster.remotes(database)
+    return (f"--db={','.join(remotes)}", *tls_options(cluster))
