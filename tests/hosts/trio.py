@@ -72,6 +72,7 @@ class Trio:
         """Create the cluster with `init` and `join`."""
         first, *others = self.all
         first.do("ovenbird", "init", "--uplink", f"ext={UPLINKS[first.name]}", timeout_s=120)
+        assert json.loads(first.do("ovenbird", "backup", "list", "-o", "json"))["backups"], "init made no backup"
         for machine in others:
             self.join(machine)
 

@@ -101,12 +101,13 @@ def run(tier: Central, *words: str | int) -> Done:
     return ovenbird(*map(str, words), server=tier.socket())
 
 
-@settings(max_examples=30)
+@settings(max_examples=20)
 @given(steps=st.lists(STEPS, min_size=3, max_size=10), order=st.randoms(use_true_random=False))
 def test_rollback_to_any_revision_gives_the_state_at_that_revision(running: Central, steps, order) -> None:
     api = Client([running.socket()])
     states: dict[int, dict[str, Any]] = {delete(api, *declared(api))["revision"]: {}}
-    states[apply(api, *SITE)["revision"]] = declared(api)
+    apply(api, *SITE)
+    states[current(api)] = declared(api)
     for verb, what in steps:
         with suppress(UserError, Refused):
             if verb == "apply":

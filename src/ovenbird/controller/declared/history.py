@@ -36,7 +36,7 @@ MAX_BYTES = 8 * 2**20
 """Limit for all rows together, each counted as at least `MIN_ROW_BYTES`."""
 MIN_ROW_BYTES = 1024
 MAX_REVISION_BYTES = 2 * 2**20
-"""Limit for one revision, as stored. The deletion of 60,000 ports takes about half of it."""
+"""Limit for one revision, as stored. The deletion of 60,000 ports takes 1.3 MiB."""
 MAX_TEXT_BYTES = 32 * 2**20
 """Limit for one revision before compression."""
 BACKUP_HINT = "restore a backup instead: `ovenbird backup list` on a central host shows them"
