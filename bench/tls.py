@@ -44,7 +44,7 @@ def measure(ports: int, changes: int, *, encrypted: bool) -> tuple[float, float]
     name = f"tls-{os.getpid()}"
     nodes = [{"name": f"c{number}", "roles": ["central"]} for number in (1, 2, 3)]
     try:
-        made = Lab.create(parse({"name": name, "nodes": nodes, "encrypted": encrypted}))
+        made = Lab.create(parse({"name": name, "nodes": nodes, "encrypted": encrypted, "cluster_file": True}))
         wait_ready(made, timeout_s=TIMEOUT_S, progress=lambda _line: None)
         api = LabApi(made)
         many = time_apply(api, manifest(ports // PORTS_PER_NETWORK, PORTS_PER_NETWORK))

@@ -38,8 +38,9 @@ Lab.create(from_yaml(sys.argv[2], name=sys.argv[1]), root=Path(sys.argv[3]))
 def declared(lab: Lab) -> tuple[object, ...]:
     """Wait until the lab is healthy, and return the settings that `init` and `join` alone do not all declare."""
     wait_ready(lab, timeout_s=60, progress=lambda _line: None)
-    specs = {one["name"]: one["spec"] for one in Client(lab.central_sockets()).get("/v1/objects")["objects"]}
-    return specs[lab.name]["timers"], specs[lab.name]["underlay_mtu"], specs["g1"]["zone"], specs["g1"]["weight"]
+    api = Client(lab.central_sockets())
+    cluster, host = (api.get(f"/v1/objects/{key}")["spec"] for key in (f"Cluster/{lab.name}", "Host/g1"))
+    return cluster["timers"], cluster["underlay_mtu"], host["zone"], host["weight"]
 
 
 def test_interrupted_up_is_finished_and_a_node_with_a_new_disk_joins_again(root: Path) -> None:
