@@ -79,6 +79,7 @@ async def _seed(stack: AsyncExitStack, store: Store, sb: SbWatch, backup: WireRo
     registered = {name: row.uuid for name, row in sb.chassis().items()}
     txn = Transaction("ovenbird: tunnel keys and bindings of a backup")
     txn.wait("Datapath_Binding", where=[])
+    await client.transact(txn, timeout_s=WRITE_S)  # first alone, so that an ovn-northd with networks is not disturbed
     for table, uuid, columns in seed_rows(_decoded(client.schema, backup), addresses, registered):
         txn.insert(table, columns, uuid=uuid)
     await client.lock(NORTHD_LOCK).steal()
