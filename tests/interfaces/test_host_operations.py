@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from typing import Any
 
 import pytest
+from tests.api_contract import checking_responses
 from tests.core.operations.test_host_removal import BGP
 from tests.interfaces.command import Done, ovenbird
 from tests.interfaces.joining import NewHost, Site, joinable, refusal
@@ -23,7 +24,7 @@ SETTINGS = {"zone": "east", "weight": 7, "bgp": BGP}
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    with joinable(tmp_path_factory.mktemp("operations")) as running:
+    with checking_responses(), joinable(tmp_path_factory.mktemp("operations")) as running:
         yield running
 
 

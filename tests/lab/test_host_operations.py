@@ -24,6 +24,7 @@ from ovenbird_lab.lab.spec import parse
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 GATEWAYS = ("c2", "c3", "c4")
+ROLES = ["central", "gateway"]
 ROUTER = """
 {kind: ExternalNetwork, name: public, spec: {physnet: ext, cidr: 172.16.0.0/24, gateway: 172.16.0.254}}
 ---
@@ -68,7 +69,7 @@ class Site:
         return eventually_sync(now, within_s=120, every_s=0.3)
 
     def hosts(self) -> dict[str, dict[str, Any]]:
-        return {one["name"]: one["spec"] for one in self.run("get", "hosts")["objects"]}
+        return {one["name"]: one["spec"] for one in self.ask("/v1/objects?kind=Host")["objects"]}
 
     def members(self) -> list[list[str]]:
         """Return the hosts of each database's members. A member of a removed host has no name."""
@@ -90,8 +91,8 @@ class Site:
         def gateways() -> list[str]:
             found = self.ask("/v1/gateways")["gateways"]
             assert all(one["good"] for one in found), found
-            assert not self.refusal("host", "remove", self.active(), "--dry-run")
             assert self.members() == [["c1", *(one["name"] for one in found)]] * 3
+            self.ask("/v1/hosts/remove", {"host": self.active(), "dry_run": True})
             return [one["name"] for one in found]
 
         return eventually_sync(gateways, within_s=120, every_s=1)
@@ -108,6 +109,10 @@ class Site:
     def join(self, node: Node, command: str) -> None:
         node.run([*command.split(), "--address", node.address], timeout_s=120).checked(subject=node.name)
         start_agent(node)
+
+    def add(self, node: Node) -> None:
+        token = self.ask("/v1/hosts/invite", {"host": node.name, "roles": ROLES})["token"]
+        self.join(node, f"ovenbird join {token} --uplink ext=eth1")
 
     @contextmanager
     def started(self, *words: str, on: str = "c1") -> Iterator[tuple[str, subprocess.Popen[str]]]:
@@ -136,10 +141,12 @@ def suspended(*nodes: Node, daemon: str) -> Iterator[None]:
 @pytest.fixture(scope="module")
 def site() -> Iterator[Site]:
     name = f"members-{os.getpid()}"
-    nodes = [{"name": "c1", "roles": ["central"]}, *({"name": n, "roles": ["central", "gateway"]} for n in GATEWAYS)]
+    roles = {"c1": ["central"], "c2": ROLES, "c3": ROLES, "c4": ["gateway"]}  # a lab cannot start with four centrals
+    nodes = [{"name": node, "roles": each} for node, each in roles.items()]
     try:
         made = Site(Lab.create(parse({"name": name, "nodes": nodes})))
         made.ask("/v1/apply", {"documents": [{"text": ROUTER}]})
+        eventually_sync(lambda: "error" not in made.declare("c4", roles=ROLES), within_s=30, every_s=1)
         yield made
     finally:
         remove(name)
@@ -213,12 +220,12 @@ def test_of_two_crossed_removals_one_completes_and_nothing_stays_drained(site: S
         done = list(pool.map(lambda target, on: site.run("host", "remove", target, on=on), pair, reversed(pair)))
     assert sorted(one.get("error", {}).get("code", "") for one in done) == ["", "busy"], done
     assert (site.drained(), len(site.hosts())) == ([], 2)
-    site.lab.join(spare.name)
+    site.add(spare)
 
 
 @pytest.mark.long
 def test_another_host_finishes_a_removal_whose_agent_stays_down(site: Site) -> None:
-    site.lab.join(site.spare().name)
+    site.add(site.spare())
     gateways, target = site.settle(), site.active()
     executor, _ = others = [site.lab.node(name) for name in gateways if name != target]
     with suspended(*others, daemon="ovn-controller"), site.started("host", "remove", target, on=executor.name) as run:
