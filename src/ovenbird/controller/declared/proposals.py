@@ -333,8 +333,10 @@ def _is_applied(state: DeclaredState, changes: Sequence[Change], revision: int) 
     return True
 
 
-def check_attachable(inventory: InventoryView, cluster: Cluster, port: str, node: str, spec: Mapping[str, Any]) -> None:
-    """Raise UserError or Refused if a port cannot be attached to a node."""
+def check_attachable(
+    inventory: InventoryView, cluster: Cluster, port: str, node: str, spec: Mapping[str, Any], underlay: str = ""
+) -> None:
+    """Raise UserError or Refused if a port cannot be attached to a node. `underlay` is the interface it reports."""
     host = cluster.host(node)
     if inventory.get(Key("Port", port)) is None:
         raise UserError(f"Port/{port} is not declared", code="not_found", hint="apply it first")
@@ -354,6 +356,7 @@ def check_attachable(inventory: InventoryView, cluster: Cluster, port: str, node
             if is_virtual_ip
             else "choose another host, or change the configuration of this host",
         )
+    host = replace(host, underlay_interface=host.underlay_interface or underlay)  # `join` does not declare it
     if spec.get("type") == "interface" and (why := why_not_interface(spec.get("interface"), host)):
         raise UserError(why, code="bad_interface", subject=f"Port/{port}", hint="specify the workload's own interface")
 
@@ -362,7 +365,8 @@ def attach(
     state: DeclaredState, cluster: Cluster, port: str, node: str, spec: Mapping[str, Any]
 ) -> Proposal[AttachmentRecord]:
     """Propose to attach a port to a node."""
-    check_attachable(state.inventory, cluster, port, node, spec)
+    tunnels = state.nodes[node].facts.tunnels if node in state.nodes else None
+    check_attachable(state.inventory, cluster, port, node, spec, tunnels.interface if tunnels else "")
     wanted = AttachmentRecord(port=port, node=node, spec=dict(spec))
     there = state.attachments.get(port)
     if there is not None:
