@@ -311,41 +311,53 @@ def test_running_and_failed_central_hosts_can_be_removed(bare: Lab) -> None:
     eventually_sync(lambda: is_healthy(bare, 3), within_s=60, every_s=0.5)
 
 
-def test_last_central_host_recovers_and_the_abandoned_host_leaves_automatically(bare: Lab) -> None:
-    first, second = bare.node("c1"), bare.node("c2")
-    bare.power_off("c2")
+def await_left(node: Node) -> None:
+    eventually_sync(node.path("/var/lib/ovenbird/cluster.left").exists, within_s=40, every_s=0.5)
+    assert not node.path("/etc/ovenbird/tls/ca-key.pem").exists()
+    eventually_sync(lambda: not node.pids().keys() - {"ovs-vswitchd", "ovsdb-server"}, within_s=10)
+
+
+def test_last_central_host_recovers_and_the_abandoned_hosts_leave_automatically(bare: Lab) -> None:
+    """c3 was removed while it was off. Later, c2 and c3 return together with a Raft majority between themselves."""
+    first, lost = bare.node("c1"), (bare.node("c2"), bare.node("c3"))
+    bare.power_on("c3")
+    await_left(lost[1])
+    assert json.loads(ovenbird(first, "host", "reset", "-o", "json").stdout)["error"]["code"] == "is_member"
+    assert "/etc/ovenbird/tls" in asked(lost[1], "host", "reset")["files"]
+    enter(lost[1], "join", token(bare, "c3"))
+    eventually_sync(lambda: members(bare) == on_all("c1", "c2", "c3"), within_s=60, every_s=0.5)
+    eventually_sync(lambda: is_healthy(bare, 4), within_s=60, every_s=1)
+    uuid = status(bare)["cluster_uuid"]
+    for node in lost:
+        bare.power_off(node.name)
 
     def recovered() -> list[str]:
-        return json.loads(ovenbird(first, "recover", "--without", "c2", "-o", "json").stdout).get("recovered", [])
+        done = ovenbird(first, "recover", "--without", "c2", "--without", "c3", "-o", "json")
+        return json.loads(done.stdout).get("recovered", [])
 
     assert eventually_sync(recovered, within_s=60, every_s=0.5) == ["nb", "sb", "ovenbird"]
     assert members(bare) == on_all("c1")
-    eventually_sync(lambda: ovenbird(first, "host", "remove", "c2").ok, within_s=60, every_s=0.5)
-    port_filter = ["nft", "list", "table", "inet", "ovenbird_central"]
+    for node in lost:
+        eventually_sync(lambda: ovenbird(first, "host", "remove", node.name).ok, within_s=60, every_s=0.5)  # noqa: B023
 
-    def is_shut_out() -> bool:
-        return any(second.address in rule and "reset" in rule for rule in first.run(port_filter).stdout.splitlines())
+    def are_shut_out() -> bool:
+        rules = first.run(["nft", "list", "table", "inet", "ovenbird_central"]).stdout.splitlines()
+        return any("reset" in rule and all(node.address in rule for node in lost) for rule in rules)
 
-    eventually_sync(is_shut_out, within_s=60, every_s=0.5)
-    bare.power_on("c2")  # with its old disk
-    start_agent(second)
+    def rules() -> set[str]:
+        return {one["rule"] for one in status(bare).get("reasons", ())}
 
-    def hosts() -> list[str]:
-        done = ovenbird(first, "get", "hosts", "-o", "json")
-        return [one["name"] for one in json.loads(done.stdout)["objects"]] if done.ok else []
-
-    eventually_sync(lambda: hosts() == ["c1", "g1"], within_s=60, every_s=0.5)
-    eventually_sync(lambda: second.path("/var/lib/ovenbird/cluster.left").exists(), within_s=60, every_s=0.5)
-    assert members(bare) == on_all("c1")
-    assert not second.path("/etc/ovenbird/tls/ca-key.pem").exists()
-    assert not second.pids().keys() & {"ovn-controller", "ovn-northd", "ovnnb_db"}
-
-    def returned() -> list[str]:
-        return [one["subject"] for one in asked(first, "events")["events"] if one["kind"] == "host.returned"]
-
-    assert eventually_sync(returned, within_s=20, every_s=0.5) == ["c2"]
-    assert json.loads(ovenbird(first, "host", "reset", "-o", "json").stdout)["error"]["code"] == "is_member"
-    assert "/etc/ovenbird/tls" in asked(second, "host", "reset")["files"]
-    enter(second, "join", token(bare, "c2"))
-    eventually_sync(lambda: members(bare) == on_all("c1", "c2"), within_s=60, every_s=0.5)
-    eventually_sync(lambda: is_healthy(bare, 3), within_s=90, every_s=0.5)
+    eventually_sync(are_shut_out, within_s=30, every_s=0.5)
+    chain = "chain input { type filter hook input priority 0; tcp dport 6660 reject with tcp reset; }"
+    first.run(["nft", f"table inet no_answers {{ {chain}; }}"]).checked(subject="nft")
+    for node in lost:
+        bare.power_on(node.name)
+    eventually_sync(lambda: "host.second_cluster" in rules(), within_s=40, every_s=1)
+    assert all(node.path("/etc/ovenbird/tls/ca-key.pem").exists() for node in lost), "a refusal is not an answer"
+    first.run(["nft", "delete", "table", "inet", "no_answers"]).checked(subject="nft")
+    for node in lost:
+        await_left(node)
+    eventually_sync(lambda: is_healthy(bare, 2), within_s=60, every_s=1)
+    assert status(bare)["cluster_uuid"] == uuid
+    events = {(one["kind"], one["subject"]) for one in asked(first, "events", "--last", "200")["events"]}
+    assert events >= {("host.returned", "c2"), ("host.returned", "c3")}

@@ -1,7 +1,7 @@
 """Maintains the records of host installations, and watches for removed hosts that run a second cluster.
 
 The active controller gives a UUID to each installation that lacks one, and signs the records of removals. Every central
-host probes the addresses of removed central hosts, because one that runs an older version does not stop by itself.
+host probes the addresses of removed central hosts, because one that runs an older version keeps running.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class Installations:
             await asyncio.sleep(CHECK_INTERVAL_S)
             while self._returned and store.synced:
                 removal, address = self._returned.popitem()
-                text = f"a removed installation of {removal.host} has returned at {address} and was told to stop"
+                text = f"a removed installation of {removal.host} has returned at {address} and was notified"
                 await self._log_once(HOST_RETURNED, removal, text)
             if not (store.cluster.declared and self._is_leader() and store.synced and store.state.cluster_uuid):
                 continue
