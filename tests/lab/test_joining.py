@@ -321,6 +321,7 @@ def test_last_central_host_recovers_and_the_abandoned_hosts_leave_automatically(
     """c3 was removed while it was off. Later, c2 and c3 return together with a Raft majority between themselves."""
     first, lost = bare.node("c1"), (bare.node("c2"), bare.node("c3"))
     bare.power_on("c3")
+    start_agent(lost[1])
     await_left(lost[1])
     assert json.loads(ovenbird(first, "host", "reset", "-o", "json").stdout)["error"]["code"] == "is_member"
     assert "/etc/ovenbird/tls" in asked(lost[1], "host", "reset")["files"]
@@ -352,6 +353,7 @@ def test_last_central_host_recovers_and_the_abandoned_hosts_leave_automatically(
     first.run(["nft", f"table inet no_answers {{ {chain}; }}"]).checked(subject="nft")
     for node in lost:
         bare.power_on(node.name)
+        start_agent(node)
     eventually_sync(lambda: "host.second_cluster" in rules(), within_s=40, every_s=1)
     assert all(node.path("/etc/ovenbird/tls/ca-key.pem").exists() for node in lost), "a refusal is not an answer"
     first.run(["nft", "delete", "table", "inet", "no_answers"]).checked(subject="nft")
