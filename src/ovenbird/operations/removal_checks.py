@@ -85,7 +85,9 @@ class RemovalChecks:
             removals,
             is_central=host.is_central,
             is_reporting=name == service.node or self._records.is_reporting(name),
-            is_forwarding=name in service.gateways.unreachable().keys() - service.gateways.dead().keys(),
+            is_forwarding=any(
+                peer.facts.bfd_up.get(name) for peer in service.store.nodes() if self._records.is_reporting(peer.name)
+            ),
         )
         routers: tuple[str, ...] = ()
         if Role.GATEWAY in host.roles and (service.nb.synced or activity is not Activity.REMOVE_DOWN_HOST):
