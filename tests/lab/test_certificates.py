@@ -347,8 +347,9 @@ def test_ca_rotation_is_aborted_and_survives_a_killed_command_and_agent(pair: La
     first, second, old = pair.node("c1"), pair.node("n1"), authority(pair)
     declare(pair, "central, compute")
     eventually_sync(second.path(AUTHORITY).exists, within_s=60)
-    second.run(["cp", "-rL", KEYS, "/etc/ovenbird/old"]).checked(subject="cp")
+    eventually_sync(lambda: len(members(pair).get("ovenbird", ())) == 2, within_s=60, every_s=0.5)
     eventually_sync(lambda: is_healthy(pair, 2), within_s=60, every_s=0.5)
+    second.run(["cp", "-rL", KEYS, "/etc/ovenbird/old"]).checked(subject="cp")
     held = second.daemon("agent")
     held.signal(signal.SIGSTOP)  # keeps each rotation in its first phase
     try:
