@@ -1,14 +1,15 @@
-"""The conversion between Raft and active-backup survives kills, and can be aborted and reversed.
+"""A database conversion survives kills until it is rolled back.
 
-The tests share one lab and run in order. Its Pacemaker is externally managed; `tests/hosts` covers the other case.
+Converting the files needs systemd and is tested in `tests/hosts/test_database_model.py`.
 """
 
 from __future__ import annotations
 
 import json
 import shutil
+import signal
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 
 import pytest
 from tests.lab.conftest import unique_name
@@ -30,6 +31,7 @@ pytestmark = [
     pytest.mark.skipif(shutil.which("pacemakerd") is None, reason="Pacemaker is not installed"),
 ]
 HOSTS = ["c1", "c2", "c3"]
+ADDRESS = "10.99.0.200"
 NETWORK = "{kind: Network, name: blue, spec: {cidr: 192.168.1.0/24}}"
 
 
@@ -37,7 +39,7 @@ NETWORK = "{kind: Network, name: blue, spec: {cidr: 192.168.1.0/24}}"
 def lab() -> Iterator[Lab]:
     name, nodes = unique_name(), [{"name": host, "roles": ["central", "compute"]} for host in HOSTS]
     try:
-        made = Lab.create(parse({"name": name, "databases": "active-backup", "nodes": nodes}))
+        made = Lab.create(parse({"name": name, "nodes": nodes}))
         wait_ready(made, timeout_s=240, progress=lambda _line: None)
         made.node("c1").run([OVENBIRD, "apply", "-f", "-"], stdin=NETWORK).checked(subject="apply")
         yield made
@@ -59,47 +61,49 @@ def is_demoted(node: Node, host: str) -> bool:
     return done.ok and "central" not in json.loads(done.stdout)["spec"]["roles"]
 
 
-def await_step(node: Node, words: str) -> None:
-    eventually_sync(lambda: any(words in step for step in newest(node)["steps"]), within_s=180)
+@contextmanager
+def held_halfway(lab: Lab) -> Iterator[None]:
+    """Once c3 has lost its role, keep the conversion from its next step by suspending a member on c2."""
+    eventually_sync(lambda: is_demoted(lab.node("c1"), "c3"), within_s=60)
+    held = [lab.node("c2").daemon(name) for name in ("agent", "nb")]
+    for each in held:
+        each.signal(signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        for each in held:
+            each.signal(signal.SIGCONT)
 
 
-def test_conversion_finishes_although_its_command_and_its_agent_are_killed(lab: Lab) -> None:
-    active = lab.node(asked(lab.node("c1"), "status")["databases"]["nb"]["leader"])
-    with killed(active, "db", "convert", "raft") as id_:
-        await_step(active, "converting the databases")
-    kill_agent(active)
-    start_agent(active)
-    await_step(active, "adding the databases back")
-    eventually_sync(lambda: refusal(active, "operation", "abort", id_) == "too_late", within_s=20)
-    assert ended(active)["state"] == "done"
-    assert_whole(active, "raft")
+def is_over(node: Node, model: str) -> bool:
+    """Poll as the commands of earlier versions do."""
+    body = {"databases": model, "address": "", "accepted_risk": "", "dry_run": False}
+    with suppress(Unavailable, Timeout):
+        step = Client([node.path("/run/ovenbird/api.sock")]).post("/v1/databases", body)
+        assert step.keys() == {"text", "waits", "is_over"}
+        return bool(step["is_over"])
+    return False
 
 
-@pytest.mark.parametrize("how", ["abort", "reverse"])
-def test_conversion_is_rolled_back(lab: Lab, how: str) -> None:
+def test_conversion_is_aborted_after_its_command_and_its_agent_were_killed(lab: Lab) -> None:
     first = lab.node("c1")
-    with killed(first, "db", "convert", "active-backup", "--address", lab.spec.address) as id_:
-        eventually_sync(lambda: is_demoted(first, "c3"), within_s=60)
-    words = ["operation", "abort", id_] if how == "abort" else ["db", "convert", "raft"]
-    eventually_sync(lambda: first.run([OVENBIRD, *words], timeout_s=300).ok, within_s=30, every_s=1)
-    assert (newest(first)["id"], newest(first)["state"]) == (id_, "aborted" if how == "abort" else "done")
+    with killed(first, "db", "convert", "active-backup", "--address", ADDRESS) as id_:
+        pass
+    with held_halfway(lab):
+        kill_agent(first)
+        start_agent(first)
+        eventually_sync(lambda: "waiting for the databases" in newest(first)["waiting"], within_s=30)
+        assert refusal(first, "db", "convert", "active-backup", "--address", "10.99.0.201") == "busy"
+        Client([first.path("/run/ovenbird/api.sock")]).post(f"/v1/operations/{id_}/abort", {})
+    assert ended(first)["state"] == "aborted"
     assert_whole(first, "raft")
 
 
-def test_conversion_that_an_older_version_began_is_finished_while_its_command_polls(lab: Lab) -> None:
-    first, earlier = lab.node("c1"), newest(lab.node("c1"))["id"]
-    wanted = {"address": lab.spec.address, "accepted_risk": ""}
-    write_mark(first, ":databases", {"to": "active-backup", "at": "c1", "hosts": HOSTS, "had": {}, **wanted})
-    eventually_sync(lambda: newest(first)["id"] not in ("", earlier), within_s=20)
-    api = Client([first.path("/run/ovenbird/api.sock")])
-
-    def is_over() -> bool:
-        with suppress(Unavailable, Timeout):
-            step = api.post("/v1/databases", {"databases": "active-backup", "dry_run": False, **wanted})
-            assert step.keys() == {"text", "waits", "is_over"}
-            return bool(step["is_over"])
-        return False
-
-    eventually_sync(is_over, within_s=400, every_s=1)
+def test_conversion_that_an_older_version_began_is_resumed_and_can_be_reversed(lab: Lab) -> None:
+    first = lab.node("c1")
+    mark = {"to": "active-backup", "at": "c1", "hosts": HOSTS, "address": ADDRESS, "accepted_risk": "", "had": {}}
+    write_mark(first, ":databases", mark)
+    eventually_sync(lambda: is_demoted(first, "c3"), within_s=60)
+    eventually_sync(lambda: is_over(first, "raft"), within_s=120, every_s=0.3)
     assert (newest(first)["state"], newest(first)["by"]) == ("done", "")
-    assert_whole(first, "active-backup")
+    assert_whole(first, "raft")

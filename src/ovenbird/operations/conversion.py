@@ -117,7 +117,13 @@ class ConvertDatabases(ClusterWideProcedure):
         target = wanted.target(cluster)
         hosts = [host.name for host in target.centrals]
         needs = Requirements(reporting=hosts, same_version=True, current_schemas=True, unpaused=True)
-        self.records.require(needs, [*conversion_problems(cluster, wanted), *await _address_problems(target)])
+        problems = [*conversion_problems(cluster, wanted), *await _address_problems(target)]
+        if len(hosts) > 1 and not is_reversal and is_externally_managed():
+            # Its nodes keep running the resource agent, which would demote the converted servers.
+            message = "Pacemaker on this host is externally managed, so the other central hosts cannot leave it"
+            hint = "create a new cluster with `ovenbird init`, and restore a backup"
+            problems.append(Problem(message=message, hint=hint))
+        self.records.require(needs, problems)
         parse_cluster(render_cluster(target))
         if cluster.is_active_backup and (active := await active_hosts(self.service)) != {self.service.node}:
             there = ", ".join(sorted(active)) or "no host"
@@ -186,7 +192,7 @@ class ConvertDatabases(ClusterWideProcedure):
         report = await query_pacemaker()
         if report is None:
             return "Pacemaker is not responding"
-        if change is None or is_externally_managed():  # hosts stay in a Pacemaker cluster that is not ours
+        if change is None or (is_externally_managed() and not leaves):  # hosts never leave such a Pacemaker
             return ""
         left = set(report.online) & set(change.hosts) - {one.name for one in cluster.centrals}
         return f"{min(left)} is still leaving Pacemaker" if left else ""
