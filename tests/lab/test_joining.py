@@ -312,7 +312,7 @@ def test_running_and_failed_central_hosts_can_be_removed(bare: Lab) -> None:
 
 
 def await_left(node: Node) -> None:
-    eventually_sync(node.path("/var/lib/ovenbird/cluster.left").exists, within_s=40, every_s=0.5)
+    eventually_sync(lambda: not node.path("/var/lib/ovenbird/cluster.yaml").exists(), within_s=40, every_s=0.5)
     assert not node.path("/etc/ovenbird/tls/ca-key.pem").exists()
     eventually_sync(lambda: not node.pids().keys() - {"ovs-vswitchd", "ovsdb-server"}, within_s=10)
 
