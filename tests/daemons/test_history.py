@@ -119,7 +119,7 @@ async def test_a_change_during_a_rollback_is_undone_too(service, monkeypatch) ->
 async def test_rollback_and_restore_are_refused_during_a_conversion(service) -> None:
     await service.store.apply(documents(BLUE))
     await Records(service).start(Operation(kind=Kind.CONVERT, activity=Activity.CONVERT))
-    restoring = restore(service, DeclaredState(), cluster="", cluster_uuid="", dry_run=False, force=True)
+    restoring = restore(service, DeclaredState(), {}, cluster="", cluster_uuid="", dry_run=False, force=True)
     for request in (restoring, roll_back(service, 0)):
         with pytest.raises(Refused) as refused:
             await request
