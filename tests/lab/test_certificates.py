@@ -357,6 +357,9 @@ def test_ca_rotation_is_aborted_and_survives_a_killed_command_and_agent(pair: La
             eventually_sync(lambda: len(read_cas(first.path(KEYS))) == 2, within_s=10)
         assert asked(first, "operation", "abort", aborted)["operation"]["state"] == "aborted"
         assert read_cas(first.path(KEYS)) == [old]
+        held.signal(signal.SIGCONT)  # the next preflight needs a recent report
+        eventually_sync(lambda: ovenbird(first, "cert", "renew", "n1").ok, within_s=20, every_s=0.5)
+        held.signal(signal.SIGSTOP)
         with killed(first, "cert", "rotate-ca") as id_:
             eventually_sync(lambda: "n1" in newest(first)["waiting"], within_s=10)
         assert refusal(first, "cert", "rotate-ca", *own_authority_of(first)) == "busy"
