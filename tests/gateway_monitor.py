@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import pairwise
-from pathlib import Path
 
 from tests.waiting import eventually_sync
 
@@ -46,7 +45,7 @@ class Traffic:
     """The replies so far."""
 
     pings: Callable[[], str]
-    arps: Path
+    arps: Callable[[], str]
 
     def _replies_s(self) -> list[float]:
         return [float(at) for at in re.findall(r"^\[([\d.]+)\] \d+ bytes", self.pings(), re.M)]
@@ -61,26 +60,27 @@ class Traffic:
 
     def duplicates(self) -> int:
         """Return the number of ARP requests that were answered twice."""
-        return sum(count > 1 for count in Counter(self.arps.read_text("ascii").split()).values())
+        return sum(count > 1 for count in Counter(self.arps().split()).values())
 
 
 @contextmanager
 def monitor_traffic(
-    host: Shell, workload: str, target: str, upstream: Shell, link: str, address: str, log: Path
+    host: Shell, workload: str, target: str, upstream: Shell, link: str, address: str
 ) -> Iterator[Traffic]:
     """Ping `target` from a workload on `host`, and send ARP requests for `address` on a link of the upstream host."""
     arp = shlex.join([sys.executable, "-S", "-c", _ARP, link, address])
     ping = f"ip netns exec {workload} ping -D -n -w 600 -i {INTERVAL_S} {target}"
-    with _background(upstream, arp, str(log)), _background(host, ping, "/run/pings"):
-        traffic = Traffic(lambda: host("cat /run/pings"), log)
-        eventually_sync(lambda: traffic.flows() and log.read_text("ascii"), within_s=30)
+    with _background(upstream, arp) as arps, _background(host, ping) as pings:
+        traffic = Traffic(pings, arps)
+        eventually_sync(lambda: traffic.flows() and arps(), within_s=30)
         yield traffic
 
 
 @contextmanager
-def _background(shell: Shell, command: str, log: str) -> Iterator[None]:
+def _background(shell: Shell, command: str) -> Iterator[Callable[[], str]]:
+    log = shell("mktemp").strip()
     pid = shell(f"{command} < /dev/null > {log} 2>&1 & echo $!").strip()
     try:
-        yield
+        yield lambda: shell(f"cat {log}")
     finally:
-        shell(f"kill {pid}")
+        shell(f"kill {pid}; rm {log}")

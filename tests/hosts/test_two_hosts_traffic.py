@@ -83,7 +83,7 @@ def prepare(site: Trio) -> tuple[Machine, Machine]:
     return here, second if here is first else first
 
 
-def measure(site: Trio, wires: Wires, log: Path, there: Machine, fault: Callable[[], None]) -> float:
+def measure(site: Trio, wires: Wires, there: Machine, fault: Callable[[], None]) -> float:
     """Return the outage in the workload of the host that survives, after checking the history and the ARP replies."""
     workload = site.workload_on(there)
     known = len(ask(there, "gateway", "history")["changes"])
@@ -96,7 +96,7 @@ def measure(site: Trio, wires: Wires, log: Path, there: Machine, fault: Callable
         return wires.outside("sh", "-c", command).stdout
 
     places = (lambda command: there.do("sh", "-c", command), workload, OUTSIDE, upstream, "outer")
-    with monitor_traffic(*places, FLOATING_IPS[workload], log / "arp") as traffic:
+    with monitor_traffic(*places, FLOATING_IPS[workload]) as traffic:
         fault()
         change = eventually_sync(recorded, within_s=90, every_s=2)
         eventually_sync(lambda: not there.read("/run/ovn/ovnsb_copy.pid") and traffic.flows(), within_s=30)
@@ -124,24 +124,24 @@ def test_cluster_with_a_plain_name_refuses_a_witness_that_serves_a_namesake(site
         wires.remove_underlay_address(address)
 
 
-def test_power_loss_of_the_active_host_is_a_short_outage(site: Trio, wires: Wires, tmp_path: Path) -> None:
+def test_power_loss_of_the_active_host_is_a_short_outage(site: Trio, wires: Wires) -> None:
     here, there = prepare(site)
-    outage_s = measure(site, wires, tmp_path, there, here.pull_the_plug)
+    outage_s = measure(site, wires, there, here.pull_the_plug)
     here.boot()
     assert outage_s < FAST_S
 
 
-def test_only_one_gateway_answers_while_the_underlay_is_cut(site: Trio, wires: Wires, tmp_path: Path) -> None:
+def test_only_one_gateway_answers_while_the_underlay_is_cut(site: Trio, wires: Wires) -> None:
     here, there = prepare(site)
-    measure(site, wires, tmp_path, there, here.unplug)
+    measure(site, wires, there, here.unplug)
     here.plug_in()
 
 
-def test_controller_decides_if_the_external_network_drops_the_probes(site: Trio, wires: Wires, tmp_path: Path) -> None:
+def test_controller_decides_if_the_external_network_drops_the_probes(site: Trio, wires: Wires) -> None:
     here, there = prepare(site)
     for number in (1, 2):
         wires.isolate_uplink(number)
     there.do("systemctl", "restart", "ovenbird")  # it forgets that the peer has answered
     here, there = prepare(site)
-    assert measure(site, wires, tmp_path, there, here.pull_the_plug) > FAST_S
+    assert measure(site, wires, there, here.pull_the_plug) > FAST_S
     here.boot()

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
-from pathlib import Path
 
 import pytest
 from tests.gateway_monitor import Traffic, monitor_traffic, shell
@@ -81,7 +80,7 @@ def test_survivor_becomes_active_and_the_failed_gateway_returns_as_standby(lab: 
     assert causes[0] == "unpaired"
 
 
-def test_active_gateway_keeps_serving_its_own_workloads_when_the_standby_fails(lab: Lab, tmp_path: Path) -> None:
+def test_active_gateway_keeps_serving_its_own_workloads_when_the_standby_fails(lab: Lab) -> None:
     api = Client(lab.central_sockets())
     api.post("/v1/apply", {"documents": [{"file": "test", "text": DECLARED + BEHIND}], "dry_run": False})
     eventually_sync(lambda: len(order(api)) == 2 and active(api) == order(api)[0], within_s=60)
@@ -89,7 +88,7 @@ def test_active_gateway_keeps_serving_its_own_workloads_when_the_standby_fails(l
     api.post("/v1/attachments", {"port": "vm", "node": first, "spec": {"type": "namespace"}})
     eventually_sync(lambda: reaches_outside(lab, first), within_s=20)
     fault = PowerOff(lab=lab, node=standby)
-    with monitor(lab, first, tmp_path) as traffic:
+    with monitor(lab, first) as traffic:
         fault.inject()
         eventually_sync(lambda: "gateway.apart" in rules(api), within_s=30)
         eventually_sync(lambda: last_outage(api) == (first, first, "resumed"), within_s=20)
@@ -101,12 +100,12 @@ def test_active_gateway_keeps_serving_its_own_workloads_when_the_standby_fails(l
         assert not traffic.duplicates()
 
 
-def test_only_one_gateway_answers_while_the_underlay_of_the_other_is_cut(lab: Lab, tmp_path: Path) -> None:
+def test_only_one_gateway_answers_while_the_underlay_of_the_other_is_cut(lab: Lab) -> None:
     api = Client(lab.central_sockets())
     first, standby = eventually_sync(lambda: len(found := order(api)) == 2 and found, within_s=60)
     wait_ready(lab, timeout_s=60, progress=lambda _line: None)
     fault = Partition(lab=lab, nodes=(standby,))
-    with monitor(lab, first, tmp_path) as traffic:
+    with monitor(lab, first) as traffic:
         fault.inject()
         eventually_sync(lambda: order(api) == [first] and traffic.flows(), within_s=30)
         assert not traffic.duplicates()
@@ -114,9 +113,9 @@ def test_only_one_gateway_answers_while_the_underlay_of_the_other_is_cut(lab: La
     fault.heal()
 
 
-def monitor(lab: Lab, node: str, directory: Path) -> AbstractContextManager[Traffic]:
+def monitor(lab: Lab, node: str) -> AbstractContextManager[Traffic]:
     upstream = shell(lab.outside)
-    return monitor_traffic(shell(lab.node(node)), "vm", OUTSIDE, upstream, "eth0", "172.16.0.101", directory / "arp")
+    return monitor_traffic(shell(lab.node(node)), "vm", OUTSIDE, upstream, "eth0", "172.16.0.101")
 
 
 def last_outage(api: Client) -> tuple[str, str, str] | None:

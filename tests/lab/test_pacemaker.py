@@ -123,7 +123,7 @@ def lab() -> Iterator[Lab]:
         yield made
 
 
-def test_survivor_of_two_hosts_takes_over_the_router_first_and_then_the_databases(pair: Lab, tmp_path: Path) -> None:
+def test_survivor_of_two_hosts_takes_over_the_router_first_and_then_the_databases(pair: Lab) -> None:
     lost = eventually_sync(lambda: active(pair), within_s=60, every_s=1)
     (survivor,) = (node for name, node in pair.nodes.items() if name != lost)
     api = Client(pair.central_sockets())
@@ -135,7 +135,7 @@ def test_survivor_of_two_hosts_takes_over_the_router_first_and_then_the_database
     eventually_sync(lambda: gateway(api) == lost == active(pair), within_s=60, every_s=1)
     places = (shell(survivor), "vm", OUTSIDE, shell(pair.outside), "eth0", FLOATING_IP)
     with (
-        monitor_traffic(*places, tmp_path / "arp") as traffic,
+        monitor_traffic(*places) as traffic,
         monitor_writes([Host(node) for node in pair.nodes.values()], pair.spec.address) as seen,
     ):
         eventually_sync(lambda: seen.taken, within_s=20)
