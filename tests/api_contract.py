@@ -25,6 +25,7 @@ from ovenbird.model.layout import Layout
 
 IN_LAB = {
     "GET /v1/trace",
+    "POST /v1/certificates/renew",
     "POST /v1/connectivity",
     "POST /v1/hosts/logs",
     "POST /v1/hosts/restart",

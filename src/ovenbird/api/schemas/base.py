@@ -37,10 +37,6 @@ class Reply(TypedDict):
     """
 
 
-class Nothing(Body):
-    """An empty object."""
-
-
 class DryRunOnly(Body):
     """A request whose only option is `dry_run`."""
 

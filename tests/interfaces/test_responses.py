@@ -1,0 +1,174 @@
+"""Every endpoint has a response schema, and its real responses match it."""
+
+from __future__ import annotations
+
+import contextlib
+import ssl
+from collections.abc import Iterator
+from http.client import HTTPSConnection
+from pathlib import Path
+from typing import Any
+
+from tests.api_contract import IN_LAB, checking_responses, document, endpoints, every_call
+from tests.interfaces.joining import Site, joinable
+from tests.interfaces.test_api import ask, files
+from tests.interfaces.test_host_access import certificate_request, join_request, send
+from tests.interfaces.test_leaving import ask_to_leave, write_keys
+from tests.waiting import eventually_sync
+
+from ovenbird.api.calls import Permission
+from ovenbird.client.client import Client
+from ovenbird.model.cluster import JOIN_PORT
+from ovenbird.model.spellings import fields_of
+from ovenbird.pki.login_token import read_login
+
+DECLARED = """
+{kind: ExternalNetwork, name: public, spec: {physnet: ext, cidr: 172.16.0.0/24, pool: [172.16.0.100-172.16.0.199]}}
+---
+{kind: Router, name: r1, spec: {external: {network: public}}}
+---
+{kind: Network, name: blue, spec: {cidr: 192.168.1.0/24, cidr6: "fd00:1::/64", router: r1}}
+---
+{kind: SecurityGroup, name: web, spec: {in: [{protocol: tcp, ports: [80]}]}}
+---
+{kind: Port, name: vm1, spec: {network: blue, security_groups: [web]}}
+---
+{kind: Port, name: vip, spec: {network: blue, holders: [vm1]}}
+---
+{kind: FloatingIP, name: web, spec: {network: public, port: vm1}}
+"""
+FREE_FORM = {
+    "DeclaredObject.spec",
+    "ObjectDetails.spec",
+    "NorthboundRow.columns",
+    "OperationInfo.arguments",
+    "OperationInfo.result",
+}
+"""Objects in responses whose keys depend on the kind, the table or the operation."""
+ELSEWHERE = {
+    "POST /v1/certificates/own-authority",  # tests/lab/test_certificates.py
+    "POST /v1/certificates/rotate-authority",  # the same code builds its response
+    "POST /v1/witness",  # it succeeds only on whole machines, so mypy checks the handler's return type instead
+}
+
+
+def json_schemas() -> Iterator[tuple[str, Any]]:
+    for endpoint, operation in endpoints().items():
+        if schema := operation["responses"]["200"].get("content", {}).get("application/json"):
+            yield endpoint, schema["schema"]
+
+
+def test_every_endpoint_is_described() -> None:
+    assert not [name for name, each in endpoints().items() if "content" not in each["responses"]["200"]]
+    assert not [name for name, each in endpoints().items() if not each["description"]]
+    assert not [name for name in document()["components"]["schemas"] if not name.isalnum()], "two models share a name"
+
+
+def test_the_manual_names_every_endpoint_and_request_key() -> None:
+    page = (Path(__file__).parents[2] / "docs/reference/api.md").read_text()
+    assert not [name for name in endpoints() if " /v1/" in name and name not in page]
+    models = {
+        model
+        for call in every_call()
+        if call.right is not Permission.NONE
+        for model in (call.body, call.query)
+        if model is not None
+    }
+    keys = {key for model in models for key in fields_of(model)}
+    assert not [key for key in keys if f'"{key}"' not in page and f"`{key}`" not in page]
+
+
+def test_every_object_in_a_response_has_named_fields() -> None:
+    schemas, bare, seen = document()["components"]["schemas"], set(), {"ManifestSchema", "OpenApiDocument"}
+
+    def visit(where: str, schema: Any) -> None:
+        if not isinstance(schema, dict):
+            return
+        if (name := schema.get("$ref", "").rpartition("/")[2]) and name not in seen:
+            seen.add(name)
+            for key, each in schemas[name].get("properties", {}).items():
+                visit(f"{name}.{key}", each)
+        if schema.get("additionalProperties") is True:
+            bare.add(where)
+        for each in (schema.get("items"), schema.get("additionalProperties"), *schema.get("anyOf", ())):
+            visit(where, each)
+
+    for endpoint, schema in json_schemas():
+        visit(endpoint, schema)
+    assert bare == FREE_FORM
+
+
+def use_hosts(site: Site) -> None:
+    api = site.api
+    host = site.new_host("old")
+    site.post("/v1/join", join_request(host, site.token("old"), "compute"))
+    site.post("/v1/certificate", certificate_request(host, site.token("old")))
+    site.post("/v1/membership", {"host": "old"})
+    api.post("/v1/hosts/remove", {"host": "old", "dry_run": True, "force": True})
+    site.remove("old")
+    site.post("/v1/membership", {"host": "old"})
+    central = site.new_host()
+    central.join(site.token(central.name), "central")
+    for dry_run in (True, False):
+        replacing = api.post(
+            "/v1/hosts/replace", {"old": central.name, "new": "new", "dry_run": dry_run, "force": True}
+        )
+    api.post(f"/v1/operations/{replacing['operation']['id']}/abort", {"force": True})
+    assert send(site, "/v1/leave", {}) == (409, "no_certificate")
+
+
+def leave(site: Site, directory: Path) -> None:
+    address = next(host.address for host in site.tier.cluster.hosts if host.name == "n1")
+    keys = write_keys(directory / "n1", site.authority, "n1", address)
+    assert "error" not in ask_to_leave(site.address, site.tier.layout("c1").keys, keys, address)
+
+
+def use_objects(api: Client) -> None:
+    for dry_run in (True, False):
+        api.post("/v1/apply", {"documents": files(DECLARED), "dry_run": dry_run})
+    revision = api.post("/v1/apply", {"documents": files(DECLARED.replace("[80]", "[80, 443]"))})["revision"]
+    api.get("/v1/history", query={"revision": str(revision)})
+    api.post("/v1/rollback", {"revision": revision - 1})
+    api.post("/v1/attachments", {"port": "vm1", "node": "n1"})
+    api.post("/v1/restore", {"rows": {}, "dry_run": True})
+    api.post("/v1/wait", {"timeout_s": 0})
+    eventually_sync(lambda: api.get("/v1/objects/FloatingIP/web")["realised"]["nb"], within_s=20)
+    for each in api.get("/v1/objects")["objects"] + api.get("/v1/objects", query={"kind": "Host"})["objects"]:
+        api.get(f"/v1/objects/{each['kind']}/{each['name']}")
+    api.post("/v1/delete", {"objects": [{"kind": "FloatingIP", "name": "web"}]})
+
+
+def use_access(site: Site) -> None:
+    login = read_login(site.api.post("/v1/access", {"name": "ann", "role": "read"})["token"])
+    site.api.get("/v1/access")
+    context = ssl.create_default_context(cadata=site.authority.certificate)
+    with contextlib.closing(HTTPSConnection(site.address, JOIN_PORT, timeout=20, context=context)) as connection:
+        for path in ("/v1/context", "/v1/trusted"):
+            connection.request("GET", path, headers={"Authorization": f"Bearer ann:{login.secret}"})
+            connection.getresponse().read()
+    site.api.delete("/v1/access/ann")
+
+
+def read_everything(site: Site) -> None:
+    for endpoint, _ in json_schemas():
+        if endpoint.startswith("GET") and "{" not in endpoint:
+            ask(site.tier.socket(), *endpoint.split())
+    for path in ("/v1/hosts/c1/loss", "/v1/security-groups/web/counters", "/health/gateway/r1", "/health/gateway/r9"):
+        ask(site.tier.socket(), "GET", path)
+
+
+def test_responses_match_their_schemas(tmp_path: Path) -> None:
+    with checking_responses() as contract, joinable(tmp_path) as site:
+        site.api.post("/v1/databases", {"databases": "raft", "dry_run": True})
+        site.api.post("/v1/encryption", {"dry_run": True})
+        site.api.post("/v1/restore/hosts", {"rows": {}, "dry_run": True})
+        use_hosts(site)
+        use_objects(site.api)
+        use_access(site)
+        read_everything(site)
+        site.api.post("/v1/pause", {"reason": "a test"})
+        site.api.get("/v1/status")
+        site.api.delete("/v1/pause")
+        site.api.delete("/v1/attachments/vm1")
+        leave(site, tmp_path)
+    assert {endpoint for endpoint, _ in json_schemas()} - contract.succeeded <= IN_LAB | ELSEWHERE
