@@ -17,6 +17,7 @@ from pathlib import Path
 from threading import Event
 
 import pytest
+from tests.api_contract import Contract
 from tests.lab.operations import ended, kill_agent, killed, newest, refusal
 from tests.lab.test_joining import (
     FAKETIME,
@@ -420,6 +421,9 @@ def test_ca_is_replaced_by_a_site_ca_without_interruption(pair: Lab) -> None:
     assert daemons(pair) == before, "no daemon was restarted"
     answer = json.loads(done.checked(subject="rotate-ca").stdout)
     assert answer.keys() >= {"cluster", "observer", "encrypted", "certificates", "people"}
+    contract = Contract()
+    contract.check("POST", "/v1/certificates/own-authority", 200, answer)
+    assert not contract.mismatches
     assert (answer["people"], "anna" in done.stderr, "Prometheus" in done.stderr) == (["anna"], True, True)
     assert not list(first.path(KEYS).glob("next-ca-*"))
     output = answer["certificates"]
