@@ -1,6 +1,6 @@
 """Two hosts whose witness is not a chassis, so that each gateway is the other's only BFD peer.
 
-The tests print the outages that the manual publishes (`-rP`), and run in order on one cluster.
+The tests print their outages (`-rP`), and run in order on one cluster.
 """
 
 from __future__ import annotations
