@@ -85,7 +85,8 @@ class Four(Site):
         for row in self.sb("HA_Chassis_Group", "name", "ha_chassis"):
             assert members.keys() >= set(row["ha_chassis"]), "SB changed between the queries"
             falling = sorted((members[uuid] for uuid in row["ha_chassis"]), key=lambda one: -one["priority"])
-            found[str(row["name"]).partition("_")[0]] = [chassis[one["chassis"]] for one in falling]
+            # A removed host deletes its chassis, possibly before the controller has taken it out of the groups.
+            found[str(row["name"]).partition("_")[0]] = [chassis.get(one["chassis"] or "", "") for one in falling]
         return {name: order for name, order in found.items() if name in ADDRESSES}
 
     def bound(self) -> dict[str, str]:
