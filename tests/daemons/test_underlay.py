@@ -150,6 +150,15 @@ async def test_a_restarted_agent_does_not_confirm_a_move_that_cut_the_host_off(
         assert ip_state("br-phy") == before, "tunnels work without the uplink"
 
 
+async def test_an_agent_that_stopped_before_it_recorded_its_first_move_completes_it(host: OneNic) -> None:
+    sh(PLAIN)
+    await (await host.agent()).place_own(lambda: None)
+    for record in (host.layout.state_dir / "underlay.json", host.layout.state_dir / "moved-eth0.json"):
+        record.unlink()
+    async with running(await host.agent()) as addresses:
+        assert (addresses.ports, on("br-phy"), on("eth0")) == (["eth0"], [ADDRESS], [])
+
+
 async def test_configuration_added_later_by_the_network_manager_is_moved_too(host: OneNic) -> None:
     sh(f"{PLAIN}; ip route add 10.5.0.0/16 via {GATEWAY}")
     sh("ip address add 10.0.0.3/24 dev eth0 valid_lft 99 preferred_lft 90")

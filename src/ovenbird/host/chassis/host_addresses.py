@@ -92,9 +92,15 @@ class HostAddresses:
 
     @classmethod
     async def prepare(cls, cluster: Cluster, host: Host, layout: Layout, datapath: Datapath) -> HostAddresses:
-        """Inspect the host's interfaces without changing anything. Raises `Refused` for a bad underlay."""
-        own = await own_interface(host, layout.state_dir / "underlay.json", in_userspace=datapath is Datapath.NETDEV)
-        made, state = cls(cluster, host, layout, datapath, own), await read_state()
+        """Inspect the host's interfaces without changing them. Raises `Refused` for a bad underlay."""
+        state, in_userspace = await read_state(), datapath is Datapath.NETDEV
+        for name in (folder.name for folder in moves_dir(layout).glob("*")):
+            # An agent that stopped during its first move has not recorded it, and the bridge would look foreign.
+            moved = AddressMove(name, layout, in_userspace=in_userspace).moved
+            if moved is not None and last_move(layout, name) is None:
+                remember_move(layout, name, moved, mtu=state.links.get(name, {}).get("mtu", 0))
+        own = await own_interface(host, layout.state_dir / "underlay.json", in_userspace=in_userspace)
+        made = cls(cluster, host, layout, datapath, own)
         for name, move in made._moves.items():
             if move.moved is not None and has_address(move.moved.config, host.address):
                 made.own = name
