@@ -147,7 +147,7 @@ def upgrade(site: Trio, machine: Machine, *, is_cut_short: bool) -> Iterator[str
     assert f"next on {machine.name}: upgrade its packages" in ready
     yield "handed over"
     refused = other.run("ovenbird", "upgrade", "host", other.name, timeout_s=120)
-    assert f"{machine.name} is being upgraded" in refused.stderr
+    assert f"the upgrade of {machine.name} is in progress" in refused.stderr
     if is_cut_short:
         interrupt_upgrade(machine)
         machine.run(

@@ -15,7 +15,7 @@ from pathlib import Path
 from ovenbird.agent.leaving import ask_other_centrals, first_of
 from ovenbird.agent.rbac import read_access
 from ovenbird.install.enable_tls import uses_cluster_file
-from ovenbird.model.cluster import Cluster
+from ovenbird.model.cluster import KEY_FILES, Cluster
 from ovenbird.model.cluster_file import ClusterFile, parse_cluster, render_cluster
 from ovenbird.model.declared_cluster import cluster_from_objects
 from ovenbird.model.decoding import decoded
@@ -25,7 +25,9 @@ from ovenbird.model.membership import Standing
 from ovenbird.model.objects import KINDS, Key, Spec
 from ovenbird.model.removed_hosts import removal_time_s
 from ovenbird.ovsdb import Client, Replica, Transaction
+from ovenbird.pki.ca import BACKDATE
 from ovenbird.pki.key_files import write_secret
+from ovenbird.pki.membership import installation_of
 from ovenbird.pki.renewal import fetch_membership
 from ovenbird.process.cluster_uuid import read_cluster_uuid
 
@@ -172,7 +174,12 @@ class ConfigWatcher:
         own, txn = self._cluster.host(self._host), Transaction()
         txn.select("Cluster")
         rows = (await self._client.transact(txn, timeout_s=POLL_S)).rows(0)
-        return own is not None and any(removal_time_s(row.get("marks", {}), own.address) is not None for row in rows)
+        removed_s = removal_time_s(rows[0].get("marks", {}), own.address) if own is not None and rows else None
+        if removed_s is None or not self._cluster.tls:
+            return removed_s is not None
+        # The record may be of an earlier installation at this address.
+        mine = installation_of((Path(self._cluster.tls) / KEY_FILES[1]).read_text("ascii"))
+        return mine.begins_s <= removed_s - BACKDATE.total_seconds()
 
     def _read(self, replica: Replica) -> Cluster | None:
         """Return the declared configuration; None if there is none or this version cannot parse it."""

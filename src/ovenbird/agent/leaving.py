@@ -62,6 +62,8 @@ async def leave(cluster: Cluster, host: Host, layout: Layout, *, deletes_rows: b
     await abandon_databases(cluster, host, layout)
     if host.is_central and cluster.has_host_identities:
         await open_ports()
+    if layout.cluster_file.exists():  # it was ignored so far, and must not configure the next agent
+        layout.cluster_file.replace(layout.cluster_file.with_suffix(".yaml.ignored"))
     layout.cached_cluster_file.replace(layout.left_cluster_file)
     layout.leaving_flag.unlink(missing_ok=True)
     _log.warning(HOST_LEFT, extra={"cluster": cluster.name, "hint": LEFT_HINT})

@@ -11,7 +11,7 @@ from ovenbird.cli.output import say
 from ovenbird.client.client import Client, path_to
 from ovenbird.model.errors import Refused, Unavailable
 
-RESTART_S, CONVERTING_S = 5.0, 60.0
+RESTART_S, CONVERTING_S = 20.0, 60.0
 """How long an operation in progress may keep a new request from the API, and from the databases."""
 
 

@@ -178,7 +178,10 @@ class RotateCa(ClusterWideProcedure):
         return mark if is_unfinished(mark, reported_certificates(self.service)) else None
 
     def _rotation(self, operation: Operation) -> Rotation:
-        return caught_up(Rotation(**operation.checkpoint), self._mark())
+        rotation = Rotation(**operation.checkpoint)
+        if operation.state is State.ABORTING:  # a step that ended during the abort has not changed the mark yet
+            rotation = replace(rotation, phase=min(rotation.phase, Phase.TRUST_BOTH.value))
+        return caught_up(rotation, self._mark())
 
     def _authorities(self, rotation: Rotation) -> dict[str, CertificateAuthority]:
         """Return the CAs whose keys this host has, by name."""

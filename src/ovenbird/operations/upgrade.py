@@ -18,7 +18,7 @@ from ovenbird.controller.events import HOST_UPGRADED
 from ovenbird.controller.gateway_operations import GatewayOperations
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError, Problem, Refused
-from ovenbird.model.operation import Activity, Kind, Operation
+from ovenbird.model.operation import Activity, Kind, Operation, State
 from ovenbird.model.upgrading import MARK, Upgrading, read_upgrading
 from ovenbird.operations.maintenance import cancel_maintenance, check_maintenance, maintenance_step
 from ovenbird.operations.procedure import Procedure
@@ -104,6 +104,9 @@ class HostUpgrade(Procedure):
         one = next((each for each in hosts if each.host.name == name), None)
         if one is None:
             raise unknown_host(name, (each.host.name for each in hosts))
+        for each in self.records.all():
+            if each.state is State.ABORTING and each.is_same_request(_request(name)):
+                raise conflict_error(each, code=_BLOCKED)
         stage = self._stage(one)
         stage = None if again and stage is Stage.DONE else stage
         if stage in (Stage.AWAY, Stage.RETURNING, Stage.DONE):
@@ -132,7 +135,7 @@ class HostUpgrade(Procedure):
         if one is None:
             raise unknown_host(operation.host, ())
         mark = self._mark()
-        if not operation.checkpoint:
+        if "round" not in operation.checkpoint:
             return await self._begin(operation, one, mark)
         if mark is None or mark.host != operation.host:
             raise Refused(f"the {operation.title} was aborted through a host of an older version", code="aborted")
@@ -143,6 +146,11 @@ class HostUpgrade(Procedure):
         except Refused as error:
             step = Failed(error.to_json())
         if isinstance(step, Failed):
+            stage = stage_of(mark, one)
+            if operation.checkpoint["round"] > 1 or stage is not Stage.READY:
+                # Its packages may be half upgraded, so it must stay out of service.
+                result = {**operation.checkpoint["moved"], "stage": stage.value}
+                return Advanced(f"could not prepare {operation.host}: {step.error.get('message')}", result=result)
             await self.abort_step(operation)
         return step
 
@@ -275,7 +283,7 @@ def _prepare_again(operation: Operation) -> Operation:
     if not operation.is_open or not is_prepared(operation):
         return operation
     moved = {**operation.result, "routers": [], "databases": []}
-    checkpoint = {"round": operation.checkpoint["round"] + 1, "moved": moved}
+    checkpoint = {**operation.checkpoint, "round": operation.checkpoint["round"] + 1, "moved": moved}
     return replace(operation, checkpoint=checkpoint, result={}, waiting="")
 
 

@@ -85,7 +85,9 @@ def test_members_keep_running_while_the_cluster_may_count_them() -> None:
     [
         (Standing.MEMBER, True, False, ("is_member", False, False)),
         (Standing.MEMBER, True, True, ("is_member", False, False)),
-        (Standing.MEMBER, False, False, ("", True, True)),
+        (Standing.MEMBER, False, False, ("membership_unknown", False, False)),
+        (Standing.MEMBER, False, True, ("", True, True)),
+        (Standing.DUPLICATE, False, False, ("", True, True)),
         (Standing.DUPLICATE, True, False, ("", True, True)),
         (Standing.REMOVED, True, False, ("", True, True)),
         (Standing.OTHER_CA, True, False, ("", False, False)),

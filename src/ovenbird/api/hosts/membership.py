@@ -24,11 +24,12 @@ def answer_membership(service: ControllerService, body: AskMembership, address: 
     state = service.store.state
     asker = Installation(host=body.host, id=body.id, begins_s=body.begins_s, address=body.address, key=body.key)
     token, removal = state.join_tokens.get(asker.host), joins.removal_of(state, asker)
+    join = joins.latest(state, asker.host)
     records = Records(
         is_current=service.store.synced,
         is_declared=state.inventory.spec(Host, asker.host) is not None,
         has_ended=joins.has_ended(state, asker),
-        is_rejoining=token is not None and bool(token.key) and token.key == asker.key,
+        is_rejoining=token is not None and bool(asker.key) and asker.key in (token.key, join.key if join else ""),
         runs_elsewhere=_runs_elsewhere(state, asker.host, body.boot_id),
     )
     standing = standing_in(records)

@@ -44,6 +44,8 @@ class Join:
 
     It is 0 if the ID was assigned later, to a host that ran `init` or joined with an older version.
     """
+    key: str = ""
+    """Digest of the host's public key. A host that rejoins has it before it has the new certificate."""
 
     @property
     def in_certificate(self) -> str:
@@ -69,7 +71,8 @@ def installation_uuids(state: DeclaredState) -> dict[str, str]:
 
 def record(txn: Transaction, state: DeclaredState, token: JoinTokenRecord, now_s: float) -> None:
     """Add operations that replace the host's previous installation."""
-    join, before = Join(id=id_of(token.secret), begins_s=_begins_s(now_s)), latest(state, token.host)
+    join = Join(id=id_of(token.secret), begins_s=_begins_s(now_s), key=token.key)
+    before = latest(state, token.host)
     if _has_marks(state) and (before is None or before.id != join.id):
         forget(txn, state, token.host)
         _insert(txn, token.host, join)

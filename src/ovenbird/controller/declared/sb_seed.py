@@ -21,7 +21,7 @@ from ovenbird.model.objects import CLUSTER_KINDS
 from ovenbird.ovsdb import Client, OvsdbError, Row, Transaction, WaitFailed
 from ovenbird.ovsdb.rows import Layout
 from ovenbird.ovsdb.schema import Schema
-from ovenbird.plan.transfer.sb_seed import SEEDED_COLUMNS, seed_rows
+from ovenbird.plan.transfer.sb_seed import RESTORED_KEY, SEEDED_COLUMNS, seed_rows
 from ovenbird.process.keys import tls_of
 
 NORTHD_LOCK = "ovn_northd"
@@ -77,10 +77,11 @@ async def _seed(stack: AsyncExitStack, store: Store, sb: SbWatch, backup: WireRo
     await client.wait_connected(timeout_s=CONNECT_S)
     addresses = {host.name: host.address for host in cluster.hosts if host.is_chassis}
     registered = {name: row.uuid for name, row in sb.chassis().items()}
+    seeded = {name for name, row in sb.chassis().items() if RESTORED_KEY in row["external_ids"]}
     txn = Transaction("ovenbird: tunnel keys and bindings of a backup")
     txn.wait("Datapath_Binding", where=[])
     await client.transact(txn, timeout_s=WRITE_S)  # first alone, so that an ovn-northd with networks is not disturbed
-    for table, uuid, columns in seed_rows(_decoded(client.schema, backup), addresses, registered):
+    for table, uuid, columns in seed_rows(_decoded(client.schema, backup), addresses, registered, seeded):
         txn.insert(table, columns, uuid=uuid)
     await client.lock(NORTHD_LOCK).steal()
     await client.transact(txn, timeout_s=WRITE_S)

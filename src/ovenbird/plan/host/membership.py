@@ -126,7 +126,9 @@ def plan_reset(standing: Standing, *, has_address: bool, agent_runs: bool, force
     condition = condition_of(standing, has_address=has_address)
     if condition is Condition.MEMBER and (agent_runs or not force):
         return Reset(refusal="is_member")
-    if standing is Standing.UNKNOWN and not force:
+    # Without its address and with no other machine reporting, it may be the host itself after renumbering.
+    is_unsure = standing is Standing.UNKNOWN or (standing is Standing.MEMBER and not has_address)
+    if is_unsure and not force:
         return Reset(refusal="membership_unknown")
     is_stray = condition in (Condition.REMOVED, Condition.COPY)
     is_confirmed = standing not in (Standing.UNKNOWN, Standing.OTHER_CA)

@@ -6,7 +6,7 @@ zones after its datapath's UUID, and selects the rows that it monitors by UUID.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from typing import Any
 
 SEEDED_COLUMNS: Mapping[str, tuple[str, ...]] = {
@@ -23,19 +23,23 @@ Columns = Mapping[str, Any]
 
 
 def seed_rows(
-    backup: Mapping[str, Mapping[str, Columns]], addresses: Mapping[str, str], registered: Mapping[str, str]
+    backup: Mapping[str, Mapping[str, Columns]],
+    addresses: Mapping[str, str],
+    registered: Mapping[str, str],
+    seeded: Container[str] = (),
 ) -> Iterator[tuple[str, str, Columns]]:
     """Yield the table, UUID and columns of each row to insert.
 
     `backup` maps tables to rows by UUID. `addresses` has the declared chassis hosts, and `registered` the UUIDs of the
-    chassis that SB has, both by name. Other chassis, and the bindings to them, are left out.
+    chassis that SB has, both by name. Other chassis, and the bindings to them, are left out. `seeded` names the
+    registered chassis that an earlier attempt has inserted.
     """
     chassis: dict[str, str] = {}
     returned: dict[str, str] = {}
     for uuid, row in backup["Chassis"].items():
         encaps = {each: backup["Encap"][each] for each in row["encaps"] if each in backup["Encap"]}
         if row["name"] in registered:
-            returned[uuid] = registered[row["name"]]
+            (chassis if row["name"] in seeded else returned)[uuid] = registered[row["name"]]
         elif {encap["ip"] for encap in encaps.values()} == {addresses.get(row["name"])}:
             chassis[uuid] = uuid
             yield from (("Encap", each, encap) for each, encap in encaps.items())
