@@ -53,7 +53,8 @@ def test_interrupted_up_is_finished_and_a_node_with_a_new_disk_joins_again(root:
     for node in ("c1", "g1"):
         with subprocess.Popen([sys.executable, "-c", CREATE, name, LAB_FILE, str(root)]) as creator:
             try:
-                eventually_sync(lambda: has_joined(node), within_s=60, every_s=0.01)  # noqa: B023
+                eventually_sync(lambda: has_joined(node) or creator.poll(), within_s=60, every_s=0.01)  # noqa: B023
+                assert creator.poll() is None, "`lab up` has failed"
             finally:
                 creator.kill()
     lab = Lab.create(from_yaml(LAB_FILE, name=name), root=root)

@@ -10,6 +10,7 @@ import shlex
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -24,6 +25,7 @@ from ovenbird_lab.lab.topology import NodeSpec
 
 DAEMON_DIRECTORIES = ("ovn", "openvswitch", "ovenbird")
 """Subdirectories of /run and /var/log."""
+AGENT_START_S = 20.0
 AGENT_EXIT_S = 10.0
 
 ALIASES = {"nb": "ovnnb_db", "sb": "ovnsb_db", "ovenbird": "db", "vswitchd": "ovs-vswitchd", "northd": "ovn-northd"}
@@ -201,10 +203,14 @@ def start_agent(node: Node, *, variables: Mapping[str, str] | None = None) -> bo
     script = (
         "mkdir -p /run/ovenbird /var/log/ovenbird && cd / || exit 1;"
         f" setsid {shlex.join(command)} < /dev/null >> /var/log/ovenbird/agent.log 2>&1 &"
-        " echo $! > /run/ovenbird/agent.pid"
+        " echo $! > /run/ovenbird/agent.pid; echo $!"
     )
     # The agent's output goes to a file, because it must not keep our pipes open.
-    node.run(["sh", "-c", script], timeout_s=20).checked(subject=node.name)
+    started = node.run(["sh", "-c", script], timeout_s=AGENT_START_S).checked(subject=node.name)
+    # Until the forked shell has executed the agent, `pids` does not recognize it, and it would count as exited.
+    child, deadline_s = process.by_inner_pid(node.require_init(), int(started.stdout)), time.monotonic() + AGENT_START_S
+    while child is not None and child.is_alive and "agent" not in node.pids() and time.monotonic() < deadline_s:
+        time.sleep(0.01)
     return True
 
 
