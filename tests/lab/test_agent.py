@@ -297,8 +297,8 @@ async def test_recreated_database_does_not_detach_workloads(lab: Lab):
         txn.delete("Attachment", where=[("port", "==", "vm1")])
         await client.transact(txn)
         lab.up()
-        failed = await eventually(lambda: events(lab, "n1", "part.failed"), within_s=10)
-        assert "no attachments for these workloads on this host: vm1" in failed[-1]["error"]
+        refusal = "no attachments for these workloads on this host: vm1"  # earlier tests make other tasks fail
+        await eventually(lambda: any(refusal in one["error"] for one in events(lab, "n1", "part.failed")), within_s=10)
         await eventually(lambda: ping(lab, "n1", "vm1", "192.168.1.1"), within_s=10)
         record.write_text(json.dumps(known))
         await eventually(lambda: not leftovers(lab), within_s=15)
