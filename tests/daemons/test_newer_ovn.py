@@ -15,12 +15,12 @@ from tests.daemons.site import Site, cluster_of
 from tests.waiting import eventually
 
 from ovenbird.api.status import StatusReporter
-from ovenbird.api.upgrade import Upgrades
 from ovenbird.controller.events import DATABASE_CONVERTED
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Refused
 from ovenbird.model.facts import NorthdState
 from ovenbird.model.layout import Layout
+from ovenbird.operations.upgrade import HostUpgrade
 from ovenbird.ovsdb import Client, Transaction
 from ovenbird.process.schemas import packaged_schema, packaged_version
 
@@ -107,7 +107,7 @@ async def test_untested_version_jump_is_refused_unless_forced(tmp_path: Path) ->
                 facts = json.dumps({"versions": {**NEW, "ovn": "26.03.2"} if host.name == "g1" else OLD})
                 txn.insert("Node", {"name": host.name, "heartbeat_s": int(time.time()), "facts": facts})
             await agents.transact(txn, timeout_s=5)
-            upgrades = Upgrades(service, Layout(tmp_path))
+            upgrades = HostUpgrade(service, Layout(tmp_path))
             await eventually(lambda: len(service.store.state.nodes) == len(service.cluster.hosts), within_s=10)
             with pytest.raises(Refused) as refused:
                 await upgrades.advance("h1", again=False, dry_run=True)
