@@ -110,10 +110,10 @@ async def test_untested_version_jump_is_refused_unless_forced(tmp_path: Path) ->
             upgrades = HostUpgrade(service, Layout(tmp_path))
             await eventually(lambda: len(service.store.state.nodes) == len(service.cluster.hosts), within_s=10)
             with pytest.raises(Refused) as refused:
-                await upgrades.advance("h1", again=False, dry_run=True)
+                await upgrades.request("h1", again=False, dry_run=True, force=False)
             (problem,) = refused.value.problems
             assert all(part in problem.message for part in ("23.03 to 26.03", "g1", "24.03", "25.03", "--force"))
-            assert (await upgrades.advance("h1", again=False, dry_run=True, force=True))["stage"] == "ready"
+            assert (await upgrades.request("h1", again=False, dry_run=True, force=True))["stage"] == "ready"
 
 
 async def test_ovn_northd_starts_once_the_schemas_are_converted(tmp_path: Path) -> None:
