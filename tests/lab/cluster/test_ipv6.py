@@ -212,6 +212,26 @@ def test_routed_floating_and_snat_traffic_passes(dual: Site) -> None:
     assert not seen.matching("fd00:63:")
 
 
+def test_deleting_a_floating_ip_that_was_pinged_does_not_crash_the_switch(dual: Site) -> None:
+    gateway = dual.lab.node(dual.active("r1"))
+    switch, spec = gateway.daemon("vswitchd"), dual.api.get("/v1/objects/FloatingIP/floating6")["spec"]
+
+    def protocols() -> set[str]:
+        dump = gateway.run(["ovs-appctl", "dpctl/dump-conntrack"], timeout_s=10).stdout.splitlines()
+        return {line.partition(",")[0] for line in dump if f"dst={FLOATING6}," in line}
+
+    reaches(dual.outside, FLOATING6)
+    dual.outside.run(["bash", "-c", f"echo > /dev/udp/{FLOATING6}/9"], timeout_s=10).checked()
+    eventually_sync(lambda: protocols() >= {"icmpv6", "udp"}, within_s=5)
+    dual.delete(("FloatingIP", "floating6"))
+    try:
+        eventually_sync(lambda: "udp" not in protocols(), within_s=10)
+    finally:
+        dual.apply(json.dumps({"kind": "FloatingIP", "name": "floating6", "spec": spec}))
+    reaches(dual.outside, FLOATING6)
+    assert switch.is_alive
+
+
 def test_connectivity_check_covers_ipv6(dual: Site) -> None:
     inside = {name: address6(dual, name) for name in ("vm61", "vm62", "vm64", "vm65")}
     for words in ([], ["--tcp", "22"], ["--udp", "53"]):

@@ -13,8 +13,8 @@ from ovenbird.host.wire.openflow import Connection, Message
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Replica
-from ovenbird.plan.host.conntrack_entries import Entry, parse_entries, zones_by_name
-from ovenbird.plan.host.switch import INTEGRATION_BRIDGE
+from ovenbird.plan.host.conntrack_entries import ICMP6, Entry, parse_entries, zones_by_name
+from ovenbird.plan.host.switch import INTEGRATION_BRIDGE, Datapath
 from ovenbird.process import daemon
 from ovenbird.process.repair_pause import repair_pause
 
@@ -60,6 +60,10 @@ class Conntrack:
         kind = self._chassis.datapath.value
         dump = await self._run("dpctl/dump-conntrack", f"{kind}@ovs-{kind}")
         return await asyncio.to_thread(list, parse_entries(dump, zones))
+
+    def can_flush(self, entry: Entry) -> bool:
+        """Whether an entry may be flushed on its own. For ICMPv6, the userspace datapath of OVS 3.1.0 aborts."""
+        return entry.protocol != ICMP6 or self._chassis.datapath is not Datapath.NETDEV
 
     async def trace(self, arguments: Sequence[str]) -> str:
         """Return the trace of a packet through br-int."""

@@ -62,7 +62,8 @@ class NatSweep:
         self._is_forced = True  # until the pass has succeeded
         if is_new:
             self._repeat_s = FIRST_REPEAT_S
-        stale = await self._stale(await self._conntrack.entries(self._in_force.swept_zones(zones)), zones)
+        entries = await self._conntrack.entries(self._in_force.swept_zones(zones))
+        stale = await self._stale(list(filter(self._conntrack.can_flush, entries)), zones)
         if stale:
             # The entries may belong to a new rule that ovn-controller has received first.
             await asyncio.sleep(SETTLE_S)
