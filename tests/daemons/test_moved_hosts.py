@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -13,7 +15,9 @@ from tests.daemons.site import Site
 from tests.interfaces.command import PROGRAM, Done, ovenbird
 from tests.waiting import eventually, eventually_sync
 
+from ovenbird.controller.declared.records import CLUSTER_UUID
 from ovenbird.model.cluster import Cluster, Database, Host, Role
+from ovenbird.model.removed_hosts import MARK as REMOVED_MARK
 from ovenbird.ovsdb import Client, Transaction, unixctl
 from ovenbird.pki.ca import CertificateAuthority, new_key, request
 from ovenbird.pki.key_files import write_cas, write_host
@@ -201,6 +205,8 @@ async def test_two_hosts_that_transfer_leadership_to_each_other_can_leave_togeth
     txn = Transaction("remove both at once, as `ovenbird db convert` does; these hosts can have no other role")
     for name in leaving:
         txn.delete("Object", where=[("kind", "==", "Host"), ("name", "==", name)])
+    removed = json.dumps({site.cluster.host(name).address: int(time.time()) for name in leaving})
+    txn.mutate("Cluster", "marks", "insert", {REMOVED_MARK: removed}, uuid=CLUSTER_UUID)
     socket = f"unix:{site.layout(here).database_run(Database.OVENBIRD)}.sock"
     async with Client(Database.OVENBIRD.value, [socket], leader_only=False) as client:
         await client.wait_connected(timeout_s=10)

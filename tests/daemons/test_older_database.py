@@ -197,7 +197,9 @@ async def test_changes_work_without_an_event_log(
     await service.store.apply(documents("kind: Network\nname: blue\nspec: {cidr: 192.168.1.0/24}\n"))
     assert service.store.state.events == []
     (listed,) = (call for call in event_calls(EventCalls(service)) if call.path == "/v1/events")
-    response = json.loads(bytes((await listed.respond(Request({"type": "http", "query_string": b""}))).body))
+    response = json.loads(
+        bytes((await listed.respond(Request({"type": "http", "method": "GET", "query_string": b""}))).body)
+    )
     assert (response["error"]["code"], "schema 1.7.0" in response["error"]["hint"]) == ("older_database", True)
 
 

@@ -9,6 +9,7 @@ import contextlib
 import json
 import os
 import random
+import re
 import socket
 import ssl
 import stat
@@ -122,7 +123,7 @@ def test_each_endpoint_enforces_its_permission_over_the_network(
     reader, operator = (f"{each.name}:{each.secret}" for each in words.values())
     with connected(encrypted) as remote:
         for call in every_call(encrypted):
-            method, path = min(call.methods or ()), call.path.format(kind="Port", name="a", port="a", router="a")
+            method, path = min(call.methods or ()), re.sub(r"{\w+}", "1", call.path)
             assert asked(remote, method, path) == 401, path
             assert asked(remote, method, path, "nobody:x") == 401, path
             if call.right in (Permission.OPERATE, Permission.CENTRAL):

@@ -22,7 +22,7 @@ FIRST_RESULT = {
     "rolling upgrade": "how-to/upgrade",
     "MTU": "how-to/vlan-mtu",
     "firewall": "requirements",
-    "rollback": "how-to/change-configuration",
+    "rollback": "how-to/rollback",
 }
 STATE = "return document.querySelector('.md-search-result__meta').textContent"
 RESULTS = (

@@ -62,7 +62,7 @@ def test_node_counts_determine_names_roles_and_addresses() -> None:
         host = cluster.host(name)
         assert host is not None
         assert dict(host.uplinks) == uplinks
-        assert host.underlay_interface == "eth0"
+        assert host.underlay_interface == "", "a joined host finds it by its address"
 
 
 @pytest.mark.parametrize("sizes", [{}, {"central": 1, "gateways": 0, "computes": 1}, {"central": 5, "gateways": 3}])

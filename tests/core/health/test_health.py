@@ -178,6 +178,8 @@ def unanswered(for_s, needed="next hop of public"):
 
 
 TRIGGERS = {
+    "host.duplicate": (healthy(duplicated=frozenset({"n2"})), HealthStatus.DEGRADED),
+    "host.second_cluster": (healthy(second_cluster={"c4": "10.0.0.4"}), HealthStatus.DEGRADED),
     "database.two_members": (healthy(databases=(database(states=(L, F)),)), HealthStatus.DEGRADED),
     "agent.task_failed": (reporting(tasks={"switch": TaskReport(error="no such device")}), HealthStatus.DEGRADED),
     "agent.task_stuck": (reporting(tasks={"switch": TaskReport(waits_for="bridges")}), HealthStatus.DEGRADED),
@@ -250,6 +252,8 @@ TRIGGERS = {
 }
 
 NEAR_MISSES = {
+    "host.duplicate": healthy(second_cluster={"c4": "10.0.0.4"}),
+    "host.second_cluster": healthy(duplicated=frozenset({"n2"})),
     "database.two_members": healthy(databases=(replace(database(states=(L, F)), is_active_backup=True),)),
     "agent.task_failed": reporting(tasks={"switch": TaskReport(waits_for="bridges")}),
     "agent.task_stuck": reporting(tasks={"switch": TaskReport(error="no such device")}),
