@@ -82,6 +82,7 @@ async def ask_membership(
     keys: Path,
     cluster_uuid: str,
     *,
+    host: str = "",
     is_leaving: bool = False,
     timeout_s: float = ANSWER_TIMEOUT_S,
 ) -> Answer:
@@ -90,6 +91,8 @@ async def ask_membership(
     try:
         trusted, certificate = trusted_file.read_text("ascii"), certificate_file.read_text("ascii")
         own, context = installation_of(certificate), ssl.create_default_context(cadata=trusted)
+        if host not in ("", own.host):  # the answer would be about the host whose certificate this is
+            return Answer()
         body = json.dumps({**asdict(own), "boot_id": BOOT_ID.read_text("ascii").strip(), "is_leaving": is_leaving})
         tasks = [asyncio.create_task(_ask(each, body, context, trusted, timeout_s)) for each in set(addresses)]
         answer = await _first_conclusive(own, cluster_uuid, tasks)
