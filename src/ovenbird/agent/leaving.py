@@ -41,7 +41,9 @@ async def ask_other_centrals(
     """Return what the other central hosts say about this installation."""
     addresses = [each.address for each in cluster.centrals if each.name != host]
     uuid, is_leaving = read_cluster_uuid(layout), layout.leaving_flag.exists()
-    return await ask_membership(addresses, Path(cluster.tls), uuid, is_leaving=is_leaving, timeout_s=timeout_s)
+    return await ask_membership(
+        addresses, Path(cluster.tls), uuid, host=host, is_leaving=is_leaving, timeout_s=timeout_s
+    )
 
 
 async def leave(cluster: Cluster, host: Host, layout: Layout, *, deletes_rows: bool) -> None:
