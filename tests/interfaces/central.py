@@ -85,14 +85,16 @@ class Central:
         return self
 
     def __exit__(self, *_: object) -> None:
-        for host in list(self._apis):
-            self.stop_api(host)
-        self._loop.call_soon_threadsafe(self._loop.stop)
-        self._thread.join(DEADLINE_S)
-        self._loop.close()
-        for process in self.servers.values():
-            process.kill()
-            process.wait(DEADLINE_S)
+        try:
+            for host in list(self._apis):
+                self.stop_api(host)
+        finally:  # otherwise, a later test fails because of the leftover processes
+            for process in self.servers.values():
+                process.kill()
+                process.wait(DEADLINE_S)
+            self._loop.call_soon_threadsafe(self._loop.stop)
+            self._thread.join(DEADLINE_S)
+            self._loop.close()
 
     def _create(self, database: Database) -> None:
         first, *others = self.cluster.centrals

@@ -146,7 +146,8 @@ async def _run(
     finally:
         server.should_exit = True
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(running, SHUTDOWN_S + 2)
+            async with asyncio.timeout(SHUTDOWN_S + 2):
+                await running
 
 
 @contextlib.contextmanager
@@ -164,7 +165,8 @@ def listen(path: Path) -> socket.socket:
             hint="check whether another agent is running",
         )
     # Bind under a temporary name and rename, so the socket is never missing and never has the wrong mode.
-    early = path.with_name(f".{path.name}.{os.getpid()}")
+    # The name is no longer than "api.sock", because the length of a socket's path is limited.
+    early = path.with_name(f".{os.getpid()}")
     early.unlink(missing_ok=True)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:

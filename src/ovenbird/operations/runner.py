@@ -61,7 +61,8 @@ class Runner:
                 else:
                     self._orphaned_since_s = {}
                 with suppress(TimeoutError):
-                    await asyncio.wait_for(changed.wait(), IDLE_S)
+                    async with asyncio.timeout(IDLE_S):
+                        await changed.wait()
 
     async def abort(self, id_: str, *, force: bool) -> Operation:
         """Ask for an operation to be aborted. With `force`, end it at once and undo nothing. Raises Refused."""
@@ -136,7 +137,7 @@ class Runner:
             return Waiting(f"retrying: {error}")
 
     async def _back_up(self, operation: Operation) -> Step:
-        """Back up the databases. Only the removal of a dead host goes on without a backup."""
+        """Back up the databases. Only the removal of a dead host continues without a backup."""
         try:
             file, about = await Backups(self._service.cluster.name, self._service.node, self._layout).make()
         except (OvenbirdError, OSError) as error:

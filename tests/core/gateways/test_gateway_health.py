@@ -117,6 +117,30 @@ def test_next_hop_that_no_gateway_reaches_moves_nothing():
         )
 
 
+def test_next_hop_that_returns_moves_nothing_although_gateways_notice_it_at_different_times():
+    timeline = Timeline()
+    timeline.at(0, measured("g1", hop=BAD), measured("g2", hop=BAD))
+    assert not is_waiting(timeline.statuses, 60, POLICY)
+    for now_s in (60, 60 + SLOW_INTERVAL_S):
+        assert timeline.at(now_s, measured("g1", hop=BAD), measured("g2")) == set()
+        assert is_waiting(timeline.statuses, now_s, POLICY)
+    assert timeline.at(61.5, measured("g1", hop=BAD), measured("g2")) == {"g1"}, "it did not return for g1"
+
+
+def test_next_hop_that_answers_for_the_first_time_moves_nothing():
+    timeline = Timeline()
+    gateways = corroborated([measured("g1", hop=Finding(State.UNKNOWN, unanswered_probes=5)), measured("g2")])
+    assert timeline.at(0, *gateways) == set()
+    assert timeline.at(SLOW_INTERVAL_S, *gateways) == set()
+    assert timeline.at(1.5, *gateways) == {"g1"}, "its uplink is miswired"
+
+
+def test_lost_carrier_counts_immediately_while_no_gateway_reaches_the_next_hop():
+    timeline = Timeline()
+    timeline.at(0, measured("g1", hop=BAD), measured("g2", hop=BAD))
+    assert timeline.at(60, measured("g1", uplink=BAD, hop=BAD), measured("g2", hop=BAD)) == {"g1"}
+
+
 def test_failure_on_most_gateways_waits_for_the_others_to_report():
     timeline = Timeline()
     gateways = (measured("g1", hop=BAD), measured("g2", hop=BAD), measured("g3"))
@@ -210,6 +234,8 @@ def test_failure_shared_by_all_gateways_does_not_extend_a_hold_down():
     assert timeline.at(1, *pair((UPLINK,), ())) == {"g1"}
     assert timeline.at(2, *pair((HOP,), (HOP,))) == {"g1"}
     assert timeline.at(13, *pair((HOP,), (HOP,))) == set()
+    timeline.at(90, *pair((), ()))
+    timeline.at(99, *pair((HOP,), ()))
     timeline.at(100, *pair((HOP,), ()))
     assert timeline.at(101, *pair((HOP,), (HOP,))) == {"g1"}, "g1 failed first"
     assert timeline.at(130, *pair((HOP,), (HOP,))) == set()

@@ -117,7 +117,8 @@ class GatewayHealthChecks:
     async def run(self) -> None:
         """Run the checks until cancelled."""
         with suppress(TimeoutError):
-            await asyncio.wait_for(self._chassis.settled.wait(), SETTLE_S)
+            async with asyncio.timeout(SETTLE_S):
+                await self._chassis.settled.wait()
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._watch_uplinks())

@@ -10,6 +10,7 @@ against its own `Requirements`, not against those of other routers on the same n
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
@@ -93,7 +94,10 @@ class HealthPolicy:
     next_hop_s: float = 0.2
     """Gateways notice a dead next hop at slightly different times, so wait until all could have reported it."""
     settle_s: float = 1.5
-    """If most gateways report the same failure, the cause is probably external, so wait to see whether all do."""
+    """If most gateways report the same failure, the cause is probably external, so wait to see whether all do.
+
+    It is also longer than `probing.SLOW_INTERVAL_S`, by which gateways differ in noticing that a next hop is back.
+    """
     hold_down: HoldDown = field(default_factory=lambda: HoldDown.of(GatewayTimes()))
 
 
@@ -107,6 +111,8 @@ class HealthStatus:
     """The cause and its evidence, as text for users."""
     failing_since_s: Mapping[str, float] = field(default_factory=dict)
     """Failing measurement -> when it was first reported."""
+    shared_until_s: Mapping[str, float] = field(default_factory=dict)
+    """Next hop that all gateways lost -> when another gateway first reached it again; infinite until then."""
     recovered_since_s: float | None = None
     """While it is unhealthy: since when it has been no worse than the healthy gateways."""
     failures_s: tuple[float, ...] = ()
@@ -143,7 +149,7 @@ def corroborated(gateways: Sequence[Measurements]) -> tuple[Measurements, ...]:
     def judged(physnet: str, what: str, finding: Finding) -> Finding:
         if finding.unanswered_probes is None or (physnet, what) not in answered:
             return finding
-        return Finding(State.BAD, f"{finding.evidence}, but answers {answered[physnet, what]}", finding.since_s)
+        return replace(finding, state=State.BAD, evidence=f"{finding.evidence}, but answers {answered[physnet, what]}")
 
     def of(gateway: Measurements) -> dict[str, dict[str, Finding]]:
         return {
@@ -204,8 +210,10 @@ def is_waiting(statuses: HealthStatuses, now_s: float, policy: HealthPolicy) -> 
     """Return whether a recent failure may not have persisted long enough yet, so that a recheck is due soon."""
     longest_s = 1.0 + max(policy.settle_s, policy.next_hop_s, *policy.grace_s.values())
     return any(
-        status.is_healthy and any(now_s - seen_s < longest_s for seen_s in status.failing_since_s.values())
+        0 <= now_s - seen_s < longest_s
         for status in statuses.values()
+        if status.is_healthy
+        for seen_s in (*status.failing_since_s.values(), *status.shared_until_s.values())
     )
 
 
@@ -246,6 +254,7 @@ def _evaluate_all(
     for name, status in before.items():
         # A failure that all other gateways share does not keep a gateway in hold-down.
         noted = _update_timestamps(status, reported[name], now_s, policy, is_no_worse=scores[name] <= least)
+        noted = replace(noted, shared_until_s=_shared_until_s(noted, reported, need, now_s))
         evaluated[name] = _recover(noted, reported[name], now_s, policy, is_best=scores[name] < least)
     return _mark_unhealthy(reported, evaluated, need, now_s, policy)
 
@@ -261,6 +270,19 @@ def _update_timestamps(
     recovering = not status.is_healthy and bool(findings) and is_no_worse and cause.state is not State.UNKNOWN
     since_s = (now_s if status.recovered_since_s is None else status.recovered_since_s) if recovering else None
     return replace(status, failing_since_s=seen, failures_s=failures_s, recovered_since_s=since_s)
+
+
+def _shared_until_s(status: HealthStatus, reported: Findings, need: Requirements, now_s: float) -> dict[str, float]:
+    """Return the new value of `HealthStatus.shared_until_s`."""
+    found = {}
+    connected = [findings for findings in reported.values() if _CUT_OFF.isdisjoint(_failing(findings))]
+    for what in status.failing_since_s.keys() & (need.next_hops | need.routes):
+        states = [findings[what].state for findings in connected if what in findings]
+        if State.OK not in states and states.count(State.BAD) > 1:
+            found[what] = math.inf
+        elif what in status.shared_until_s:
+            found[what] = min(status.shared_until_s[what], now_s if State.OK in states else math.inf)
+    return found
 
 
 def _recover(
@@ -312,9 +334,14 @@ def _has_persisted(
     what: str, need: Requirements, status: HealthStatus, reported: Findings, now_s: float, policy: HealthPolicy
 ) -> bool:
     """Return whether a failure has lasted long enough for a move. The wait is longer if most gateways report it."""
-    states = [finding.state for findings in reported.values() if (finding := findings.get(what)) is not None]
-    own_s = policy.next_hop_s if what in need.next_hops else policy.grace_s.get(what, 0.0)
-    if what in need.routes:
-        own_s = policy.settle_s  # by then, the route is withdrawn if an alternative exists
-    wait_s = max(own_s, policy.settle_s if states.count(State.BAD) > states.count(State.OK) else 0.0)
-    return now_s - status.failing_since_s[what] >= wait_s
+    findings = [found[what] for found in reported.values() if what in found]
+    states = [finding.state for finding in findings]
+    wait_s = policy.next_hop_s if what in need.next_hops else policy.grace_s.get(what, 0.0)
+    is_slow = (
+        what in need.routes  # by then, the route is withdrawn if an alternative exists
+        or states.count(State.BAD) > states.count(State.OK)
+        or any(finding.unanswered_probes for finding in findings)  # it may have come up between two slow probes
+    )
+    if 0 <= now_s - status.shared_until_s.get(what, math.inf) < policy.settle_s:
+        return False
+    return now_s - status.failing_since_s[what] >= max(wait_s, policy.settle_s if is_slow else 0.0)
