@@ -13,7 +13,7 @@ from typing import Protocol, TypeVar
 from uuid import uuid4
 
 from ovenbird.controller.declared.event_log import current_requester
-from ovenbird.controller.declared.maintenance_requests import drop_mark, put_mark
+from ovenbird.controller.declared.marks import drop_mark, put_mark
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.model.errors import Refused

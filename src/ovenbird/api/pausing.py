@@ -11,7 +11,7 @@ from starlette.requests import Request
 from ovenbird.api.calls import Call, Permission
 from ovenbird.api.schemas.pause import Paused, Resumed, StartPause
 from ovenbird.controller.declared.event_log import current_requester
-from ovenbird.controller.declared.maintenance_requests import drop_mark, put_mark
+from ovenbird.controller.declared.marks import drop_mark, put_mark
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Degraded, Refused, UserError
 from ovenbird.model.pause import MARK, Pause, current_pause

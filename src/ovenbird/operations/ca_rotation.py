@@ -15,7 +15,7 @@ from dataclasses import asdict, replace
 from pathlib import Path
 
 from ovenbird.controller.declared import join_tokens
-from ovenbird.controller.declared.maintenance_requests import put_mark
+from ovenbird.controller.declared.marks import put_mark
 from ovenbird.model.errors import Refused
 from ovenbird.model.operation import Activity, Kind, Operation, State
 from ovenbird.operations.certificates import check_can_renew, reported_certificates, select_hosts

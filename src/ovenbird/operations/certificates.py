@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import asdict
 from typing import Any
 
-from ovenbird.controller.declared.maintenance_requests import put_mark
+from ovenbird.controller.declared.marks import put_mark
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Problem, Refused, Timeout

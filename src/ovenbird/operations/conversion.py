@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from ovenbird.central.backups import Backups
 from ovenbird.central.member_probes import first_unsettled_member, probe_members
-from ovenbird.controller.declared.maintenance_requests import drop_mark
+from ovenbird.controller.declared.marks import drop_mark
 from ovenbird.install.system_setup import install, missing
 from ovenbird.model.cluster import Cluster
 from ovenbird.model.cluster_file import parse_cluster, render_cluster

@@ -13,7 +13,7 @@ from dataclasses import asdict, replace
 from ovenbird.central.member_probes import first_unsettled_member
 from ovenbird.controller.declared import maintenance_requests
 from ovenbird.controller.declared.join_tokens import store_token
-from ovenbird.controller.declared.maintenance_requests import drop_mark, put_mark
+from ovenbird.controller.declared.marks import drop_mark, put_mark
 from ovenbird.controller.declared.records import JoinTokenRecord
 from ovenbird.install.enable_tls import begin, uses_cluster_file
 from ovenbird.model.cluster import Cluster

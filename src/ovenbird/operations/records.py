@@ -11,7 +11,7 @@ from uuid import uuid4
 
 from ovenbird import __version__
 from ovenbird.controller.declared.event_log import current_requester
-from ovenbird.controller.declared.maintenance_requests import put_mark
+from ovenbird.controller.declared.marks import put_mark
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Problem, Refused, Timeout, UserError, from_json

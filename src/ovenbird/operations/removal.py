@@ -13,7 +13,7 @@ from functools import partial
 
 from ovenbird.central.voters import probe_voters
 from ovenbird.controller.declared.host_deletion import delete_host
-from ovenbird.controller.declared.maintenance_requests import put_mark
+from ovenbird.controller.declared.marks import put_mark
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.gateway_operations import GatewayOperations
 from ovenbird.controller.service import ControllerService

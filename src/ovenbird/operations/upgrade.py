@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from ovenbird.controller.declared.maintenance_requests import drop_mark, put_mark
+from ovenbird.controller.declared.marks import drop_mark, put_mark
 from ovenbird.controller.declared.records import NodeRecord
 from ovenbird.controller.events import HOST_UPGRADED
 from ovenbird.controller.gateway_operations import GatewayOperations

@@ -11,11 +11,10 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from ovenbird.controller.declared.records import CLUSTER_UUID
+from ovenbird.controller.declared.marks import put_mark
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.model.errors import Refused
-from ovenbird.ovsdb import Transaction
 
 MARK = ":order"
 """Not a valid host name, so it cannot collide with the keys that are host names."""
@@ -79,35 +78,3 @@ def propose_progress(state: DeclaredState, request: MaintenanceRequest) -> Propo
 def _put(state: DeclaredState, request: MaintenanceRequest, comment: str) -> Proposal[None]:
     comment = comment or f"database maintenance on {request.host}: request {request.id}"
     return put_mark(state, MARK, json.dumps(asdict(request)), comment)
-
-
-def put_mark(state: DeclaredState, mark: str, text: str, comment: str) -> Proposal[None]:
-    """Propose to set a key in `Cluster.marks` by compare-and-swap. On a conflict, the writer proposes it again."""
-
-    def there() -> str | None:
-        return (state.cluster.marks or {}).get(mark) if state.cluster is not None else None
-
-    before = there()
-    if before == text:
-        return Proposal(None, None)
-    txn = Transaction(comment)
-    if before is not None:
-        txn.wait_exists("Cluster", uuid=CLUSTER_UUID, where=[("marks", "includes", {mark: before})])
-        txn.mutate("Cluster", "marks", "delete", (mark,), uuid=CLUSTER_UUID)
-    txn.mutate("Cluster", "marks", "insert", {mark: text}, uuid=CLUSTER_UUID)
-    # An insert does not overwrite a key that another writer has added meanwhile, so check the result.
-    txn.wait_exists("Cluster", uuid=CLUSTER_UUID, where=[("marks", "includes", {mark: text})])
-    return Proposal(None, txn, lambda: there() == text)
-
-
-def drop_mark(state: DeclaredState, mark: str, comment: str) -> Proposal[None]:
-    """Propose to delete a key from `Cluster.marks`, whatever its value."""
-
-    def is_gone() -> bool:
-        return state.cluster is None or mark not in (state.cluster.marks or {})
-
-    if is_gone():
-        return Proposal(None, None)
-    txn = Transaction(comment)
-    txn.mutate("Cluster", "marks", "delete", (mark,), uuid=CLUSTER_UUID)
-    return Proposal(None, txn, is_gone)

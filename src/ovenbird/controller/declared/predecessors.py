@@ -5,7 +5,7 @@ They can contain BGP passwords. So they are not in the operation's record, which
 
 from __future__ import annotations
 
-from ovenbird.controller.declared.maintenance_requests import drop_mark, put_mark
+from ovenbird.controller.declared.marks import drop_mark, put_mark
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.model.objects import Host

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 from ovenbird.controller.declared import event_log
-from ovenbird.controller.declared.maintenance_requests import put_mark
+from ovenbird.controller.declared.marks import put_mark
 from ovenbird.controller.declared.records import EventRecord
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.store import Store

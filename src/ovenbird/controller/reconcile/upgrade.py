@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 
-from ovenbird.controller.declared.maintenance_requests import put_mark
+from ovenbird.controller.declared.marks import put_mark
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.events import ACCESS_CHANGED, DATABASE_CONVERTED, Events
 from ovenbird.model.cluster import Cluster, Database

@@ -20,6 +20,8 @@ RESTORED = (*(name for name in CONTROL_PLANE if name not in ("no-lost-write", "o
 """Writes made after the backup are lost with the hosts, and the controller epoch restarts."""
 NO_KEYS = r"stream_ssl: (SSL_use_(certificate|PrivateKey)_file|failed to load client certificates)"
 """What the daemons of a surviving host log between `host reset` and `join`."""
+OLD_ADDRESS = (r"host\.without_address", "bind: Cannot assign requested address", r"part\.failed")
+"""What a host logs until its new address is declared, and until the others have removed its old members."""
 _member = partial(
     Drill,
     expect=WRITABLE,
@@ -67,7 +69,7 @@ MEMBERS: tuple[Drill, ...] = (
         name="host-new-address",
         what="the NB leader's host boots with a new address, and returns to the old one 5 s after it has rejoined",
         steps=once("new-address", "nb-leader", hold_s=5),
-        announced=(*PEER_LOST, r"part\.failed"),  # it rejects its old files until the others remove its members
+        announced=(*PEER_LOST, *OLD_ADDRESS),
     ),
     _member(
         name="grow-and-shrink",
