@@ -278,8 +278,12 @@ def declare_roles(lab: Lab, roles: str) -> None:
 def test_databases_grow_and_shrink_with_the_role_central(bare: Lab) -> None:
     declare_roles(bare, "central, gateway, compute")
     eventually_sync(lambda: members(bare) == on_all("c1", "c2", "c3", "g1"), within_s=60, every_s=0.5)
+    log = bare.node("c1").logs()["agent"]
+    lines_before = len(log.read_text().splitlines())
     declare_roles(bare, "gateway, compute")
     eventually_sync(lambda: members(bare) == on_all("c1", "c2", "c3"), within_s=60, every_s=0.5)
+    restarted = next(line for line in log.read_text().splitlines()[lines_before:] if "central_ports.closed" in line)
+    assert "10.99.0.4" in json.loads(restarted)["to_all_but"], "a member was shut out while it still counted"
     gateway = bare.node("g1")
     files = ["var/lib/ovn/ovnnb_db.db", "var/lib/ovn/ovnsb_db.db", "var/lib/ovenbird/ovenbird.db"]
     database_files = [gateway.path(f"/{file}") for file in files]

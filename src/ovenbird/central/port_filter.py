@@ -22,6 +22,7 @@ from ovenbird.central.member import Member
 from ovenbird.model.cluster import Access, Cluster, Database
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.removed_hosts import blocked_addresses
+from ovenbird.ovsdb import OvsdbError
 from ovenbird.process.ruleset import ManagedTable, RulesetMonitor
 
 PORTS_CLOSED = "central_ports.closed"
@@ -61,7 +62,9 @@ class PortFilter:
         """Close the ports before the servers start. With active-backup databases, all hosts need them open."""
         if self._is_for_all:
             await open_ports()  # they may still be closed from before `ovenbird db convert`
-        await self._apply(self._centrals, frozenset())
+        # Servers outlive the agent. Shutting out a member that they still count would cost an election or the quorum.
+        await asyncio.gather(*(_read_members(member) for member in self._members.values()))
+        await self._apply(self._centrals | self._member_addresses(), frozenset())
 
     async def run(self) -> None:
         """Keep the ports closed until cancelled, restoring the rules after a firewall reload."""
@@ -89,6 +92,11 @@ class PortFilter:
         """Return the addresses of all Raft members that this host's members list."""
         remotes = (_REMOTE.fullmatch(one) for member in self._members.values() for one in member.counted)
         return frozenset(remote[1] for remote in remotes if remote)
+
+
+async def _read_members(member: Member) -> None:
+    with suppress(OvsdbError, OSError):  # its server is not running
+        await member.status()
 
 
 def _chains(centrals: Collection[str] | None, removed: Collection[str]) -> str:
