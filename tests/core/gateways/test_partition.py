@@ -170,6 +170,15 @@ def test_recovered_gateway_rejoins_after_a_hold_down() -> None:
     assert not run(watch, both, 120.0, 120.0 + HOLD_DOWN.first_s).partitions
 
 
+def test_steady_changes_do_not_keep_reconnected_gateways_apart() -> None:
+    behind = tuple(replace(one, confirms=False) for one in CONNECTED)
+    watch = run(run(STEADY, CUT, 100.0, 101.0), behind, 110.0, 200.0)
+    assert watch.partitions, "they have not confirmed anything yet"
+    for second in range(int(HOLD_DOWN.first_s) + 1):
+        watch = run(run(watch, CONNECTED, 200.0 + second), behind, 200.5 + second)
+    assert not watch.partitions
+
+
 def test_live_gateway_is_kept_when_the_two_die_in_turn() -> None:
     first = run(
         PartitionState(), (host("g1", heartbeat_age_s=MISSED_HEARTBEAT_S, confirms=False), host("g2", g1=False)), 100.0

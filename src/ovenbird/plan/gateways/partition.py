@@ -245,7 +245,9 @@ def _update_partition(
 ) -> Partition | None:
     """Return the updated state of a separated pair, or None if the separation must end without a hold-down."""
     ends = one.bfd.get(other.name), other.bfd.get(one.name)
-    if one.has_heartbeat and other.has_heartbeat and ends == (True, True) and one.confirms and other.confirms:
+    # Every change leaves a chassis unconfirmed for a moment, which must not restart the hold-down.
+    follow_sb = known.recovered_since_s is not None or (one.confirms and other.confirms)
+    if one.has_heartbeat and other.has_heartbeat and ends == (True, True) and follow_sb:
         since_s = now_s if known.recovered_since_s is None else known.recovered_since_s
         return replace(known, recovered_since_s=since_s)
     if known.why is PairFault.PARTITION and (_is_gone(one, other, hosts) or _is_gone(other, one, hosts)):

@@ -117,6 +117,9 @@ GATEWAYS: tuple[Drill, ...] = (
             Hold(40.0),
             Inject("power-off", "gateway-active"),
             Hold(6.0),
+            Heal(target="centrals"),
+            # A gateway that returns before a controller is active takes its routers back at once, as documented.
+            Hold(20.0),
             Heal(),
         ),
         expect=Expect(streams=NORTH_SOUTH, effect=Effect.STREAMS, moves=True, return_outage_ms=PLANNED_MS),
