@@ -149,6 +149,12 @@ def test_cpu_steal_during_a_measured_gap_invalidates_the_run():
     assert verdict(late).outcome is Outcome.PASS
     assert verdict(replace(late, data={**late.data, "between_ms": 300.0})).outcome is Outcome.INVALID, "late sample"
 
+    def unaffected(gap_ms: int) -> Outcome:
+        record = replace(run(stream((2000, 2000 + gap_ms))), timeline=(taken(2000 + gap_ms, gap_ms),))
+        return judge(record, Expect(invariants=())).outcome
+
+    assert (unaffected(50), unaffected(200)) == (Outcome.PASS, Outcome.INVALID)
+
 
 def test_wildcard_limit_matches_by_prefix():
     expect = Expect(streams={"snat*": 1000.0}, return_outage_ms=2500.0, invariants=())

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from ovenbird_lab.drill.judge.expect import Effect, Expect
+from ovenbird_lab.drill.judge.expect import QUIET_MS, Effect, Expect
 from ovenbird_lab.drill.judge.invariants import EAST_WEST, lost_in_queues, unproven
 from ovenbird_lab.drill.record.integrity import inconsistencies
 from ovenbird_lab.drill.record.largest_gaps import before_fault, decisive_gaps, write_gap
@@ -75,10 +75,10 @@ def invalid_reasons(record: RunRecord, expect: Expect, outages: Mapping[str, Gap
     reasons += unobserved_nb_outage(record, expect.streams["nb"]) if "nb" in expect.streams else []
     if EAST_WEST in expect.invariants and (dropped := lost_in_queues(record)):
         reasons.append(f"{dropped}: this machine is too busy to measure the impact of the fault")
-    return [
-        *reasons,
-        *_cpu_steal(record, decisive_gaps(record, [one for one in packet_streams(record) if one.name in outages])),
-    ]
+    gaps = decisive_gaps(record, [one for one in packet_streams(record) if one.name in outages])
+    # If traffic must be unaffected, steal time cannot cause a pass, and a gap within the limit shows that it was.
+    harmless_ms = 0.0 if expect.effect is Effect.STREAMS or expect.moves else min(QUIET_MS, expect.others_ms or 0.0)
+    return [*reasons, *_cpu_steal(record, [gap for gap in gaps if gap.ms > harmless_ms])]
 
 
 def _insufficient_load(record: RunRecord) -> list[str]:
