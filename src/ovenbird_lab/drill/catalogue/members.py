@@ -75,6 +75,7 @@ MEMBERS: tuple[Drill, ...] = (
         name="grow-and-shrink",
         what=("two more hosts become central for 5 s: the databases grow from three members to five and shrink again"),
         steps=once("central-role", "two-others", hold_s=5),
+        writes_per_s=LOW_WRITE_RATE,  # five central hosts and the usual rate saturate two cores
     ),
     _member(
         name="member-added-during-partition",
@@ -87,6 +88,7 @@ MEMBERS: tuple[Drill, ...] = (
             Ready(60.0),
             Heal(),
         ),
+        writes_per_s=LOW_WRITE_RATE,
     ),
     _member(
         name="quorum-lost-for-good",
