@@ -72,6 +72,7 @@ MANY: tuple[Drill, ...] = (
         ),
         expect=Expect(others_ms=PLANNED_MS, return_outage_ms=PLANNED_MS, invariants=BALANCED),
         more_routers=50,
+        spacing_ms=20.0,
     ),
     _failover(
         name="gateway-many-routers",
