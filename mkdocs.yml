@@ -77,6 +77,7 @@ nav:
       - Convert the databases: how-to/convert-databases.md
       - Monitoring: how-to/monitoring.md
       - how-to/run-drills.md
+      - how-to/soak-test.md
       - Migrate from OVN: how-to/migrate.md
   - Troubleshooting:
       - troubleshooting/symptoms.md

@@ -17,6 +17,7 @@ from ovenbird.process.pidfd import require_pidfd
 from ovenbird_lab.cli.drill_list import describe, list_
 from ovenbird_lab.cli.drill_live import heal_live, run_live
 from ovenbird_lab.cli.drill_report import compare, figures, goals, rejudge, report
+from ovenbird_lab.cli.drill_soak import soak
 from ovenbird_lab.cli.lab_name import open_lab
 
 if TYPE_CHECKING:
@@ -272,5 +273,5 @@ def heal(live: bool) -> None:
     heal_leftovers(lab, LabApi(lab), say)
 
 
-for _command in (list_, describe, report, compare, rejudge, figures, goals):
+for _command in (soak, list_, describe, report, compare, rejudge, figures, goals):
     drill.add_command(_command)

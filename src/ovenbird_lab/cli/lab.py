@@ -103,7 +103,7 @@ def up(
     from ovenbird_lab.lab.readiness import wait_ready
 
     name = explicit_lab_name(_one_name(lab_name, name)) or DEFAULT
-    _require_root()
+    require_root()
     started = time.monotonic()
 
     def progress(line: str) -> None:
@@ -150,7 +150,7 @@ def down(lab_names: tuple[str, ...], name: str | None, every: bool) -> None:
         raise click.UsageError("specify NAME or --all, not both")
     wanted = lab_names if len(lab_names) > 1 else ()
     one = None if every or wanted else _one_name(next(iter(lab_names), None), name)
-    _require_root()
+    require_root()
     for each in names() if every else wanted or [resolve_lab_name(one)]:
         say(f"lab {each} was removed" if remove(each) else f"there is no lab {each}")
 
@@ -316,6 +316,7 @@ def _exec_in_node(node: Node, command: list[str]) -> None:
     os.execvpe(argv[0], argv, dict(environment()))
 
 
-def _require_root() -> None:
+def require_root() -> None:
+    """Raise `UserError` unless this process runs as root."""
     if os.geteuid() != 0:
         raise UserError("labs use namespaces and require root", hint="run the command as root")

@@ -9,9 +9,10 @@ from __future__ import annotations
 import contextlib
 import shutil
 import signal
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from ovenbird.model.cluster import Role
@@ -92,20 +93,23 @@ class Lab:
         with self.file.locked():
             self._up(progress)
 
-    def start_cluster(self) -> None:
-        """Build the cluster of a lab that was created without agents."""
+    def start_cluster(self, *, without: Collection[str] = ()) -> None:
+        """Build the cluster of a lab that was created without agents. The nodes in `without` stay bare hosts."""
         with self.file.locked():
             with self.file.change() as state:
                 state.agents = True
-            self._up(_no_progress)
+            if without:
+                self._join([node for node in self.nodes.values() if node.name not in without], _no_progress)
+            else:
+                self._up(_no_progress)
 
     def join(self, name: str) -> None:
         """Join a running node that has left the cluster or lost its disk, and start its agent."""
         with self.file.locked():
             self._join([self.node(name)], _no_progress)
 
-    def power_on(self, name: str) -> bool:
-        """Boot one node and start its agent. Return False if it was already on."""
+    def power_on(self, name: str, *, agent: bool = True) -> bool:
+        """Boot one node and, with `agent`, start its agent. Return False if it was already on."""
         with self.file.locked():
             node = self.node(name)
             if node.is_up:
@@ -114,7 +118,7 @@ class Lab:
                 raise Refused(
                     "the lab's switches are not running", subject=self.name, hint=f"ovenbird lab up --name {self.name}"
                 )
-            self._boot([node], _no_progress)
+            self._boot([node], _no_progress, agents=agent)
             return True
 
     def power_off(self, name: str) -> bool:
@@ -219,7 +223,7 @@ class Lab:
             nodes.start_agent(node)
         joining.await_configuration([central, *outsiders])
 
-    def _boot(self, off: list[Node], progress: Progress) -> None:
+    def _boot(self, off: list[Node], progress: Progress, *, agents: bool = True) -> None:
         """Boot nodes in parallel, together with the fabric if it is not running."""
         fresh_fabric = not self.fabric.is_up
         self._forget_faults(("power-off", "disk-replaced", "stop", "kill"), [node.name for node in off])
@@ -238,7 +242,7 @@ class Lab:
             cut = partition.cut_ports(self.file.require().faults)
             for port in (veth.port for node in off for veth in self.veth_pairs(node) if veth.port in cut):
                 wiring.set_port(fabric, port, up=False)
-            for node in _for_each_node(pool, self._finish, off):
+            for node in _for_each_node(pool, partial(self._finish, agent=agents), off):
                 progress(f"{node.name} is on ({self._describe(node)})")
 
     def _forget_faults(self, kinds: Iterable[str], names: Iterable[str]) -> None:
@@ -271,7 +275,7 @@ class Lab:
         boot.start_init(node.name, node.directory, record=record)
         return node
 
-    def _finish(self, node: Node) -> Node:
+    def _finish(self, node: Node, *, agent: bool) -> Node:
         """Configure the addresses of a booted node and start its agent."""
         init = node.require_init()
         if node.spec is None:
@@ -290,7 +294,7 @@ class Lab:
         wiring.configure(init, interfaces)
         if self.spec.is_active_backup and Role.CENTRAL in node.spec.roles:
             pacemaker.start(node)
-        if self.file.require().agents and self._has_cluster(node):
+        if agent and self.file.require().agents and self._has_cluster(node):
             nodes.start_agent(node)
         self._mark_booted(node)
         return node

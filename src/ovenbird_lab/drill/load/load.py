@@ -81,7 +81,7 @@ class _Probe:
     generation: int = -1
     failures: list[str] = field(default_factory=list)
     scanned: int = 0
-    """Bytes of output that `longest_silence_s` has already read."""
+    """Bytes of output that `last_replies_ns` has already read."""
 
 
 class Launcher(Protocol):
@@ -136,7 +136,8 @@ class Load:
         places = {stream.place for stream in streams} | {stream.peer for stream in streams if stream.peer}
         self._probes = [self._probe(number, place) for number, place in enumerate(sorted(places))]
         self._ended_ns = 0
-        self._answered_ns = {stream.name: time.time_ns() for stream in streams if not stream.is_forbidden}
+        self._created_ns = time.time_ns()
+        self._answered_ns: dict[str, int] = {}
         self._stopping = threading.Event()
         self._supervisor = threading.Thread(target=self._supervise, name="drill load", daemon=True)
 
@@ -186,16 +187,21 @@ class Load:
 
     def longest_silence_s(self) -> float:
         """Return the longest current time without a reply in any allowed stream, overestimated by up to 1 s."""
+        answered_ns, now_ns = self.last_replies_ns(), time.time_ns()
+        allowed = (stream.name for stream in self.streams if not stream.is_forbidden)
+        return (now_ns - min((answered_ns.get(name, self._created_ns) for name in allowed), default=now_ns)) / 1e9
+
+    def last_replies_ns(self) -> dict[str, int]:
+        """Return the Unix time of the last reply of each stream that has had one, with up to 1 s of delay."""
         for one in self._probes:
             with one.output.open("rb") as output:
                 output.seek(one.scanned)
                 whole, newline, _unfinished = output.read().rpartition(b"\n")
             one.scanned += len(whole + newline)
             for line in _parse_lines(whole.decode()):
-                if line.get("received") and line["name"] in self._answered_ns:
+                if line.get("received"):
                     self._answered_ns[line["name"]] = line["received"][-1][1]
-        now_ns = time.time_ns()
-        return (now_ns - min(self._answered_ns.values(), default=now_ns)) / 1e9
+        return dict(self._answered_ns)
 
     def stop(self) -> tuple[list[Record], list[Write]]:
         """Stop the load and return the records. Raises `Timeout` for a probe that left no record."""

@@ -1,0 +1,141 @@
+"""The soak test's checks: each finds its violation, and stays silent in the documented cases."""
+
+from dataclasses import replace
+
+import pytest
+
+from ovenbird_lab.drill.soak.checks import Change, Sample, Undo, Watch, check_changes, check_limits
+from ovenbird_lab.drill.soak.paths import Damage, Impact, Path
+from ovenbird_lab.drill.soak.suggestions import Suggestion, suggestions
+
+SNAT = Path(hosts=frozenset({"n1"}), gateway=True)
+EAST_WEST = Path(hosts=frozenset({"n1", "n2"}))
+DISTRIBUTED = Path(hosts=frozenset({"n2"}), uplink=True)
+NO_QUORUM = {"c1": Impact.OFF, "c2": Impact.MEMBER}
+
+
+def damage(**impacts):
+    return Damage(shape="seven").then(impacts.items())
+
+
+@pytest.mark.parametrize(
+    ("impacts", "flowing"),
+    [
+        ({}, "snat east-west distributed"),
+        (NO_QUORUM, "snat east-west distributed"),
+        ({"g1": Impact.OFF, **NO_QUORUM}, "snat east-west distributed"),
+        ({"g1": Impact.UPLINK, "c1": Impact.OFF}, "snat east-west distributed"),
+        ({"g1": Impact.UPLINK, **NO_QUORUM}, "east-west distributed"),
+        ({"g1": Impact.UPLINK, "c1": Impact.PAUSE}, "east-west distributed"),
+        ({"g1": Impact.UPLINK | Impact.AGENT}, "east-west distributed"),
+        ({"g1": Impact.OFF, "g2": Impact.UPLINK}, "east-west distributed"),
+        ({"n2": Impact.UPLINK}, "snat east-west"),
+        ({"n2": Impact.OFF}, "snat"),
+        ({"n1": Impact.AGENT}, "snat east-west distributed"),
+        ({"outside": Impact.UPLINK}, "east-west"),
+    ],
+)
+def test_traffic_must_flow_if_it_has_a_path_and_the_failover_has_what_it_needs(impacts, flowing):
+    paths = {"snat": SNAT, "east-west": EAST_WEST, "distributed": DISTRIBUTED}
+    assert [name for name, path in paths.items() if damage(**impacts).must_flow(path)] == flowing.split()
+
+
+def test_host_that_was_off_recovers_only_with_the_central_hosts():
+    booted = damage(n1=Impact.OFF, **NO_QUORUM).then(NO_QUORUM.items())
+    assert not booted.must_flow(EAST_WEST)
+    assert booted.then(()).must_flow(EAST_WEST)
+
+
+def found(*moments):
+    """Return the checks that fail at the last of some (time, fields of the sample)."""
+    watch, start = Watch(), Sample(at_s=0, damage=damage(), paths={"snat": SNAT}, replies_s={"snat": 0})
+    return [[one.check for one in watch.observe(replace(start, at_s=at_s, **rest))] for at_s, rest in moments][-1]
+
+
+def test_dead_stream_is_a_violation_30_s_after_it_has_a_path():
+    assert found((0, {}), (29, {})) == []
+    assert found((0, {}), (31, {})) == ["traffic"]
+    assert found((0, {}), (31, {"replies_s": {"snat": 10}})) == []
+    assert found((0, {"damage": damage(n1=Impact.OFF)}), (20, {}), (49, {})) == []
+    assert found((0, {"damage": damage(n1=Impact.OFF)}), (20, {}), (51, {})) == ["traffic"]
+
+
+def test_status_must_not_be_healthy_while_a_stream_is_dead_even_without_a_path():
+    off, given_up = ({"damage": damage(n1=impact), "healthy": ["c1"]} for impact in (Impact.OFF, Impact.WORKLOADS))
+    assert found((0, off), (29, off)) == []
+    assert found((0, off), (31, off)) == ["status"]
+    assert found((0, off), (31, {**off, "healthy": []})) == []
+    assert found((0, given_up), (31, given_up)) == []
+
+
+def test_one_reply_to_denied_traffic_is_a_violation():
+    assert found((0, {"denied": ["forbidden"]})) == []
+    assert found((0, {"denied": ["forbidden"], "replies_s": {"forbidden": 0}})) == ["denied-traffic"]
+
+
+def test_two_gateways_may_answer_only_briefly_or_without_a_controller():
+    both = {"contested": {"172.16.0.200": ["g1", "g2"]}, "damage": damage(g1=Impact.TUNNELS)}
+    assert found((0, both), (19, both)) == []
+    assert found((0, both), (21, both)) == ["two-gateways"]
+    assert found((0, both), (10, {}), (11, both), (21, both)) == []
+    documented = {**both, "damage": damage(g1=Impact.TUNNELS, **NO_QUORUM)}
+    assert found((0, documented), (21, documented)) == []
+
+
+CREATE = Change(port="p", is_delete=False, host="c1", sent_s=10, outcome="acked", revision=5)
+DELETE = replace(CREATE, is_delete=True, sent_s=20, revision=6)
+
+
+@pytest.mark.parametrize(
+    ("changes", "undo", "may_exist", "may_be_missing"),
+    [
+        ([], None, False, True),
+        ([CREATE], None, True, False),
+        ([replace(CREATE, outcome="unknown")], None, True, True),
+        ([replace(CREATE, outcome="refused")], None, False, True),
+        ([CREATE, DELETE], None, False, True),
+        ([CREATE, replace(DELETE, outcome="unknown")], None, True, True),
+        ([CREATE, replace(DELETE, outcome="refused")], None, True, False),
+        ([CREATE], Undo(after_revision=4), True, True),
+        ([CREATE], Undo(after_revision=5), True, False),
+        ([CREATE], Undo(until_s=9), True, False),
+        ([CREATE], Undo(only_deletes=True), True, False),
+        ([CREATE, DELETE], Undo(only_deletes=True), True, True),
+    ],
+)
+def test_final_state_must_follow_from_the_outcomes(changes, undo, may_exist, may_be_missing):
+    undos = [undo] if undo else []
+    assert (not list(check_changes(changes, undos, {"p"}, {"p": 1}))) is may_exist
+    assert (not list(check_changes(changes, undos, set(), {}))) is may_be_missing
+
+
+@pytest.mark.parametrize("rows", [0, 2])
+def test_declared_port_must_be_in_nb_once(rows):
+    assert [one.check for one in check_changes([CREATE], [], {"p"}, {"p": rows})] == ["lost-write"]
+
+
+def test_one_revision_from_two_hosts_is_a_split_brain():
+    changes, state = [CREATE, replace(CREATE, port="q", host="c2")], ({"p", "q"}, {"p": 1, "q": 1})
+    assert [one.check for one in check_changes(changes, [], *state)] == ["split-brain"]
+    assert not list(check_changes(changes, [Undo(forks=True)], *state))
+
+
+def test_usage_above_a_limit_is_reported_with_its_subject():
+    (violation,) = check_limits({("agent on h1", "descriptors"): 501, ("agent on h2", "descriptors"): 500})
+    assert (violation.check, "agent on h1" in violation.message) == ("growth", True)
+
+
+def test_operator_runs_only_the_commands_that_repair_a_host_that_is_on():
+    steps = [
+        "Run `ping 10.0.0.2` to check whether it is reachable",
+        "Only if it is permanently lost: run `ovenbird host remove h2`",
+        "Run `ovenbird gateway list` to see the state of each gateway",
+        "Run `ovenbird gateway undrain g1` when the maintenance is finished",
+        "On h2, run `systemctl restart ovenbird`; this does not interrupt its workloads or routers",
+        "Run `ovenbird host add h3` on a central host, then `ovenbird join TOKEN --replace-ca` on h3",
+    ]
+    assert list(suggestions(steps)) == [
+        Suggestion("", ("ovenbird", "gateway", "undrain", "g1")),
+        Suggestion("h2", ("systemctl", "restart", "ovenbird")),
+        Suggestion("h3", ("ovenbird", "join", "TOKEN", "--replace-ca")),
+    ]
