@@ -67,22 +67,13 @@ def login(servers: Servers, token: str, name: str, output: str) -> None:
 
 def _fetch_context(login_token: LoginToken) -> contexts.Context:
     """Verify the cluster's CA against the token, then fetch the context from the cluster."""
-    import hashlib
-    import ssl
-
     from ovenbird.client.client import Client
     from ovenbird.client.remote import RemoteServer
-
-    def known(trusted: str) -> str:
-        """Return the CA certificates whose fingerprints are in the token."""
-        found = re.findall(r"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----\n?", trusted)
-        return "".join(
-            one for one in found if hashlib.sha256(ssl.PEM_cert_to_DER_cert(one)).hexdigest() in login_token.authorities
-        )
+    from ovenbird.pki.pinning import pinned_certificates
 
     unverified = Client([RemoteServer(address) for address in login_token.doors])
     answers = (str(one.get("trusted", "")) for one in unverified.get_each("/v1/trusted", timeout_s=REQUEST_TIMEOUT_S))
-    trusted = next(filter(None, map(known, answers)), "")
+    trusted = next(filter(None, (pinned_certificates(each, login_token.authorities) for each in answers)), "")
     if not trusted:
         raise UserError(
             f"the hosts at {', '.join(login_token.doors)} belong to another cluster, or their CA has changed "

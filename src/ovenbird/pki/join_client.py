@@ -14,8 +14,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from ovenbird.model.cluster import JOIN_PORT
-from ovenbird.model.errors import Problem, Unavailable, UserError, from_json
-from ovenbird.pki.ca import fingerprint
+from ovenbird.model.errors import OvenbirdError, Problem, Unavailable, UserError, from_json
+from ovenbird.pki.pinning import pinned_certificates
 from ovenbird.pki.token import Token
 
 MAX_CLOCK_SKEW_S = 60.0
@@ -51,12 +51,8 @@ class JoinClient:
     def verify_cluster(self) -> dict[str, Any]:
         """Return the cluster's public information. Raises UserError if its CA does not match the token."""
         greeting = self._request("GET", "/v1/authority", None)
-        certificate = str(greeting.get("certificate", ""))
-        try:
-            known = fingerprint(certificate) == self.token.authority
-        except ValueError:
-            known = False
-        if not known:
+        certificate = pinned_certificates(str(greeting.get("certificate", "")), [self.token.authority])
+        if not certificate:
             raise UserError(
                 f"the hosts at {', '.join(self.token.doors)} do not have the CA that this token was issued for",
                 code="another_cluster",
@@ -102,6 +98,19 @@ class JoinClient:
         )
 
 
+def read_response(payload: bytes) -> dict[str, Any]:
+    """Return a central host's response. Raises the error that it contains, or ValueError if it is malformed."""
+    try:
+        answer = json.loads(payload)
+    except RecursionError:
+        raise ValueError("the response is nested too deeply") from None
+    if not isinstance(answer, dict) or not isinstance(answer.get("error", {}), dict):
+        raise ValueError("the response is not from an Ovenbird agent")
+    if "error" in answer:
+        raise from_json(answer["error"])
+    return answer
+
+
 def request_central(
     cluster: str,
     addresses: Sequence[str],
@@ -118,19 +127,16 @@ def request_central(
         connection = http.client.HTTPSConnection(address, JOIN_PORT, timeout=timeout_s, context=context)
         try:
             connection.request(method, path, None if body is None else json.dumps(body))
-            answer = json.loads(connection.getresponse().read())
+            return read_response(connection.getresponse().read())
         except (OSError, http.client.HTTPException, ValueError) as error:
             failures.append(f"{address}: {error}")
-            continue
+        except OvenbirdError as error:
+            if not isinstance(error, Unavailable) and error.code not in _TRY_NEXT_CODES:
+                raise
+            failures.append(f"{address}: {error.message}")
+            refusals += [error] if error.code in _TRY_NEXT_CODES else []
         finally:
             connection.close()
-        if "error" not in answer:
-            return dict(answer)
-        remote_error = from_json(answer["error"])
-        if not isinstance(remote_error, Unavailable) and remote_error.code not in _TRY_NEXT_CODES:
-            raise remote_error
-        failures.append(f"{address}: {remote_error.message}")
-        refusals += [remote_error] if remote_error.code in _TRY_NEXT_CODES else []
     if refusals and len(refusals) == len(addresses):
         raise refusals[-1]
     raise Unavailable(
