@@ -25,6 +25,8 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError, Refused, UserError
 from ovenbird.model.identity import UUID_MARK, as_uuid
 from ovenbird.model.layout import Layout
+from ovenbird.model.lenient_json import from_json
+from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import NotConnected, OvsdbError, probe_server
 from ovenbird.plan.operations.backup_retention import expired_backups, is_backup_due
 from ovenbird.plan.transfer.sb_seed import SEEDED_COLUMNS
@@ -43,6 +45,7 @@ FORMAT = 1
 SUFFIX = ".ovenbird-backup.tar.gz"
 METADATA_FILE = "about.json"
 _CONTENT = (METADATA_FILE, *(f"{database.short}.db" for database in Database))
+_LATEST_S = datetime(9999, 1, 1, tzinfo=UTC).timestamp()
 _NAME_TIME = "%Y-%m-%dT%H%M%SZ"
 DECLARED_TABLES = {
     "Object": ("kind", "name", "spec", "assigned", "revision"),
@@ -221,9 +224,21 @@ async def _extract(file: Path, directory: Path, limit_mib: int | None = None) ->
             f"{file} does not exist", subject=str(file), hint="`ovenbird backup list` shows the backups on this host"
         )
     try:
-        return BackupMetadata(**json.loads(await asyncio.to_thread(_unpack, file, directory, limit_mib)))
-    except (BadArchive, ValueError, TypeError, RecursionError) as error:
+        return parse_metadata(await asyncio.to_thread(_unpack, file, directory, limit_mib))
+    except BadArchive as error:
         raise _bad_backup_error(file, str(error)) from error
+
+
+def parse_metadata(content: bytes) -> BackupMetadata:
+    """Parse the `about.json` of a backup. Raises BadArchive."""
+    try:
+        found = BackupMetadata(**json.loads(content))
+    except (ValueError, TypeError, RecursionError) as error:
+        raise BadArchive(str(error)) from error
+    is_typed = from_json(BackupMetadata, read_object(content.decode(errors="replace"))) == found
+    if not is_typed or found.made_s > _LATEST_S:
+        raise BadArchive(f"{METADATA_FILE} has an invalid value")
+    return found
 
 
 def _unpack(file: Path, directory: Path, limit_mib: int | None) -> bytes:
@@ -273,8 +288,11 @@ async def _read_metadata(directory: Path, cluster: str, host: str, made_s: int) 
 async def _read_cluster_row(file: Path) -> tuple[int, str]:
     """Return the revision and the cluster's UUID in a copy of the Ovenbird database."""
     for row in await _select(file, "Cluster"):
-        _, marks = row.get("marks", ("map", ()))  # older schemas lack the column
-        return int(row.get("revision", 0)), as_uuid(dict(marks).get(UUID_MARK, ""))
+        try:
+            _, marks = row.get("marks", ("map", ()))  # older schemas lack the column
+            return int(row.get("revision", 0)), as_uuid(str(dict(marks).get(UUID_MARK, "")))
+        except (TypeError, ValueError) as error:  # the file brings its own schema
+            raise _bad_backup_error(file, f"table Cluster has a column of another type: {error}") from error
     return 0, ""
 
 

@@ -29,16 +29,22 @@ class BundleClient(Client):
 
     def responses(self, method: str, path: str, body: Any, *, timeout_s: float) -> Iterator[dict[str, Any]]:
         """Yield the recorded response. Only GET requests are supported."""
-        url = urlsplit(path)
         if method != "GET":
             hint = "omit --bundle to run the command on the cluster"
             raise UserError(f"{self._file} is a support bundle, which is read-only", code="is_bundle", hint=hint)
+        try:
+            answer = self._response(path)
+        except (LookupError, TypeError, AttributeError, ValueError, OverflowError) as error:
+            raise self._unreadable(f"its content is malformed: {error!r}") from None
+        yield answer
+
+    def _response(self, path: str) -> dict[str, Any]:
+        url, parts = urlsplit(path), self._parts
         query = {name: values[0] for name, values in parse_qs(url.query).items()}
-        parts = self._parts
         name = next((name for name, entry in parts["files"].items() if entry["from"] == f"GET {url.path}"), "")
         if not name or query.keys() - {"kind", "since_ms"}:
             lacking = {entry["from"]: entry["why"] for entry in parts["missing"].values()}
-            why = lacking.get(f"GET {url.path}", "")
+            why = str(lacking.get(f"GET {url.path}", ""))
             raise Unavailable(
                 f"{self._file} does not contain that information", code="not_in_bundle", subject=path, evidence=why
             )
@@ -48,7 +54,7 @@ class BundleClient(Client):
         if since := query.get("since_ms"):
             since_ms = int(since) - 1000 * (time.time() - datetime.fromisoformat(parts["made"]).timestamp())
             answer["events"] = [each for each in answer["events"] if each["at_ms"] >= since_ms]
-        yield answer
+        return answer
 
     @cached_property
     def _parts(self) -> dict[str, Any]:

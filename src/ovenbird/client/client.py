@@ -160,7 +160,7 @@ class Client:
         finally:
             connection.close()
         if response.getheader("Content-Type", "").startswith("text/plain") and response.status < 400:
-            return {"text": payload.decode()}
+            return {"text": payload.decode(errors="replace")}
         return decode_response(server, response.status, payload)
 
 
@@ -198,7 +198,7 @@ def decode_response(server: Server, status: int, payload: bytes) -> dict[str, An
     """Return a decoded JSON response, or raise the error that it contains."""
     try:
         data = json.loads(payload)
-    except ValueError:
+    except (ValueError, RecursionError):
         raise Bug(
             f"{server} returned HTTP {status} with a body that is not JSON", evidence=repr(payload[:200])
         ) from None

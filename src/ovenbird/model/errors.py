@@ -134,13 +134,20 @@ BY_STATUS: dict[int, type[OvenbirdError]] = {
 
 
 def from_json(data: dict[str, Any]) -> OvenbirdError:
-    """Rebuild an error from the result of `to_json`, for clients of the HTTP API."""
-    cls = BY_STATUS.get(int(data.get("exit_status", 1)), OvenbirdError)
+    """Rebuild an error from the result of `to_json`, for clients of the HTTP API. Unusable parts are omitted."""
+    status, problems = data.get("exit_status"), data.get("problems")
+    cls = BY_STATUS.get(status, OvenbirdError) if isinstance(status, int) else OvenbirdError
     return cls(
-        str(data.get("message", "")),
-        code=str(data.get("code", "")),
-        subject=str(data.get("subject", "")),
-        evidence=str(data.get("evidence", "")),
-        hint=str(data.get("hint", "")),
-        problems=[Problem(**problem) for problem in data.get("problems", ())],
+        **_texts(data, "message", "code", "subject", "evidence", "hint"),
+        problems=[_problem(each) for each in problems if isinstance(each, dict)] if isinstance(problems, list) else (),
     )
+
+
+def _problem(data: dict[str, Any]) -> Problem:
+    line = data.get("line")
+    return Problem(**_texts(data, "message", "file", "kind", "name", "hint"), line=line if isinstance(line, int) else 0)
+
+
+def _texts(data: dict[str, Any], *keys: str) -> dict[str, str]:
+    """Return these values as strings that can be printed: JSON can encode lone surrogates."""
+    return {key: str(data.get(key, "")).encode(errors="backslashreplace").decode() for key in keys}

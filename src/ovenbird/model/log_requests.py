@@ -46,4 +46,8 @@ def unpack(packed: str) -> dict[str, str]:
         raise ValueError(str(error)) from None
     if not isinstance(found, dict):
         raise ValueError("the data does not contain logs")
-    return {str(name): str(each) for name, each in found.items()}
+    return {_encodable(name): _encodable(each) for name, each in found.items()}
+
+
+def _encodable(value: object) -> str:
+    return str(value).encode(errors="replace").decode()  # JSON can encode lone surrogates

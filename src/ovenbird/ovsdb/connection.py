@@ -15,7 +15,14 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from ovenbird.ovsdb.errors import ConnectionLost, DeadlineExceeded, NotConnected, OvsdbError, transaction_error
+from ovenbird.ovsdb.errors import (
+    MALFORMED,
+    ConnectionLost,
+    DeadlineExceeded,
+    NotConnected,
+    OvsdbError,
+    transaction_error,
+)
 from ovenbird.ovsdb.framing import Converter, JsonStream
 from ovenbird.ovsdb.remotes import READ_BYTES, Remote, Tls, describe, open_streams
 
@@ -242,7 +249,7 @@ class Connection:
                 for message in stream.feed(data):
                     await self._handle(message)
                 await asyncio.sleep(0)
-        except (OvsdbError, KeyError, IndexError, TypeError, ValueError) as error:
+        except (OvsdbError, *MALFORMED) as error:
             self._end(f"invalid message: {error!r}")
         except OSError as error:
             self._end(describe(error))

@@ -17,7 +17,8 @@ A TransactionError is a definite outcome. ConnectionLost and DeadlineExceeded ar
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from typing import Any
 
 
@@ -59,6 +60,19 @@ class SchemaError(OvsdbError):
 
 class ProtocolError(OvsdbError):
     """The peer sent something that is not JSON-RPC or not OVSDB."""
+
+
+MALFORMED = (LookupError, TypeError, AttributeError, ValueError, OverflowError, RecursionError)
+"""What Python raises when decoded JSON does not have the expected structure."""
+
+
+@contextmanager
+def reading(what: str) -> Iterator[None]:
+    """Raise ProtocolError if the JSON that is read inside does not have the expected structure."""
+    try:
+        yield
+    except MALFORMED as error:
+        raise ProtocolError(f"{what} cannot be read: {error!r}") from error
 
 
 class UnixctlError(OvsdbError):

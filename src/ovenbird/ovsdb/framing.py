@@ -24,6 +24,8 @@ Converter = Callable[[dict[str, Any]], dict[str, Any]]
 ConverterFor = Callable[[dict[str, Any], str], Converter | None]
 
 _SCAN: Callable[[str, int], tuple[Any, int]] = json.JSONDecoder().scan_once  # type: ignore[attr-defined]
+_SCAN_ERRORS = (StopIteration, ValueError, RecursionError)
+"""A fast path leaves such text to the general parser, which reports the error."""
 _BLANKS = " \t\r\n"
 _ROW_DEPTH = 4
 """message {} > result [] > tables {} > rows {} > one row: the level at which the C decoder takes over."""
@@ -194,7 +196,7 @@ class JsonStream:
             return {}
         try:
             rows, end = _SCAN(whole := f"{{{text[pos : cut + 2]}}}", 0)
-        except (StopIteration, json.JSONDecodeError, RecursionError):
+        except _SCAN_ERRORS:
             return {}
         if end != len(whole):
             return {}
@@ -215,7 +217,7 @@ class JsonStream:
                 break
             try:
                 value, after = _SCAN(text, quote + 2)
-            except (StopIteration, json.JSONDecodeError):
+            except _SCAN_ERRORS:
                 break
             if after + 1 >= end or text[after] != ",":
                 break
@@ -235,7 +237,7 @@ class JsonStream:
             return False
         try:
             answers, end = _SCAN(text := f"[{run[0][:-1]}]", 0)
-        except (StopIteration, json.JSONDecodeError):
+        except _SCAN_ERRORS:
             return False
         if end != len(text):
             return False
@@ -300,6 +302,8 @@ class JsonStream:
             raise self._cut_or_bad(json.JSONDecodeError("Expecting value", self._text, error.value)) from error
         except json.JSONDecodeError as error:
             raise self._cut_or_bad(error) from error
+        except ValueError as error:
+            raise ProtocolError("a number has too many digits") from error
         except RecursionError as error:
             raise ProtocolError("a value is nested too deeply") from error
 

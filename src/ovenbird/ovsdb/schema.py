@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from ovenbird.ovsdb.errors import ProtocolError, SchemaError
+from ovenbird.ovsdb.errors import SchemaError, reading
 
 ZERO_UUID = "00000000-0000-0000-0000-000000000000"
 _DEFAULT_ATOMS: dict[str, Any] = {"integer": 0, "real": 0.0, "boolean": False, "string": "", "uuid": ZERO_UUID}
@@ -108,14 +108,12 @@ class Schema:
 
 def parse_schema(data: Any) -> Schema:
     """Read a `<database-schema>` as `get_schema` returns it. Raises ProtocolError."""
-    try:
+    with reading("the server's schema"):
         tables = {name: _parse_table(name, table) for name, table in data["tables"].items()}
         explicit_roots = any(table.get("isRoot") for table in data["tables"].values())
         if not explicit_roots:  # schemas from before isRoot: every table is a root
             tables = {n: TableSchema(n, t.columns, True, t.indexes) for n, t in tables.items()}
         return Schema(str(data["name"]), str(data.get("version", "")), tables, str(data.get("cksum", "")))
-    except (KeyError, TypeError, AttributeError, ValueError) as error:
-        raise ProtocolError(f"the server's schema cannot be read: {error!r}") from error
 
 
 def _parse_table(name: str, data: Any) -> TableSchema:

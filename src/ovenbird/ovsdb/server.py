@@ -10,10 +10,11 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from ovenbird.ovsdb.connection import Connection
-from ovenbird.ovsdb.errors import NotConnected, NotLeader, StaleServer, WrongCluster
+from ovenbird.ovsdb.errors import NotConnected, NotLeader, ProtocolError, StaleServer, WrongCluster, reading
 from ovenbird.ovsdb.remotes import Tls, describe, parse_remote
 
 SERVER_COLUMNS = ("name", "model", "connected", "leader", "schema", "cid", "sid", "index")
+_TYPES = {"name": str, "model": str, "connected": bool, "leader": bool, "cid": str, "sid": str, "index": int}
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +50,9 @@ def read_row(wire: Mapping[str, Any], old: ServerDatabase | None = None) -> Serv
             new[column] = _optional(wire[column])
     if "schema" in wire:
         new["has_schema"] = _optional(wire["schema"]) is not None
+    for column, kind in _TYPES.items():
+        if new.get(column) is not None and not isinstance(new[column], kind):
+            raise ProtocolError(f"the server's status has an invalid {column}: {new[column]!r:.100}")
     return replace(start, **new)
 
 
@@ -93,7 +97,8 @@ async def probe_server(remote: str, *, tls: Tls | None = None, timeout_s: float)
     try:
         select = {"op": "select", "table": "Database", "where": [], "columns": list(SERVER_COLUMNS)}
         answer = await connection.call("transact", ["_Server", select], timeout_s=timeout_s)
-        rows = [read_row(row) for row in answer[0]["rows"]]
     finally:
         await connection.close()
-    return tuple(sorted((row for row in rows if row.name != "_Server"), key=lambda row: row.name))
+    with reading(f"the status of {remote}"):
+        rows = [read_row(row) for row in answer[0]["rows"]]
+        return tuple(sorted((row for row in rows if row.name != "_Server"), key=lambda row: row.name))

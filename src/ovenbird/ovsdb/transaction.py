@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ovenbird.ovsdb.errors import ProtocolError, SchemaError, transaction_error
+from ovenbird.ovsdb.errors import ProtocolError, SchemaError, reading, transaction_error
 from ovenbird.ovsdb.rows import Layout, Row
 from ovenbird.ovsdb.schema import Schema, TableSchema
 from ovenbird.ovsdb.values import Writer, encode, encode_atom, encode_keys, encode_some, is_uuid, writer
@@ -228,18 +228,23 @@ class Result:
 
     def count(self, index: int) -> int:
         """Return how many rows an update, mutate or delete touched."""
-        return int(self.answers[index]["count"])
+        answer = self.answers[index]
+        with reading("a row count"):
+            return int(answer["count"])
 
     def uuid(self, index: int) -> str:
         """Return the UUID of an inserted row."""
-        return str(self.answers[index]["uuid"][1])
+        answer = self.answers[index]
+        with reading("the UUID of an inserted row"):
+            return str(answer["uuid"][1])
 
     def rows(self, index: int) -> tuple[Row, ...]:
         """Return the rows of a select."""
         operation = json.loads(self.operations[index])
         columns = tuple(name for name in operation["columns"] if name not in {"_uuid", "_version"})
         layout = Layout(self.schema.table(operation["table"]), columns)
-        return tuple(layout.full_row(wire["_uuid"][1], wire) for wire in self.answers[index]["rows"])
+        with reading("the rows of a select"):
+            return tuple(layout.full_row(wire["_uuid"][1], wire) for wire in self.answers[index]["rows"])
 
 
 def read_answers(operations: Sequence[str], answers: Any) -> Sequence[Mapping[str, Any]]:

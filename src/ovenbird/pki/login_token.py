@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import asdict, dataclass, field
 
-from ovenbird.pki.token import LOGIN_PREFIX, decode_token, encode_token
+from ovenbird.pki.token import LOGIN_PREFIX, damaged_token_error, decode_token, encode_token, is_address
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -31,4 +31,8 @@ class LoginToken:
 def read_login(text: str) -> LoginToken:
     """Decode a login token. Raises UserError if it is invalid or truncated."""
     hint = "copy the complete token that `ovenbird access add` printed"
-    return decode_token(LOGIN_PREFIX, text, LoginToken, hint)
+    token = decode_token(LOGIN_PREFIX, text, LoginToken, hint)
+    header = token.name + token.secret  # they are sent in an HTTP header
+    if not (header.isascii() and header.isprintable() and all(map(is_address, token.doors))):
+        raise damaged_token_error(hint)
+    return token

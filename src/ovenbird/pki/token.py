@@ -13,11 +13,14 @@ import secrets
 from collections.abc import Collection, Mapping
 from dataclasses import asdict, dataclass, field
 from enum import StrEnum
+from ipaddress import ip_address
 from typing import Any, TypeVar
 
 from pydantic import TypeAdapter
 
+from ovenbird.model.cluster import Role
 from ovenbird.model.errors import Refused, UserError
+from ovenbird.model.names import NAME_PATTERN
 
 _JOIN_PREFIX = "ovb1-"
 """Identifies the format; a new format needs a new prefix."""
@@ -110,7 +113,26 @@ class Token:
 
 def read_token(text: str) -> Token:
     """Decode a join token. Raises UserError if it is invalid or truncated."""
-    return decode_token(_JOIN_PREFIX, text, Token, "copy the complete token that `ovenbird host add` printed")
+    hint = "copy the complete token that `ovenbird host add` printed"
+    token = decode_token(_JOIN_PREFIX, text, Token, hint)
+    has_known_roles = set(token.scope.roles) <= {role.value for role in Role}
+    if not (has_known_roles and re.fullmatch(NAME_PATTERN, token.host) and all(map(is_address, token.doors))):
+        raise damaged_token_error(hint)
+    return token
+
+
+def is_address(text: str) -> bool:
+    """Return whether a text is an IP address without a zone, which could be any text."""
+    try:
+        ip_address(text)
+    except ValueError:
+        return False
+    return "%" not in text
+
+
+def damaged_token_error(hint: str) -> UserError:
+    """Return the error for a token that can be decoded but is unusable. Tokens have no checksum."""
+    return UserError("the token is damaged", code="bad_token", hint=hint)
 
 
 def encode_token(prefix: str, fields: Mapping[str, Any]) -> str:

@@ -7,6 +7,7 @@ import fcntl
 import json
 import socket
 import struct
+import sys
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -98,12 +99,17 @@ async def watch_ip_config(changed: asyncio.Event, links: Collection[str]) -> Non
     """Set an event whenever an address, route or rule that may affect these links changes, until cancelled."""
 
     def matters(message: bytes) -> bool:
-        indexes = [struct.pack("I", index) for index in interface_indexes(links).values()]
-        if struct.unpack_from("H", message, 4)[0] in _RTM_ADDRESS:
-            return message[20:24] in indexes
-        return _RTA_OIF not in message or any(_RTA_OIF + index in message for index in indexes)
+        return concerns_interfaces(message, interface_indexes(links).values())
 
     await _watch(sum(1 << (group - 1) for group in _RTNLGRP_IP_CONFIG), changed, matters)
+
+
+def concerns_interfaces(message: bytes, indexes: Iterable[int]) -> bool:
+    """Return whether an rtnetlink message may affect the interfaces with these indexes."""
+    packed = [struct.pack("I", index) for index in indexes]
+    if int.from_bytes(message[4:6], sys.byteorder) in _RTM_ADDRESS:
+        return message[20:24] in packed
+    return _RTA_OIF not in message or any(_RTA_OIF + index in message for index in packed)
 
 
 async def _watch(groups: int, changed: asyncio.Event, is_relevant: Callable[[bytes], bool] = bool) -> None:

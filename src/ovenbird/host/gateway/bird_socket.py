@@ -57,7 +57,7 @@ async def _read_reply(reader: asyncio.StreamReader) -> tuple[Line, ...]:
             lines.append((lines[-1][0] if lines else "", line[1:]))
             continue
         code, separator, text = line[:4], line[4:5], line[5:]
-        if not code.isdigit() or separator not in (" ", "-"):
+        if not code.isdecimal() or separator not in (" ", "-"):
             raise ValueError(f"unexpected response from BIRD: {line[:80]!r}")
         lines.append((code, text))
         if separator == " ":

@@ -132,11 +132,14 @@ class Connection:
         """Connect. Raises OSError if the socket is closed, or Unavailable if the peer does not support OpenFlow 1.0."""
         async with asyncio.timeout(HANDSHAKE_S):
             self._reader, self._writer = await asyncio.open_unix_connection(str(self._path))
-            self._send(_HELLO)
-            kind, _, _ = await self._receive()
-        if kind != _HELLO:
-            self._writer.close()
-            raise Unavailable(f"{self._path} does not support OpenFlow 1.0", subject=str(self._path))
+            try:
+                self._send(_HELLO)
+                kind, _, _ = await self._receive()
+                if kind != _HELLO:
+                    raise Unavailable(f"{self._path} does not support OpenFlow 1.0", subject=str(self._path))
+            except BaseException:  # `__aexit__` is not called, and callers retry for as long as ovs-vswitchd hangs
+                self._writer.close()
+                raise
         return self
 
     async def __aexit__(

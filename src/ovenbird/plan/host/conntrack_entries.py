@@ -12,8 +12,12 @@ _NUMBERS = {"icmp": ICMP, "igmp": 2, "tcp": TCP, "udp": UDP, "dccp": DCCP, "icmp
 _NUMBERS |= {"udplite": UDPLITE}
 _BLOCKED, _BALANCED = 1, 2
 """OVN's bits `ct_mark.blocked` and `ct_mark.natted`. They are in `ct_label` while a chassis is older than 22.06."""
-_TUPLE = r"\(src=([^,]+),dst=([^,]+),(?:sport=(\d+),dport=(\d+)|id=(\d+),type=(\d+),code=(\d+))\)"
-_ENTRY = re.compile(rf"^(\w+),orig={_TUPLE},reply={_TUPLE},zone=(\d+)(?:,mark=(\d+))?(?:,labels=(0x\w+))?", re.M)
+_INT = r"(\d{1,10})\b"
+_TUPLE = rf"\(src=([^,]+),dst=([^,]+),(?:sport={_INT},dport={_INT}|id={_INT},type={_INT},code={_INT})\)"
+_PROTOCOL = "|".join([*_NUMBERS, r"\d{1,3}"])
+_ENTRY = re.compile(
+    rf"^({_PROTOCOL}),orig={_TUPLE},reply={_TUPLE},zone={_INT}(?:,mark={_INT})?(?:,labels=(0x[0-9a-f]+))?", re.M
+)
 _ZONE_PREFIX = "ct-zone-"
 
 
