@@ -41,6 +41,9 @@ def lab() -> Iterator[Lab]:
     try:
         made = Lab.create(parse({"name": name, "nodes": nodes}))
         wait_ready(made, timeout_s=240, progress=lambda _line: None)
+        # The conversion asks dpkg whether Pacemaker is installed, and a node has a /var/lib of its own.
+        made.node("c1").path("/var/lib/dpkg").mkdir()
+        shutil.copyfile("/var/lib/dpkg/status", made.node("c1").path("/var/lib/dpkg/status"))
         made.node("c1").run([OVENBIRD, "apply", "-f", "-"], stdin=NETWORK).checked(subject="apply")
         yield made
     finally:
