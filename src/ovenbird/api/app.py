@@ -27,7 +27,7 @@ from ovenbird.api.free_addresses import FreeAddresses
 from ovenbird.api.history import history_calls
 from ovenbird.api.hosts.certificates import certificate_routes
 from ovenbird.api.hosts.conversion import conversion_routes
-from ovenbird.api.hosts.hosts import host_routes
+from ovenbird.api.hosts.hosts import host_routes, leave
 from ovenbird.api.hosts.join_endpoint import join_calls
 from ovenbird.api.hosts.logs import log_calls
 from ovenbird.api.hosts.maintenance import maintenance_routes
@@ -301,16 +301,11 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
 
     async def openapi(_: Request) -> Any:
         """Return this OpenAPI document."""
-        network_only = [trust_call(service), *join_calls(service, _not_served)]
+        network_only = [trust_call(service), *join_calls(service, partial(leave, service, layout))]
         return await asyncio.to_thread(openapi_document, [*calls, *network_only])
 
     calls.append(get("/v1/openapi.json", openapi, response=OpenApiDocument))
     return calls
-
-
-async def _not_served(*_: object) -> Any:
-    """Stand in for a dependency of endpoints that are only described here, and served on the network."""
-    raise NotImplementedError
 
 
 def make_app(calls: Iterable[Call]) -> Starlette:
