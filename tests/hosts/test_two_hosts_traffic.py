@@ -25,8 +25,8 @@ from ovenbird.plan.pacemaker.corosync import UNIQUE_NAME
 
 pytestmark = [pytest.mark.lab, pytest.mark.pacemaker, pytest.mark.timeout(3600)]
 
-FLOATING_IPS = {"vm1": "172.16.0.101", "vm2": "172.16.0.102"}
-SECOND_FLOATING_IP = "kind: FloatingIP\\nname: vm2\\nspec: {network: public, address: 172.16.0.102, port: vm2}"
+FLOATING_IPS = {"vm1": "172.16.0.101", "vm2": "172.16.0.110"}
+SECOND_FLOATING_IP = "kind: FloatingIP\\nname: vm2\\nspec: {network: public, address: 172.16.0.110, port: vm2}"
 FAST_S = 4.0
 """Generous for a busy machine, but less than a failover of the databases."""
 REGISTER = """
