@@ -36,7 +36,7 @@ def trio(packages: Packages, disks: Path, wires: Wires, pytestconfig: pytest.Con
             machine.power_on()
         for machine in made.all:
             machine.await_up()
-        made.create_cluster()
+        made.create_cluster(makes_backup=False)
         made.declare()
         made.await_healthy()
         yield made

@@ -68,11 +68,12 @@ class Trio:
         """Install the package with apt, which has all dependencies in its cache."""
         machine.do("apt-get", "install", "--yes", "--no-install-recommends", PACKAGE, timeout_s=1200)
 
-    def create_cluster(self) -> None:
+    def create_cluster(self, *, makes_backup: bool = True) -> None:
         """Create the cluster with `init` and `join`."""
         first, *others = self.all
         first.do("ovenbird", "init", "--uplink", f"ext={UPLINKS[first.name]}", timeout_s=120)
-        assert json.loads(first.do("ovenbird", "backup", "list", "-o", "json"))["backups"], "init made no backup"
+        if makes_backup:
+            assert json.loads(first.do("ovenbird", "backup", "list", "-o", "json"))["backups"], "init made no backup"
         for machine in others:
             self.join(machine)
 
