@@ -86,7 +86,8 @@ def prepare(site: Trio) -> tuple[Machine, Machine]:
 def measure(site: Trio, wires: Wires, there: Machine, fault: Callable[[], None]) -> float:
     """Return the outage in the workload of the host that survives, after checking the history and the ARP replies."""
     workload = site.workload_on(there)
-    known = len(ask(there, "gateway", "history")["changes"])
+    # Its agent may have just been restarted.
+    known = len(eventually_sync(lambda: ask(there, "gateway", "history").get("changes"), within_s=30))
 
     def recorded() -> Any:
         changes = ask(there, "gateway", "history").get("changes", [])
