@@ -38,7 +38,7 @@ def init(node: Node, cluster: Cluster) -> None:
         if cluster.is_active_backup:
             addresses = ["--host-address", host.address, "--address", cluster.address]
             addresses += ["--databases", cluster.databases, "--accept-risk", "split-brain"]
-        _run(node, "init", "--cluster", cluster.name, "--roles", _roles(host), *addresses, *_uplinks(host))
+        _run(node, "init", "--cluster", cluster.name, "--roles", roles_option(host), *addresses, *uplink_options(host))
     start_agent(node)
 
 
@@ -68,8 +68,10 @@ def join(nodes: Sequence[Node], central: Node, cluster: Cluster, joined: Callabl
 
     def join_one(node: Node) -> None:
         host = _host(cluster, node)
-        token = json.loads(_run(central, "host", "add", host.name, "--roles", _roles(host), "-o", "json"))["token"]
-        _run(node, "join", token, "--address", host.address, *_uplinks(host))
+        token = json.loads(_run(central, "host", "add", host.name, "--roles", roles_option(host), "-o", "json"))[
+            "token"
+        ]
+        _run(node, "join", token, "--address", host.address, *uplink_options(host))
         joined(node)
 
     with ThreadPoolExecutor(max_workers=MAX_PARALLEL_JOINS) as pool:
@@ -135,11 +137,13 @@ def _host(cluster: Cluster, node: Node) -> Host:
     return host
 
 
-def _roles(host: Host) -> str:
+def roles_option(host: Host) -> str:
+    """Return the value of `--roles` for a host."""
     return ",".join(sorted(role.value for role in host.roles))
 
 
-def _uplinks(host: Host) -> list[str]:
+def uplink_options(host: Host) -> list[str]:
+    """Return the `--uplink` options for a host."""
     return [f"--uplink={physnet}={interface}" for physnet, interface in host.uplinks.items()]
 
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from ovenbird.model.layout import Layout
 from ovenbird_lab.lab.faults.still import StandStill
+from ovenbird_lab.lab.joining import is_member
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import start_agent
 
@@ -50,5 +50,5 @@ def boot(lab: Lab, name: str, file: Path) -> None:
         shutil.copyfile(file, node.disk(_TRANSFER))
         node.run(["tar", "-C", "/", "-xpf", _TRANSFER], timeout_s=TAR_TIMEOUT_S).checked(subject=name)
         node.disk(_TRANSFER).unlink()
-        if node.path(str(Layout().cached_cluster_file)).exists():
+        if is_member(node):
             start_agent(node)

@@ -6,7 +6,7 @@ Nothing else is repaired. A cluster that needs more than this has not converged.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -53,14 +53,13 @@ class Repair:
         status, declared = self._terminal.get(central, "/v1/status"), self._terminal.hosts(central)
         if status is None or declared is None:
             return "no API responds"
-        parts: tuple[Callable[[], str], ...] = (
-            lambda: self._resume(central, status),
-            lambda: self._edit_hosts(central, declared),
-            lambda: self._join_hosts(central, declared),
-            lambda: self._end_operations(central, status),
-            lambda: self._undrain(central),
+        left = (
+            self._resume(central, status),
+            self._edit_hosts(central, declared),
+            self._join_hosts(central, declared),
+            self._end_operations(central, status),
+            self._undrain(central),
         )
-        left = [part() for part in parts]
         return next(filter(None, left), "") or self._remove_spare(declared) or self._start_workloads(central)
 
     def _resume(self, central: str, status: Mapping[str, Any]) -> str:

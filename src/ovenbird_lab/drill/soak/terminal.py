@@ -109,12 +109,11 @@ class Terminal:
     def join(self, host: Host, via: str = "", *options: str, token: str = "", kill_after_s: float = 0) -> bool:
         """Get a token unless one is given, join a host, and start its agent, as systemd would."""
         if not token:
-            roles = ",".join(sorted(role.value for role in host.roles))
+            roles = joining.roles_option(host)
             added = self.run(via or self.central(besides=host.name), "host", "add", host.name, "--roles", roles)
             if added is None or not (token := token_in(added.stdout)):
                 return False
-        uplinks = [f"--uplink={physnet}={interface}" for physnet, interface in host.uplinks.items()]
-        words = ("join", token, "--address", host.address, *uplinks, *options)
+        words = ("join", token, "--address", host.address, *joining.uplink_options(host), *options)
         has_joined = self.succeeds(host.name, *words, kill_after_s=kill_after_s)
         with suppress(OvenbirdError):
             if joining.is_member(node := self._lab.node(host.name)):
