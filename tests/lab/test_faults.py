@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import signal
 import socket
+import subprocess
 from collections.abc import Iterator
 
 import pytest
@@ -14,9 +15,11 @@ from tests.waiting import eventually_sync
 from ovenbird.model.errors import Refused, UserError
 from ovenbird_lab.lab import partition, wiring
 from ovenbird_lab.lab.faults import Fault, Kill, LinkDown, NoEffect, Partition, PowerOff, Stop, active, heal
+from ovenbird_lab.lab.faults.still import StandStill
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node
 from ovenbird_lab.lab.probe import socket_of
+from ovenbird_lab.lab.process import Process
 
 pytestmark = pytest.mark.lab
 
@@ -258,6 +261,22 @@ def test_power_off_and_heal(lab: Lab) -> None:
         PowerOff(lab=lab, node="g1").inject()
     fault.heal()
     assert reaches(lab.nodes["c1"], "10.99.0.2")
+
+
+@pytest.mark.parametrize("is_resumed", [True, False])
+def test_node_that_was_frozen_during_a_command_can_be_powered_off(lab: Lab, is_resumed: bool) -> None:
+    node = lab.nodes["g1"]
+    with node.popen(["cat"], stdin=subprocess.PIPE) as command:
+        eventually_sync(lambda: any(each.command == "cat" for each in node.processes()), within_s=10)
+        frozen = inject(StandStill(lab=lab, node="g1"))
+        eventually_sync(lambda: Process.find(command.pid).state == "T", within_s=10)
+        if is_resumed:
+            frozen.heal()
+        try:
+            inject(PowerOff(lab=lab, node="g1"))
+            command.wait(timeout=10)
+        finally:
+            command.kill()
 
 
 def test_up_clears_a_power_off_fault(lab: Lab) -> None:

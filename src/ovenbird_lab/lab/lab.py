@@ -321,7 +321,10 @@ class Lab:
         init = node.init
         if init is None:
             return
+        launchers = [each.parent for each in node.processes() if each.state == "T" and each != init]
         init.signal(signal.SIGKILL)
+        for launcher in filter(None, launchers):  # a stopped nsenter(1) would never reap its child
+            launcher.signal(signal.SIGCONT)
         if not init.wait_gone(timeout_s=_DEATH_TIMEOUT_S):
             raise Timeout(
                 f"the processes of {node.name} did not exit", subject=node.name, evidence=f"init pid {init.pid}"

@@ -76,6 +76,22 @@ class Process:
         return fields[0] if int(fields[19]) == self.start_ticks else ""
 
     @property
+    def parent(self) -> Process | None:
+        """The parent process; None if either is gone."""
+        try:
+            stat = Path(f"/proc/{self.pid}/stat").read_text(encoding="utf-8", errors="replace")
+        except OSError:
+            return None
+        return Process.find(int(stat[stat.rindex(")") + 2 :].split()[1]))
+
+    def resume(self) -> None:
+        """Continue a stopped process, and the nsenter(1) that started it, which stops when its child does."""
+        parent = self.parent
+        self.signal(signal.SIGCONT)
+        if parent is not None and parent.command == "nsenter":
+            parent.signal(signal.SIGCONT)
+
+    @property
     def command(self) -> str:
         """Name of the program, at most 15 characters; empty if the process is gone."""
         try:

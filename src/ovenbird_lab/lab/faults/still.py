@@ -40,7 +40,7 @@ class StandStill(Fault):
     def undo(self) -> None:
         """Resume all processes."""
         for each in self._processes():
-            each.signal(signal.SIGCONT)
+            each.resume()
 
     def _processes(self) -> list[Process]:
         node = self.lab.node(self.node)
