@@ -10,6 +10,7 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum
+from functools import lru_cache
 from typing import Any
 
 from ovenbird.model.lenient_json import from_json, to_json
@@ -123,7 +124,12 @@ class Operation:
 
 def read_operations(marks: Mapping[str, str]) -> tuple[Operation, ...]:
     """Return the stored operations that this version can read, oldest first."""
-    found = (from_json(Operation, each) for each in read_object(marks.get(MARK, "")).values())
+    return _parse(marks.get(MARK, ""))
+
+
+@lru_cache(maxsize=2)  # the runner reads them many times per change of the cluster
+def _parse(text: str) -> tuple[Operation, ...]:
+    found = (from_json(Operation, each) for each in read_object(text).values())
     return tuple(each for each in found if each is not None)
 
 
