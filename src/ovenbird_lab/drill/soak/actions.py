@@ -15,6 +15,7 @@ CHASSIS, ANY = (Role.GATEWAY, Role.COMPUTE), tuple(Role)
 RAFT = (THREE, SEVEN)
 DATA, SPARE_MACHINE, MACHINE, GUEST = "data", "spare", "machine", "guest"
 """What only one step of a round may use. `MACHINE` is per host. `DATA` is the loss or reversion of a member's data."""
+DISCARDS_DISK = ("disk-replaced", "disk-reverted", "remove")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -18,7 +18,7 @@ from ovenbird_lab.drill.soak.checks import CRASH, Change, Violation
 from ovenbird_lab.drill.soak.terminal import Terminal
 from ovenbird_lab.drill.soak.timeline import Timeline
 
-INTERVAL_S = 1.0
+INTERVAL_S = 2.0
 TIMEOUT_S = 5.0
 DELETE_EVERY = 3
 

@@ -163,13 +163,17 @@ def _recover(site: Site, step: Step) -> None:
     """Recover from the step's host. The other central hosts are off unless that is needless, and boot again later."""
     lost = [name for name in hosts_with(site.shape, Role.CENTRAL) if name != step.host]
     words = ("db", "recover", *(word for name in lost for word in ("--without", name)))
-    site.undos.append(Undo(forks=True))
+    if step.how == "needless" and not _main(site, replace(step, via=step.host), *words):
+        return
     site.effects.extend(Effect(name, Impact.HOST | Impact.WORKLOADS) for name in lost)
-    if step.how == "needless":
-        _main(site, replace(step, via=step.host), *words)
+    if step.how == "needless":  # other steps have made the hosts unreachable, so they may keep a cluster of their own
+        site.undos.append(Undo(forks=True))
         return
     for name in lost:
         site.lab.power_off(name)
+    status = site.terminal.get(step.host, "/v1/status")
+    kept = -1 if status is None else status["controller"]["declared_revision"] or -1
+    site.undos.append(Undo(until_s=time.time(), after_revision=kept, forks=True))
     for attempt in range(TRIES):
         site.hold(RETRY_S)
         if site.terminal.succeeds(step.host, *words, kill_after_s=0 if attempt else step.kill_after_s):

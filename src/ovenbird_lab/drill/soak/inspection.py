@@ -8,6 +8,7 @@ import os
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from datetime import datetime
 from pathlib import Path
 
 from ovenbird.central.promotion import FORMER_KEPT
@@ -95,6 +96,6 @@ class Inspection:
             if "Traceback (most recent call last)" in line or "Fatal Python error" in line:
                 last = line.rstrip('"}').rpartition("\\n")[2]
                 yield Violation(checks.CRASH, f"the agent on {host} logged a traceback: {last[-300:]}")
-            elif FORMER_KEPT in line and json.loads(line)["changes_lost"] != 0:
+            elif FORMER_KEPT in line and (event := json.loads(line))["changes_lost"] != 0:
                 self._site.timeline.show(f"{host} reports changes that a failover has lost")
-                self._site.undos.append(Undo(forks=True))
+                self._site.undos.append(Undo(until_s=datetime.fromisoformat(event["at"]).timestamp(), forks=True))

@@ -16,12 +16,15 @@ from ovenbird_lab.drill.soak.checks import CONVERGENCE_S
 from ovenbird_lab.drill.soak.shapes import SPARE, hosts_with
 from ovenbird_lab.drill.soak.site import Site
 from ovenbird_lab.drill.soak.suggestions import Suggestion, suggestions
+from ovenbird_lab.drill.soak.terminal import has_leaders
 from ovenbird_lab.lab import faults, joining, snapshot
 from ovenbird_lab.lab.node import restart_agent
 
 PATIENCE_S = 40.0
 """How long the operator watches the same advice before following it."""
 POLL_S = 2.0
+Statuses = Mapping[str, Mapping[str, Any] | None]
+"""Central host -> its status, if it responds."""
 
 
 class Repair:
@@ -38,9 +41,10 @@ class Repair:
         for name in site.hosts:
             site.lab.power_on(name)
         faults.heal(site.lab)
+        centrals = hosts_with(site.shape, Role.CENTRAL)
         while not site.stopping.is_set():
-            central = self._terminal.central()
-            unfinished, unhealthy = self._undo_own_changes(central), self._follow_advice()
+            statuses = {name: self._terminal.get(name, "/v1/status") for name in centrals}
+            unfinished, unhealthy = self._undo_own_changes(statuses), self._follow_advice(statuses)
             if (wrong := unhealthy or unfinished) != last:
                 site.timeline.note(f"repair: {(last := wrong) or 'HEALTHY'}")
             if not wrong or time.monotonic() > deadline_s:
@@ -48,9 +52,11 @@ class Repair:
             site.hold(POLL_S)
         return ""
 
-    def _undo_own_changes(self, central: str) -> str:
+    def _undo_own_changes(self, statuses: Statuses) -> str:
         """Take the next steps back to the cluster's shape. Return the first thing that is unfinished, or ""."""
-        status, declared = self._terminal.get(central, "/v1/status"), self._terminal.hosts(central)
+        central = next((name for name, one in statuses.items() if has_leaders(one)), "") or self._terminal.central()
+        status = statuses.get(central) or self._terminal.get(central, "/v1/status")
+        declared = self._terminal.hosts(central)
         if status is None or declared is None:
             return "no API responds"
         left = (
@@ -129,10 +135,8 @@ class Repair:
             (f"{port} is not attached" for port in site.testbed.workloads if states.get(port) != "attached"), ""
         )
 
-    def _follow_advice(self) -> str:
+    def _follow_advice(self, statuses: Statuses) -> str:
         """Run the commands that have been suggested for a while. Return why a host is not HEALTHY, or ""."""
-        centrals = hosts_with(self._site.shape, Role.CENTRAL)
-        statuses = {name: self._terminal.get(name, "/v1/status") for name in centrals}
         matters = [(name, one) for name, status in statuses.items() if status for one in status["matters"]]
         suggested, now_s = suggestions(step for _, one in matters for step in one["steps"]), time.monotonic()
         self._suggested_s = {one: self._suggested_s.get(one, now_s) for one in suggested}

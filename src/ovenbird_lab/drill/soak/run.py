@@ -16,7 +16,7 @@ from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird_lab.drill.load import testbed
 from ovenbird_lab.drill.run.lab_api import LabApi
 from ovenbird_lab.drill.soak import checks, guest
-from ovenbird_lab.drill.soak.actions import DATA
+from ovenbird_lab.drill.soak.actions import DISCARDS_DISK
 from ovenbird_lab.drill.soak.checks import Undo, Violation
 from ovenbird_lab.drill.soak.clients import Clients
 from ovenbird_lab.drill.soak.commands import COMMANDS
@@ -141,8 +141,6 @@ def _build(shape: str, lab: Lab, timeline: Timeline, snapshots: Path) -> Site:
 def _run_round(site: Site, steps: Round, clients: Clients, inspection: Inspection) -> None:
     site.undos.clear()
     site.outsiders.clear()
-    if site.shape == PAIR and any(DATA in step.action.claims for step in steps):
-        site.undos.append(Undo(forks=True))  # the only record of unreplicated changes may be on the lost disk
     with Monitor(site).running(), clients.running():
         _run_steps(site, steps)
         is_converged = _converge(site)
@@ -188,6 +186,8 @@ def _run_step(site: Site, step: Step) -> None:
         site.timeline.show(f"end: {step}")
     except (OvenbirdError, OSError) as error:  # another step has taken away what this one needs
         site.timeline.show(f"skipped: {step}: {error}")
+    if site.shape == PAIR and step.do in DISCARDS_DISK:  # it had the only record of unreplicated changes
+        site.undos.append(Undo(until_s=time.time(), forks=True))
     if not step.action.lasts:
         site.effects.remove(effect)
 

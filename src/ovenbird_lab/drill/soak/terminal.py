@@ -88,7 +88,7 @@ class Terminal:
         responding = ""
         for name in sorted(self.serving(), key=lambda name: name == besides):
             if (status := self.get(name, "/v1/status")) is not None:
-                if all(database.get("leader") for database in status["databases"].values()):
+                if has_leaders(status):
                     return name
                 responding = responding or name
         return responding
@@ -119,6 +119,11 @@ class Terminal:
             if joining.is_member(node := self._lab.node(host.name)):
                 start_agent(node)
         return has_joined
+
+
+def has_leaders(status: Mapping[str, Any] | None) -> bool:
+    """Return whether a status shows a leader of every database."""
+    return status is not None and all(database.get("leader") for database in status["databases"].values())
 
 
 def token_in(text: str) -> str:
