@@ -17,11 +17,13 @@ class RepairPause:
     def __init__(self) -> None:
         self.until_s = 0
         """Unix seconds."""
+        self.is_suspended = False
+        """Whether this host must repair itself before it could learn that the pause has ended."""
 
     @property
     def is_active(self) -> bool:
         """Whether the pause is in effect."""
-        return time.time() < self.until_s
+        return time.time() < self.until_s and not self.is_suspended
 
     async def wait_until_over(self) -> None:
         """Return when the pause is over."""

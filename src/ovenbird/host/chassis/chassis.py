@@ -15,6 +15,7 @@ from ovenbird.host.chassis import daemons, networkd
 from ovenbird.host.chassis.datapath import accept_small_fragments, choose_datapath, remember_datapath
 from ovenbird.host.chassis.host_addresses import HostAddresses
 from ovenbird.host.chassis.link import give_to_userspace, has_interface, interface_indexes, keep_in_userspace
+from ovenbird.host.chassis.pause_exception import suspend_pause_without_switch
 from ovenbird.host.chassis.provider_ports import ProviderPorts
 from ovenbird.host.chassis.rebuilt import has_sb_global
 from ovenbird.host.chassis.startup_gate import StartupGate
@@ -176,18 +177,21 @@ class Chassis:
         async with Client(DATABASE, remotes, leader_only=False) as client, Replica(client, TABLES) as replica:
             await replica.ready(timeout_s=SETTLE_TIMEOUT_S)
             self.replica = replica
+            underlay_bridge = await self._underlay_bridge(replica)
             self._gate = StartupGate(
                 client,
                 replica,
                 self._layout,
                 self.controller_spec,
-                underlay_bridge=await self._underlay_bridge(replica),
+                underlay_bridge=underlay_bridge,
                 gateways=self._other_gateways,
                 has_host_addresses=bool(self.addresses.bridges),
             )
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._reconcile_settings(client, replica))
                 group.create_task(self._watch_changes(replica))
+                if underlay_bridge:
+                    group.create_task(suspend_pause_without_switch(self.vswitchd_spec, lambda: self.held is not False))
 
     async def run_vswitchd(self) -> None:
         """Keep ovs-vswitchd running, and restore addresses and links after each restart."""

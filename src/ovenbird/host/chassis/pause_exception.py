@@ -1,0 +1,36 @@
+"""Suspends the cluster's pause on a host whose cluster address depends on an ovs-vswitchd that does not work.
+
+Such a host can receive neither `ovenbird resume` nor an SSH connection, so nobody else could repair it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+
+from ovenbird.model.facts import State
+from ovenbird.process.daemon import DaemonSpec
+from ovenbird.process.hang_detector import HangDetector
+from ovenbird.process.repair_pause import POLL_S, repair_pause
+
+PAUSE_SUSPENDED = "agent.pause_suspended"
+
+_log = logging.getLogger(__name__)
+
+
+async def suspend_pause_without_switch(vswitchd: DaemonSpec, is_starting: Callable[[], bool]) -> None:
+    """Allow repairs from a failure of ovs-vswitchd until its successor forwards. Run until cancelled."""
+    detector = HangDetector(vswitchd)
+    try:
+        while True:
+            if repair_pause.is_active and (finding := await detector.check()).state is State.BAD:
+                _log.warning(PAUSE_SUSPENDED, extra={"daemon": vswitchd.name, "evidence": finding.evidence})
+                repair_pause.is_suspended = True
+                while (await detector.check()).state is not State.OK or is_starting():
+                    detector.kill_if_hung()
+                    await asyncio.sleep(POLL_S)
+                repair_pause.is_suspended = False
+            await asyncio.sleep(POLL_S)
+    finally:
+        repair_pause.is_suspended = False
