@@ -25,7 +25,7 @@ from ovenbird.client.client import Client
 from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.lab.faults import Fault, Kill, MoveLeader, Partition, PowerOff, StandStill
 from ovenbird_lab.lab.lab import Lab, remove
-from ovenbird_lab.lab.node import Node
+from ovenbird_lab.lab.node import Node, start_agent
 from ovenbird_lab.lab.readiness import get_status, wait_ready
 from ovenbird_lab.lab.spec import from_yaml
 
@@ -149,6 +149,23 @@ def test_survivor_of_two_hosts_takes_over_the_router_first_and_then_the_database
         assert change["outage_ms"] / 1000 == pytest.approx(traffic.outage_s(), abs=2)
     assert not seen.overlaps()
     assert not seen.vip_without_databases
+
+
+@pytest.mark.long
+def test_virtual_ip_that_moved_to_the_bridge_at_boot_does_not_stay_on_the_standby(pair: Lab) -> None:
+    first = eventually_sync(lambda: active(pair), within_s=60, every_s=1)
+    (standby,) = (node for name, node in pair.nodes.items() if name != first)
+    virtual_ip = pair.current.cluster().address
+    pair.power_off(standby.name)
+    pair.power_on(standby.name, agent=False)
+    # As on a host whose Pacemaker has started the address before Open vSwitch took over the interface.
+    assert standby.run(["ip", "address", "add", f"{virtual_ip}/24", "dev", "eth0"]).ok
+    start_agent(standby)
+    wait_ready(pair, timeout_s=180, progress=lambda _line: None)
+    Kill(lab=pair, node=standby.name, daemon="vswitchd").inject()
+    wait_ready(pair, timeout_s=180, progress=lambda _line: None)
+    holders = [name for name, node in pair.nodes.items() if virtual_ip in Host(node).local_addresses()]
+    assert holders == [active(pair)]
 
 
 def gateway(api: Client) -> str:

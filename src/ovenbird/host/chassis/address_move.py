@@ -59,8 +59,10 @@ class Moved:
 class AddressMove:
     """Moves the configuration of one interface."""
 
-    def __init__(self, interface: str, layout: Layout, *, in_userspace: bool) -> None:
+    def __init__(self, interface: str, layout: Layout, *, in_userspace: bool, virtual_ip: str = "") -> None:
+        """Move `virtual_ip` with the other addresses, but never restore it: Pacemaker decides where it belongs."""
         self.interface = interface
+        self._virtual_ip = virtual_ip
         self._layout = layout
         self._in_userspace = in_userspace
         self._rollback = Rollback(interface, layout)
@@ -73,7 +75,8 @@ class AddressMove:
             stored = json.loads(self._rollback.moved.read_text(encoding="utf-8"))
         except FileNotFoundError:
             return None
-        return Moved(**{**stored, "config": tuple(Item(**item) for item in stored["config"])})
+        config = tuple(Item(**item) for item in stored["config"])
+        return Moved(**{**stored, "config": plan.without_address(config, self._virtual_ip)})
 
     @property
     def is_pending(self) -> bool:
@@ -190,7 +193,7 @@ class AddressMove:
         if moved.bridge not in state.links:
             raise Down(f"{moved.bridge} does not exist", code="no_underlay_bridge", subject=moved.bridge)
         fresh, present = config_of(state, self.interface), config_of(state, moved.bridge)
-        before, moved = moved, _with_fresh(moved, fresh)
+        before, moved = moved, _with_fresh(moved, plan.without_address(fresh, self._virtual_ip))
         self.save(moved)
         if self.is_pending:
             await self._attach(moved)

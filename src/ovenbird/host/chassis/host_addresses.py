@@ -109,7 +109,7 @@ class HostAddresses:
         return made
 
     def _move_of(self, interface: str) -> AddressMove:
-        return AddressMove(interface, self._layout, in_userspace=self._in_userspace)
+        return AddressMove(interface, self._layout, in_userspace=self._in_userspace, virtual_ip=self._cluster.address)
 
     def _candidate_bridges(self, interface: str) -> dict[str, Path]:
         """Return an interface's candidate bridges, best first, each with the file that records a failed move."""

@@ -194,6 +194,11 @@ def has_address(config: Config, address: str) -> bool:
     return any(one.partition("/")[0] == address for one in addresses_of(config))
 
 
+def without_address(config: Config, address: str) -> Config:
+    """Return the configuration without this address."""
+    return tuple(item for item in config if item.kind != ADDRESS or item.slot.partition("/")[0] != address)
+
+
 def uses_ra(config: Config) -> bool:
     """Return whether any item comes from an IPv6 router advertisement."""
     return any(item.value("proto") == "ra" for item in config)
