@@ -7,7 +7,7 @@ import logging
 import time
 from collections.abc import Awaitable, Callable
 
-from ovenbird.model.errors import OvenbirdError
+from ovenbird.model.errors import OvenbirdError, storage_error
 from ovenbird.process.task_health import causes_of, describe, task_health
 
 TASK_FAILED = "part.failed"
@@ -42,7 +42,7 @@ async def supervise_task(name: str, run: Callable[[], Awaitable[None]]) -> None:
 
 
 def _log_failure(name: str, error: Exception) -> None:
-    causes = causes_of(error)
+    causes = [storage_error(cause) or cause for cause in causes_of(error)]
     expected = all(isinstance(cause, OvenbirdError) for cause in causes)
     hints = [cause.hint for cause in causes if isinstance(cause, OvenbirdError) and cause.hint]
     fields = {"part": name, "error": describe(error), "hints": hints}

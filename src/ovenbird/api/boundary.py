@@ -18,7 +18,7 @@ from starlette.exceptions import HTTPException
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 
-from ovenbird.model.errors import Bug, OvenbirdError, Refused, Timeout, Unavailable, UserError
+from ovenbird.model.errors import Bug, OvenbirdError, Refused, Timeout, Unavailable, UserError, storage_error
 
 API_BUG = "api.bug"
 MAX_BODY_BYTES = 32 * 1024 * 1024
@@ -126,7 +126,7 @@ def endpoint(handler: Handler, *, timeout_s: float | None) -> Endpoint:
         except asyncio.CancelledError:  # the agent is stopping and waits only for this response
             return error_response(_shutdown_error(request))
         except Exception as error:  # the client must get a response, and the bug must be logged
-            return error_response(_bug(request, error))
+            return error_response(storage_error(error) or _bug(request, error))
         finally:
             _large_requests.discard(id(request))
 

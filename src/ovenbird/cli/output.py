@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 import click
 
-from ovenbird.model.errors import Bug, OvenbirdError
+from ovenbird.model.errors import Bug, OvenbirdError, storage_error
 from ovenbird.model.problems import collapse_similar
 
 FORMATS = ("table", "json", "yaml")
@@ -198,6 +198,9 @@ def report_bug(error: Exception) -> int:
     """Report an unexpected exception with its traceback on stderr, and return the exit status."""
     import traceback
 
+    if (known := storage_error(error)) is not None:
+        report_error(known)
+        return known.exit_status
     say("".join(traceback.format_exception(error)).rstrip("\n"))
     report_error(
         Bug(

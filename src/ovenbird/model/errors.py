@@ -15,6 +15,7 @@ Ovenbird modules, because every layer uses it.
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Any, ClassVar
@@ -131,6 +132,17 @@ class Timeout(OvenbirdError):
 BY_STATUS: dict[int, type[OvenbirdError]] = {
     cls.exit_status: cls for cls in (UserError, Refused, Degraded, Down, Unavailable, Bug, Timeout)
 }
+
+
+def storage_error(error: BaseException) -> Unavailable | None:
+    """Return the error for a full or read-only file system, which any write can meet and which is not a bug."""
+    if not isinstance(error, OSError) or error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EROFS):
+        return None
+    return Unavailable(
+        f"cannot write {error.filename or 'a file'}: {error.strerror}",
+        code="cannot_write",
+        hint="run `df -h` and `findmnt` on this host, and free some space or make the file system writable",
+    )
 
 
 def from_json(data: dict[str, Any]) -> OvenbirdError:

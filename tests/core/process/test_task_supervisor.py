@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from pathlib import Path
 
 from ovenbird.agent.task_supervisor import supervise_task
 
@@ -24,3 +25,14 @@ async def test_task_survives_a_timeout_after_its_task_group_failed() -> None:
 
     await asyncio.wait([asyncio.create_task(supervise_task("task", task))], timeout=30)
     assert tries == [0, 1, 2]
+
+
+async def test_full_disk_is_logged_with_a_hint_instead_of_a_traceback(caplog) -> None:
+    files = ["/dev/null", "/dev/full"]
+
+    async def task() -> None:
+        Path(files.pop()).write_text("x")
+
+    await supervise_task("task", task)
+    (failure,) = (record for record in caplog.records if record.levelname == "ERROR")
+    assert (failure.exc_info, "No space left" in failure.error, "df -h" in failure.hints[0]) == (None, True, True)
