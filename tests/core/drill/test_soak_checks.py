@@ -49,7 +49,8 @@ def test_host_that_was_off_recovers_only_with_the_central_hosts():
 def found(*moments):
     """Return the checks that fail at the last of some (time, fields of the sample)."""
     watch, start = Watch(), Sample(at_s=0, damage=damage(), paths={"snat": SNAT}, replies_s={"snat": 0})
-    return [[one.check for one in watch.observe(replace(start, at_s=at_s, **rest))] for at_s, rest in moments][-1]
+    samples = (replace(start, at_s=at_s, **rest) for at_s, rest in moments)
+    return [[one.check for one in (*watch.observe(each), *watch.check_status(each))] for each in samples][-1]
 
 
 def test_dead_stream_is_a_violation_30_s_after_it_has_a_path():

@@ -63,8 +63,14 @@ class Watch:
         """Return the streams that have been dead for so long that the status must show it."""
         return _silent(self._wanted_since_s, sample, STATUS_S)
 
+    def check_status(self, sample: Sample) -> Iterator[Violation]:
+        """Yield the violation if a host is HEALTHY although a stream is dead. The sample may be an earlier one."""
+        if sample.healthy and (dead := self.dead_streams(sample)):
+            hosts = ", ".join(sorted(sample.healthy))
+            yield Violation(STATUS, f"the status on {hosts} is HEALTHY, but {dead[0]} has been dead for {STATUS_S:g} s")
+
     def observe(self, sample: Sample) -> Iterator[Violation]:
-        """Yield the violations that a sample shows."""
+        """Yield the violations of traffic and gateways that the next sample shows."""
         damage = sample.damage
         given_up = damage.hosts(Impact.WORKLOADS)
         with_path = [name for name, path in sample.paths.items() if damage.must_flow(path)]
@@ -77,9 +83,6 @@ class Watch:
             yield Violation(TRAFFIC, f"{name} has had a path but no reply for {TRAFFIC_S:g} s")
         for name in sorted(sample.replies_s.keys() & sample.denied):
             yield Violation(DENIED, f"{name} got a reply, although a security group denies it")
-        if sample.healthy and (dead := self.dead_streams(sample)):
-            hosts = ", ".join(sorted(sample.healthy))
-            yield Violation(STATUS, f"the status on {hosts} is HEALTHY, but {dead[0]} has been dead for {STATUS_S:g} s")
         for address, since_s in self._contested_since_s.items():
             if sample.at_s - since_s > TWO_GATEWAYS_S:
                 hosts = " and ".join(sorted(sample.contested[address]))

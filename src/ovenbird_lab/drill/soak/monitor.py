@@ -50,6 +50,7 @@ class Monitor:
         """Address -> when its responder last changed, and the two hosts."""
         self._replies_s: dict[str, float] = {}
         self._dead: list[str] = []
+        self._latest: Sample | None = None
         self._began_s = time.time()
 
     @contextmanager
@@ -62,8 +63,13 @@ class Monitor:
             load = stack.enter_context(Load(lab, streams, interval_ms=PACKET_INTERVAL_MS, is_first=False))
             arp = subprocess.Popen(arp_command(config), stdin=subprocess.PIPE, stdout=subprocess.PIPE)
             stack.enter_context(arp)
-            for target, arguments in ((self._read_arp, (arp,)), (self._sample_until, (load, stop))):
-                thread = threading.Thread(target=target, args=arguments, name="soak monitor")
+            observers = (
+                lambda: self._read_arp(arp),
+                lambda: self._sample_until(load, stop),
+                lambda: self._check_status_until(stop),
+            )
+            for observer in observers:
+                thread = threading.Thread(target=observer, name="soak monitor")
                 thread.start()
                 stack.callback(thread.join)
             stack.callback(arp.kill)
@@ -85,9 +91,7 @@ class Monitor:
 
     def _sample_until(self, load: Load, stop: threading.Event) -> None:
         while not stop.wait(EVERY_S):
-            sample = self._sample(load)
-            if self._watch.dead_streams(sample):
-                sample = self._with_status(sample, load)
+            self._latest = sample = self._sample(load)
             for violation in self._watch.observe(sample):
                 self._site.timeline.violate(violation)
             if sample.at_s - self._began_s > DEAD_S and (dead := self.silent_since(sample.at_s - DEAD_S)) != self._dead:
@@ -108,14 +112,17 @@ class Monitor:
             contested=recent,
         )
 
-    def _with_status(self, sample: Sample, load: Load) -> Sample:
-        """Add the hosts that report HEALTHY. The replies are read again, because a stream may have recovered."""
+    def _check_status_until(self, stop: threading.Event) -> None:
+        """Ask for the status while a stream is dead. A host that does not respond must not delay the samples."""
         terminal = self._site.terminal
-        statuses = {name: terminal.get(name, "/v1/status") or {} for name in terminal.serving()}
-        healthy = [name for name, status in statuses.items() if status.get("verdict") == "healthy"]
-        if healthy:
-            self._site.hold(2 * EVERY_S)
-        return replace(self._sample(load), at_s=sample.at_s, healthy=healthy)
+        while not stop.wait(EVERY_S):
+            if (sample := self._latest) is None or not self._watch.dead_streams(sample):
+                continue
+            statuses = {name: terminal.get(name, "/v1/status") or {} for name in terminal.serving()}
+            healthy = [name for name, status in statuses.items() if status.get("verdict") == "healthy"]
+            if healthy and not stop.wait(2 * EVERY_S):  # the stream may have recovered just before the response
+                for violation in self._watch.check_status(replace(sample, healthy=healthy, replies_s=self._replies_s)):
+                    self._site.timeline.violate(violation)
 
     def _path(self, stream: Stream) -> Path | None:
         """Return what a stream needs, or None while its guest is not running."""
