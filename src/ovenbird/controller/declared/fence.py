@@ -84,7 +84,7 @@ def begin_fenced(epoch: int, comment: str) -> Transaction:
 def begin_in_store(epoch: int | None, comment: str) -> Transaction:
     """Return a transaction that fails unless this is the current epoch in the Ovenbird database."""
     txn = Transaction(comment)
-    txn.wait_exists("Cluster", uuid=CLUSTER_UUID, where=[("epoch", "==", epoch)])
+    txn.wait_exists("Cluster", uuid=CLUSTER_UUID, where=[("epoch", "==", -1 if epoch is None else epoch)])
     return txn
 
 

@@ -142,11 +142,10 @@ class Realisation:
         """Return an nb_cfg value that was set after this call began, or the reason for the failure."""
         problem = "the timeout had already expired"
         while (left_s := deadline_s - self._clock()) > 0:
-            if self._pending is None:
-                self._pending = asyncio.create_task(self._raise_once(), name="raise nb_cfg")
+            pending = self._next_increment()
             try:
                 async with asyncio.timeout(left_s):
-                    return await asyncio.shield(self._pending), ""
+                    return await asyncio.shield(pending), ""
             except TimeoutError:
                 problem = "NB did not respond in time"
             except (OvsdbError, Unavailable) as error:
@@ -156,9 +155,14 @@ class Realisation:
 
     def prompt(self) -> None:
         """Increment nb_cfg without waiting, so that every chassis confirms it. Failures are left to the next call."""
+        self._next_increment()
+
+    def _next_increment(self) -> asyncio.Task[int]:
         if self._pending is None:
-            self._pending = asyncio.create_task(self._raise_once(), name="prompt chassis")
+            self._pending = asyncio.create_task(self._raise_once(), name="raise nb_cfg")
+            # It may fail after all its waiters have given up.
             self._pending.add_done_callback(lambda task: task.cancelled() or task.exception())
+        return self._pending
 
     async def _raise_once(self) -> int:
         async with self._sending:
