@@ -329,7 +329,7 @@ async def test_state_is_published_again_when_pacemaker_returns(tmp_path: Path):
     for file in (layout.term_file, layout.databases_held):
         file.parent.mkdir(parents=True, exist_ok=True)
     peers = FailsOnce(room, "h1")
-    looking = asyncio.create_task(Promotion("h1", (Idle(),), layout, peers).run())
+    looking = asyncio.create_task(Promotion("h1", ("h1",), (Idle(),), layout, peers).run())
     try:
         await eventually(lambda: "h1" in room.scores, within_s=10)
         assert peers.asked > 1

@@ -203,7 +203,8 @@ class ActiveBackupTier:
         self.northd = DaemonSupervisor(northd_spec(cluster, layout))
         self._lacks_schema = False
         self.port_filter = PortFilter(cluster, {})
-        self.succession = Promotion(host.name, tuple(self.members.values()), layout, peers)
+        centrals = [each.name for each in cluster.centrals]
+        self.succession = Promotion(host.name, centrals, tuple(self.members.values()), layout, peers)
         self.lag = ReplicationLag(cluster, layout)
         self.guard = DaemonSupervisor(guard_spec(layout, agent))
 

@@ -128,9 +128,15 @@ class Promotion:
     """The agent task that manages replication and the promotion score on a central host."""
 
     def __init__(
-        self, host: str, servers: Sequence[Follower], layout: Layout, peers: PeerAttributes | None = None
+        self,
+        host: str,
+        centrals: Collection[str],
+        servers: Sequence[Follower],
+        layout: Layout,
+        peers: PeerAttributes | None = None,
     ) -> None:
         self._host = host
+        self._centrals = centrals
         self._servers = servers
         self._layout = layout
         self._peers = peers or PeerAttributes()
@@ -179,6 +185,7 @@ class Promotion:
             replicates=replicates,
             has_majority=has_majority,
             is_settled=self._is_settled(others, has_majority=has_majority),
+            undeclared=frozenset(others).difference(self._centrals),
         )
         step = decide_promotion(seen, was_successor=self._step is not None and self._step.is_successor)
         if step.status.is_active and self._begun != step.status.term.number:

@@ -269,3 +269,10 @@ def test_forced_promotion_is_refused_while_another_host_may_have_newer_data(reco
 
 def test_forced_promotion_succeeds_without_a_permanently_lost_host():
     assert str(force_promotion("h2", read_term("7 h1 h1 h2"), {}, ["h1"])) == "8 h2 h2"
+
+
+def test_host_neither_follows_nor_replaces_an_active_host_that_its_configuration_lacks():
+    seen = replace(seen_by("h2", "3 h2 h2", h1="acts 4 h1 h1"), undeclared=frozenset({"h1"}))
+    step = decide_promotion(seen, was_successor=False)
+    assert (step.follow, step.score, step.status.term) == (0, None, seen.record)
+    assert step.why.startswith("h1 is active, but is not a central host")

@@ -20,6 +20,7 @@ from ovenbird.model.errors import Refused, UserError
 ACTIVE_SCORE = 100
 """Promotion score of the last active host, which may have changes that were not replicated."""
 SUCCESSOR_SCORE = 50
+NOT_DECLARED = "is active, but is not a central host in this host's configuration"
 _ACTIVE, _IN_SYNC = "acts", "in-sync"
 
 
@@ -81,6 +82,8 @@ class PromotionState:
     has_majority: bool
     is_settled: bool
     """Whether it has had quorum with the same hosts for so long that no other host can have been promoted."""
+    undeclared: frozenset[str] = frozenset()
+    """The online hosts that this host's configuration lacks: it is outdated, or removed them during a split brain."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,6 +107,8 @@ def decide_promotion(seen: PromotionState, *, was_successor: bool) -> PromotionD
     if seen.is_active:
         return PromotionDecision(status=ReplicaStatus(term=_updated_record(seen), is_active=True), score=ACTIVE_SCORE)
     record = latest_term({**seen.others, seen.host: ReplicaStatus(term=seen.record)})
+    if strangers := sorted(host for host in seen.undeclared if seen.others[host].is_active):
+        return PromotionDecision(status=ReplicaStatus(term=seen.record), why=f"{strangers[0]} {NOT_DECLARED}")
     follow = max((one.term.number for one in seen.others.values() if one.is_active), default=0)
     in_sync = bool(follow) and follow == seen.followed == record.number and seen.replicates
     is_successor = in_sync or (was_successor and not follow and seen.has_majority)

@@ -139,8 +139,10 @@ class Repair:
         """Run the commands that have been suggested for a while. Return why a host is not HEALTHY, or ""."""
         matters = [(name, one) for name, status in statuses.items() if status for one in status["matters"]]
         suggested, now_s = suggestions(step for _, one in matters for step in one["steps"]), time.monotonic()
-        self._suggested_s = {one: self._suggested_s.get(one, now_s) for one in suggested}
-        for one, since_s in self._suggested_s.items():
+        current = {one: self._suggested_s.get(one, now_s) for one in suggested}
+        # A host that does not respond at the moment has not withdrawn its advice.
+        self._suggested_s = current if all(statuses.values()) else self._suggested_s | current
+        for one, since_s in current.items():
             if now_s - since_s > PATIENCE_S:
                 self._site.timeline.show(f"following the status: {one.host}$ {' '.join(one.words)}")
                 self._follow(one)

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from ovenbird.plan.health.observation import DatabaseView, MemberState
 from ovenbird.plan.health.reason import Reason, because, degraded, down
+from ovenbird.plan.pacemaker.promotion import NOT_DECLARED
 
 MAX_LAG_S = 8
 """Replication lag is normally a few milliseconds."""
@@ -17,12 +18,7 @@ def replica_rules(database: DatabaseView, observer: str) -> Iterator[Reason]:
     if not active:
         unknown = database.members_in(MemberState.UNKNOWN)
         asked = f"; no response from {', '.join(one.host for one in unknown)}" if unknown else ""
-        why = database.promotion_blocker
-        hint = (
-            f"{observer} cannot be promoted: {why}"
-            if why
-            else "Run `crm_mon -1` to see why Pacemaker has not promoted a host"
-        )
+        hint = _promotion_hint(observer, database.promotion_blocker)
         yield down("database.no_active", name, f"{name} is not active on any host{asked}", hint)
     elif len(active) > 1:
         hosts = " and ".join(one.host for one in active)
@@ -39,3 +35,11 @@ def replica_rules(database: DatabaseView, observer: str) -> Iterator[Reason]:
             )
             hint = f"check the load on {one.host} and the network between the two hosts"
             yield degraded("database.copy_late", name, message, hint)
+
+
+def _promotion_hint(observer: str, blocker: str) -> str:
+    if blocker.endswith(NOT_DECLARED):
+        return f"On {observer}, run `ovenbird host reset --force` and `ovenbird join TOKEN` if this persists: {blocker}"
+    if blocker:
+        return f"{observer} cannot be promoted: {blocker}"
+    return "Run `crm_mon -1` to see why Pacemaker has not promoted a host"
