@@ -12,8 +12,8 @@ from typing import Any
 
 from ovenbird.model.cluster import Role
 from ovenbird.model.errors import OvenbirdError
-from ovenbird_lab.drill.soak.checks import CONVERGENCE_S
-from ovenbird_lab.drill.soak.shapes import SPARE, hosts_with
+from ovenbird_lab.drill.soak.checks import CONVERGENCE_S, Undo
+from ovenbird_lab.drill.soak.shapes import PAIR, SPARE, hosts_with
 from ovenbird_lab.drill.soak.site import Site
 from ovenbird_lab.drill.soak.suggestions import Suggestion, suggestions
 from ovenbird_lab.drill.soak.terminal import has_leaders
@@ -154,6 +154,8 @@ class Repair:
 
     def _follow(self, suggestion: Suggestion) -> None:
         host, (program, *words) = suggestion.host, suggestion.words
+        if self._site.shape == PAIR and words[:2] == ["host", "reset"]:  # gives up that side of a split brain
+            self._site.undos.append(Undo(until_s=time.time(), forks=True))
         if program == "ovenbird" and words[0] != "join":
             self._terminal.run(host, *words)
         elif host not in self._site.hosts:
