@@ -8,6 +8,7 @@ import time
 from collections.abc import Awaitable, Callable
 
 from ovenbird.model.errors import OvenbirdError, storage_error
+from ovenbird.ovsdb import ConnectionLost, DeadlineExceeded, NotConnected, NotLeader, UnixctlError
 from ovenbird.process.task_health import causes_of, describe, task_health
 
 TASK_FAILED = "part.failed"
@@ -15,6 +16,8 @@ TASK_ENDED = "part.ended"
 FIRST_DELAY_S = 0.2
 MAX_DELAY_S = 10.0
 STABLE_S = 30.0
+_UNREACHABLE = (NotConnected, ConnectionLost, DeadlineExceeded, NotLeader, UnixctlError)
+"""A daemon is down or busy. Restarting the task is how it waits for that daemon, so this is not a bug."""
 
 _log = logging.getLogger(__name__)
 
@@ -43,7 +46,7 @@ async def supervise_task(name: str, run: Callable[[], Awaitable[None]]) -> None:
 
 def _log_failure(name: str, error: Exception) -> None:
     causes = [storage_error(cause) or cause for cause in causes_of(error)]
-    expected = all(isinstance(cause, OvenbirdError) for cause in causes)
+    expected = all(isinstance(cause, (OvenbirdError, *_UNREACHABLE)) for cause in causes)
     hints = [cause.hint for cause in causes if isinstance(cause, OvenbirdError) and cause.hint]
     fields = {"part": name, "error": describe(error), "hints": hints}
     _log.error(TASK_FAILED, extra=fields, exc_info=None if expected else error)

@@ -6,6 +6,7 @@ import asyncio
 from pathlib import Path
 
 from ovenbird.agent.task_supervisor import supervise_task
+from ovenbird.ovsdb import NotConnected
 
 
 async def test_task_survives_a_timeout_after_its_task_group_failed() -> None:
@@ -36,3 +37,14 @@ async def test_full_disk_is_logged_with_a_hint_instead_of_a_traceback(caplog) ->
     await supervise_task("task", task)
     (failure,) = (record for record in caplog.records if record.levelname == "ERROR")
     assert (failure.exc_info, "No space left" in failure.error, "df -h" in failure.hints[0]) == (None, True, True)
+
+
+async def test_only_an_unexpected_failure_is_logged_with_a_traceback(caplog) -> None:
+    errors = [KeyError("h1"), NotConnected("no connection to Open_vSwitch")]
+
+    async def task() -> None:
+        if errors:
+            raise errors.pop()
+
+    await supervise_task("task", task)
+    assert [bool(record.exc_info) for record in caplog.records if record.levelname == "ERROR"] == [False, True]
