@@ -147,10 +147,10 @@ def check_changes(
         if nb_rows.get(port, 0) != (port in declared):
             state = "declared" if port in declared else "not declared"
             yield Violation(LOST_WRITE, f"{port} is {state}, but has {nb_rows.get(port, 0)} rows in NB")
-    yield from _forks(changes, undos)
+    yield from check_forks(changes, undos)
 
 
-def _forks(changes: Sequence[Change], undos: Sequence[Undo]) -> Iterator[Violation]:
+def check_forks(changes: Sequence[Change], undos: Sequence[Undo]) -> Iterator[Violation]:
     """Find revisions that two hosts gave to different changes. One host may combine changes into one revision."""
     first: dict[int, Change] = {}
     for one in changes:

@@ -151,6 +151,8 @@ def _run_round(site: Site, steps: Round, clients: Clients, inspection: Inspectio
     if is_converged:
         site.terminal.run("", "wait")
         _record(site, inspection.changes(clients.changes))
+    else:
+        _record(site, checks.check_forks(clients.changes, site.undos))
     if not site.timeline.violations:
         try:
             testbed.delete_written_ports(LabApi(site.lab))
