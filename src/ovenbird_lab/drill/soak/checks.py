@@ -153,11 +153,14 @@ def check_changes(
 def check_forks(changes: Sequence[Change], undos: Sequence[Undo]) -> Iterator[Violation]:
     """Find revisions that two hosts gave to different changes. One host may combine changes into one revision."""
     first: dict[int, Change] = {}
+    forks: dict[tuple[str, str], int] = {}
     for one in changes:
         if one.outcome == "acked" and not any(undo.forks and undo.covers(one) for undo in undos):
             other = first.setdefault(one.revision, one)
             if other.host != one.host:
-                yield Violation(SPLIT_BRAIN, f"{other.host} and {one.host} both created revision {one.revision}")
+                forks.setdefault((other.host, one.host), one.revision)
+    for hosts, revision in forks.items():
+        yield Violation(SPLIT_BRAIN, f"{' and '.join(hosts)} both created revision {revision}")
 
 
 def _acknowledged(change: Change) -> str:
