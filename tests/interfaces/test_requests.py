@@ -16,6 +16,7 @@ from tests.api_contract import endpoints, every_call
 from tests.interfaces.central import Central
 from tests.interfaces.test_api import NETWORK, ask, files, names
 
+from ovenbird.api import boundary
 from ovenbird.api.validation import MAX_PROBLEMS, validated
 from ovenbird.client.client import Client
 from ovenbird.model.errors import UserError
@@ -94,7 +95,8 @@ async def test_one_error_lists_all_problems() -> None:
     ]
 
 
-async def test_error_is_small_however_large_the_request() -> None:
+async def test_error_is_small_however_large_the_request(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(boundary, "_large_requests", set())  # only an endpoint releases the request's slot
     body = {"documents": [{f"{number}" + 200 * "x": 1} for number in range(10_000)]}
     found = await problems(f"POST /v1/apply {json.dumps(body)}")
     assert len(found) == MAX_PROBLEMS and max(map(len, found)) < 400
