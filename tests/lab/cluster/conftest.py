@@ -67,6 +67,8 @@ def breakable(whole: Site) -> Iterator[Site]:
         whole.reset_hold_downs()
         whole.settled(within_s=60)
         eventually_sync(whole.is_on_preferred, within_s=60)
+        # Until a failback is complete, the central hosts can disagree about the active gateway.
+        eventually_sync(lambda: not whole.is_moving(), within_s=20, every_s=0.2)
     except Exception:
         name = whole.lab.name
         remove(name)

@@ -161,7 +161,8 @@ def test_gateway_chassis_added_to_our_router_port_is_removed(site: Site) -> None
         ),
         within_s=20,
     )
-    assert site.bound_to("cr-r1_public") == active
+    # The standby may have claimed the port in the meantime.
+    eventually_sync(lambda: site.bound_to("cr-r1_public") == active, within_s=20)
 
 
 OURS = ["name=r1_public"]
