@@ -89,6 +89,7 @@ def protocols(lab: Lab, observer: str = "c1") -> dict[str, set[str]]:
     return {name: {one["address"].split(":")[0] for one in each["members"]} for name, each in databases.items()}
 
 
+@pytest.mark.long
 def test_plain_tcp_cluster_is_encrypted_while_running(plain: Lab) -> None:
     first, compute = plain.node("c1"), plain.node("n1")
     output = ovenbird(first, "cert", "encrypt", "--dry-run").stderr

@@ -321,6 +321,7 @@ def await_left(node: Node) -> None:
     eventually_sync(lambda: not node.pids().keys() - {"ovs-vswitchd", "ovsdb-server"}, within_s=10)
 
 
+@pytest.mark.long
 def test_last_central_host_recovers_and_the_abandoned_hosts_leave_automatically(bare: Lab) -> None:
     """c3 was removed while it was off. Later, c2 and c3 return together with a Raft majority between themselves."""
     first, lost = bare.node("c1"), (bare.node("c2"), bare.node("c3"))
