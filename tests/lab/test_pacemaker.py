@@ -22,8 +22,8 @@ from tests.lab.conftest import unique_name
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
-from ovenbird.model.errors import OvenbirdError
-from ovenbird_lab.lab.faults import Fault, Kill, MoveLeader, Partition, PowerOff, StandStill
+from ovenbird.model.errors import OvenbirdError, Unavailable
+from ovenbird_lab.lab.faults import DiskFull, Fault, Kill, MoveLeader, Partition, PowerOff, StandStill
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.node import Node, start_agent
 from ovenbird_lab.lab.readiness import get_status, wait_ready
@@ -161,11 +161,26 @@ def test_virtual_ip_that_moved_to_the_bridge_at_boot_does_not_stay_on_the_standb
     # As on a host whose Pacemaker has started the address before Open vSwitch took over the interface.
     assert standby.run(["ip", "address", "add", f"{virtual_ip}/24", "dev", "eth0"]).ok
     start_agent(standby)
-    wait_ready(pair, timeout_s=180, progress=lambda _line: None)
-    Kill(lab=pair, node=standby.name, daemon="vswitchd").inject()
-    wait_ready(pair, timeout_s=180, progress=lambda _line: None)
-    holders = [name for name, node in pair.nodes.items() if virtual_ip in Host(node).local_addresses()]
-    assert holders == [active(pair)]
+
+    def is_on_bridge() -> bool:
+        return f"{standby.address}/" in standby.run(["ip", "address", "show", "dev", "br-phy", "up"]).stdout
+
+    eventually_sync(is_on_bridge, within_s=30, every_s=0.2)
+    standby.run(["ip", "address", "delete", f"{virtual_ip}/24", "dev", "br-phy"])  # unless Pacemaker was faster
+    Kill(lab=pair, node=standby.name, daemon="vswitchd").inject()  # the agent then restores the bridge's addresses
+    eventually_sync(lambda: is_on_bridge() and active(pair), within_s=60, every_s=1)
+    assert virtual_ip not in Host(standby).local_addresses()
+
+
+@pytest.mark.long
+def test_change_is_refused_with_the_reason_while_the_active_hosts_disk_is_full(pair: Lab) -> None:
+    DiskFull(lab=pair, node=eventually_sync(lambda: active(pair), within_s=60, every_s=1)).inject()
+    api = Client(pair.central_sockets()[:1])
+    with pytest.raises(Unavailable) as caught:
+        for number in range(100):  # the file's last block still has some room
+            text = f"kind: Network\nname: n{number}\nspec: {{cidr: 10.7.{number}.0/24}}"
+            api.post("/v1/apply", {"documents": [{"file": "test", "text": text}]})
+    assert (caught.value.code, "write failed" in caught.value.evidence) == ("cannot_write", True)
 
 
 def gateway(api: Client) -> str:

@@ -254,6 +254,13 @@ class _Attempt(Generic[T]):
         if self._committed() is not None:
             return False
         self._open.pop(mark, None)
+        if error.tag == "I/O error":
+            raise Unavailable(
+                "the active database server cannot write its file; nothing was changed",
+                code="cannot_write",
+                evidence=error.details,
+                hint="run `ovenbird status` to find its host, and free some space or repair the disk there",
+            ) from error
         if not isinstance(error, WaitFailed):
             raise Bug(
                 "the database rejected a change that had passed validation",
