@@ -22,8 +22,9 @@ from tests.lab.conftest import unique_name
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
+from ovenbird.host.chassis.chassis import SWITCH_READY
 from ovenbird.model.errors import OvenbirdError, Unavailable
-from ovenbird_lab.lab.faults import DiskFull, Fault, Kill, MoveLeader, Partition, PowerOff, StandStill
+from ovenbird_lab.lab.faults import DiskFull, Fault, Kill, MoveLeader, Partition, PowerOff, StandStill, Stop
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.node import Node, start_agent
 from ovenbird_lab.lab.readiness import get_status, wait_ready
@@ -158,18 +159,21 @@ def test_virtual_ip_that_moved_to_the_bridge_at_boot_does_not_stay_on_the_standb
     virtual_ip = pair.current.cluster().address
     pair.power_off(standby.name)
     pair.power_on(standby.name, agent=False)
-    # As on a host whose Pacemaker has started the address before Open vSwitch took over the interface.
+    # The test takes Pacemaker's part, so that the address is added before the move and deleted after it.
+    eventually_sync(lambda: "corosync" in standby.pids(), within_s=10)
+    Stop(lab=pair, node=standby.name, daemon="corosync").inject()
     assert standby.run(["ip", "address", "add", f"{virtual_ip}/24", "dev", "eth0"]).ok
+
+    def switch_setups() -> int:
+        return standby.logs()["agent"].read_text().count(SWITCH_READY)
+
+    before = switch_setups()
     start_agent(standby)
-
-    def is_on_bridge() -> bool:
-        return f"{standby.address}/" in standby.run(["ip", "address", "show", "dev", "br-phy", "up"]).stdout
-
-    eventually_sync(is_on_bridge, within_s=30, every_s=0.2)
-    standby.run(["ip", "address", "delete", f"{virtual_ip}/24", "dev", "br-phy"])  # unless Pacemaker was faster
+    eventually_sync(lambda: switch_setups() > before, within_s=30, every_s=0.2)
+    assert standby.run(["ip", "address", "delete", f"{virtual_ip}/24", "dev", "br-phy"]).ok
     Kill(lab=pair, node=standby.name, daemon="vswitchd").inject()  # the agent then restores the bridge's addresses
-    eventually_sync(lambda: is_on_bridge() and active(pair), within_s=60, every_s=1)
-    assert virtual_ip not in Host(standby).local_addresses()
+    eventually_sync(lambda: switch_setups() > before + 1, within_s=30, every_s=0.2)
+    assert Host(standby).local_addresses() & {standby.address, virtual_ip} == {standby.address}
 
 
 @pytest.mark.long
