@@ -27,14 +27,19 @@ def boot_id() -> str:
     return Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
 
 
-def _start_ticks(pid: int) -> int | None:
-    """Return the start time of a process in ticks since boot, or None if it does not exist or is a zombie."""
+def _stat(pid: int) -> list[str]:
+    """Return the fields of /proc/PID/stat from the third on; empty if the process does not exist."""
     try:
         stat = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8", errors="replace")
     except OSError:
-        return None
-    fields = stat[stat.rindex(")") + 2 :].split()
-    return None if fields[0] in "ZX" else int(fields[19])
+        return []
+    return stat[stat.rindex(")") + 2 :].split()
+
+
+def _start_ticks(pid: int) -> int | None:
+    """Return the start time of a process in ticks since boot, or None if it does not exist or is a zombie."""
+    fields = _stat(pid)
+    return int(fields[19]) if fields and fields[0] not in "ZX" else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,21 +73,14 @@ class Process:
     @property
     def state(self) -> str:
         """One letter of proc(5): R, S, D, T (stopped), ...; empty if the process is gone."""
-        try:
-            stat = Path(f"/proc/{self.pid}/stat").read_text(encoding="utf-8", errors="replace")
-        except OSError:
-            return ""
-        fields = stat[stat.rindex(")") + 2 :].split()
-        return fields[0] if int(fields[19]) == self.start_ticks else ""
+        fields = _stat(self.pid)
+        return fields[0] if fields and int(fields[19]) == self.start_ticks else ""
 
     @property
     def parent(self) -> Process | None:
         """The parent process; None if either is gone."""
-        try:
-            stat = Path(f"/proc/{self.pid}/stat").read_text(encoding="utf-8", errors="replace")
-        except OSError:
-            return None
-        return Process.find(int(stat[stat.rindex(")") + 2 :].split()[1]))
+        fields = _stat(self.pid)
+        return Process.find(int(fields[1])) if fields else None
 
     def resume(self) -> None:
         """Continue a stopped process, and the nsenter(1) that started it, which stops when its child does."""
