@@ -6,6 +6,7 @@ import asyncio
 import inspect
 import time
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -48,3 +49,8 @@ def eventually_sync(check: Callable[[], T], *, within_s: float, every_s: float =
         if time.monotonic() > deadline_s:
             raise AssertionError(f"condition not met within {DEADLINE_FACTOR * within_s} s; last: {last!r}")
         time.sleep(every_s)
+
+
+def complete_lines(file: Path) -> list[str]:
+    """Return the lines of a file that a process is writing, without a last one that is incomplete."""
+    return file.read_bytes().rpartition(b"\n")[0].decode().splitlines()

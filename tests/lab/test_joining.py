@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 from tests.core.pki.test_external_ca import RSA_KEY, pem, site
-from tests.waiting import eventually_sync
+from tests.waiting import complete_lines, eventually_sync
 
 from ovenbird.client.client import Client
 from ovenbird.pki.ca import CertificateAuthority, new_key, request
@@ -21,6 +21,7 @@ from ovenbird.pki.key_files import write_host
 from ovenbird_lab.lab.command import Completed
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.node import Node, restart_agent, start_agent
+from ovenbird_lab.lab.readiness import get_status
 from ovenbird_lab.lab.spec import sized
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
@@ -83,7 +84,10 @@ def test_three_hosts_become_one_encrypted_cluster(bare: Lab) -> None:
     assert (result["cluster"], result["roles"]) == ("blue", ["central", "compute"])
     eventually_sync(lambda: is_healthy(bare, 1), within_s=60, every_s=0.5)
     for count, node in enumerate((second, third), start=2):
-        result = enter(node, "join", token(bare, node.name))
+        result = asked(node, "join", token(bare, node.name))
+        early = get_status(first.path("/run/ovenbird/api.sock"))
+        assert early is None or early["verdict"] != "healthy", "the new host's agent is not running yet"
+        start_agent(node)
         assert result["roles"] == ["central", "compute"]
         eventually_sync(lambda: is_healthy(bare, count), within_s=60, every_s=0.5)  # noqa: B023
     members = asked(first, "host", "list")["databases"]
@@ -279,10 +283,10 @@ def test_databases_grow_and_shrink_with_the_role_central(bare: Lab) -> None:
     declare_roles(bare, "central, gateway, compute")
     eventually_sync(lambda: members(bare) == on_all("c1", "c2", "c3", "g1"), within_s=60, every_s=0.5)
     log = bare.node("c1").logs()["agent"]
-    lines_before = len(log.read_text().splitlines())
+    lines_before = len(complete_lines(log))
     declare_roles(bare, "gateway, compute")
     eventually_sync(lambda: members(bare) == on_all("c1", "c2", "c3"), within_s=60, every_s=0.5)
-    restarted = next(line for line in log.read_text().splitlines()[lines_before:] if "central_ports.closed" in line)
+    restarted = next(line for line in complete_lines(log)[lines_before:] if "central_ports.closed" in line)
     assert "10.99.0.4" in json.loads(restarted)["to_all_but"], "a member was shut out while it still counted"
     gateway = bare.node("g1")
     files = ["var/lib/ovn/ovnnb_db.db", "var/lib/ovn/ovnsb_db.db", "var/lib/ovenbird/ovenbird.db"]

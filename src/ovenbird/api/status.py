@@ -180,6 +180,7 @@ class StatusReporter:
             at_s=now_s,
             hosts=service.cluster.hosts,
             installations=installation_uuids(service.store.state),
+            joining=self._joining(),
             duplicated=frozenset(name for name, node in nodes.items() if node.is_duplicated),
             second_cluster=service.installations.second_cluster,
             underlay_mtu=service.cluster.underlay_mtu,
@@ -234,6 +235,11 @@ class StatusReporter:
             drift=self._drift() if service.leadership.is_leader else None,
         )
         return replace(snapshot, warnings=(*snapshot.warnings, *target_warnings(snapshot)))
+
+    def _joining(self) -> frozenset[str]:
+        cluster = self._service.cluster
+        declared = self._service.store.inventory.of_kind("Host") if cluster.declared else {}
+        return frozenset(declared.keys() - {host.name for host in cluster.hosts})
 
     def _fresh_nodes(self, now_s: float) -> dict[str, Node]:
         """Return the hosts whose last heartbeat is recent."""

@@ -178,6 +178,7 @@ def unanswered(for_s, needed="next hop of public"):
 
 
 TRIGGERS = {
+    "host.joining": (healthy(joining=frozenset({"n9"})), HealthStatus.DEGRADED),
     "host.duplicate": (healthy(duplicated=frozenset({"n2"})), HealthStatus.DEGRADED),
     "host.second_cluster": (healthy(second_cluster={"c4": "10.0.0.4"}), HealthStatus.DEGRADED),
     "database.two_members": (healthy(databases=(database(states=(L, F)),)), HealthStatus.DEGRADED),
@@ -252,6 +253,7 @@ TRIGGERS = {
 }
 
 NEAR_MISSES = {
+    "host.joining": healthy(duplicated=frozenset({"n2"})),
     "host.duplicate": healthy(second_cluster={"c4": "10.0.0.4"}),
     "host.second_cluster": healthy(duplicated=frozenset({"n2"})),
     "database.two_members": healthy(databases=(replace(database(states=(L, F)), is_active_backup=True),)),

@@ -293,6 +293,8 @@ class Snapshot:
     """All hosts of the cluster."""
     installations: Mapping[str, str] = field(default_factory=dict)
     """Host -> the UUID of its installation."""
+    joining: frozenset[str] = frozenset()
+    """The declared hosts that are not in `hosts`, because the observer has not loaded that configuration yet."""
     duplicated: frozenset[str] = frozenset()
     """The hosts whose reports come from two machines."""
     second_cluster: Mapping[str, str] = field(default_factory=dict)

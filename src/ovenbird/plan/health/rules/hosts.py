@@ -19,6 +19,10 @@ def host_rules(snapshot: Snapshot) -> Iterator[Reason]:
         if contact.reach is Reach.REJECTED:
             message = f"{name} is reachable, but its certificate is rejected{because(contact.why)}"
             yield degraded("host.certificate_rejected", name, message, replace_ca_hint(name))
+    for name in sorted(snapshot.joining):
+        message = f"{name} is joining, and the agent on {snapshot.observer} has not loaded the new configuration yet"
+        hint = f"Wait a few seconds; if this persists, run `journalctl -u ovenbird` on {snapshot.observer}"
+        yield degraded("host.joining", name, message, hint)
     yield from _stray_machines(snapshot)
     for name, group in groupby(snapshot.cut_off, key=lambda each: each.host):
         cut_off = list(group)
