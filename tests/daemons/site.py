@@ -13,6 +13,8 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from tests.waiting import complete_lines
+
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.cluster_file import render_cluster
 from ovenbird.model.layout import Layout
@@ -99,7 +101,7 @@ class Site:
 
     def events(self, name: str, event: str) -> list[dict[str, Any]]:
         """Return the events with this name in the agent's log."""
-        lines = self.log(name).read_text().splitlines() if self.log(name).exists() else []
+        lines = complete_lines(self.log(name)) if self.log(name).exists() else []
         return [line for line in map(json.loads, lines) if line["event"] == event]
 
     def pids(self, name: str) -> dict[str, int]:

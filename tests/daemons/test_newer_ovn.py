@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from tests.controller_bench import SCHEMAS, databases, documents, network
 from tests.daemons.site import Site, cluster_of
-from tests.waiting import eventually
+from tests.waiting import complete_lines, eventually
 
 from ovenbird.api.status import StatusReporter
 from ovenbird.controller.events import DATABASE_CONVERTED
@@ -126,7 +126,7 @@ async def test_ovn_northd_starts_once_the_schemas_are_converted(tmp_path: Path) 
         site.start()
         await eventually(lambda: site.events("c1", "northd.waits_for_schema"), within_s=30)
         started = await eventually(lambda: begun(site, "ovn-northd"), within_s=60)
-        lines = map(json.loads, site.log("c1").read_text().splitlines())
+        lines = map(json.loads, complete_lines(site.log("c1")))
         assert next(one["at"] for one in lines if one["event"].startswith("database.converted")) < started
     finally:
         site.power_cut()

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from tests.interfaces.central import Central
 from tests.interfaces.command import PROGRAM, ovenbird
-from tests.waiting import eventually_sync
+from tests.waiting import complete_lines, eventually_sync
 
 from ovenbird.client.client import Client
 from ovenbird.client.event_stream import follow
@@ -38,7 +38,7 @@ def following(tier: Central, tmp_path: Path) -> Iterator[Path]:
 
 
 def lines(output: Path) -> list[dict[str, Any]]:
-    return [json.loads(line) for line in output.read_text().splitlines()]
+    return [json.loads(line) for line in complete_lines(output)]
 
 
 def test_follow_streams_events_and_resumes_after_an_api_restart(

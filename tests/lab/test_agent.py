@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.waiting import eventually, eventually_sync
+from tests.waiting import complete_lines, eventually, eventually_sync
 
 from ovenbird.ovsdb import Client, DuplicateUuid, Replica, Transaction
 from ovenbird.plan.declared.rows import row_uuid
@@ -128,7 +128,7 @@ def pids(lab: Lab, node: str) -> dict[str, int]:
 
 
 def events(lab: Lab, node: str, event: str) -> list[dict[str, Any]]:
-    lines = lab.node(node).disk("/var/log/ovenbird/agent.log").read_text().splitlines()
+    lines = complete_lines(lab.node(node).disk("/var/log/ovenbird/agent.log"))
     return [line for line in map(json.loads, lines) if line["event"] == event]
 
 

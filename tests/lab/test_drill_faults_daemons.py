@@ -9,7 +9,7 @@ from datetime import datetime
 
 import pytest
 from tests.lab.conftest import unique_name
-from tests.waiting import eventually_sync
+from tests.waiting import complete_lines, eventually_sync
 
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.raft_status import RaftStatus
@@ -171,7 +171,7 @@ def test_crash_loop_kills_each_process_that_the_agent_restarts(healthy: Lab) -> 
     fault = inject(make_fault(healthy, "crash-loop", ["c1"], daemon="northd", times=3))
     eventually_sync(lambda: not fault.is_active, within_s=80)
     eventually_sync(lambda: "ovn-northd" in healthy.node("c1").pids(), within_s=80)
-    events = [json.loads(line) for line in log.read_text().splitlines() if '"ovn-northd"' in line]
+    events = [json.loads(line) for line in complete_lines(log) if '"ovn-northd"' in line]
     # A process that is killed during startup is logged as a failed start, not as a death. Either event may occur.
     ends = [one for one in events if one["event"] in (DAEMON_DIED, DAEMON_START_FAILED)]
     assert 2 <= len(ends) <= 3

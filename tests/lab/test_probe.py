@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.waiting import eventually_sync
+from tests.waiting import complete_lines, eventually_sync
 
 from ovenbird_lab.drill.load import probe
 
@@ -40,7 +40,7 @@ class Running:
             self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=output, start_new_session=True)
 
     def lines(self) -> list[dict]:
-        return [json.loads(line) for line in self.output.read_text().splitlines(keepends=True) if line.endswith("\n")]
+        return [json.loads(line) for line in complete_lines(self.output)]
 
     def parts(self, kind: str, what: str) -> list:
         return [pair for line in self.lines() if line.get("name") == kind for pair in line[what]]

@@ -12,7 +12,7 @@ from tests.lab.cluster.gateway_watch import GatewayWatch
 from tests.lab.cluster.site import CENTRALS, GATEWAYS, OUTSIDE, R1, Site, ping
 from tests.lab.cluster.test_failover import PORTS, flows, outages_ms, traffic
 from tests.lab.cluster.test_failover import STREAMS as THROUGH
-from tests.waiting import eventually, eventually_sync
+from tests.waiting import complete_lines, eventually, eventually_sync
 
 from ovenbird_lab.lab.faults import ClockJump, Fault, Kill, LinkDown, NextHopCut, Stop
 
@@ -185,10 +185,10 @@ def test_stalled_switch_is_not_mistaken_for_a_dead_next_hop(breakable: Site) -> 
     site = breakable
     node = site.lab.node(site.standby("r1"))
     log = node.logs()["agent"]
-    lines_before = len(log.read_text().splitlines())
+    lines_before = len(complete_lines(log))
 
     def changed(what: str) -> list[str]:
-        lines = [json.loads(line) for line in log.read_text().splitlines()[lines_before:]]
+        lines = [json.loads(line) for line in complete_lines(log)[lines_before:]]
         return [one["state"] for one in lines if one["event"] == "fitness.changed" and one["what"].startswith(what)]
 
     fault = Stop(lab=site.lab, node=node.name, daemon="vswitchd")

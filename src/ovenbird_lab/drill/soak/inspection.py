@@ -42,8 +42,8 @@ class Inspection:
             for daemon, file in node.logs().items():
                 with file.open("rb") as log:
                     log.seek(self._read_bytes.get(file, 0))
-                    data = log.read()
-                    self._read_bytes[file] = log.tell()
+                    data = b"".join(log.read().rpartition(b"\n")[:2])  # the last line may be incomplete
+                self._read_bytes[file] = self._read_bytes.get(file, 0) + len(data)
                 usage[f"{daemon} on {node.name}", "log_kb_per_s"] = len(data) / 1000 / (self._read_s - since_s)
                 if daemon == "agent":
                     yield from self._agent_log(node.name, data.decode(errors="replace"))
