@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
 
 from ovenbird.model.errors import Down, Timeout
 
@@ -40,14 +40,15 @@ async def run(
     not exist.
     """
     try:
-        process = await asyncio.create_subprocess_exec(
-            *argv,
-            stdin=asyncio.subprocess.PIPE if stdin else asyncio.subprocess.DEVNULL,
-            stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.PIPE,
-            env={**os.environ, **env} if env else None,
-            start_new_session=True,
-        )
+        with _input_file(stdin) as source:
+            process = await asyncio.create_subprocess_exec(
+                *argv,
+                stdin=source,
+                stdout=asyncio.subprocess.PIPE,
+                stderr=asyncio.subprocess.PIPE,
+                env={**os.environ, **env} if env else None,
+                start_new_session=True,
+            )
     except FileNotFoundError as error:
         raise Down(f"no such program: {argv[0]}", subject=argv[0], hint="run scripts/setup") from error
     try:
@@ -58,7 +59,7 @@ async def run(
                     return out.decode(errors="replace")
                 await process.wait()
             else:
-                out, err = await process.communicate(stdin.encode() if stdin else None)
+                out, err = await process.communicate()
     except TimeoutError:
         raise Timeout(f"{' '.join(argv)[:300]}: timed out after {timeout_s:g} s", subject=argv[0]) from None
     finally:
@@ -69,6 +70,18 @@ async def run(
     if process.returncode:
         raise CommandFailed(argv, process.returncode or 0, (err or out).decode(errors="replace"))
     return out.decode(errors="replace")
+
+
+@contextmanager
+def _input_file(text: str) -> Iterator[int]:
+    """Yield a descriptor with a command's input. Unlike a pipe, it is whole and unbroken whichever side exits first."""
+    if not text:
+        yield asyncio.subprocess.DEVNULL
+        return
+    with os.fdopen(os.memfd_create("stdin"), "w+b") as file:
+        file.write(text.encode())
+        file.seek(0)
+        yield file.fileno()
 
 
 async def _read_limited_output(process: asyncio.subprocess.Process, most_bytes: int) -> tuple[bytes, bytes]:

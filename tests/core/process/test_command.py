@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import time
 
 import pytest
@@ -21,3 +22,14 @@ async def test_short_output_is_read_completely() -> None:
     with pytest.raises(CommandFailed) as caught:
         await run("sh", "-c", "echo why >&2; exit 3", most_bytes=9)
     assert (caught.value.status, caught.value.evidence) == (3, "why")
+
+
+async def test_input_arrives_whole_and_unread_input_logs_nothing(caplog: pytest.LogCaptureFixture) -> None:
+    text = "x" * 1_000_000
+    assert await run("cat", stdin=text) == text
+    with pytest.raises(CommandFailed) as caught:
+        await run("sh", "-c", "exit 3", stdin=text)
+    assert caught.value.status == 3
+    del caught
+    gc.collect()  # asyncio logs an exception that nobody has retrieved when its future is collected
+    assert not caplog.records
