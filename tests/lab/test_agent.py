@@ -282,6 +282,33 @@ async def test_attachment_deleted_while_the_agent_is_down_is_cleaned_up(lab: Lab
         await eventually(lambda: not leftovers(lab), within_s=10)
 
 
+@pytest.mark.parametrize(
+    "undo",
+    [
+        "ip link delete w-vm1; umount /run/netns/vm1",
+        "ip link set w-vm1 down; ip -n vm1 address flush eth0; ip -n vm1 link set eth0 down",
+        "ip -n vm1 route delete default",
+    ],
+    ids=["namespace", "links", "route"],
+)
+async def test_interrupted_attachment_is_completed(lab: Lab, undo: str):
+    node = lab.node("n1")
+    record = node.disk("/var/lib/ovenbird/attachments.json")
+    async with store(lab) as client:
+        await attach(client, "vm1", "n1", type="namespace", address="static")
+        await attached(client, "vm1")
+        agent = node.daemon("agent")
+        agent.signal(signal.SIGTERM)
+        assert agent.wait_gone(timeout_s=10)
+        known = json.loads(record.read_text())
+        del known["made"]["vm1"]["settings"]
+        record.write_text(json.dumps(known))
+        node.run(["sh", "-ec", undo]).checked(subject="n1")
+        lab.up()
+        await eventually(lambda: "192.168.1.1 " in node.run(["ip", "-n", "vm1", "route"]).stdout, within_s=15)
+        await eventually(lambda: ping(lab, "n1", "vm1", "192.168.1.1"), within_s=10)
+
+
 async def test_recreated_database_does_not_detach_workloads(lab: Lab):
     node = lab.node("n1")
     record = node.disk("/var/lib/ovenbird/attachments.json")

@@ -14,7 +14,13 @@ import time
 from ovenbird.host.chassis import daemons, networkd
 from ovenbird.host.chassis.datapath import accept_small_fragments, choose_datapath, remember_datapath
 from ovenbird.host.chassis.host_addresses import HostAddresses
-from ovenbird.host.chassis.link import give_to_userspace, has_interface, interface_indexes, keep_in_userspace
+from ovenbird.host.chassis.link import (
+    give_to_userspace,
+    has_interface,
+    interface_indexes,
+    keep_in_userspace,
+    replaced_interfaces,
+)
 from ovenbird.host.chassis.pause_exception import suspend_pause_without_switch
 from ovenbird.host.chassis.provider_ports import ProviderPorts
 from ovenbird.host.chassis.rebuilt import has_sb_global
@@ -50,6 +56,7 @@ SWITCH_SET = "switch.set"
 SWITCH_REPAIRED = "switch.repaired"
 SWITCH_READY = "switch.ready"
 FILTER_RESTORED = "filter.restored"
+PORT_REOPENED = "switch.port_reopened"
 CONTROLLER_UNSEEN_SB = "ovn_controller.started_without_sb"
 
 SB_TIMEOUT_S = 30.0
@@ -225,12 +232,19 @@ class Chassis:
                     await self._set_links_up()
                 is_changed = changes.has_changed()
                 await provider_ports.reconcile(is_filtered=not is_changed)
-                if is_changed and self.datapath is Datapath.NETDEV:
+                if self.datapath is Datapath.NETDEV:
                     taken = [*self.addresses.ports, *(port.name for port in self._attached.values())]
-                    lost = await keep_in_userspace(*filter(has_interface, taken))
-                    if lost:
+                    if is_changed and (lost := await keep_in_userspace(*filter(has_interface, taken))):
                         _log.warning(FILTER_RESTORED, extra={"interfaces": lost})
+                    await self._reopen_ports(replaced_interfaces(taken))
                 await asyncio.sleep(FILTER_POLL_S)
+
+    async def _reopen_ports(self, names: list[str]) -> None:
+        """Delete the ports of these interfaces, so that the reconciliation adds them again."""
+        for name in filter(self.port_number, names):
+            if self._released and self._released == daemon.find(self.vswitchd_spec) and not repair_pause.is_active:
+                _log.warning(PORT_REOPENED, extra={"interface": name})
+                await run("ovs-vsctl", f"--db={self._layout.ovs_socket}", "--if-exists", "del-port", name)
 
     def attach(self, port: WantedPort) -> None:
         """Request a workload's port on br-int."""

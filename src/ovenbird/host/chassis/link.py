@@ -18,6 +18,7 @@ NFT_TABLE = "ovenbird"
 SYSFS = Path("/sys/class/net")
 MAX_INTERFACES = 100
 _SIOCGIFADDR = 0x8915
+_ETH_P_ALL = "0003"
 _RTMGRP_LINK = 1
 _RTNLGRP_IP_CONFIG = (5, 7, 8, 9, 11, 19, 32)
 """The rtnetlink groups for IPv4 and IPv6 addresses, routes and rules, and for nexthop objects."""
@@ -81,6 +82,16 @@ def interface_indexes(names: Iterable[str]) -> dict[str, int]:
         with suppress(OSError):
             found[name] = socket.if_nametoindex(name)
     return found
+
+
+def replaced_interfaces(names: Iterable[str]) -> list[str]:
+    """Return the interfaces that no packet socket reads, if a socket is still bound to a deleted interface.
+
+    The userspace datapath does not reopen an interface that is deleted and created again, and reports no error.
+    """
+    sockets = (line.split() for line in Path("/proc/net/packet").read_text("ascii").splitlines()[1:])
+    read = {int(index) for _, _, _, protocol, index, *_ in sockets if protocol == _ETH_P_ALL}
+    return [name for name, index in interface_indexes(names).items() if index not in read] if -1 in read else []
 
 
 def possible_uplinks(of_workloads: Collection[str]) -> tuple[str, ...] | None:

@@ -197,14 +197,11 @@ class Attachments:
     async def _attach_namespace(self, workload: Workload) -> dict[str, Any]:
         port, detail = workload.port, f"namespace {workload.port}"
         ours = port in self._record.made
-        if not ends.namespace_exists(workload):
+        if not ends.is_namespace_complete(workload):
             if ours or not (ends.NAMESPACES / port).exists():
                 self._record.add(port, workload.type, workload.interface)
                 self._record.set_up(port, None)
-            await ends.make_namespace(workload, ours=ours)
-            if self._chassis.datapath is Datapath.NETDEV:
-                await ends.disable_checksum_offload(workload.port)
-                await give_to_userspace(workload.interface)
+            await ends.make_namespace(workload, ours=ours, is_userspace=self._chassis.datapath is Datapath.NETDEV)
         if why := await self._why_not_in_switch(workload):
             return _pending(f"{detail}: {why}")
         inside, had = await ends.read_interface(port), self._record.settings(port)
@@ -219,7 +216,8 @@ class Attachments:
     async def _set_up(self, workload: Workload, inside: InterfaceState, had: PortSettings | None) -> str:
         """Configure a namespace's interface as declared; return what is still missing, or ""."""
         port, wanted = workload.port, workload.settings
-        if had is None and wanted.address in inside.addresses and wanted.mac == inside.mac:
+        has_address = wanted.address in inside.addresses and wanted.mac == inside.mac
+        if had is None and has_address and await ends.default_gateway(port) == wanted.gateway:
             self._record.set_up(port, wanted)  # already configured by an older version
             return ""
         instead_of = next(iter(inside.addresses), "")

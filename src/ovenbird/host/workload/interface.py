@@ -16,11 +16,20 @@ from ovenbird.process.command import run
 
 REPLY_TIMEOUT_S = 0.3
 """How long the machine behind an interface may take to reply."""
+_IFF_UP = 1
 
 
 def interface_exists(name: str) -> bool:
     """Return whether the interface exists on this host."""
     return Path("/sys/class/net", name).exists()
+
+
+def is_admin_up(name: str) -> bool:
+    """Return whether the interface exists and has been set up, with or without a carrier."""
+    try:
+        return bool(int(Path("/sys/class/net", name, "flags").read_text("ascii"), 16) & _IFF_UP)
+    except OSError:
+        return False
 
 
 async def host_usage(name: str) -> str:

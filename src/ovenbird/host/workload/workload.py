@@ -7,12 +7,14 @@ never unplugged to change its settings.
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from ovenbird.host.workload.interface import interface_exists
+from ovenbird.host.chassis.link import give_to_userspace
+from ovenbird.host.workload.interface import interface_exists, is_admin_up
 from ovenbird.model.errors import Refused
 from ovenbird.plan.declared.port_settings import PortSettings
 from ovenbird.plan.host.switch import WantedPort, interface_name
@@ -66,23 +68,23 @@ def host_end(port: str) -> str:
     return interface_name("w-", port)
 
 
-def namespace_exists(workload: Workload) -> bool:
-    """Return whether the namespace and its interface exist."""
-    return interface_exists(workload.interface) and (NAMESPACES / workload.port).exists()
+def is_namespace_complete(workload: Workload) -> bool:
+    """Return whether `make_namespace` has finished. Its last step sets the host's end up."""
+    return is_admin_up(workload.interface) and (NAMESPACES / workload.port).exists()
 
 
-async def make_namespace(workload: Workload, *, ours: bool) -> None:
-    """Create the namespace and its veth pair. Raises `Refused` if a foreign namespace has the same name."""
+async def make_namespace(workload: Workload, *, ours: bool, is_userspace: bool) -> None:
+    """Create or complete the namespace and its veth pair. Raises `Refused` if a foreign namespace has the name."""
     name, settings = workload.port, workload.settings
-    if (NAMESPACES / name).exists():
-        if not ours:
-            raise Refused(
-                f"network namespace {name} already exists on this host and was not created for this port",
-                code="namespace_taken",
-                subject=name,
-                hint=f"remove it (ip netns delete {name}) or rename the port",
-            )
-    else:
+    if (NAMESPACES / name).exists() and not ours:
+        raise Refused(
+            f"network namespace {name} already exists on this host and was not created for this port",
+            code="namespace_taken",
+            subject=name,
+            hint=f"remove it (ip netns delete {name}) or rename the port",
+        )
+    if not os.path.ismount(NAMESPACES / name):
+        (NAMESPACES / name).unlink(missing_ok=True)  # an interrupted `ip netns add` leaves an empty file
         await run("ip", "netns", "add", name)
     if not interface_exists(workload.interface):
         await run(
@@ -94,12 +96,11 @@ async def make_namespace(workload: Workload, *, ours: bool) -> None:
         f"link set {INNER_INTERFACE} up",
     ]
     await run("ip", "-netns", name, "-batch", "-", stdin="\n".join(inside) + "\n")
+    if is_userspace:
+        # Unlike the kernel datapath, ovs-vswitchd does not add checksums.
+        await run("ip", "netns", "exec", name, "ethtool", "-K", INNER_INTERFACE, "tx", "off")
+        await give_to_userspace(workload.interface)
     await run("ip", "link", "set", workload.interface, "up")
-
-
-async def disable_checksum_offload(name: str) -> None:
-    """Make a namespace compute checksums itself. Unlike the kernel datapath, ovs-vswitchd does not add them."""
-    await run("ip", "netns", "exec", name, "ethtool", "-K", INNER_INTERFACE, "tx", "off")
 
 
 async def change_link(workload: Workload, inside: InterfaceState, had: PortSettings, script: Path) -> None:
