@@ -140,3 +140,9 @@ def test_operator_runs_only_the_commands_that_repair_a_host_that_is_on():
         Suggestion("h2", ("systemctl", "restart", "ovenbird")),
         Suggestion("h3", ("ovenbird", "join", "TOKEN", "--replace-ca")),
     ]
+
+
+def test_recovery_is_followed_only_if_the_operator_erased_the_host():
+    steps = ["Only if that data is permanently lost: run `ovenbird db recover --without h1` on h2"]
+    assert not list(suggestions(steps, ["h3"]))
+    assert list(suggestions(steps, ["h1"])) == [Suggestion("h2", ("ovenbird", "db", "recover", "--without", "h1"))]

@@ -59,7 +59,16 @@ def test_diagnosis_warns_that_a_failed_host_may_have_newer_data():
     northds = (healthy().northds[0], Northd(host="c2", why="silent"))
     (diagnosis, *_) = diagnoses(healthy(databases=views, northds=northds))
     assert diagnosis.title == "c2 is down or unreachable"
-    assert "c1 cannot be promoted: c2 may have newer data" in diagnosis.effects
+    assert diagnosis.steps[-1].startswith("c1 cannot be promoted: c2 may have newer data")
+
+
+def test_standby_whose_peer_was_reinstalled_suggests_recovery():
+    views = tuple(
+        replace(database(name, (D, A)), is_active_backup=True, promotion_blocker="c2 may have newer data")
+        for name in ("nb", "sb", "ovenbird")
+    )
+    (diagnosis, *_) = diagnoses(healthy(databases=views))
+    assert diagnosis.steps[0].endswith("permanently lost: run `ovenbird db recover --without c2` on c1")
 
 
 def test_quorum_loss_is_one_diagnosis_that_names_the_hosts_to_restore():

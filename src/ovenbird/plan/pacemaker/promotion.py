@@ -20,6 +20,7 @@ from ovenbird.model.errors import Refused, UserError
 ACTIVE_SCORE = 100
 """Promotion score of the last active host, which may have changes that were not replicated."""
 SUCCESSOR_SCORE = 50
+MAY_BE_NEWER = " may have newer data"
 NOT_DECLARED = "is active, but is not a central host in this host's configuration"
 _ACTIVE, _IN_SYNC = "acts", "in-sync"
 
@@ -176,9 +177,9 @@ def _promotion_blocker(host: str, record: Term, there: Mapping[str, ReplicaStatu
     if is_heir:
         return ""
     if host != record.active:
-        return f"{record.active} may have newer data"
+        return record.active + MAY_BE_NEWER
     away = record.successors - there.keys() - {host}
-    return f"{_names(away)} may have newer data" if away else ""
+    return _names(away) + MAY_BE_NEWER if away else ""
 
 
 def _names(hosts: Iterable[str]) -> str:

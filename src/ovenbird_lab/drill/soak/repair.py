@@ -138,7 +138,9 @@ class Repair:
     def _follow_advice(self, statuses: Statuses) -> str:
         """Run the commands that have been suggested for a while. Return why a host is not HEALTHY, or ""."""
         matters = [(name, one) for name, status in statuses.items() if status for one in status["matters"]]
-        suggested, now_s = suggestions(step for _, one in matters for step in one["steps"]), time.monotonic()
+        erased = [name for name in self._site.outsiders if not joining.is_member(self._site.lab.node(name))]
+        steps = (step for _, one in matters for step in one["steps"])
+        suggested, now_s = suggestions(steps, erased), time.monotonic()
         current = {one: self._suggested_s.get(one, now_s) for one in suggested}
         # A host that does not respond at the moment has not withdrawn its advice.
         self._suggested_s = current if all(statuses.values()) else self._suggested_s | current
@@ -154,7 +156,7 @@ class Repair:
 
     def _follow(self, suggestion: Suggestion) -> None:
         host, (program, *words) = suggestion.host, suggestion.words
-        if self._site.shape == PAIR and words[:2] == ["host", "reset"]:  # gives up that side of a split brain
+        if self._site.shape == PAIR and words[:2] in (["host", "reset"], ["db", "recover"]):  # gives up one host's data
             self._site.undos.append(Undo(until_s=time.time(), forks=True))
         if program == "ovenbird" and words[0] != "join":
             self._terminal.run(host, *words)

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from ovenbird.plan.health.observation import DatabaseView, MemberState
 from ovenbird.plan.health.reason import Reason, because, degraded, down
-from ovenbird.plan.pacemaker.promotion import NOT_DECLARED
+from ovenbird.plan.pacemaker.promotion import MAY_BE_NEWER, NOT_DECLARED
 
 MAX_LAG_S = 8
 """Replication lag is normally a few milliseconds."""
@@ -40,6 +40,12 @@ def replica_rules(database: DatabaseView, observer: str) -> Iterator[Reason]:
 def _promotion_hint(observer: str, blocker: str) -> str:
     if blocker.endswith(NOT_DECLARED):
         return f"On {observer}, run `ovenbird host reset --force` and `ovenbird join TOKEN` if this persists: {blocker}"
+    if blocker.endswith(MAY_BE_NEWER):
+        without = " ".join(f"--without {host}" for host in blocker.removesuffix(MAY_BE_NEWER).split(", "))
+        return (
+            f"{observer} cannot be promoted: {blocker}, and must start first. Only if that data is permanently lost: "
+            f"run `ovenbird db recover {without}` on {observer}"
+        )
     if blocker:
         return f"{observer} cannot be promoted: {blocker}"
     return "Run `crm_mon -1` to see why Pacemaker has not promoted a host"
