@@ -150,3 +150,8 @@ def test_logs_are_collected_when_nothing_is_running(tmp_path: Path) -> None:
     assert (done.status, "cluster/status.json" in done.json["missing"]) == (0, True), done
     assert content(tmp_path / "b.tar.gz")["logs/agent.log"] == "all is lost\n"
     assert not list(tmp_path.glob(".*"))
+
+
+def test_missing_directory_is_the_users_error(tmp_path):
+    done = ovenbird("bundle", tmp_path / "typo" / "b.tar.gz", "--root", tmp_path / "root")
+    assert (done.status, "typo does not exist" in done.err) == (2, True)

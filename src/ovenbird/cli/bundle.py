@@ -51,6 +51,8 @@ def bundle(file: Path | None, root: Path, output: str) -> None:
     host = node_name(layout)
     name = f"ovenbird-{host}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}"
     target = (file or Path(f"{name}.tar.gz")).absolute()
+    if not target.parent.is_dir():
+        raise UserError(f"directory {target.parent} does not exist", subject=str(target), hint="create it first")
     parts = asyncio.run(collect_parts(layout))
     known = set(known_secrets(layout, parts))
     texts = {part.name: redacted(part.text, known) for part in parts if not part.error}
