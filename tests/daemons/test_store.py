@@ -14,7 +14,8 @@ from typing import Any
 
 import pytest
 from tests.controller_bench import CLUSTER, Databases, databases, documents, network, port
-from tests.raft_cluster import run
+from tests.ovsdb.servers import OvsdbServer
+from tests.raft_cluster import OVENBIRD_SCHEMA, run
 from tests.waiting import eventually
 
 from ovenbird.controller.declared.records import CLUSTER_UUID
@@ -44,6 +45,22 @@ async def store(dbs: Databases) -> AsyncIterator[Store]:
     async with store_of(dbs) as found:
         await found.ready(10)
         yield found
+
+
+async def test_change_waits_while_the_server_is_demoted() -> None:
+    async with (
+        OvsdbServer(schema=OVENBIRD_SCHEMA) as server,
+        Store(CLUSTER, Events("c1"), remotes=[server.remote]) as store,
+    ):
+        await store.ready(10)
+        await server.appctl("ovsdb-server/set-active-ovsdb-server", f"unix:{server.directory}/none")
+        await server.appctl("ovsdb-server/connect-active-ovsdb-server")
+        await server.appctl("vlog/set", "jsonrpc:file:dbg")
+        change = asyncio.create_task(store.apply(documents(network("blue", "10.1.0.0/24"))))
+        await eventually(lambda: change.done() or "read only mode" in server.log.read_text(), within_s=5)
+        await server.appctl("ovsdb-server/disconnect-active-ovsdb-server")
+        await change
+        assert list(store.inventory.of_kind("Network")) == ["blue"]
 
 
 async def stored(dbs: Databases) -> list[str]:

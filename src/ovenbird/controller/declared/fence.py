@@ -7,7 +7,7 @@ should be active; the epoch decides which one can write.
 from __future__ import annotations
 
 from ovenbird.controller.declared.records import CLUSTER_UUID
-from ovenbird.ovsdb import Canceled, OvsdbError, Transaction, TransactionError
+from ovenbird.ovsdb import Canceled, NotAllowed, OvsdbError, Transaction, TransactionError
 from ovenbird.plan.election.controller_election import CONTROL_NAME, CONTROL_TABLE, CONTROL_UUID, EPOCH, Claim, Control
 from ovenbird.plan.election.controller_heartbeat import ControllerHeartbeat
 
@@ -94,5 +94,7 @@ def stamp(txn: Transaction, control: Control) -> None:
 
 
 def is_transient(error: OvsdbError) -> bool:
-    """Whether an error was caused by a Raft election or a cancellation, rather than by the transaction's content."""
-    return isinstance(error, Canceled) or (isinstance(error, TransactionError) and error.tag == "cluster error")
+    """Whether an error was caused by an election, a demotion or a cancellation, not by the transaction's content."""
+    if isinstance(error, Canceled | NotAllowed):
+        return True
+    return isinstance(error, TransactionError) and error.tag == "cluster error"
