@@ -33,7 +33,7 @@ PATH = "/v1/membership"
 ANSWER_TIMEOUT_S = 5.0
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 _MAX_RESPONSE_BYTES = 64 * 1024
-_OTHER_CA = frozenset({7, 18, 19, 20, 21})
+UNKNOWN_ISSUER = frozenset({7, 18, 19, 20, 21})
 """The results of openssl-verify(1) for an unknown issuer. Others, such as expiry, may be due to a wrong clock."""
 
 
@@ -127,7 +127,7 @@ async def _ask(address: str, body: str, context: ssl.SSLContext, trusted: str, t
                 return Response(
                     answer=answer,
                     is_authenticated=False,
-                    has_other_ca=error.verify_code in _OTHER_CA,
+                    has_other_ca=error.verify_code in UNKNOWN_ISSUER,
                     is_signed=answer.removal is not None and is_signed(answer.removal, trusted),
                 )
     return Response(answer=Answer(), is_authenticated=False)

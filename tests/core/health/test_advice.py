@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from tests.core.health.test_health import DEAD_G1, A, D, F, L, U, chassis, database, healthy, router, with_bfd
 from tests.core.health.test_health_pacemaker import FINE
 
+from ovenbird.model.cluster import Host, Role
 from ovenbird.plan.health.advice import MAX_SIMILAR, Diagnosis, advise
 from ovenbird.plan.health.assessment import evaluate_health
 from ovenbird.plan.health.observation import Contact, Northd, Reach, Snapshot
@@ -69,6 +70,24 @@ def test_standby_whose_peer_was_reinstalled_suggests_recovery():
     )
     (diagnosis, *_) = diagnoses(healthy(databases=views))
     assert diagnosis.steps[0].endswith("permanently lost: run `ovenbird db recover --without c2` on c1")
+
+
+@pytest.mark.parametrize(
+    ("states", "rejected", "is_pair", "blamed"),
+    [
+        ((A, U), ["c2"], True, "c1"),
+        ((D, U, U), ["c2", "c3"], False, "c1"),
+        ((D, U, U), ["c2"], False, "c2"),
+        ((L, F, U), ["c3"], False, "c3"),
+    ],
+)
+def test_the_host_with_the_old_ca_is_told_to_rejoin(states, rejected, is_pair, blamed):
+    views = tuple(replace(database(name, states), is_active_backup=is_pair) for name in ("nb", "sb", "ovenbird"))
+    names = [f"c{number + 1}" for number in range(len(states))]
+    hosts = tuple(Host(name=name, address="", roles=frozenset({Role.CENTRAL})) for name in names)
+    contacts = dict.fromkeys(rejected, Contact(reach=Reach.REJECTED, has_other_ca=True))
+    found = diagnoses(healthy(databases=views, hosts=hosts, contacts=contacts))
+    assert [step[-2:] for one in found for step in one.steps if "--replace-ca" in step] == [blamed]
 
 
 def test_quorum_loss_is_one_diagnosis_that_names_the_hosts_to_restore():

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 from ovenbird.model.cluster import JOIN_PORT, Cluster, Database, Host
 from ovenbird.ovsdb.remotes import describe
+from ovenbird.pki.membership import UNKNOWN_ISSUER
 from ovenbird.plan.health.observation import Contact, Reach
 from ovenbird.process.keys import tls_of
 
@@ -39,7 +40,7 @@ async def _connect(address: str, port: int, context: ssl.SSLContext | None) -> C
         async with asyncio.timeout(CONNECT_S):
             _, writer = await asyncio.open_connection(address, port, ssl=context)
     except ssl.SSLCertVerificationError as error:
-        return Contact(reach=Reach.REJECTED, why=error.verify_message)
+        return Contact(reach=Reach.REJECTED, why=error.verify_message, has_other_ca=error.verify_code in UNKNOWN_ISSUER)
     except (ConnectionError, ssl.SSLError) as error:  # refused or reset, so the host's kernel is running
         return Contact(reach=Reach.REACHABLE, why=describe(error))
     except OSError as error:

@@ -56,6 +56,10 @@ class Diagnosis:
 
 def advise(snapshot: Snapshot, health: Health, addresses: Mapping[str, str]) -> tuple[Diagnosis, ...]:
     """Return the diagnoses, worst first. `addresses` maps host names to addresses."""
+    if own := next((one for one in health.reasons if (one.rule, one.subject) == (_REJECTED, snapshot.observer)), None):
+        effects = (f"the cluster's state is unknown on {own.subject}; check the status on another central host",)
+        signs = tuple(_first_messages([one for one in health.reasons if one is not own], MAX_SYMPTOMS))
+        return (Diagnosis(verdict=health.verdict, title=own.message, steps=(own.hint,), effects=effects, signs=signs),)
     found, left = _quorum_loss(snapshot, health.reasons, addresses)
     centrals = {one.host for one in snapshot.northds}
     hosts = {reason.subject: True for reason in left if reason.rule in ("chassis.dead", _REJECTED)} if found else None

@@ -264,6 +264,8 @@ class Contact:
 
     reach: Reach
     why: str = ""
+    has_other_ca: bool = False
+    """Whether its certificate is rejected because the observer does not trust its issuer."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -8,17 +8,14 @@ from itertools import groupby
 from ovenbird.model.facts import HostFacts, State
 from ovenbird.model.problems import first_few
 from ovenbird.plan.health.certificates import replace_ca_hint
-from ovenbird.plan.health.observation import Reach, Report, Snapshot
+from ovenbird.plan.health.observation import MemberState, Reach, Report, Snapshot
 from ovenbird.plan.health.reason import Reason, because, degraded, unknown
 from ovenbird.plan.host.evidence import FLOWS, MOVE
 
 
 def host_rules(snapshot: Snapshot) -> Iterator[Reason]:
     """Check each host's agent, its measurements and its switch."""
-    for name, contact in sorted(snapshot.contacts.items()):
-        if contact.reach is Reach.REJECTED:
-            message = f"{name} is reachable, but its certificate is rejected{because(contact.why)}"
-            yield degraded("host.certificate_rejected", name, message, replace_ca_hint(name))
+    yield from _rejected_certificates(snapshot)
     for name in sorted(snapshot.joining):
         message = f"{name} is joining, and the agent on {snapshot.observer} has not loaded the new configuration yet"
         hint = f"Wait a few seconds; if this persists, run `journalctl -u ovenbird` on {snapshot.observer}"
@@ -36,6 +33,25 @@ def host_rules(snapshot: Snapshot) -> Iterator[Reason]:
             yield from _switch(host.name, report.facts)
             for what, why in report.facts.unknown.items():
                 yield unknown("host.unknown", host.name, f"{host.name}: {what} is unknown: {why}")
+
+
+def _rejected_certificates(snapshot: Snapshot) -> Iterator[Reason]:
+    """Report the hosts with a rejected certificate, or the observer if it rejects those that serve the databases."""
+    centrals, own = [host.name for host in snapshot.hosts if host.is_central], snapshot.observer
+    others = [name for name in centrals if name in snapshot.contacts and snapshot.contacts[name].has_other_ca]
+    # Of active-backup hosts, only the active one listens.
+    can_serve = 2 * len(others) > len(centrals) or any(view.is_active_backup for view in snapshot.databases)
+    if others and can_serve and not any(view.members_in(MemberState.LEADER) for view in snapshot.databases):
+        message = (
+            f"{own} does not trust the CA of {first_few(others)}: it has missed a CA rotation, or was reverted to a "
+            "snapshot from before one"
+        )
+        yield degraded("host.certificate_rejected", own, message, replace_ca_hint(own))
+        return
+    for name, contact in sorted(snapshot.contacts.items()):
+        if contact.reach is Reach.REJECTED:
+            message = f"{name} is reachable, but its certificate is rejected{because(contact.why)}"
+            yield degraded("host.certificate_rejected", name, message, replace_ca_hint(name))
 
 
 def _stray_machines(snapshot: Snapshot) -> Iterator[Reason]:
