@@ -78,6 +78,7 @@ nav:
       - Monitoring: how-to/monitoring.md
       - how-to/run-drills.md
       - how-to/soak-test.md
+      - how-to/inspect-ovn.md
       - Migrate from OVN: how-to/migrate.md
   - Troubleshooting:
       - troubleshooting/symptoms.md

@@ -77,6 +77,11 @@ class OvnCentral:
             child.wait(timeout=DEADLINE_S)
         self._children.clear()
 
+    def stop_northd(self) -> None:
+        northd = self._children.pop()
+        northd.kill()
+        northd.wait(timeout=DEADLINE_S)
+
     def nbctl(self, *arguments: str) -> str:
         return self._ctl("ovn-nbctl", "nb", *arguments)
 

@@ -7,16 +7,17 @@ must never treat data that it could not read as absent.
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from ovenbird.central.member_probes import local_raft_statuses, probe_members, with_raft_membership
+from ovenbird.central.topology_rows import read_chassis, read_ports_and_switches
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Role
 from ovenbird.model.facts import AccessReport
 from ovenbird.model.layout import Layout
 from ovenbird.operations.certificates import reported_certificates
-from ovenbird.ovsdb import Client, OvsdbError, Row, Transaction
+from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.admission.review.concerns import Site
 from ovenbird.plan.admission.review.rules import stored_concerns
 from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
@@ -26,9 +27,6 @@ from ovenbird.plan.health.topology import ChassisView, Finding, GatewayPort, Sev
 from ovenbird.plan.host.switch import Datapath
 
 READ_TIMEOUT_S = 3.0
-MAPPINGS = "ovn-bridge-mappings"
-Selects = tuple[tuple[str, tuple[tuple[str, str, Any], ...], tuple[str, ...]], ...]
-"""Table, conditions, columns."""
 
 
 async def check_json(service: ControllerService, layout: Layout | None = None) -> dict[str, Any]:
@@ -38,15 +36,11 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
     ports: tuple[GatewayPort, ...] | None = None
     switches: tuple[SwitchView, ...] | None = None
     try:
-        chassis = parse_chassis(*await _select(service.sb.client, SB_TABLES))
+        chassis = await read_chassis(service.sb.client, timeout_s=READ_TIMEOUT_S)
     except OvsdbError as error:
         unknown.append(f"SB: {error}")
     try:
-        rows = await _select(service.nb.client, NB_TABLES)
-        *of_ports, l2gateways = rows
-        logical_switches, localnets = of_ports[5:7]
-        ports = tuple(gateway_ports(*of_ports))
-        switches = tuple(parse_switches(logical_switches, {**localnets, **l2gateways}))
+        ports, switches = await read_ports_and_switches(service.nb.client, timeout_s=READ_TIMEOUT_S)
     except OvsdbError as error:
         unknown.append(f"NB: {error}")
     own = await local_raft_statuses(layout or Layout())
@@ -71,16 +65,7 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
         *fragment_findings(site.view, userspace),
         *recirculation_findings(site.view, site.capabilities, gateways, set((topology.places or {}).values())),
     )
-    found = [
-        {
-            "severity": one.severity.value,
-            "rule": one.rule,
-            "subject": one.subject,
-            "message": one.message,
-            "hint": one.hint,
-        }
-        for one in (*findings(topology), *limits, *object_findings(site))
-    ]
+    found = [one.to_json() for one in (*findings(topology), *limits, *object_findings(site))]
     return {"cluster": service.cluster.name, "observer": service.node, "findings": found, "unknown": unknown}
 
 
@@ -93,96 +78,6 @@ def object_findings(site: Site) -> list[Finding]:
         for one in stored_concerns(site)
     )
     return sorted(found, key=lambda one: (one.rule, one.subject))
-
-
-SB_TABLES: Selects = (("Chassis", (), ("name", "other_config", "encaps")), ("Encap", (), ("type",)))
-NB_TABLES: Selects = (
-    ("Logical_Router", (), ("name", "options", "ports")),
-    ("Logical_Router_Port", (), ("name", "options", "gateway_chassis", "ha_chassis_group")),
-    ("Gateway_Chassis", (), ("chassis_name",)),
-    ("HA_Chassis_Group", (), ("ha_chassis",)),
-    ("HA_Chassis", (), ("chassis_name",)),
-    ("Logical_Switch", (), ("name", "ports")),
-    ("Logical_Switch_Port", (("type", "==", "localnet"),), ("options",)),
-    ("Logical_Switch_Port", (("type", "==", "router"),), ("options",)),
-    ("Logical_Switch_Port", (("type", "==", "l2gateway"),), ("options",)),
-)
-
-
-async def _select(client: Client, selects: Selects) -> list[dict[str, Row]]:
-    """Return the rows of each select, by UUID."""
-    txn = Transaction()
-    for table, where, columns in selects:
-        txn.select(table, where=where, columns=list(columns))
-    result = await client.transact(txn, timeout_s=READ_TIMEOUT_S)
-    return [{row.uuid: row for row in result.rows(at)} for at in range(len(selects))]
-
-
-def parse_chassis(chassis: Mapping[str, Row], encaps: Mapping[str, Row]) -> dict[str, ChassisView]:
-    """Return the chassis of SB by name."""
-    return {
-        row["name"]: ChassisView(
-            name=row["name"],
-            mappings=dict(
-                pair.split(":", 1) for pair in row["other_config"].get(MAPPINGS, "").split(",") if ":" in pair
-            ),
-            encapsulations=frozenset(encaps[uuid]["type"] for uuid in row["encaps"] if uuid in encaps),
-        )
-        for row in chassis.values()
-    }
-
-
-def gateway_ports(
-    routers: Mapping[str, Row],
-    ports: Mapping[str, Row],
-    gateway_chassis: Mapping[str, Row],
-    groups: Mapping[str, Row],
-    members: Mapping[str, Row],
-    switches: Mapping[str, Row],
-    localnets: Mapping[str, Row],
-    peers: Mapping[str, Row],
-) -> Iterator[GatewayPort]:
-    """Yield the NB router ports that have gateway chassis, in any of the forms that OVN has for them."""
-    reached = _physnets_by_router_port(switches, localnets, peers)
-    for router in sorted(routers.values(), key=lambda row: str(row["name"])):
-        for port in (ports[uuid] for uuid in sorted(router["ports"]) if uuid in ports):
-            group = groups.get(port["ha_chassis_group"] or "")
-            in_group = [members[uuid]["chassis_name"] for uuid in (group["ha_chassis"] if group else ())]
-            direct = [gateway_chassis[uuid]["chassis_name"] for uuid in port["gateway_chassis"]]
-            redirect = port["options"].get("redirect-chassis", "")
-            if group or direct or redirect:
-                yield GatewayPort(
-                    name=port["name"],
-                    router=router["name"],
-                    listed=tuple(sorted(in_group or direct)),
-                    physnets=reached.get(port["name"], frozenset()),
-                    has_group=group is not None,
-                    has_gateway_chassis=bool(direct),
-                    redirect_chassis=redirect,
-                    pinned_to=router["options"].get("chassis", ""),
-                )
-
-
-def parse_switches(switches: Mapping[str, Row], leading: Mapping[str, Row]) -> Iterator[SwitchView]:
-    """Yield the switches that connect to physical networks. `leading` holds the localnet and l2gateway ports."""
-    for switch in sorted(switches.values(), key=lambda row: str(row["name"])):
-        physnets = [leading[uuid]["options"].get("network_name", "") for uuid in switch["ports"] if uuid in leading]
-        if physnets:
-            yield SwitchView(name=switch["name"], physnets=tuple(sorted(physnets)))
-
-
-def _physnets_by_router_port(
-    switches: Mapping[str, Row], localnets: Mapping[str, Row], peers: Mapping[str, Row]
-) -> dict[str, frozenset[str]]:
-    found: dict[str, frozenset[str]] = {}
-    for switch in switches.values():
-        physnets = frozenset(
-            localnets[uuid]["options"].get("network_name", "") for uuid in switch["ports"] if uuid in localnets
-        )
-        for uuid in switch["ports"] if physnets else ():
-            if uuid in peers:
-                found[peers[uuid]["options"].get("router-port", "")] = physnets
-    return found
 
 
 def _access(service: ControllerService) -> dict[str, AccessReport | None]:

@@ -78,7 +78,8 @@ def parse_remote(text: str) -> Remote:
         return Remote(text, kind, path=rest)
     host, _, port = rest.rpartition(":")
     bracketed = host.startswith("[") and host.endswith("]")
-    if kind not in {"tcp", "ssl"} or not host or not port.isdecimal() or (":" in host and not bracketed):
+    is_port = port.isdecimal() and len(port) <= 5 and int(port) <= 0xFFFF
+    if kind not in {"tcp", "ssl"} or not host or not is_port or (":" in host and not bracketed):
         raise RemoteError(f"invalid remote {text!r}: expected tcp:HOST:PORT, ssl:HOST:PORT or unix:PATH")
     return Remote(text, kind, host=host[1:-1] if bracketed else host, port=int(port))
 

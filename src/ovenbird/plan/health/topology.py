@@ -31,8 +31,8 @@ Unknown state produces no finding. Current failures do not belong here: see `ove
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import asdict, dataclass, field
 from enum import Enum
 from shlex import quote
 
@@ -66,6 +66,10 @@ class Finding:
     subject: str
     message: str
     hint: str = ""
+
+    def to_json(self) -> dict[str, str]:
+        """Return the finding as the API and the CLI show it."""
+        return asdict(self) | {"severity": self.severity.value}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -130,15 +134,21 @@ class Topology:
 
 def findings(topology: Topology) -> tuple[Finding, ...]:
     """Return all findings, worst first."""
-    found = [finding for rule in RULES for finding in rule(topology)]
+    return worst_first(finding for rule in RULES for finding in rule(topology))
+
+
+def worst_first(found: Iterable[Finding]) -> tuple[Finding, ...]:
+    """Return findings in the order in which they are shown."""
     return tuple(sorted(found, key=lambda one: (one.severity is not Severity.UNSAFE, one.rule, one.subject)))
 
 
-def _unsafe(rule: str, subject: str, message: str, hint: str = "") -> Finding:
+def unsafe(rule: str, subject: str, message: str, hint: str = "") -> Finding:
+    """Return a finding with the severity UNSAFE."""
     return Finding(severity=Severity.UNSAFE, rule=rule, subject=subject, message=message, hint=hint)
 
 
-def _warning(rule: str, subject: str, message: str, hint: str = "") -> Finding:
+def warning(rule: str, subject: str, message: str, hint: str = "") -> Finding:
+    """Return a finding with the severity WARNING."""
     return Finding(severity=Severity.WARNING, rule=rule, subject=subject, message=message, hint=hint)
 
 
@@ -149,15 +159,15 @@ def database_rules(topology: Topology) -> Iterator[Finding]:
     if count == 1:
         message = f"{names} is the only central host: if it fails, all changes are blocked"
         wanted = "a second host" if topology.cluster.is_active_backup else "3 hosts"
-        yield _warning("database.single", names, message, f"give the central role to {wanted}")
+        yield warning("database.single", names, message, f"give the central role to {wanted}")
     elif topology.cluster.is_active_backup:
         return
     elif count == 2:
         message = f"{names}: every write needs both, so the failure of either blocks all changes"
-        yield _unsafe("database.even", "databases", message, "give the central role to 3 hosts, or to 1")
+        yield unsafe("database.even", "databases", message, "give the central role to 3 hosts, or to 1")
     elif count % 2 == 0:
         message = f"{count} central hosts tolerate no more failures than {count - 1}"
-        yield _warning("database.even", "databases", message, f"use {count - 1} or {count + 1} central hosts")
+        yield warning("database.even", "databases", message, f"use {count - 1} or {count + 1} central hosts")
 
 
 def member_rules(topology: Topology) -> Iterator[Finding]:
@@ -170,7 +180,7 @@ def member_rules(topology: Topology) -> Iterator[Finding]:
                 "or not a central host of this cluster"
             )
             hint = f"check with `ovenbird db members`, then run `ovenbird host remove {view.stale_members[0].host}`"
-            yield _unsafe("database.dead_member", view.name, message, hint)
+            yield unsafe("database.dead_member", view.name, message, hint)
 
 
 def gateway_rules(topology: Topology) -> Iterator[Finding]:
@@ -185,7 +195,7 @@ def gateway_rules(topology: Topology) -> Iterator[Finding]:
             used.setdefault(external.physnet, []).append(name)
             if external.gateway is None:
                 message = f"Router/{name} uses it, but it has no 'gateway', so upstream reachability is not checked"
-                yield _warning(
+                yield warning(
                     "gateway.unprobed", f"ExternalNetwork/{network}", message, "set 'gateway' to its upstream router"
                 )
     for physnet, routers in used.items():
@@ -195,14 +205,14 @@ def gateway_rules(topology: Topology) -> Iterator[Finding]:
         shown = f"used by {len(routers)} router(s), such as {routers[0]}"
         hint = "give at least two hosts the gateway role and an uplink to this network"
         if not hosts:
-            yield _unsafe("gateway.none", physnet, f"no gateway has an uplink to {physnet}: {shown}", hint)
+            yield unsafe("gateway.none", physnet, f"no gateway has an uplink to {physnet}: {shown}", hint)
         elif len(hosts) == 1:
             message = f"only {hosts[0]} has an uplink to {physnet}, so there is no standby; {shown}"
-            yield _unsafe("gateway.single", physnet, message, hint)
+            yield unsafe("gateway.single", physnet, message, hint)
         elif len(ready := [name for name in hosts if name not in topology.drained]) < 2:
             drained = ", ".join(name for name in hosts if name in topology.drained)
             message = f"{drained} drained, so {'only ' + ready[0] if ready else 'no gateway'} remains; {shown}"
-            yield _unsafe(
+            yield unsafe(
                 "gateway.drained", physnet, message, f"run `ovenbird gateway undrain {drained.split(', ')[0]}`"
             )
 
@@ -218,15 +228,15 @@ def gateway_list_rules(topology: Topology) -> Iterator[Finding]:
                 if name not in chassis and name != VACANT:
                     message = f"its gateway list includes {name}, which is not a chassis in SB"
                     hint = f"chassis in SB: {', '.join(sorted(chassis)) or 'none'}"
-                    yield _unsafe("gateway.unknown_chassis", subject, message, hint)
+                    yield unsafe("gateway.unknown_chassis", subject, message, hint)
         for one in known:
             for physnet in sorted(port.physnets - one.mappings.keys()):
                 message = f"its gateway {one.name} has no bridge mapping for {physnet} and would drop all traffic"
-                yield _unsafe("gateway.unmapped", subject, message, "correct ovn-bridge-mappings on that host")
+                yield unsafe("gateway.unmapped", subject, message, "correct ovn-bridge-mappings on that host")
         if len(known) > 1 and not frozenset.intersection(*(one.encapsulations for one in known)):
             kinds = ", ".join(f"{one.name} {'/'.join(sorted(one.encapsulations)) or 'none'}" for one in known)
             message = f"its gateways have no encapsulation type in common ({kinds}), but OVN uses only one type"
-            yield _unsafe("gateway.encapsulation", subject, message, "correct ovn-encap-type on those hosts")
+            yield unsafe("gateway.encapsulation", subject, message, "correct ovn-encap-type on those hosts")
 
 
 def obsolete_rules(topology: Topology) -> Iterator[Finding]:
@@ -239,15 +249,15 @@ def obsolete_rules(topology: Topology) -> Iterator[Finding]:
                 message += ": this port has no gateway"
             instead = "" if port.listed else f"lrp-set-gateway-chassis {name} {quote(port.redirect_chassis)} -- "
             hint = f"ovn-nbctl {instead}remove Logical_Router_Port {name} options redirect-chassis"
-            yield _unsafe("obsolete.redirect_chassis", subject, message, hint)
+            yield unsafe("obsolete.redirect_chassis", subject, message, hint)
         if port.has_group and port.has_gateway_chassis:
             message = "it has both gateway_chassis and ha_chassis_group: OVN uses the group and ignores gateway_chassis"
-            yield _unsafe("obsolete.both_forms", subject, message, f"ovn-nbctl clear lrp {name} gateway_chassis")
+            yield unsafe("obsolete.both_forms", subject, message, f"ovn-nbctl clear lrp {name} gateway_chassis")
         if port.pinned_to and port.listed:
             message = (
                 f"its router has options:chassis={port.pinned_to}, so ovn-northd skips ports that have a gateway list"
             )
-            yield _unsafe("obsolete.pinned", subject, message, "remove either options:chassis or the gateway list")
+            yield unsafe("obsolete.pinned", subject, message, "remove either options:chassis or the gateway list")
 
 
 def wiring_rules(topology: Topology) -> Iterator[Finding]:
@@ -256,7 +266,7 @@ def wiring_rules(topology: Topology) -> Iterator[Finding]:
         if len(switch.physnets) > 1:
             ways = ", ".join(switch.physnets)
             message = f"it has localnet or l2gateway ports to {ways}: if those are also bridged elsewhere, frames loop"
-            yield _unsafe("loop.two_localnets", switch.name, message, "use one such port per switch")
+            yield unsafe("loop.two_localnets", switch.name, message, "use one such port per switch")
     for one in (topology.chassis or {}).values():
         by_bridge: dict[str, list[str]] = {}
         own = {vlan_physnet(physnet) for physnet in one.mappings}
@@ -266,7 +276,7 @@ def wiring_rules(topology: Topology) -> Iterator[Finding]:
         for bridge, physnets in by_bridge.items():
             if len(physnets) > 1:
                 message = f"{' and '.join(physnets)} are both mapped to {bridge}, which connects their switches"
-                yield _unsafe("loop.one_bridge", one.name, message, "use one bridge per physical network")
+                yield unsafe("loop.one_bridge", one.name, message, "use one bridge per physical network")
     for network, seen in sorted((topology.next_hops or {}).items()):
         if len(set(seen.values())) > 1:
             macs = ", ".join(f"{gateway} sees {mac}" for gateway, mac in sorted(seen.items()))
@@ -274,7 +284,7 @@ def wiring_rules(topology: Topology) -> Iterator[Finding]:
             hint = (
                 "the gateways of a physical network must share one layer 2 segment, because addresses move between them"
             )
-            yield _warning("gateway.not_one_l2", f"ExternalNetwork/{network}", message, hint)
+            yield warning("gateway.not_one_l2", f"ExternalNetwork/{network}", message, hint)
 
 
 def floating_ip_rules(topology: Topology) -> Iterator[Finding]:
@@ -291,7 +301,7 @@ def floating_ip_rules(topology: Topology) -> Iterator[Finding]:
                     f"it is distributed, but Port/{port} is on {host.name}, which has no uplink to {external.physnet}"
                 )
                 hint = f"give {host.name} an uplink, or set 'distributed: false'"
-                yield _unsafe("floating_ip.no_uplink", f"FloatingIP/{name}", message, hint)
+                yield unsafe("floating_ip.no_uplink", f"FloatingIP/{name}", message, hint)
 
 
 def vlan_rules(topology: Topology) -> Iterator[Finding]:
@@ -300,20 +310,20 @@ def vlan_rules(topology: Topology) -> Iterator[Finding]:
         host = topology.cluster.host(node)
         if host is not None and (reason := attachment_blocker(host, port, topology.inventory)):
             message = f"it is on {host.name}, and {reason[0]}; {reason[1]}"
-            yield _unsafe("network.unfit_host", f"Port/{port}", message, "move the workload to another host")
+            yield unsafe("network.unfit_host", f"Port/{port}", message, "move the workload to another host")
 
 
 def certificate_rules(topology: Topology) -> Iterator[Finding]:
     """Check the hosts' certificates, and that more than one host has the CA key."""
     cluster = topology.cluster
     for found in certificate_problems(topology.certificates, topology.at_s, "" if cluster.declared else cluster.tls):
-        yield _unsafe(*found)
+        yield unsafe(*found)
     reports = {host.name: topology.certificates.get(host.name) for host in cluster.centrals}
     signing = [name for name, one in reports.items() if one is not None and one.signs]
     if len(reports) > 1 and None not in reports.values() and len(signing) == 1:
         message = f"only {signing[0]} has the CA key: if it fails, no host can join or renew its certificate"
         others = ", ".join(name for name in reports if name not in signing)
-        yield _warning(
+        yield warning(
             "authority.single", signing[0], message, f"see the agent logs on {others}, which should fetch the key"
         )
 
@@ -323,22 +333,22 @@ def access_rules(topology: Topology) -> Iterator[Finding]:
     if plain := ", ".join(topology.cluster.unencrypted):
         message = f"the databases on {plain} still use plain TCP: anyone who can reach them has full write access"
         hint = "run `ovenbird cert encrypt` on a central host to resume the migration"
-        yield _unsafe("encryption.unfinished", topology.cluster.name, message, hint)
+        yield unsafe("encryption.unfinished", topology.cluster.name, message, hint)
     why = ", ".join(access_blockers(topology.cluster.access, topology.access))
     if why and topology.cluster.access is not Access.BY_ROLE:
         message = f"every host still has write access to all databases, because {why}"
         hint = "upgrade Ovenbird on all central hosts, and allow TCP ports 6641 to 6645 and 6660 to 6664 between them"
-        yield _warning("access.shared", topology.cluster.name, message, hint)
+        yield warning("access.shared", topology.cluster.name, message, hint)
     for name, report in sorted(topology.access.items()):
         if report is not None and report.access is Access.BY_ROLE and report.unreached:
             message = f"{name} cannot reach {', '.join(report.unreached)}: central hosts accept only declared addresses"
             hint = f"on {name}, make its declared address the source of the route with `ip route change ... src`"
-            yield _unsafe("access.other_address", name, message, hint)
+            yield unsafe("access.other_address", name, message, hint)
         if report is not None and report.trouble:
             message = (
                 f"hosts that are not central may have full write access to the databases on {name}: {report.trouble}"
             )
-            yield _unsafe(
+            yield unsafe(
                 "access.open_port",
                 name,
                 message,
