@@ -37,6 +37,7 @@ class Attributes:
         self.there: dict[str, ReplicaStatus] = {}
         self.scores: dict[str, int | None] = {}
         self.taken_over: dict[str, str] = {}
+        self.revisions: dict[str, tuple[int, int] | None] = {}
 
     def peers(self, host: str) -> Peers:
         return Peers(self, host)
@@ -56,6 +57,12 @@ class Peers:
 
     async def publish_taken_over(self, words: str) -> None:
         self._room.taken_over[self._host] = words
+
+    async def idle_revisions(self) -> dict[str, tuple[int, int]]:
+        return {host: pair for host, pair in self._room.revisions.items() if pair}
+
+    async def publish_idle_revision(self, pair: tuple[int, int] | None) -> None:
+        self._room.revisions[self._host] = pair
 
     async def has_majority(self) -> bool:
         return True
@@ -95,7 +102,8 @@ class Machine:
         await run("nft", "-f", "-", stdin=f"add table inet {table}\ndelete table inet {table}\n")
         for mark in (self.layout.root / "run/ovenbird").glob("databases*"):
             mark.unlink()
-        self._room.there.pop(self.name, None)
+        for attributes in (self._room.there, self._room.revisions, self._room.scores):
+            attributes.pop(self.name, None)
 
     async def order(self, action: str) -> int:
         """Run an action of the OCF agent, as Pacemaker would."""
@@ -309,6 +317,28 @@ async def test_returning_host_reports_its_unreplicated_changes(
     (event,) = repairs.latest()
     assert event.is_loss
     assert event.text.startswith("1 acknowledged change to Network/lost had not been replicated")
+
+
+async def test_active_host_that_was_reverted_to_a_snapshot_does_not_resume(hosts: list[Machine]) -> None:
+    first, second = hosts
+    for host in hosts:
+        assert await host.order("start") == 0
+    await eventually(lambda: first.score() == 100, within_s=10)
+    assert await first.order("promote") == 0
+    await eventually(lambda: second.score() == 50, within_s=20)
+    await declare(first, revision=1, name="old")
+    file = first.layout.database_file(Database.OVENBIRD)
+    snapshot = file.read_bytes()
+    await declare(first, revision=2, name="newer")
+    await eventually(lambda: b'"newer"' in second.layout.database_file(Database.OVENBIRD).read_bytes(), within_s=10)
+    for host in (second, first):  # after a cold start, nothing but the revisions favors the standby
+        await host.lose_power()
+    file.write_bytes(snapshot)
+    for host in hosts:
+        host.boot()
+    await eventually(lambda: second.score() == 50, within_s=10)
+    await eventually(lambda: "h2 has newer data than h1" in first.layout.databases_held.read_text(), within_s=10)
+    await eventually(lambda: first.score() is None, within_s=10)
 
 
 async def declare(host: Machine, *, revision: int, name: str) -> None:

@@ -15,8 +15,9 @@ import re
 import shutil
 import time
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
-from typing import Protocol
+from typing import Any, Protocol
 
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError, Refused
@@ -47,6 +48,8 @@ SETTLED_S = 30.0
 """Longer than a host can wrongly believe that it has quorum: corosync-qdevice(8) needs up to 20 s."""
 STANDING = "ovenbird-standing"
 TAKEN_OVER = "ovenbird-taken-over"
+IDLE_REVISION = "ovenbird-idle-revision"
+"""The term and the revision of a replica that was in sync, while no host is active."""
 SCORE = "master-ovenbird-databases"
 """The attribute in which crm_master(8) stores the resource's promotion score."""
 _NO_QUORUM = 106
@@ -91,6 +94,16 @@ class PeerAttributes:
     async def publish_taken_over(self, words: str) -> None:
         """Publish the revision at which this host's term began. Raises `OvenbirdError`."""
         await _set_private_attribute(TAKEN_OVER, words)
+
+    async def idle_revisions(self) -> dict[str, tuple[int, int]]:
+        """Return the term and the revision that each online host has published. Raises `OvenbirdError`."""
+        output = await run("attrd_updater", f"--name={IDLE_REVISION}", "--query", "--all")
+        pairs = ((host, re.fullmatch(r"(\d+) (\d+)", value)) for host, value in _VALUE.findall(output))
+        return {host: (int(pair[1]), int(pair[2])) for host, pair in pairs if pair}
+
+    async def publish_idle_revision(self, pair: tuple[int, int] | None) -> None:
+        """Publish or withdraw the term and the revision of this host's replica. Raises `OvenbirdError`."""
+        await _set_private_attribute(IDLE_REVISION, f"{pair[0]} {pair[1]}" if pair else "-")
 
     async def has_majority(self) -> bool:
         """Whether this host has Corosync quorum. Raises `OvenbirdError`."""
@@ -142,13 +155,15 @@ class Promotion:
         self._peers = peers or PeerAttributes()
         self._step: PromotionDecision | None = None
         self._begun = 0
+        self._is_idle: bool | None = None
+        """Whether no host was active when the revision was last published; None: it must be published."""
         self._together: tuple[frozenset[str], float] = frozenset(), time.monotonic()
 
     async def run(self) -> None:
         """Check periodically until cancelled. Survives restarts of Pacemaker."""
         last_error = ""
         while True:
-            self._step = None
+            self._step = self._is_idle = None
             await self._announce()
             try:
                 while True:
@@ -164,10 +179,23 @@ class Promotion:
     async def _announce(self) -> None:
         """Wait for Pacemaker and publish this host's initial state."""
         while True:
+            record = read_term(_read(self._layout.term_file))
             try:
-                return await self._peers.publish(ReplicaStatus(term=read_term(_read(self._layout.term_file))))
+                # First, because the last active host resumes as soon as it sees this host's state.
+                await self._publish_revision(record, is_idle=not self._layout.databases_active.exists())
+                return await self._peers.publish(ReplicaStatus(term=record))
             except OvenbirdError:
                 await asyncio.sleep(CHECK_INTERVAL_S)
+
+    async def _publish_revision(self, record: Term, *, is_idle: bool) -> None:
+        """Publish this replica's revision when the last active host is gone, and withdraw it when a host is active."""
+        if is_idle is not self._is_idle:
+            pair = None
+            if is_idle and self._host in record.successors:
+                with suppress(OvenbirdError):  # a failover must not depend on it
+                    pair = record.number, await _revision_in(self._layout.database_file(Database.OVENBIRD))
+            await self._peers.publish_idle_revision(pair)
+            self._is_idle = is_idle
 
     async def _check(self) -> None:
         before = _read(self._layout.term_file)
@@ -175,6 +203,9 @@ class Promotion:
         replicates = await self._replicate()
         others = await self._peers.standings()
         others.pop(self._host, None)
+        is_idle = not (self._layout.databases_active.exists() or any(one.is_active for one in others.values()))
+        await self._publish_revision(read_term(before), is_idle=is_idle)
+        revisions = await self._peers.idle_revisions() if is_idle and others else {}
         has_majority = await self._peers.has_majority()  # read last: a host that left may have cost the quorum
         seen = PromotionState(
             host=self._host,
@@ -186,6 +217,7 @@ class Promotion:
             has_majority=has_majority,
             is_settled=self._is_settled(others, has_majority=has_majority),
             undeclared=frozenset(others).difference(self._centrals),
+            revisions=revisions,
         )
         step = decide_promotion(seen, was_successor=self._step is not None and self._step.is_successor)
         if step.status.is_active and self._begun != step.status.term.number:
@@ -272,10 +304,19 @@ async def _changes_after(copy: Path, revision: int | None) -> tuple[list[str], i
     if revision is None:
         return [], None
     objects = {"op": "select", "table": "Object", "where": [["revision", ">", revision]], "columns": ["kind", "name"]}
-    cluster = {"op": "select", "table": "Cluster", "where": [], "columns": ["revision"]}
-    found, last = json.loads(await run("ovsdb-tool", "query", str(copy), json.dumps(["Ovenbird", objects, cluster])))
-    newest = max((row["revision"] for row in last["rows"]), default=0)
-    return sorted(f"{row['kind']}/{row['name']}" for row in found["rows"]), max(0, newest - revision)
+    changed = await _query(copy, objects)
+    return sorted(f"{row['kind']}/{row['name']}" for row in changed), max(0, await _revision_in(copy) - revision)
+
+
+async def _revision_in(file: Path) -> int:
+    """Return the revision of the desired state in a file of the Ovenbird database. Raises `OvenbirdError`."""
+    rows = await _query(file, {"op": "select", "table": "Cluster", "where": [], "columns": ["revision"]})
+    return max((int(row["revision"]) for row in rows), default=0)
+
+
+async def _query(file: Path, select: Mapping[str, Any]) -> list[dict[str, Any]]:
+    (result,) = json.loads(await run("ovsdb-tool", "query", str(file), json.dumps(["Ovenbird", select])))
+    return list(result["rows"])
 
 
 def _age_s(file: Path) -> float:

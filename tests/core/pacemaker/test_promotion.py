@@ -74,6 +74,21 @@ def test_replica_in_sync_until_the_failure_is_promoted():
     assert promotion_score(seen_by("h2", "7 h1 h1 h2")) == (None, "h1 may have newer data")
 
 
+@pytest.mark.parametrize(
+    ("revisions", "promoted"),
+    [
+        ({"h1": (7, 30), "h2": (7, 31)}, "h2"),
+        ({"h1": (7, 30), "h2": (7, 30)}, "h1"),
+        ({"h1": (7, 30), "h2": (6, 99)}, "h1"),
+        ({"h2": (7, 31)}, "h1"),
+    ],
+    ids=["reverted", "equal", "former-term", "older-version"],
+)
+def test_successor_is_promoted_only_if_it_is_ahead_of_the_last_active_host(revisions, promoted):
+    views = (seen_by("h1", "7 h1 h1", h2="- 7 h1 h1 h2"), seen_by("h2", "7 h1 h1 h2", h1="- 7 h1 h1"))
+    assert [one.host for one in views if promotion_score(replace(one, revisions=revisions))[0]] == [promoted]
+
+
 def test_new_databases_have_no_active_host():
     assert promotion_score(seen_by("h1", "")) == (None, "no host has ever been active")
 

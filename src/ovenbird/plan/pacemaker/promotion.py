@@ -4,7 +4,8 @@ Each host stores a record: the latest term that it knows, the host that was acti
 which are the hosts whose replicas were in sync. Only a successor can start the next term. So if all successors of the
 latest known term are online and none knows a later term, there is no later term, and the last active host resumes. A
 host becomes a successor only after the active host has recorded that, and is promoted only if it replicated until the
-active host left.
+active host left. The last active host has all changes of its term unless its disk was reverted to a snapshot, so the
+successors also compare their revisions while no host is active.
 
 The record is one line, which the OCF agent also reads and writes. `7 h1 h1 h2` means term 7, active host h1, successors
 h1 and h2.
@@ -13,7 +14,7 @@ h1 and h2.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from ovenbird.model.errors import Refused, UserError
 
@@ -85,6 +86,8 @@ class PromotionState:
     """Whether it has had quorum with the same hosts for so long that no other host can have been promoted."""
     undeclared: frozenset[str] = frozenset()
     """The online hosts that this host's configuration lacks: it is outdated, or removed them during a split brain."""
+    revisions: Mapping[str, tuple[int, int]] = field(default_factory=dict)
+    """While no host is active: online host, including this one -> the term and the revision of its replica."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -115,6 +118,8 @@ def decide_promotion(seen: PromotionState, *, was_successor: bool) -> PromotionD
     is_successor = in_sync or (was_successor and not follow and seen.has_majority)
     standing = ReplicaStatus(term=record, in_sync=in_sync)
     why = _promotion_blocker(seen.host, record, seen.others, is_heir=is_successor)
+    if ahead := _ahead_of_last_active(record, seen.revisions):
+        why = "" if ahead == seen.host else f"{ahead} has newer data than {record.active}, whose disk was reverted"
     score = None if why else ACTIVE_SCORE if seen.host == record.active else SUCCESSOR_SCORE
     return PromotionDecision(status=standing, follow=follow, is_successor=is_successor, score=score, why=why)
 
@@ -167,6 +172,13 @@ def _updated_record(seen: PromotionState) -> Term:
     following = {host for host, one in seen.others.items() if one.in_sync and one.term.number == number}
     former = frozenset[str]() if seen.is_settled else seen.record.successors
     return replace(seen.record, successors=frozenset({seen.host, *following, *former}))
+
+
+def _ahead_of_last_active(record: Term, revisions: Mapping[str, tuple[int, int]]) -> str:
+    """Return the host with the latest changes of a term if the term's active host lacks them, or ""."""
+    of_term = {host: revision for host, (number, revision) in sorted(revisions.items()) if number == record.number}
+    newest = max(of_term, key=of_term.__getitem__, default="")
+    return newest if record.active in of_term and of_term[newest] > of_term[record.active] else ""
 
 
 def _promotion_blocker(host: str, record: Term, there: Mapping[str, ReplicaStatus], *, is_heir: bool) -> str:
