@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import os
 import re
+import time
 from collections import deque
 from collections.abc import Mapping
 from contextlib import suppress
@@ -25,6 +26,8 @@ from ovenbird.process.command import run
 
 _MAX_READ_BYTES = 64 * 1024
 START_TIMEOUT_S = 30.0
+PIDFILE_TIMEOUT_S = 3.0
+"""From detaching until the pidfile is written. Short, because a daemon that dies in that time is restarted after it."""
 STOP_TIMEOUT_S = 10.0
 
 
@@ -183,9 +186,11 @@ async def start(spec: DaemonSpec) -> Running:
     if not in_unit:
         open_files.raise_limit(os.getpid())  # the daemon inherits it
         await run(*command, timeout_s=START_TIMEOUT_S, env=spec.env)
-    async with asyncio.timeout(START_TIMEOUT_S):
-        while (running := find(spec)) is None:
-            await asyncio.sleep(0.02)
+    deadline_s = time.monotonic() + PIDFILE_TIMEOUT_S
+    while (running := find(spec)) is None:
+        if time.monotonic() > deadline_s:
+            raise Timeout(f"{spec.name} is not running after its start", subject=spec.name, hint=f"see {spec.log}")
+        await asyncio.sleep(0.02)
     return running
 
 
