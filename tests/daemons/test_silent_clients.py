@@ -58,14 +58,15 @@ async def test_client_is_dropped_after_the_configured_inactivity_and_no_earlier(
 
     async with Client("OVN_Northbound", [f"tcp:127.0.0.1:{port}"]) as other:
         await other.wait_connected(timeout_s=10)
-        connected = other.state
+        session = other.session
         # Be change-aware like OVN's daemons. Other clients are disconnected when the server adds a database.
         with socket.create_connection(("127.0.0.1", port), timeout=40) as northd:
             northd.sendall(b'{"method":"set_db_change_aware","params":[true],"id":1}')
             assert northd.recv(4096)
             await clients.keep(16_000)
             assert 15 < await silent_for(northd) < 30
-        assert other.state == connected
+        assert other.connected
+        assert other.session is session
 
     await clients.keep(4_000)  # a value other than the default
     with socket.create_connection(("127.0.0.1", port), timeout=40) as northd:
