@@ -13,14 +13,17 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 
 from ovenbird.host.chassis import link_services
+from ovenbird.host.chassis.daemons import vswitchd
 from ovenbird.host.chassis.link import NFT_TABLE, give_to_userspace, has_checksum_offload
 from ovenbird.host.chassis.reachability import Responders, find_responders, unresponsive
 from ovenbird.host.chassis.rollback import CONFIRM_TIMEOUT_S, Rollback, script_of
 from ovenbird.model.errors import Down, OvenbirdError
 from ovenbird.model.layout import Layout
+from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.host import link_config as plan
 from ovenbird.plan.host.link_config import Config, Item, KernelState, config_of
-from ovenbird.plan.host.switch import MARK, UNDERLAY_BRIDGE
+from ovenbird.plan.host.switch import MARK, UNDERLAY_BRIDGE, Datapath
+from ovenbird.process import daemon
 from ovenbird.process.abandoned_moves import AbandonedMove
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.command import run
@@ -149,6 +152,8 @@ class AddressMove:
 
     async def confirm(self) -> bool:
         """Stop the watchdog if the peers that responded before the move respond again; return whether they do."""
+        if self._in_userspace:
+            await self._purge_datapath_flows()
         if (moved := self.moved) is None or await unresponsive(moved.bridge, moved.witnesses):
             return False
         async with self._rollback.locked():
@@ -157,6 +162,15 @@ class AddressMove:
             self._rollback.disarm(Path(moved.given_up))
         _log.info(MOVE_CONFIRMED, extra={"interface": self.interface, "answered": moved.witnesses})
         return True
+
+    async def _purge_datapath_flows(self) -> None:
+        """Delete the flows that were cached before the bridge had its address.
+
+        A precaution: Open vSwitch 3.1.0 can apply a change to an overlapping flow (upstream fix: 21410ff800cc), and a
+        wrong flow stays for as long as packets match it.
+        """
+        with suppress(OvsdbError, OSError):  # a restarted ovs-vswitchd has no flows
+            await daemon.appctl(vswitchd(self._layout, Datapath.NETDEV), "revalidator/purge")
 
     async def revert(self) -> None:
         """Move the bridge's current configuration back to the interface."""
