@@ -169,6 +169,7 @@ def test_crash_loop_kills_the_daemon_after_each_restart(lab: Lab, northd: Node) 
     fault = inject(make_fault(lab, "crash-loop", ["c1"], daemon="northd", times=3))
     eventually_sync(lambda: not fault.is_active, within_s=45)
     assert not first.is_alive
+    eventually_sync(lambda: len(northd.path("/run/ovn/starts").read_text()) >= 3, within_s=30)
     last = eventually_sync(lambda: northd.pids().get("ovn-northd"), within_s=30)
     assert northd.path("/run/ovn/starts").read_text() == "...", "the original process and two restarts were killed"
     assert last is not None
