@@ -88,7 +88,7 @@ async def test_previous_gateway_stops_announcing(site: Site) -> None:
 
 def claim(site: Site, gateway: str, mac: str) -> dict[str, Any]:
     """Return a gateway's report about a MAC address that it acquired; empty if there is none."""
-    found: dict[str, Any] = site.facts(gateway)["outside"]["claims"].get(mac, {})
+    found: dict[str, Any] = site.facts(gateway).get("outside", {}).get("claims", {}).get(mac, {})
     return found
 
 

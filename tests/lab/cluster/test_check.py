@@ -75,7 +75,7 @@ def test_gateways_report_the_mac_address_of_the_upstream_router(site: Site) -> N
     }
 
     def are_reported() -> bool:
-        seen = {name: site.facts(name)["fitness"]["next_hops"] for name in ("g1", "g2")}
+        seen = {name: site.facts(name)["fitness"].get("next_hops", {}) for name in ("g1", "g2")}
         assert seen == dict.fromkeys(("g1", "g2"), addresses)
         return True
 

@@ -28,7 +28,7 @@ def why_vm1_misses_vm3(site: Site) -> dict[str, Any]:
 
 
 def all_answer(site: Site) -> bool:
-    return all(site.facts(host)["tunnels"]["answers"] for host in ("n1", "n2"))
+    return all(site.facts(host).get("tunnels", {}).get("answers") for host in ("n1", "n2"))
 
 
 @contextmanager
