@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import errno
+from collections.abc import Callable
 from pathlib import Path
 
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.errors import OvenbirdError
-from ovenbird.ovsdb import OvsdbError, probe_server
+from ovenbird.model.raft_status import RaftStatus
+from ovenbird.ovsdb import OvsdbError, ServerDatabase, probe_server
 from ovenbird.plan.raft.bootstrap import DatabaseFile, Peer, PeerResponse
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.keys import tls_of
@@ -50,17 +52,27 @@ async def probe_peer(cluster: Cluster, host: Host, database: Database) -> Peer:
 
 
 async def has_other_leader(cluster: Cluster, host: Host, database: Database, cid: str) -> bool:
-    """Whether another central host's member is the leader of cluster `cid`. Returns as soon as one says so."""
+    """Whether another central host's member is the leader of cluster `cid`."""
+    return await _any_peer(cluster, host, database, lambda row: row.cid == cid and row.leader)
 
-    async def leads(peer: Host) -> bool:
+
+async def lacks_committed_entries(cluster: Cluster, host: Host, database: Database, own: RaftStatus) -> bool:
+    """Whether another member has applied an entry beyond the end of this member's log. Raft cannot elect it then."""
+    return await _any_peer(cluster, host, database, lambda row: row.cid == own.cid and (row.index or 0) >= own.log_end)
+
+
+async def _any_peer(cluster: Cluster, host: Host, database: Database, test: Callable[[ServerDatabase], bool]) -> bool:
+    """Whether the member of any other central host passes a test. Returns as soon as one does."""
+
+    async def passes(peer: Host) -> bool:
         try:
             remote = cluster.remote(peer.address, database)
             rows = await probe_server(remote, tls=tls_of(cluster), timeout_s=PEER_TIMEOUT_S)
         except (OvsdbError, OvenbirdError, OSError):
             return False
-        return any(row.cid == cid and row.leader for row in rows)
+        return any(map(test, rows))
 
-    probes = [asyncio.create_task(leads(peer)) for peer in cluster.centrals if peer.name != host.name]
+    probes = [asyncio.create_task(passes(peer)) for peer in cluster.centrals if peer.name != host.name]
     try:
         for probe in asyncio.as_completed(probes):
             if await probe:
