@@ -6,6 +6,7 @@ must never import a subcommand, pydantic, starlette or yaml at the top level.
 
 from __future__ import annotations
 
+import gc
 import importlib
 import os
 import sys
@@ -31,6 +32,8 @@ INTERRUPTED = 130
 STDOUT = 1
 BROKEN_PIPE = 141
 """Exit status when the reader of our output has exited, by shell convention (128 + SIGPIPE)."""
+YOUNG_OBJECTS = 10_000
+"""Allocations between garbage collections. With the default of 700, they take a quarter of a command's start."""
 
 EPILOG = """\b
 Exit codes:
@@ -192,7 +195,10 @@ def silence_stdout() -> None:
 
 def main() -> Any:
     """Entry point of the console script."""
-    sys.exit(run())
+    gc.set_threshold(YOUNG_OBJECTS)
+    status = run()
+    gc.freeze()  # spares the interpreter a full collection on exit
+    sys.exit(status)
 
 
 if __name__ == "__main__":

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.state import StateFile, names
 
 
@@ -20,4 +19,4 @@ def labs_up() -> list[str]:
 
 def central_sockets(name: str) -> list[Path]:
     """Return the API socket paths of a lab's central nodes. Raises `UserError` if the lab does not exist."""
-    return Lab.open(name).central_sockets()
+    return [Path(f"/proc/{init.pid}/root/run/ovenbird/api.sock") for init in StateFile(name).central_inits()]

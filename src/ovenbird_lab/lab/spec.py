@@ -13,9 +13,9 @@ from ovenbird.model.documents import bad_input
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.explain import did_you_mean
 from ovenbird.model.located_yaml import Located, load
+from ovenbird_lab.lab.state import LAB_NAME
 from ovenbird_lab.lab.topology import ACTIVE_BACKUP, RAFT, RESERVED, LabSpec, NodeSpec, OutsideAddress
 
-LAB_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?")
 NODE_NAME = re.compile(r"[a-z]([a-z0-9-]{0,10}[a-z0-9])?")
 """At most 12 characters, because a switch port is named prefix + node name, and interface names are limited to 15."""
 _FLAGS = {"yes": True, "on": True, "no": False, "off": False}

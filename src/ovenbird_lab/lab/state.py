@@ -12,19 +12,22 @@ import contextlib
 import fcntl
 import json
 import os
+import re
 import threading
 import time
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ovenbird.model.errors import Refused, UserError
-from ovenbird_lab.lab import spec as specs
 from ovenbird_lab.lab.process import Process, boot_id
-from ovenbird_lab.lab.topology import LabSpec
+
+if TYPE_CHECKING:
+    from ovenbird_lab.lab.topology import LabSpec
 
 ROOT = Path("/var/lib/ovenbird-lab")
+LAB_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?")
 
 
 @dataclass(slots=True)
@@ -58,7 +61,7 @@ class StateFile:
     """The state file of one lab, and the lock that serializes commands on it."""
 
     def __init__(self, name: str, *, root: Path = ROOT) -> None:
-        if not specs.LAB_NAME.fullmatch(name):
+        if not LAB_NAME.fullmatch(name):
             raise UserError(
                 f"invalid lab name {name!r}", subject=name, hint="use at most 32 lowercase letters, digits and hyphens"
             )
@@ -99,6 +102,14 @@ class StateFile:
         data = self._data()
         return None if data is None else _processes(data)
 
+    def central_inits(self) -> list[Process]:
+        """Return the inits of the running central nodes. Raises `UserError` if the lab does not exist."""
+        if (data := self._data()) is None:
+            raise self._missing()
+        inits = _processes(data)[1]
+        centrals = (node["name"] for node in data["spec"]["nodes"] if "central" in node["roles"])
+        return [inits[name] for name in centrals if name in inits and inits[name].is_alive]
+
     def _data(self) -> dict[str, Any] | None:
         try:
             found: dict[str, Any] = json.loads(self.path.read_text(encoding="utf-8"))
@@ -107,6 +118,8 @@ class StateFile:
         return found
 
     def _spec(self, data: dict[str, Any]) -> LabSpec:
+        from ovenbird_lab.lab import spec as specs  # noqa: PLC0415 - finding a lab's API must not load pydantic
+
         if (known := self._parsed) is not None and known[0] == data:
             return known[1]
         try:
@@ -124,6 +137,8 @@ class StateFile:
 
     def write(self, state: State) -> None:
         """Replace the state file atomically."""
+        from ovenbird_lab.lab import spec as specs  # noqa: PLC0415 - see `_spec`
+
         data: Mapping[str, Any] = {
             "spec": specs.to_data(state.spec),
             "boot": state.boot,
@@ -146,13 +161,13 @@ class StateFile:
         """Return the state. Raises `UserError` if the lab does not exist."""
         state = self.read()
         if state is None:
-            have = ", ".join(names(root=self.root)) or "none"
-            raise UserError(
-                f"there is no lab {self.name}",
-                subject=self.name,
-                hint=f"existing labs: {have}; create one with `ovenbird lab up`",
-            )
+            raise self._missing()
         return state
+
+    def _missing(self) -> UserError:
+        have = ", ".join(names(root=self.root)) or "none"
+        hint = f"existing labs: {have}; create one with `ovenbird lab up`"
+        return UserError(f"there is no lab {self.name}", subject=self.name, hint=hint)
 
     @contextlib.contextmanager
     def change(self) -> Iterator[State]:
@@ -219,4 +234,4 @@ def names(*, root: Path = ROOT) -> list[str]:
     """Return the names of all labs on this machine, including partly created ones."""
     if not root.is_dir():
         return []
-    return sorted(path.name for path in root.iterdir() if path.is_dir() and specs.LAB_NAME.fullmatch(path.name))
+    return sorted(path.name for path in root.iterdir() if path.is_dir() and LAB_NAME.fullmatch(path.name))
