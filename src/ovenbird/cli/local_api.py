@@ -11,8 +11,8 @@ from typing import Any
 from ovenbird.cli.escaping_client import EscapingClient
 from ovenbird.model.errors import Unavailable
 
-LOCK_TIMEOUT_S = 2.0
-"""Time from `systemctl start` until the agent holds its lock."""
+LOCK_TIMEOUT_S = 5.0
+"""Time from `systemctl start` until the agent holds its lock, on a busy host."""
 START_TIMEOUT_S = 15.0
 """Time until the agent serves the API."""
 POLL_S = 0.1

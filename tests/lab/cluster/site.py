@@ -28,7 +28,7 @@ from tests.interfaces.command import Done, ovenbird
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
-from ovenbird.model.errors import OvenbirdError, Unavailable
+from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.drill.run.setup import change_controller
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, Workload
@@ -158,15 +158,13 @@ class Site:
         self.api.post("/v1/delete", {"objects": [{"kind": kind, "name": name} for kind, name in keys]})
 
     def status(self) -> dict[str, Any]:
-        """Return the status, or an empty one if no central host responds."""
-        try:
-            return self.api.get("/v1/status", timeout_s=6)
-        except Unavailable:
-            return {"verdict": "", "reasons": [], "databases": {}, "chassis": [], "routers": []}
+        """Return the status. Waits while no central host responds, because all agents restart after a host change."""
+        return eventually_sync(lambda: quiet(lambda: self.api.get("/v1/status", timeout_s=6)), within_s=20)
 
     def router(self, name: str) -> dict[str, Any]:
-        """Return a router's entry in the status."""
-        return next((one for one in self.status()["routers"] or () if one["name"] == name), {})
+        """Return a router's entry in the status. An agent that has just started does not know the routers yet."""
+        (routers,) = eventually_sync(lambda: (seen := self.status()["routers"]) is not None and (seen,), within_s=20)
+        return next((one for one in routers if one["name"] == name), {})
 
     def active(self, router: str) -> str:
         """Return a router's active gateway, or "" if it has none."""

@@ -122,7 +122,7 @@ def test_standby_northd_takes_over_and_the_killed_one_is_restarted(breakable: Si
     verdicts: list[str] = []
 
     def healthy() -> bool:
-        verdicts.append(site.status()["verdict"])
+        verdicts.append(site.api.get("/v1/status")["verdict"])
         return verdicts[-1] == "healthy"
 
     successor = eventually_sync(taken_over, within_s=15)

@@ -52,7 +52,7 @@ def kill_agent(node: Node) -> None:
 
 
 def leaders(site: Site) -> set[str | None]:
-    return {one["leader"] for one in site.status()["databases"].values()} or {None}
+    return {one["leader"] for one in site.status()["databases"].values()}
 
 
 def roles(site: Site) -> tuple[Node, Node, Node]:
