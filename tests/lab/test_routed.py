@@ -18,7 +18,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from tests.lab.cluster.site import Site, ping, quiet
+from tests.lab.cluster.site import SPACING_MS, Site, ping, quiet
 from tests.lab.cluster.test_failover import outages_ms
 from tests.lab.listening import is_served, serving
 from tests.waiting import eventually_sync
@@ -147,7 +147,7 @@ class Routed(Site):
     @contextmanager
     def traffic(self) -> Iterator[Load]:
         """Run all traffic streams."""
-        with Load(self.lab, STREAMS) as load:
+        with Load(self.lab, STREAMS, interval_ms=SPACING_MS) as load:
             eventually_sync(lambda: all(load.received(stream.name) for stream in STREAMS), within_s=20)
             yield load
 

@@ -1,7 +1,7 @@
 """Runs many UDP flows from one workload, each with its own source port, and records how the upstream host saw them.
 
 Two scripts run inside namespaces with the machine's Python. The echo server replies with the source address that it
-sees. The sender sends on every flow each 20 ms, and finally reports each flow's source addresses and its largest gap.
+sees. The sender sends on every flow each 100 ms, and finally reports each flow's source addresses and its largest gap.
 It signals when every flow has had `ENOUGH` replies, and after a stop request waits for as many again, so the
 measurement has a defined start and end even on a slow machine.
 """
@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from ovenbird_lab.lab.node import Node, Workload
 
 PORT = 7100
-ENOUGH = 25
+ENOUGH = 8
 """The number of replies that shows that a flow works."""
 STOP_S = 20.0
 """A flow without replies for this long after the stop request is considered dead."""
@@ -68,7 +68,7 @@ while ends is None or time.monotonic() < ends and any(flow["answers"] < {ENOUGH}
                 key.fileobj.send(b"?")
             except OSError:
                 pass
-        due = max(due + 0.02, time.monotonic())
+        due = max(due + 0.1, time.monotonic())
     for key, _ in selector.select(max(0, due - time.monotonic())):
         try:
             address = key.fileobj.recv(100).decode()

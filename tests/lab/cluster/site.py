@@ -126,6 +126,12 @@ spec: {{network: public, port: vm3, address: {DISTRIBUTED}, distributed: true}}
 DUAL_PUBLIC = DECLARED.partition("---")[0].replace("pool:", f'cidr6: "2001:db8::/64", gateway6: "{OUTSIDE6}", pool:')
 """The network `public` with dual stack."""
 
+SPACING_MS = 25.0
+"""The packet interval of streams in tests that share the machine with another lab.
+
+The userspace datapath forwards at real-time priority. At a drill's rate it leaves no CPU time for either lab's agents.
+"""
+
 
 class Site:
     """The running cluster, with helpers for the tests."""

@@ -6,7 +6,7 @@ import json
 import time
 
 import pytest
-from tests.lab.cluster.site import VLAN, Site, ping
+from tests.lab.cluster.site import SPACING_MS, VLAN, Site, ping
 from tests.waiting import eventually_sync
 
 from ovenbird.model.cluster import Database
@@ -124,7 +124,8 @@ def test_gateway_chassis_converts_to_an_ha_chassis_group_without_an_outage(site:
     nbctl(site, TWO_FORMS.format(first=first, second=second))
     try:
         eventually_sync(lambda: ping(site.outside, ELDER_ADDRESS), within_s=20)
-        with Load(site.lab, [Stream(name="elder", node="outside", workload="", target=ELDER_ADDRESS)]) as load:
+        stream = Stream(name="elder", node="outside", workload="", target=ELDER_ADDRESS)
+        with Load(site.lab, [stream], interval_ms=SPACING_MS) as load:
             assert load.wait_flowing(timeout_s=60) == ()
             nbctl(site, AS_GROUP.format(first=first, second=second))
             changed_ns = time.time_ns()
@@ -132,7 +133,7 @@ def test_gateway_chassis_converts_to_an_ha_chassis_group_without_an_outage(site:
             (port,) = site.nb("Logical_Router_Port", "gateway_chassis", "ha_chassis_group", where=[f"name={ELDER}-out"])
             assert port["gateway_chassis"] == [] and port["ha_chassis_group"]
             eventually_sync(
-                lambda: sum(at_ns > changed_ns for _, at_ns in load.received("elder")) > 300, within_s=20, every_s=0.2
+                lambda: sum(at_ns > changed_ns for _, at_ns in load.received("elder")) > 60, within_s=20, every_s=0.2
             )
             record = load.stop()[0][0]
         gap = largest(record, record.sent[0][1], record.received[-1][1])

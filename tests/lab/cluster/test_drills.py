@@ -34,7 +34,7 @@ class Harmless(Kill):
 
 def test_run_whose_fault_has_no_effect_is_invalid(breakable: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fault, "FAULTS", {**fault.FAULTS, "kill": Harmless})
-    drill = dataclasses.replace(BY_NAME["gateway-crash"], returns=BY_NAME["noop"].returns, settle_s=0.5)
+    drill = dataclasses.replace(BY_NAME["gateway-crash"], returns=BY_NAME["noop"].returns, settle_s=0.5, spacing_ms=200)
     record = asyncio.run(runner.run(breakable.lab, drill, progress=lambda _line: None))
     verdict = judge(record, drill.expect)
     assert verdict.outcome is Outcome.INVALID
@@ -42,6 +42,7 @@ def test_run_whose_fault_has_no_effect_is_invalid(breakable: Site, monkeypatch: 
     assert verdict.measurements.outage_ms is None
 
 
+@pytest.mark.quiet  # a drill's load starves the other lab
 def test_heal_cleans_up_after_a_killed_runner(breakable: Site, tmp_path: Path) -> None:
     command = [*PROGRAM, "--lab", breakable.lab.name, "drill", "run", "gateway-tunnel-cut", "--reports", str(tmp_path)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True) as running:

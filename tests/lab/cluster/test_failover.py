@@ -8,7 +8,18 @@ from contextlib import contextmanager
 
 import pytest
 from tests.lab.cluster.gateway_watch import GatewayWatch
-from tests.lab.cluster.site import CENTRALS, FLOATING, OUTSIDE, OUTSIDE_VLAN, VLAN, Capture, Site, ping, seconds_of
+from tests.lab.cluster.site import (
+    CENTRALS,
+    FLOATING,
+    OUTSIDE,
+    OUTSIDE_VLAN,
+    SPACING_MS,
+    VLAN,
+    Capture,
+    Site,
+    ping,
+    seconds_of,
+)
 from tests.waiting import eventually, eventually_sync
 
 from ovenbird_lab.drill.load.load import Load, Stream
@@ -37,7 +48,7 @@ def traffic(site: Site, router: str = "r1") -> Iterator[Load]:
     """Run every kind of traffic through a router's gateway."""
     for stream in STREAMS[router]:
         eventually_sync(lambda stream=stream: flows(site, stream), within_s=10)
-    with Load(site.lab, STREAMS[router]) as load:
+    with Load(site.lab, STREAMS[router], interval_ms=SPACING_MS) as load:
         yield load
 
 
@@ -46,8 +57,8 @@ def flows(site: Site, stream: Stream) -> bool:
     return ping(node.workload(stream.workload) if stream.workload else node, stream.target)
 
 
-def passed(load: Load, since_ns: int, *, packets: int = 300, router: str = "r1") -> None:
-    """Wait until every stream has delivered `packets` packets since `since_ns` (300 is 1.5 s of traffic)."""
+def passed(load: Load, since_ns: int, *, packets: int = 60, router: str = "r1") -> None:
+    """Wait until every stream has delivered `packets` packets since `since_ns` (60 is 1.5 s of traffic)."""
 
     def have() -> bool:
         counts = {

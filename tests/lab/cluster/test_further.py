@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterator
 
 import pytest
-from tests.lab.cluster.site import OUTSIDE, OUTSIDE_VLAN, VLAN, Site, ping
+from tests.lab.cluster.site import OUTSIDE, OUTSIDE_VLAN, SPACING_MS, VLAN, Site, ping
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.drill.load.load import Load, Stream
@@ -82,7 +82,8 @@ def test_second_external_network_is_added_and_removed_without_affecting_the_firs
     eventually_sync(lambda: ping(vm8, OUTSIDE), within_s=20)
     eventually_sync(lambda: ping(vm9, OUTSIDE), within_s=20)
     before = first_port_rows(site)
-    with Load(site.lab, [Stream(name="snat", node="n1", workload="vm8", target=OUTSIDE)]) as load:
+    stream = Stream(name="snat", node="n1", workload="vm8", target=OUTSIDE)
+    with Load(site.lab, [stream], interval_ms=SPACING_MS) as load:
         assert load.wait_flowing(timeout_s=60) == ()
         router(site, FURTHER)
         site.apply(INWARD)

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 
 import pytest
 from tests.lab.cluster.gateway_watch import GatewayWatch
-from tests.lab.cluster.site import CENTRALS, COMPUTES, GATEWAYS, OUTSIDE, R1, Site, ping, ping_output
+from tests.lab.cluster.site import CENTRALS, COMPUTES, GATEWAYS, OUTSIDE, R1, SPACING_MS, Site, ping, ping_output
 from tests.waiting import eventually, eventually_sync
 
 from ovenbird_lab.drill.load.load import Load, Stream
@@ -105,7 +105,8 @@ async def test_cleanly_stopped_ovn_controller_hands_over_immediately(breakable: 
     active, standby = site.active("r1"), site.standby("r1")
     sockets = [f"unix:{site.lab.node(name).path('/run/ovn/ovnsb_db.sock')}" for name in CENTRALS]
     async with GatewayWatch(sockets, PORT) as watch:
-        with Load(site.lab, [Stream(name="snat", node="n1", workload="vm1", target=OUTSIDE)]) as load:
+        stream = Stream(name="snat", node="n1", workload="vm1", target=OUTSIDE)
+        with Load(site.lab, [stream], interval_ms=SPACING_MS) as load:
             load.wait_flowing(timeout_s=60)
             site.controller(active, "exit")
             await eventually(lambda: standby in {claim.chassis for claim in watch.history}, within_s=15)

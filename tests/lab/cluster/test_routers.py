@@ -15,6 +15,7 @@ from tests.lab.cluster.site import (
     OUTSIDE,
     R1,
     ROUTERS,
+    SPACING_MS,
     Site,
     ping,
 )
@@ -146,7 +147,7 @@ def test_east_west_traffic_and_distributed_floating_ips_work_without_any_gateway
         place = site.lab.node(stream.node)
         place = place.workload(stream.workload) if stream.workload else place
         eventually_sync(lambda place=place, stream=stream: ping(place, stream.target), within_s=5)
-    with Load(site.lab, streams, interval_ms=10) as load:
+    with Load(site.lab, streams, interval_ms=SPACING_MS) as load:
         for gateway in GATEWAYS:
             fault = PowerOff(lab=site.lab, node=gateway)
             fault.inject()

@@ -6,7 +6,7 @@ import contextlib
 import os
 import re
 import signal
-import subprocess
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -165,21 +165,26 @@ def is_upgraded(site: Site, node: str) -> bool:
 
 @contextlib.contextmanager
 def uninterrupted(source: Workload, *targets: str) -> Iterator[None]:
-    """Ping the targets every 10 ms; at most two echoes to each may be lost, those in flight included."""
+    """Ping the targets every 25 ms; at most one echo to each may be lost, apart from those in flight at the end."""
     for target in targets:
         eventually_sync(lambda target=target: ping(source, target), within_s=30)
-    argv = ["ping", "-n", "-q", "-i", "0.01", "-w", "120"]
-    pings = [source.popen([*argv, to], stdout=subprocess.PIPE, text=True, start_new_session=True) for to in targets]
+    argv = ["ping", "-n", "-i", "0.025", "-w", "120"]
+    logs = [tempfile.TemporaryFile("w+") for _ in targets]  # noqa: SIM115
+    pings = [
+        source.popen([*argv, to], stdout=log, start_new_session=True) for to, log in zip(targets, logs, strict=True)
+    ]
     try:
         yield
         assert all(ping(source, target) for target in targets)
     finally:
         for one in pings:
             os.killpg(one.pid, signal.SIGINT)
-        outputs = [one.communicate(timeout=10)[0] for one in pings]
-    for output in outputs:
-        ((sent, received),) = re.findall(r"(\d+) packets transmitted, (\d+) received", output)
-        assert int(sent) - int(received) <= 2, output
+            one.wait(timeout=10)
+    for log in logs:
+        with log:
+            log.seek(0)
+            answered = {int(number) for number in re.findall(r"icmp_seq=(\d+) ttl", log.read())}
+        assert len(lost := set(range(1, max(answered))) - answered) <= 1, sorted(lost)
 
 
 def test_hosts_that_map_a_bridge_twice_are_upgraded_one_by_one_under_traffic(racks: Site, breakable: Site) -> None:
