@@ -34,7 +34,7 @@ from tests.controller_bench import databases, network, port
 from tests.raft_cluster import NB_SCHEMA, RaftDatabase, run
 from tests.waiting import eventually
 
-from ovenbird.controller.memory import expect_many_objects
+from ovenbird.cli.main import tune_collector
 from ovenbird.model.cluster import Database
 from ovenbird.model.documents import parse_documents
 from ovenbird.ovsdb import Client, Replica, Transaction
@@ -186,7 +186,7 @@ def measure_nbctl(objects: int, ports: int, directory: Path) -> float:
 
 
 def main() -> None:
-    expect_many_objects()
+    tune_collector()
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--networks", type=int, default=1000)
     parser.add_argument("--ports", type=int, default=10)

@@ -27,7 +27,7 @@ from bench.line import Goal, print_line
 from tests.controller_bench import Databases, databases, network
 from tests.waiting import eventually
 
-from ovenbird.controller.memory import expect_many_objects
+from ovenbird.cli.main import tune_collector
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database
 from ovenbird.model.documents import parse_documents
@@ -142,7 +142,7 @@ def main() -> None:
     parser.add_argument("--ports", type=int, default=10_000)
     parser.add_argument("--rounds", type=int, default=40)
     args = parser.parse_args()
-    expect_many_objects()
+    tune_collector()
     with tempfile.TemporaryDirectory(prefix="change-one-") as name:
         few = asyncio.run(measure(FEW, args.rounds, Path(name) / "few"))
         many = asyncio.run(measure(args.ports, args.rounds, Path(name) / "many"))

@@ -32,7 +32,7 @@ from tests.waiting import eventually
 
 from ovenbird.api.status import CACHE_S
 from ovenbird.client.client import Client
-from ovenbird.controller.memory import expect_many_objects
+from ovenbird.cli.main import tune_collector
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 
 GATEWAYS = ("g1", "g2", "g3", "g4")
@@ -113,7 +113,7 @@ def main() -> None:
     parser.add_argument("--routers", type=int, default=1000)
     parser.add_argument("--rounds", type=int, default=20)
     args = parser.parse_args()
-    expect_many_objects()
+    tune_collector()
     with tempfile.TemporaryDirectory(prefix="scrape-") as name, Central(Path(name), cluster_of(args.hosts)) as tier:
         tier.start_api()
         found = asyncio.run(measure(tier, args.routers, args.rounds))

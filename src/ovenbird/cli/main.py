@@ -193,9 +193,14 @@ def silence_stdout() -> None:
     os.close(nowhere)
 
 
+def tune_collector() -> None:
+    """Make the garbage collector of this process run less often."""
+    gc.set_threshold(YOUNG_OBJECTS)
+
+
 def main() -> Any:
     """Entry point of the console script."""
-    gc.set_threshold(YOUNG_OBJECTS)
+    tune_collector()
     status = run()
     gc.freeze()  # spares the interpreter a full collection on exit
     sys.exit(status)
