@@ -100,6 +100,7 @@ async def test_inconsistent_member_is_reported_and_replaced_even_after_compactio
     assert archived(site, Database.NB) == {"c3"}
 
 
+@pytest.mark.long
 async def test_inconsistent_leader_transfers_leadership(site: Site) -> None:
     await add_switch(site, "skipped")
     await add_switch(site, "later")
@@ -122,6 +123,7 @@ async def test_inconsistent_leader_transfers_leadership(site: Site) -> None:
     await add_switch(site, "taken")
 
 
+@pytest.mark.long
 async def test_all_members_inconsistent_requires_recovery_by_an_operator(site: Site) -> None:
     await add_switch(site, "skipped")
     await add_switch(site, "kept")
@@ -141,6 +143,7 @@ async def test_all_members_inconsistent_requires_recovery_by_an_operator(site: S
     assert epoch < len(HOSTS) * (time.monotonic() - began_s), "rejected controllers retried without a delay"
 
 
+@pytest.mark.long
 async def test_only_consistent_copy_of_the_desired_state_becomes_the_new_cluster(site: Site) -> None:
     await declare(site, "skipped", 1)
     await corrupt_log(site, Database.OVENBIRD, "Object", "c2", "c3")
@@ -155,6 +158,7 @@ async def test_only_consistent_copy_of_the_desired_state_becomes_the_new_cluster
         await eventually(lambda: ask(site, "get", "network", name, on="c3").status == 0, within_s=WITHIN_S)  # noqa: B023
 
 
+@pytest.mark.long
 async def test_recovery_works_without_host_reports_when_all_members_skipped_the_last_change(site: Site) -> None:
     await declare(site, "kept", 1)
     await declare(site, "skipped", 2)

@@ -114,6 +114,7 @@ def declare(site: Site, name: str, number: int) -> Done:
     return ask(site, "apply", "-f", "-", given=f"{{kind: Host, name: {name}, spec: {spec}}}")
 
 
+@pytest.mark.long
 async def test_central_hosts_move_and_are_replaced(site: Site) -> None:
     site.start()
     await eventually(lambda: members(site) == on_all(1, 2, 3), within_s=30)
@@ -156,6 +157,7 @@ async def leader(site: Site, database: Database, but: str = "") -> str:
     return next((name for name, status in found.items() if status and status.is_leader and name != but), "")
 
 
+@pytest.mark.long
 async def test_leader_without_an_agent_is_removed_only_when_it_is_down(site: Site) -> None:
     site.start()
     await eventually(lambda: members(site) == on_all(1, 2, 3), within_s=30)

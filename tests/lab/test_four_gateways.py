@@ -316,6 +316,7 @@ def test_no_failback_to_a_gateway_whose_switch_is_still_held(site: Four) -> None
     eventually_sync(lambda: not site.unreached(), within_s=20)
 
 
+@pytest.mark.long
 def test_gateway_removed_from_the_cluster_leaves_all_groups_and_returns_with_last_priority(site: Four) -> None:
     before = site.orders()
     done = site.cli("host", "remove", "g4")
@@ -335,6 +336,7 @@ def test_gateway_removed_from_the_cluster_leaves_all_groups_and_returns_with_las
     eventually_sync(lambda: not site.unreached(), within_s=20)
 
 
+@pytest.mark.long
 def test_hold_down_of_a_flapping_gateway_grows(site: Four) -> None:
     router = router_preferring(site, "g2")
     spec = f"{{external: {{network: public, address: {ADDRESSES[router]}}}, gateways: {{failback: %s}}}}"

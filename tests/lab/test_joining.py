@@ -191,6 +191,7 @@ def test_an_uplink_that_the_host_does_not_have_is_refused(bare: Lab) -> None:
     assert ovenbird(first, "get", "host", "g1", "-o", "yaml").stdout == declared
 
 
+@pytest.mark.long
 def test_hosts_with_certificates_of_another_ca_are_not_reported_as_powered_off(bare: Lab) -> None:
     """Simulate restoring a snapshot from before `cert rotate-ca` on a central and a non-central host."""
     former, names = CertificateAuthority.new("blue"), ("c2", "g1")

@@ -67,6 +67,7 @@ def test_with_one_disk_replaced_another_host_may_fail(cluster: Lab) -> None:
     eventually_sync(lambda: is_healthy(cluster), within_s=60)
 
 
+@pytest.mark.long
 def test_with_one_host_at_a_new_address_another_one_may_fail(cluster: Lab) -> None:
     node = cluster.node("c2")
     old = node.address
@@ -98,6 +99,7 @@ def test_command_waits_for_a_starting_agent_and_reports_a_stopped_one(cluster: L
     assert "systemctl status ovenbird" in without.stderr
 
 
+@pytest.mark.long
 def test_cluster_is_recovered_from_the_last_host(cluster: Lab) -> None:
     declare(cluster, "c3", 3)
     make_fault(cluster, "disk-replaced", ["c2", "c3"]).inject()

@@ -97,6 +97,7 @@ def test_address_returns_to_the_bridge_after_host_networking_is_reapplied(site: 
     eventually_sync(lambda: ping(h2.workload("vm1"), OUTSIDE), within_s=20)
 
 
+@pytest.mark.long
 def test_host_that_loses_connectivity_rolls_back_its_uplink(site: Site) -> None:
     h3 = site.lab.node("h3")
     eventually_sync(lambda: ping(h3, site.lab.spec.nodes[0].address), within_s=150, every_s=1)

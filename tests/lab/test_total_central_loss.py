@@ -94,6 +94,7 @@ def has_new_southbound(site: Site) -> bool:
         return False
 
 
+@pytest.mark.long
 def test_host_in_the_new_cluster_reaches_a_host_that_has_not_moved_yet(site: Site) -> None:
     keys, central = tunnel_keys(site), site.lab.node("c1")
     lose_central_host(site)

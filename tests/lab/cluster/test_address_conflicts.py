@@ -78,6 +78,7 @@ def test_conflict_is_reported_for_every_kind_of_address(breakable: Site) -> None
         site.apply(DECLARED)
 
 
+@pytest.mark.long
 def test_gateway_that_still_answers_for_a_moved_router_is_detected(breakable: Site) -> None:
     """The router has no NAT, so that OVN does not answer a plain ARP probe for it."""
     site = breakable

@@ -46,7 +46,7 @@ def raft(lab: Lab, node: str, control: str, database: str) -> dict[str, Any]:
     }
 
 
-@pytest.mark.parametrize("turn", range(4))
+@pytest.mark.parametrize("turn", [0, *(pytest.param(turn, marks=pytest.mark.long) for turn in (1, 2, 3))])
 def test_members_started_together_form_one_cluster_and_leave_nothing_behind(turn: int) -> None:
     """Both ways race: concurrent joins, and hosts with a cluster file of which one may create the databases."""
     name, before = unique_name(), machine()

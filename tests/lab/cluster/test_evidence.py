@@ -92,6 +92,7 @@ def test_compute_host_with_a_dead_or_disconnected_uplink_is_reported(breakable: 
     expect(site, "host.uplink", "n1", "eth1 has no carrier")
 
 
+@pytest.mark.long
 def test_missing_evidence_and_failed_tasks_are_reported_and_move_nothing(breakable: Site) -> None:
     """Four independent faults at once, because each takes the grace period to show."""
     site = breakable

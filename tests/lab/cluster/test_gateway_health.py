@@ -64,6 +64,7 @@ def test_killed_ovn_controller_is_restarted_and_nothing_moves(breakable: Site) -
     assert site.bound_to(PORTS["r1"]) == active
 
 
+@pytest.mark.long
 def test_hung_ovn_controller_is_restarted_and_a_second_hang_causes_a_failover(breakable: Site) -> None:
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
@@ -135,6 +136,7 @@ async def test_gateway_without_upstream_connectivity_loses_its_routers_and_fails
     assert [one for at, one in enumerate(claims) if at == 0 or one != claims[at - 1]] == [standby, active]
 
 
+@pytest.mark.long
 def test_dead_uplink_is_detected_on_a_gateway_whose_clock_is_behind(breakable: Site) -> None:
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")

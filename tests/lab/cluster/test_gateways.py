@@ -173,6 +173,7 @@ def test_killed_gateway_does_not_preempt_and_its_failback_causes_no_outage(site:
     assert f"~{lost['outage_ms']} ms" in shown and "responded after" in shown
 
 
+@pytest.mark.long
 def test_each_router_fails_back_according_to_its_own_policy(site: Site) -> None:
     wait_healthy(site, "g1", "g2")
     preferred, other = site.active("r1"), site.standby("r1")

@@ -39,6 +39,7 @@ def dashboard_queries() -> Iterator[str]:
         yield from (target["expr"] for target in panel["targets"])
 
 
+@pytest.mark.long
 def test_faults_raise_their_alerts_and_no_others(breakable: Site, tmp_path: Path) -> None:
     site, watcher = breakable, breakable.lab.node("n2")
     site.lab.node("c1").run(["ovenbird", "backup", "create"], timeout_s=60).checked(subject="backup")

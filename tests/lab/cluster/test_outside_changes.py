@@ -141,6 +141,7 @@ def test_ecmp_route_with_a_dead_next_hop_is_withdrawn_and_restored(changing: Sit
     eventually_sync(lambda: hops() == set(MACHINES.values()), within_s=30)
 
 
+@pytest.mark.long
 def test_dead_next_hop_of_another_network_does_not_keep_a_router_on_a_gateway_without_carrier(
     breakable: Site,
 ) -> None:

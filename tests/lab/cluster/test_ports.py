@@ -286,6 +286,7 @@ def revive(site: Site, port: str) -> None:
     do(site, port, "ip", "route", "replace", "default", "via", gateway)
 
 
+@pytest.mark.long
 def test_dead_workload_is_withdrawn_from_ecmp_routes_until_it_responds(site: Site) -> None:
     behind, hops = "10.60.0.0/16", {"near": "192.168.40.11", "far": "192.168.40.12"}
     behind6, hops6 = "fd60::/48", {port: own_address6(workload(site, port)) for port in ("near", "other")}

@@ -24,6 +24,7 @@ def on_copy(site: Site, gateway: str) -> bool:
     return str(row["external_ids"].get("ovn-remote", "")).startswith("unix:")
 
 
+@pytest.mark.long
 def test_failover_and_preemption_work_without_the_central_hosts(
     breakable: Site,
 ) -> None:

@@ -135,6 +135,7 @@ def test_a_distributed_floating_ip_leaves_on_its_workloads_own_host(site: Site) 
     assert site.fdb(assigned["mac"]) == "x-n2"
 
 
+@pytest.mark.long
 def test_east_west_traffic_and_distributed_floating_ips_work_without_any_gateway(breakable: Site) -> None:
     site = breakable
     streams = [

@@ -336,6 +336,7 @@ def test_rules_follow_workloads_that_move(guarded: Guarded) -> None:
     eventually_sync(lambda: as_declared(guarded), within_s=20)
 
 
+@pytest.mark.long
 def test_rules_still_apply_after_a_gateway_failover(guarded: Guarded, breakable: Site) -> None:
     standby = breakable.standby("r1")
     PowerOff(lab=breakable.lab, node=breakable.active("r1")).inject()

@@ -194,6 +194,7 @@ def test_status_while_central_hosts_lose_power_one_by_one(breakable: Site) -> No
     assert "never" not in {one["name"] for one in site.api.get("/v1/objects")["objects"]}
 
 
+@pytest.mark.long
 def test_packets_flow_and_gateways_fail_over_without_any_agent(breakable: Site) -> None:
     site = breakable
     observer, active, standby = "c1", site.active("r1"), site.standby("r1")
