@@ -52,11 +52,16 @@ async def read_southbound(client: Client, answering: Sequence[str]) -> Southboun
     """
     if not answering:
         raise NotConnected("no reachable member is in contact with a majority")
-    if client.remote in answering:
+    if client.remote and _address(client.remote) in map(_address, answering):
         return await _read(client)
     async with Client(Database.SB.value, answering, tls=client.tls, leader_only=False) as fresh:
         await fresh.wait_connected(timeout_s=CONNECT_TIMEOUT_S)
         return await _read(fresh)
+
+
+def _address(remote: str) -> str:
+    """Return a remote without its port. Central hosts use another port of the same member than the probes do."""
+    return remote.rpartition(":")[0]
 
 
 async def _read(client: Client) -> Southbound:

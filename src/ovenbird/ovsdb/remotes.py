@@ -1,7 +1,7 @@
 """Parses and connects to `tcp:`, `ssl:` and `unix:` remotes in the syntax of ovsdb(7).
 
-Every connection gets its own TLS context. So rotated certificate files take effect with the next connection, and two
-clients in one process can have different identities. This module knows nothing about the protocol.
+Every connection reads its TLS files. So rotated certificates take effect with the next connection, and two clients in
+one process can have different identities. This module knows nothing about the protocol.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import os
 import socket
 import ssl
 from dataclasses import dataclass
+from functools import lru_cache
 from pathlib import Path
 
 from ovenbird.ovsdb.errors import OvsdbError
@@ -102,10 +103,16 @@ async def open_streams(remote: Remote, tls: Tls | None) -> tuple[asyncio.StreamR
         return await asyncio.open_connection(sock=await _connected(remote), limit=READ_BYTES)
     if tls is None:
         raise RemoteError(f"{remote.text} needs a private key, a certificate and a CA certificate")
-    context = tls.context()
+    context = _context(tls, *(file.read_bytes() for file in (tls.certificate, tls.private_key, tls.ca_certificate)))
     return await asyncio.open_connection(
         sock=await _connected(remote), limit=READ_BYTES, ssl=context, server_hostname=remote.host
     )
+
+
+@lru_cache(maxsize=4)
+def _context(tls: Tls, *_contents: bytes) -> ssl.SSLContext:
+    """Return the context for files with these contents. Building one costs as much as a handshake."""
+    return tls.context()
 
 
 async def _connected(remote: Remote) -> socket.socket:

@@ -10,6 +10,7 @@ from tests.interfaces.command import Done
 from tests.lab.cluster.site import ADDRESS, CENTRALS, CHASSIS, DECLARED, DISTRIBUTED, LAB_FILE, OUTSIDE, Site, ping
 from tests.waiting import eventually_sync
 
+from ovenbird.client.client import Client
 from ovenbird.model.errors import UserError
 from ovenbird.plan.health.realised import DEAD_AFTER_S
 from ovenbird_lab.drill.load.load import Load, Stream
@@ -86,6 +87,16 @@ def test_every_central_host_reports_an_object_that_cannot_be_realised(breakable:
     finally:
         site.delete(("Port", "vm9"))
         site.central().run([*foreign, "ls-del", "theirs"]).checked(subject="ovn-nbctl")
+
+
+def test_status_reads_sb_over_the_existing_connection(site: Site) -> None:
+    """A new one must load the schema, which takes longer than its timeout on a busy host."""
+    node = site.lab.node("c1")
+    api, log = Client([node.path("/run/ovenbird/api.sock")]), node.disk("/var/log/ovenbird/agent.log")
+    before = log.read_text().count("OVN_Southbound: connected to")
+    for _ in range(5):
+        api.get("/v1/status")
+    assert log.read_text().count("OVN_Southbound: connected to") - before < 5
 
 
 def test_exec_connects_ovn_tools_to_the_leader(site: Site) -> None:
