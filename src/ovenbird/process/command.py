@@ -63,10 +63,9 @@ async def run(
     except TimeoutError:
         raise Timeout(f"{' '.join(argv)[:300]}: timed out after {timeout_s:g} s", subject=argv[0]) from None
     finally:
-        if process.returncode is None:
-            with suppress(ProcessLookupError):
-                process.kill()
-            await process.wait()
+        # This kills the command, and closes the pipes even if its children keep them open.
+        process._transport.close()  # type: ignore[attr-defined]  # asyncio has no public way
+        await process.wait()
     if process.returncode:
         raise CommandFailed(argv, process.returncode or 0, (err or out).decode(errors="replace"))
     return out.decode(errors="replace")

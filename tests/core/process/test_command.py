@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import gc
 import time
+from pathlib import Path
 
 import pytest
+from tests.waiting import eventually
 
+from ovenbird.model.errors import Timeout
 from ovenbird.process.command import CommandFailed, run
 
 
@@ -33,3 +36,11 @@ async def test_input_arrives_whole_and_unread_input_logs_nothing(caplog: pytest.
     del caught
     gc.collect()  # asyncio logs an exception that nobody has retrieved when its future is collected
     assert not caplog.records
+
+
+async def test_pipes_are_closed_although_a_child_of_the_command_keeps_them_open() -> None:
+    await run("true")
+    before = len(list(Path("/proc/self/fd").iterdir()))
+    with pytest.raises(Timeout):
+        await run("sh", "-c", "sleep 20 &", timeout_s=0.5)
+    await eventually(lambda: len(list(Path("/proc/self/fd").iterdir())) <= before, within_s=1)
