@@ -31,8 +31,8 @@ from tests.interfaces.central import Central, describe
 from tests.waiting import eventually
 
 from ovenbird.api.status import CACHE_S
-from ovenbird.client.client import Client
 from ovenbird.cli.main import tune_collector
+from ovenbird.client.client import Client
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 
 GATEWAYS = ("g1", "g2", "g3", "g4")

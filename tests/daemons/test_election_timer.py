@@ -163,9 +163,11 @@ async def test_candidate_with_an_outdated_timer_does_not_prevent_an_election(
         if "c2" not in others:
             site.kill_daemon("c2", DAEMONS[1])
         site.start("c3")
-        await command("c3", "cluster/failure-test", "clear")
+        # The restart also ends the partition. Without it, c3 raises its term five times per election of the others.
+        (restart, *_) = await eventually(lambda: site.events("c3", "database.candidate_restarted"), within_s=20)
         await eventually(has_leader, within_s=20 if "c2" in others else 60)
-        assert len(site.events("c3", "database.candidate_restarted")) <= 2
+        if "c2" in others:
+            assert (await southbound("c3")).term <= restart["term"] + 4
     finally:
         site.power_cut()
 
