@@ -7,6 +7,7 @@ from dataclasses import replace
 from ovenbird.agent.sections import Section
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.workload.attachments import Attachments
+from ovenbird.host.workload.deleted_devices import release_deleted_devices
 from ovenbird.host.workload.guests import GuestBinder
 from ovenbird.host.workload.next_hops import WorkloadHops
 from ovenbird.host.workload.unbound_guests import UnboundGuests
@@ -25,6 +26,7 @@ def workload_section(cluster: Cluster, host: Host, layout: Layout, chassis: Chas
         "guests": GuestBinder(layout, client).run,
         "workload-hops": hops.run,
         "stray-guests": strays.run,
+        "deleted-devices": lambda: release_deleted_devices(chassis, layout),
     }
 
     def add_facts(facts: HostFacts) -> HostFacts:

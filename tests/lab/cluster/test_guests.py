@@ -105,6 +105,18 @@ def test_guest_gets_its_port_and_rules_on_any_host_and_keeps_them_when_it_migrat
     ]
 
 
+def test_guest_restarts_on_another_host_although_its_old_port_was_left_behind(site_with_guest: Site) -> None:
+    site = site_with_guest
+    old = site.lab.node("n2")
+    plug(site, "n2")
+    eventually_sync(lambda: answering(site) == "n2", within_s=20)
+    old.run(["sh", "-c", "ip link del guest; ip netns del guest"], timeout_s=20).checked(subject="n2")
+    plug(site, "n1")
+    eventually_sync(lambda: site.vswitch("n2", "Interface", "name", where=["name=guest", "ofport=-1"]), within_s=15)
+    eventually_sync(lambda: all(answering(site) == "n1" for _ in range(10)), within_s=20)
+    eventually_sync(lambda: site.status()["verdict"] == "healthy", within_s=30, every_s=0.5)
+
+
 def test_status_reports_duplicate_claims_unknown_ports_and_wrong_mac_addresses(
     site_with_guest: Site,
 ) -> None:
