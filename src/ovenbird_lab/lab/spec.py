@@ -13,7 +13,7 @@ from ovenbird.model.documents import bad_input
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.explain import did_you_mean
 from ovenbird.model.located_yaml import Located, load
-from ovenbird_lab.lab.state import LAB_NAME
+from ovenbird_lab.lab.name import LAB_NAME
 from ovenbird_lab.lab.topology import ACTIVE_BACKUP, RAFT, RESERVED, LabSpec, NodeSpec, OutsideAddress
 
 NODE_NAME = re.compile(r"[a-z]([a-z0-9-]{0,10}[a-z0-9])?")

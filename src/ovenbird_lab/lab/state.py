@@ -12,7 +12,6 @@ import contextlib
 import fcntl
 import json
 import os
-import re
 import threading
 import time
 from collections.abc import Iterator, Mapping
@@ -21,13 +20,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from ovenbird.model.errors import Refused, UserError
+from ovenbird_lab.lab.name import LAB_NAME
 from ovenbird_lab.lab.process import Process, boot_id
 
 if TYPE_CHECKING:
     from ovenbird_lab.lab.topology import LabSpec
 
 ROOT = Path("/var/lib/ovenbird-lab")
-LAB_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?")
 
 
 @dataclass(slots=True)
