@@ -67,7 +67,7 @@ async def _withdraw(member: Member, candidate: RaftStatus) -> None:
     await daemon.stop(member.spec)
     held_s = 0.0
     while True:
-        await asyncio.sleep(POLL_S / 5)
+        await asyncio.sleep(POLL_S if held_s else POLL_S / 5)  # the first hold must come within one timer
         with suppress(OvsdbError, OSError):
             status = await member.status()
             if not is_waiting_for_leader(status) or status.sid != candidate.sid:
