@@ -80,7 +80,6 @@ def test_survivor_becomes_active_and_the_failed_gateway_returns_as_standby(lab: 
     assert causes[0] == "unpaired"
 
 
-@pytest.mark.long
 def test_active_gateway_keeps_serving_its_own_workloads_when_the_standby_fails(lab: Lab) -> None:
     api = Client(lab.central_sockets())
     api.post("/v1/apply", {"documents": [{"file": "test", "text": DECLARED + BEHIND}], "dry_run": False})
