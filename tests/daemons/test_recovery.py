@@ -18,6 +18,7 @@ from ovenbird.central.backups import Backups
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.ovsdb import Client, Transaction
+from ovenbird.plan.raft.peer_reports import replaced_cluster_ids
 
 pytestmark = [pytest.mark.daemons, pytest.mark.timeout(300)]
 
@@ -87,3 +88,33 @@ async def test_recovery_from_one_of_three_hosts(site: Site) -> None:
     for name, mark in (("c1", "replaced"), ("c2", "removed")):
         files = [site.layout(name).database_file(database) for database in Database]
         assert all(len(list(file.parent.glob(f"{file.name}.{mark}-*"))) == 1 for file in files)
+
+
+async def test_excluded_hosts_that_return_together_never_serve_the_old_cluster(site: Site) -> None:
+    site.start()
+    await eventually(site.is_whole, within_s=20)
+    end(site, "c2")
+    end(site, "c3")
+    without = ("--without", "c2", "--without", "c3")
+    await eventually(lambda: recover(site, "c1", *without).get("recovered"), within_s=60)
+
+    async def has_reported() -> bool:
+        remote = f"unix:{site.layout('c1').database_run(Database.OVENBIRD)}.sock"
+        async with Client(Database.OVENBIRD.value, [remote]) as client:
+            await client.wait_connected(timeout_s=10)
+            txn = Transaction()
+            txn.select("Node", columns=["facts"])
+            reports = [row["facts"] for row in (await client.transact(txn, timeout_s=10)).rows(0)]
+        return all(replaced_cluster_ids(reports, database) for database in Database)
+
+    await eventually(has_reported, within_s=30)
+    before = {name: len(site.events(name, "database.ready")) for name in ("c2", "c3")}
+    site.start("c2", "c3")
+
+    async def has_rejoined() -> bool:
+        return all(len(site.events(name, "database.joining")) >= 6 for name in before) and await site.is_whole()
+
+    await eventually(has_rejoined, within_s=90)
+    assert [len(await site.cids(database)) for database in Database] == [1, 1, 1]
+    for name, count in before.items():  # a member of the old cluster would have become ready too
+        assert len(site.events(name, "database.ready")) - count <= len(Database)

@@ -214,7 +214,7 @@ class Member:
                 )
             )
             match decision:
-                case Serve():
+                case Serve() if not await self._recovery.is_file_replaced(self._file, self.spec):
                     return
                 case Create():
                     return await self.create()
@@ -223,7 +223,7 @@ class Member:
                 case Move():
                     _log.warning(DATABASE_MOVING, extra={"database": self.database.value, "to": here})
                     await self.leave()
-                case Archive():
+                case Archive() | Serve():
                     await self._archive()
                 case Refuse(code, reason, hint):
                     raise Refused(reason, code=code, subject=self.database.value, hint=hint)

@@ -11,17 +11,22 @@ import asyncio
 import time
 from contextlib import suppress
 from dataclasses import replace
+from pathlib import Path
 
 from ovenbird.central.consistency import is_inconsistent
 from ovenbird.central.inspect import probe_peer
 from ovenbird.central.peer_reports import read_peer_reports, replaced_clusters
 from ovenbird.model.cluster import Cluster, Database, Host
+from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import MemberReport
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, DeadlineExceeded, OvsdbError, Transaction, TransactionError, probe_server
 from ovenbird.plan.raft.bootstrap import PeerResponse
 from ovenbird.plan.raft.consistency import INCONSISTENT
 from ovenbird.plan.raft.recovery import DatabaseCopies, MemberCopy
+from ovenbird.process import daemon
+from ovenbird.process.command import run
+from ovenbird.process.daemon import DaemonSpec
 from ovenbird.process.keys import tls_of
 
 PROBE_S = 2.0
@@ -135,6 +140,26 @@ class Recovery:
     def record_replaced(self, cid: str) -> None:
         """Record that this host replaces cluster `cid` with a new one."""
         self._replaced.write_text("".join(f"{each}\n" for each in {*self.replaced, cid}), encoding="ascii")
+
+    async def is_file_replaced(self, file: Path, server: DaemonSpec) -> bool:
+        """Whether a server that is not running yet would serve a cluster that another host has replaced.
+
+        Once started, the members that a recovery has excluded could form a majority among themselves, and accept
+        changes that are then lost. Only hosts that answer at once are considered, so that a start is hardly delayed.
+        """
+        if daemon.find(server) is not None:
+            return False
+        others = [host for host in self._cluster.centrals if host.name != self._host.name]
+        peers = await asyncio.gather(*(probe_peer(self._cluster, host, self._database) for host in others))
+        serving = {host.name: peer.cid for host, peer in zip(others, peers, strict=True) if peer.cid}
+        try:
+            cid = (await run("ovsdb-tool", "db-cid", str(file))).strip() if serving else ""
+        except OvenbirdError:  # it has not joined yet
+            return False
+        for host in (host for host in others if serving.get(host.name, cid) != cid):
+            if cid in await replaced_clusters(self._cluster, host, self._database):
+                return True
+        return False
 
     async def is_replaced(self, cid: str) -> bool:
         """Whether another host has replaced cluster `cid` with a new one.
