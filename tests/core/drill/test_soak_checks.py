@@ -61,6 +61,14 @@ def test_dead_stream_is_a_violation_30_s_after_it_has_a_path():
     assert found((0, {"damage": damage(n1=Impact.OFF)}), (20, {}), (51, {})) == ["traffic"]
 
 
+def test_recovery_that_the_loss_of_the_quorum_interrupts_is_timed_from_its_return():
+    off, no_quorum = {"damage": damage(n1=Impact.OFF)}, {"damage": damage(**NO_QUORUM)}
+    interrupted = (0, off), (10, {}), (20, no_quorum), (30, {})
+    assert found(*interrupted, (59, {})) == []
+    assert found(*interrupted, (61, {})) == ["traffic"]
+    assert found((0, {}), (10, no_quorum), (31, no_quorum)) == ["traffic"]  # it was flowing, and must not stop
+
+
 def test_status_must_not_be_healthy_while_a_stream_is_dead_even_without_a_path():
     off, given_up = ({"damage": damage(n1=impact), "healthy": ["c1"]} for impact in (Impact.OFF, Impact.WORKLOADS))
     assert found((0, off), (29, off)) == []

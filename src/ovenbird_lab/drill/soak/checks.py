@@ -23,6 +23,8 @@ LIMITS = {"memory_mb": 400, "descriptors": 500, "log_kb_per_s": 50, "extra_rows"
 LOST_WRITE, SPLIT_BRAIN, TWO_GATEWAYS = "lost-write", "split-brain", "two-gateways"
 TRAFFIC, DENIED, STATUS, CONVERGENCE = "traffic", "denied-traffic", "status", "convergence"
 CRASH, GROWTH = "crash", "growth"
+RECENT_S = 2.0
+"""A stream whose last reply is this recent is flowing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +76,8 @@ class Watch:
         damage = sample.damage
         given_up = damage.hosts(Impact.WORKLOADS)
         with_path = [name for name, path in sample.paths.items() if damage.must_flow(path)]
+        if not damage.has_controller:  # a host that has only just returned needs the central hosts to finish recovering
+            with_path = [name for name in with_path if self._has_resumed(name, sample)]
         wanted = [name for name, path in sample.paths.items() if not path.hosts & given_up]
         contested = () if damage.may_split_gateways else sample.contested
         self._path_since_s = _since(self._path_since_s, with_path, sample.at_s)
@@ -87,6 +91,10 @@ class Watch:
             if sample.at_s - since_s > TWO_GATEWAYS_S:
                 hosts = " and ".join(sorted(sample.contested[address]))
                 yield Violation(TWO_GATEWAYS, f"{hosts} have answered for {address} for {TWO_GATEWAYS_S:g} s")
+
+    def _has_resumed(self, name: str, sample: Sample) -> bool:
+        """Return whether a stream has had a reply since it got its path back."""
+        return sample.replies_s.get(name, -math.inf) >= self._path_since_s.get(name, sample.at_s - RECENT_S)
 
 
 def _since(before: Mapping[str, float], names: Collection[str], now_s: float) -> dict[str, float]:
