@@ -288,7 +288,9 @@ def _has_no_gateway(router: RouterView, live: dict[str, bool | None]) -> bool:
 
 def _no_gateway_reason(router: RouterView, verdict: HealthStatus) -> Reason:
     cause = (
-        f"{router.active} is down and no standby has taken over" if router.active else "no gateway has claimed its port"
+        f"{router.active} is unreachable and no standby has taken over"
+        if router.active
+        else "no gateway has claimed its port"
     )
     candidates = ", ".join(name for name, _ in router.gateways)
     # SB lists no candidates if no gateway is eligible, or if ovn-northd has not updated SB yet.
