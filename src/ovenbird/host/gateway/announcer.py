@@ -162,12 +162,16 @@ class Announcer:
         """
         self._routed = routed
         await self._chassis.settled.wait()
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self._admission.run())
-            group.create_task(self._confirmation.run())
-            group.create_task(self._watch_addresses())
-            group.create_task(self._announce())
-            group.create_task(self._reannounce())
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._admission.run())
+                group.create_task(self._confirmation.run())
+                group.create_task(self._watch_addresses())
+                group.create_task(self._announce())
+                group.create_task(self._reannounce())
+        finally:
+            while self._bridges:
+                await self._bridges.popitem()[1].__aexit__(None, None, None)
 
     async def _watch_addresses(self) -> None:
         """Track the addresses to announce in SB. While SB is unreachable, keep the last known set."""
