@@ -80,6 +80,12 @@ nav:
       - how-to/soak-test.md
       - how-to/inspect-ovn.md
       - Migrate from OVN: how-to/migrate.md
+  - Other systems:
+      - OpenStack Neutron: how-to/neutron.md
+      - Incus: how-to/incus.md
+      - Database clients: how-to/clients.md
+      - Foreign routers: how-to/foreign-routers.md
+      - Adopt an existing OVN: how-to/adopt.md
   - Troubleshooting:
       - troubleshooting/symptoms.md
       - Disaster recovery: troubleshooting/disaster-recovery.md

@@ -20,6 +20,7 @@ from ovenbird.host.chassis.host_addresses import HostAddresses
 from ovenbird.host.chassis.link import give_to_userspace
 from ovenbird.host.chassis.underlay import find_interface, was_moved
 from ovenbird.install.address_moves import move_problems
+from ovenbird.model.cluster import Host
 from ovenbird.model.errors import Down
 from ovenbird.model.facts import State
 from ovenbird.process.abandoned_moves import all_abandoned_moves
@@ -291,7 +292,8 @@ async def test_unmovable_configuration_is_refused_before_any_change(host: OneNic
         ip link add vx0 up type vxlan id 4 dev eth0 dstport 4789
         nft 'table inet guard {{ chain input {{ iifname "eth0" tcp dport 22 accept; }}; }}'""")
     before, link = ip_state(), link_state()
-    problems = await asyncio.to_thread(move_problems, "eth0", {"ext": "eth0"}, "netdev")
+    host = Host(name="h1", address="", roles=frozenset(), uplinks={"ext": "eth0"})
+    problems = await asyncio.to_thread(move_problems, "eth0", host, "netdev")
     assert [word in each.message for word, each in zip(("vx0", "encap", "dport 22"), problems, strict=True)] == [
         True
     ] * 3

@@ -54,9 +54,8 @@ def root_with(release: str, *packages: str) -> Path:
 
 def _with_packages(base: Path, *packages: str) -> Path:
     name = f"{base.name}-{hashlib.sha256(' '.join(packages).encode()).hexdigest()[:12]}"
-    return derived_root(
-        base, name, lambda root: [[*_apt(root), "install", "--yes", "--no-install-recommends", *packages]]
-    )
+    install = ("install", "--yes", "--no-install-recommends", *packages)
+    return derived_root(base, name, lambda root: [[*_apt(root, "--setenv=DEBIAN_FRONTEND=noninteractive"), *install]])
 
 
 def root_with_all(release: str, *further: str) -> Path:
@@ -111,10 +110,10 @@ def derived_root(base: Path, name: str, steps: Callable[[Path], list[list[str]]]
     return root
 
 
-def _apt(root: Path) -> list[str]:
+def _apt(root: Path, *options: str) -> list[str]:
     """Return the command that runs apt in a root file system. It uses this host's network only to fetch packages."""
     inside = ["systemd-nspawn", "--quiet", "--register=no", "--keep-unit", "--pipe", f"--directory={root}"]
-    return [*inside, "--resolv-conf=copy-host", f"--bind-ro={_CERTIFICATES}", "apt-get", "--quiet"]
+    return [*inside, *options, "--resolv-conf=copy-host", f"--bind-ro={_CERTIFICATES}", "apt-get", "--quiet"]
 
 
 def _steps(release: str, root: Path) -> list[list[str]]:

@@ -73,6 +73,10 @@ class Wires:
         """Reconnect a machine to the underlay."""
         ip("-n", self._name, "link", "set", f"under{number}", "up")
 
+    def set_uplink(self, number: int, state: str) -> None:
+        """Set the switch port of a machine's uplink "up" or "down"."""
+        ip("-n", self._name, "link", "set", f"outer{number}", state)
+
     def isolate_uplink(self, number: int) -> None:
         """Stop frames between a machine's uplink and other isolated ones, as a private VLAN does."""
         ip("-n", self._name, "link", "set", f"outer{number}", "type", "bridge_slave", "isolated", "on")

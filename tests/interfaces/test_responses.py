@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import ssl
+import subprocess
 from collections.abc import Iterator
 from http.client import HTTPSConnection
 from pathlib import Path
@@ -18,8 +19,9 @@ from tests.waiting import eventually_sync
 
 from ovenbird.api.calls import Permission
 from ovenbird.client.client import Client
-from ovenbird.model.cluster import JOIN_PORT
+from ovenbird.model.cluster import JOIN_PORT, Database
 from ovenbird.model.spellings import fields_of
+from ovenbird.pki.ca import new_key, request
 from ovenbird.pki.login_token import read_login
 
 DECLARED = """
@@ -149,6 +151,21 @@ def use_access(site: Site) -> None:
     site.api.delete("/v1/access/ann")
 
 
+def use_clients(site: Site) -> None:
+    api, signing = site.api, {"request": request(new_key(), "client")}
+    api.post("/v1/clients", {"name": "cms", "sources": ["127.0.0.1"], "databases": ["nb"], **signing})
+    api.post("/v1/clients/cms", {"probe_s": 30})
+    api.post("/v1/clients/cms/renew", signing)
+    api.post("/v1/clients/cms/confirm", {})
+    assert api.get("/v1/clients/cms")["probe_s"] == 30
+    api.delete("/v1/clients/cms")
+    nb = f"--db=unix:{site.tier.layout('c1').database_run(Database.NB)}.sock"
+    rows = ["ls-add", "theirs", "--", "lsp-add", "theirs", "theirs-vm", "--", "lr-add", "their-router"]
+    subprocess.run(["ovn-nbctl", "--no-leader-only", nb, *rows], check=True, timeout=20)
+    for path in ("Network/theirs", "Port/theirs-vm", "Router/their-router"):
+        eventually_sync(lambda: ask(site.tier.socket(), "GET", f"/v1/foreign/{path}")[0] == 200, within_s=10)  # noqa: B023
+
+
 def read_everything(site: Site) -> None:
     for endpoint, _ in json_schemas():
         if endpoint.startswith("GET") and "{" not in endpoint:
@@ -165,6 +182,7 @@ def test_responses_match_their_schemas(tmp_path: Path) -> None:
         use_hosts(site)
         use_objects(site.api)
         use_access(site)
+        use_clients(site)
         read_everything(site)
         site.api.post("/v1/pause", {"reason": "a test"})
         site.api.get("/v1/status")

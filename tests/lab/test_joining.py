@@ -78,7 +78,7 @@ def status(lab: Lab) -> dict:
 
 def test_three_hosts_become_one_encrypted_cluster(bare: Lab) -> None:
     first, second, third = (bare.node(name) for name in ("c1", "c2", "c3"))
-    assert "'EXT' is not a valid name" in str(why_not(bare.node("g1"), "init", "--uplink", "EXT=eth1")["problems"])
+    assert "'e-x t' is not a valid name" in str(why_not(bare.node("g1"), "init", "--uplink", "e-x t=eth1")["problems"])
     own = own_authority_of(first)
     result = enter(first, "init", "--cluster", "blue", "--address", "10.99.0.1", *own)
     assert (result["cluster"], result["roles"]) == ("blue", ["central", "compute"])
@@ -127,7 +127,7 @@ def test_a_token_is_for_one_host_and_one_use(bare: Lab) -> None:
         why_not(gateway, "join", good, "--uplink", "ext=nic9")["problems"]
     )
 
-    assert "'EXT' is not a valid name" in str(why_not(gateway, "join", good, "--uplink", "EXT=eth1")["problems"])
+    assert "'e-x t' is not a valid name" in str(why_not(gateway, "join", good, "--uplink", "e-x t=eth1")["problems"])
     a_day_off = ["env", f"LD_PRELOAD={FAKETIME}", "FAKETIME=+1d", OVENBIRD, "join", good]
     assert re.search(r"clock is 8640\d s ahead", gateway.run(a_day_off, timeout_s=60).stderr)
     for after_s in ("0.6", "0.9", "1.2"):  # the same command resumes from wherever it was killed

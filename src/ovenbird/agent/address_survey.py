@@ -22,8 +22,8 @@ from ovenbird.model.address_facts import (
     SurveyRequest,
 )
 from ovenbird.model.addresses import format_address, parse_range
+from ovenbird.model.cluster import Host
 from ovenbird.plan.host.address_watch import control_addresses
-from ovenbird.plan.host.switch import provider_bridge
 
 BURST = 25
 REPLY_WAIT_S = 0.15
@@ -36,21 +36,22 @@ Replies = dict[tuple[str, Target], set[str]]
 class AddressSurvey(RequestHandler[SurveyRequest, SurveyReport]):
     """Runs the address surveys that are requested of one gateway."""
 
-    def __init__(self, host: str, news: asyncio.Event) -> None:
+    def __init__(self, host: Host, news: asyncio.Event) -> None:
         super().__init__(SurveyRequest, news)
         self._host = host
 
     async def _execute(self, request: SurveyRequest) -> SurveyReport | None:
-        if request.host != self._host:
+        if request.host != self._host.name:
             return None
         try:
             wanted = {network: _addresses(network) for network in request.networks}
             answers = await _probe(
+                self._host,
                 [
                     (network.physnet, Target(address, network.vlan))
                     for network, addresses in wanted.items()
                     for address in dict.fromkeys((*control_addresses(network.cidr), *addresses))
-                ]
+                ],
             )
         except (OSError, ValueError) as error:
             return SurveyReport(id=request.id, trouble=str(error))
@@ -64,11 +65,11 @@ def _addresses(network: SurveyedNetwork) -> list[str]:
     return [format_address(number) for number in islice(numbers, MAX_SURVEY_ADDRESSES)]
 
 
-async def _probe(targets: Sequence[tuple[str, Target]]) -> Replies:
+async def _probe(host: Host, targets: Sequence[tuple[str, Target]]) -> Replies:
     answers: Replies = defaultdict(set)
     with ExitStack() as stack:
         physnets = {physnet for physnet, _ in targets}
-        bridges = {each: stack.enter_context(closing(ArpSocket(provider_bridge(each)))) for each in physnets}
+        bridges = {each: stack.enter_context(closing(ArpSocket(host.bridge(each)))) for each in physnets}
 
         async def listen(for_s: float) -> None:
             await asyncio.sleep(for_s)

@@ -22,7 +22,7 @@ def address_section(
     if not host.uplinks:
         return Section({}, lambda facts: facts)
     probing = AddressProbing(host, announcer, may_probe, chassis.news)
-    survey = AddressSurvey(host.name, chassis.news)
+    survey = AddressSurvey(host, chassis.news)
 
     async def run_surveys() -> None:
         async with Replica(client, {"Cluster": ("marks",)}) as replica:

@@ -80,6 +80,7 @@ async def gather_facts(
         if controller != NOT_KNOWN:
             answered.add(chassis.controller_spec.name)
         facts = replace(facts, controller=controller, bfd=_bfd_reports(chassis), datapath=chassis.datapath.value)
+        facts = replace(facts, chassis=chassis.name)
     specs += southbound.specs if southbound is not None else ()
     answers = await asyncio.gather(*(_daemon_report(spec, answered=spec.name in answered) for spec in specs))
     daemons = {spec.name: answer for spec, (answer, _) in zip(specs, answers, strict=True)}
@@ -163,7 +164,7 @@ def _bfd_reports(chassis: Chassis) -> tuple[BfdReport, ...]:
     interfaces = replica.table("Interface")
     found: list[BfdReport] = []
     for port in replica.table("Port").values():
-        remote = port["external_ids"].get("ovn-chassis-id", "").partition("@")[0]
+        remote = chassis.peer_of(port)
         for uuid in port["interfaces"] if remote else ():
             interface = interfaces.get(uuid)
             if interface is not None and interface["bfd_status"]:

@@ -69,7 +69,7 @@ def gateway_tasks(
         return is_ours() and not early and chassis.held is not True
 
     announcer = Announcer(host, chassis, layout, rows, is_ours, lambda: moves.senders_wait, outside, rules)
-    left_behind = StaleFlows(host.name, rows, announcer, lambda: not gateway_health.controller_is_bad)
+    left_behind = StaleFlows(host.chassis_name, rows, announcer, lambda: not gateway_health.controller_is_bad)
     isolated = IsolationGuard(host, chassis, southbound, announcer, rules, gateways, left_behind)
     tasks: dict[str, Callable[[], Awaitable[None]]] = {}
     routed = None
@@ -83,7 +83,7 @@ def gateway_tasks(
         "southbound-rows": rows.run,
         "announcer": partial(announcer.run, routed),
         "isolation": isolated.run,
-        "recompute": Recompute(host.name, chassis, rows, announcer).run,
+        "recompute": Recompute(host.chassis_name, chassis, rows, announcer).run,
         "handover": partial(moves.run, announcer),
     }
     if len(gateways) == 2:
@@ -91,4 +91,4 @@ def gateway_tasks(
         tasks["responder"] = partial(run_responder, host, chassis, layout)
         tasks["peer-watch"] = PeerWatch(cluster, host, peer, chassis, southbound, rows, announcer, gateway_health).run
     addresses = address_section(host, chassis, client, announcer, lambda: is_ours() and not isolated.is_blocked)
-    return GatewayTasks(tasks, outside, lambda: len(rows.claimed_by(host.name)) + moves.holding, addresses)
+    return GatewayTasks(tasks, outside, lambda: len(rows.claimed_by(host.chassis_name)) + moves.holding, addresses)

@@ -19,9 +19,11 @@ from ovenbird.api.audit import audit_json
 from ovenbird.api.boundary import on_http_exception
 from ovenbird.api.calls import Call, Permission
 from ovenbird.api.check import check_json
+from ovenbird.api.clients import client_calls
 from ovenbird.api.connections import USER
 from ovenbird.api.connectivity import Connectivity
 from ovenbird.api.events import EventCalls, event_calls
+from ovenbird.api.foreign_objects import describe_foreign
 from ovenbird.api.foreign_routers import foreign_routers
 from ovenbird.api.free_addresses import FreeAddresses
 from ovenbird.api.history import history_calls
@@ -49,6 +51,7 @@ from ovenbird.api.schemas.gateways import Drain, Drained, GatewayHistory, Gatewa
 from ovenbird.api.schemas.objects import (
     Apply,
     Delete,
+    ForeignObject,
     ObjectDetails,
     ObjectFilter,
     Objects,
@@ -146,6 +149,10 @@ class Api:
         found = describe_object(self._service, key)
         return {**found, **(await where_bound(self._service, key.name))} if key.kind == "Port" else found
 
+    async def foreign_object(self, request: Request) -> Any:
+        """Return a port, router or network that another system created."""
+        return await describe_foreign(self._service, _kind(request.path_params["kind"]), request.path_params["name"])
+
     async def wait(self, request: Request, body: Wait) -> Any:
         """Wait until a revision is realised."""
         # A partitioned host would wait for a revision that is already realised. Fail, so the client tries another.
@@ -225,7 +232,8 @@ class Api:
         """List the changes of active gateway, newest first."""
         await self._store.ready(READY_S)
         changes = sorted(self._store.state.gateway_changes.values(), key=lambda change: (-change.at_ms, change.router))
-        selected = (change for change in changes if query.router in ("", change.router, router_of(change.router)))
+        wanted = query.router and self._service.gateways.foreign.resolve(query.router)
+        selected = (change for change in changes if wanted in ("", change.router, router_of(change.router)))
         pinned = self._service.gateways.pinned
         return {"changes": [change.to_json(pinned=change.router in pinned) for change in selected]}
 
@@ -246,6 +254,7 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
         post("/v1/delete", api.delete, response=Outcome),
         get("/v1/objects", api.objects, response=Objects),
         get(one, api.one_object, response=ObjectDetails),
+        get("/v1/foreign/{kind}/{name}", api.foreign_object, response=ForeignObject),
         Call("/v1/wait", api.wait, Permission.READ, timeout_s=None, method="POST", response=RevisionProgress),
         Call("/v1/audit", api.audit, Permission.READ, timeout_s=AUDIT_S, response=Audit),
         get("/v1/check", api.check, response=Findings),
@@ -291,6 +300,7 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
         *host_routes(service, layout),
         *maintenance_routes(service, layout),
         *access_calls(service),
+        *client_calls(service),
         *event_calls(events),
         *web_ui_calls(WebUi(service, monitors, events)),
         *monitor_routes(monitors),

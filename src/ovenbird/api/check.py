@@ -7,7 +7,8 @@ must never treat data that it could not read as absent.
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from typing import Any
 
 from ovenbird.central.member_probes import local_raft_statuses, probe_members, with_raft_membership
@@ -21,6 +22,7 @@ from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.admission.review.concerns import Site
 from ovenbird.plan.admission.review.rules import stored_concerns
 from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
+from ovenbird.plan.health.foreign_routers import foreign_router_findings
 from ovenbird.plan.health.fragments import fragment_findings
 from ovenbird.plan.health.recirculation import recirculation_findings
 from ovenbird.plan.health.topology import ChassisView, Finding, GatewayPort, Severity, SwitchView, Topology, findings
@@ -43,6 +45,9 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
         ports, switches = await read_ports_and_switches(service.nb.client, timeout_s=READ_TIMEOUT_S)
     except OvsdbError as error:
         unknown.append(f"NB: {error}")
+    names = service.sb.names
+    chassis = chassis and {names.host(name): replace(one, name=names.host(name)) for name, one in chassis.items()}
+    ports = ports and tuple(replace(one, listed=tuple(map(names.host, one.listed))) for one in ports)
     own = await local_raft_statuses(layout or Layout())
     topology = Topology(
         cluster=service.cluster,
@@ -65,7 +70,9 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
         *fragment_findings(site.view, userspace),
         *recirculation_findings(site.view, site.capabilities, gateways, set((topology.places or {}).values())),
     )
-    found = [one.to_json() for one in (*findings(topology), *limits, *object_findings(site))]
+    found = [
+        one.to_json() for one in (*findings(topology), *limits, *object_findings(site), *_foreign_findings(service))
+    ]
     return {"cluster": service.cluster.name, "observer": service.node, "findings": found, "unknown": unknown}
 
 
@@ -78,6 +85,11 @@ def object_findings(site: Site) -> list[Finding]:
         for one in stored_concerns(site)
     )
     return sorted(found, key=lambda one: (one.rule, one.subject))
+
+
+def _foreign_findings(service: ControllerService) -> Iterator[Finding]:
+    view = service.gateways.foreign
+    return foreign_router_findings(view.everything().values(), service.store.inventory, are_managed=view.is_on)
 
 
 def _access(service: ControllerService) -> dict[str, AccessReport | None]:

@@ -19,6 +19,7 @@ from ovenbird.api.boundary import drain_body, error_response
 from ovenbird.api.local_users import peer_user
 from ovenbird.client.event_stream import PATH as STREAM
 from ovenbird.model.errors import Unavailable
+from ovenbird.pki.ca import DATABASE_CLIENT_UNIT
 
 MAX_CONNECTIONS = 250
 """Maximum number of concurrent connections. `ovenbird wait` holds one for as long as it waits."""
@@ -85,9 +86,9 @@ class Connection(H11Protocol):
 
 
 def _common_name(certificate: Mapping[str, Any] | None) -> str:
-    """Return the common name of a verified peer certificate, as returned by the `ssl` module."""
+    """Return the common name of a verified peer certificate, as returned by the `ssl` module, if it is a host's."""
     names = dict(pair for part in (certificate or {}).get("subject", ()) for pair in part)
-    return str(names.get("commonName", ""))
+    return "" if names.get("organizationalUnitName") == DATABASE_CLIENT_UNIT else str(names.get("commonName", ""))
 
 
 def _peer_pem(connection: ssl.SSLObject | None) -> str:

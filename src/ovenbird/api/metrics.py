@@ -58,6 +58,7 @@ class CentralCollector(Collector):
         yield from _outages_and_versions(self.outage_ms, self.versions)
         yield from _workloads(self.snapshot)
         yield from _load_balancers(self.snapshot)
+        yield _clients(self.snapshot)
         yield from _local_host(self.snapshot, self.own)
         yield from _agent(self.own.name, self.own.expiry_s)
 
@@ -216,7 +217,7 @@ def _gateways(conditions: Conditions) -> Iterator[Metric]:
 
 def _routers(conditions: Conditions, failovers: Mapping[str, int]) -> Iterator[Metric]:
     snapshot = conditions.snapshot
-    routers = [one for one in snapshot.routers or () if one.active is not None]
+    routers = [one for one in snapshot.all_routers if one.active is not None]
     active = [
         ((router.name, name), name == router.active and not conditions.without_gateway(router))
         for router in routers
@@ -229,7 +230,7 @@ def _routers(conditions: Conditions, failovers: Mapping[str, int]) -> Iterator[M
     )
     what = "Unplanned gateway changes of a router since the scraped agent started"
     family = CounterMetricFamily("ovenbird_router_failovers", what, labels=("router",))
-    for router in snapshot.routers or ():
+    for router in snapshot.all_routers:
         family.add_metric((router.name,), failovers.get(router.name, 0))
     yield family
 
@@ -255,6 +256,12 @@ def _load_balancers(snapshot: Snapshot) -> Iterator[Metric]:
     yield _gauge("load_balancer_targets", "Targets of a load balancer, by state", ("load_balancer", "state"), targets)
     what = "Whether a load balancer has a listener with no live target, by cause: the cluster or only the guests"
     yield _gauge("load_balancer_down", what, ("load_balancer", "cause"), down)
+
+
+def _clients(snapshot: Snapshot) -> Metric:
+    what = "Expiry time of the certificate that a client of NB or SB is known to use"
+    samples = [((name,), at_s) for name, at_s in snapshot.client_expiry_s.items()]
+    return _gauge("client_certificate_expiry_timestamp_seconds", what, ("client",), samples)
 
 
 def _outages_and_versions(outage_ms: Mapping[str, int], versions: Mapping[str, Mapping[str, str]]) -> Iterator[Metric]:

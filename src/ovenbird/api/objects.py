@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import difflib
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict
 from datetime import UTC, datetime
 from typing import Any
@@ -30,6 +30,7 @@ from ovenbird.model.rendering import spec_to_json
 from ovenbird.plan.admission.hosts import HOST_KINDS
 from ovenbird.plan.declared.addressing6 import addresses6_of
 from ovenbird.plan.declared.gateway_ports import gateway_ports_of
+from ovenbird.plan.northbound.view import ActualRow
 
 
 def parse_files(files: Sequence[File]) -> list[Document]:
@@ -108,31 +109,53 @@ def describe_object(service: ControllerService, key: Key) -> dict[str, Any]:
         **(port_json(service, key.name) if key.kind == "Port" else {}),
         **({"targets": targets_json(service, key.name)} if key.kind == "LoadBalancer" else {}),
         "used_by": sorted(str(user) for user in inventory.users(key)),
-        "rows": [{"table": row.table, "uuid": row.uuid, "columns": _plain(row.columns)} for row in rows],
+        "rows": rows_json(rows),
     }
+
+
+def rows_json(rows: Iterable[ActualRow]) -> list[dict[str, Any]]:
+    """Return NB rows as JSON."""
+    return [{"table": row.table, "uuid": row.uuid, "columns": _plain(row.columns)} for row in rows]
 
 
 def _gateways(service: ControllerService, key: Key) -> dict[str, Any]:
     """Return a router's gateway ports, each with its active gateway and its gateways' priorities and health."""
     declared = service.store.inventory.get(key)
-    unhealthy = service.failed_checks()
-    placement = placement_in_nb(service.store.inventory, service.nb.index)
-    active, latest = service.gateways.active_gateways(), latest_changes(service.store.state.gateway_changes)
+    placement = placement_in_nb(service.store.inventory, service.nb.index, service.sb.names)
+    active = service.gateways.active_gateways()
     ports = [
-        {
-            "name": port.name,
-            "address": port.address,
-            "active": active.get(port.name),
-            **_since(latest, port.name, active.get(port.name)),
-            "home": placement.preferred_gateway(port.name),
-            "gateways": [
-                {"chassis": name, "priority": priority, "unfit": unhealthy.get(port.name, {}).get(name, "")}
-                for name, priority in placement.routers.get(port.name, ())
-            ],
-        }
+        gateway_port_json(
+            service,
+            port.name,
+            address=port.address,
+            active=active.get(port.name),
+            preferred=placement.preferred_gateway(port.name),
+            gateways=placement.routers.get(port.name, ()),
+        )
         for port in (gateway_ports_of(declared) if declared is not None else ())
     ]
     return {"legs": ports}
+
+
+def gateway_port_json(
+    service: ControllerService,
+    name: str,
+    *,
+    address: str,
+    active: str | None,
+    preferred: str,
+    gateways: Iterable[tuple[str, int]],
+) -> dict[str, Any]:
+    """Return a gateway port with its latest change and the health of its gateways."""
+    unhealthy = service.failed_checks().get(name, {})
+    return {
+        "name": name,
+        "address": address,
+        "active": active,
+        **_since(latest_changes(service.store.state.gateway_changes), name, active),
+        "home": preferred,
+        "gateways": [{"chassis": host, "priority": rank, "unfit": unhealthy.get(host, "")} for host, rank in gateways],
+    }
 
 
 def _since(latest: Mapping[str, GatewayChangeRecord], port: str, active: str | None) -> dict[str, Any]:

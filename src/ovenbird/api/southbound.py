@@ -8,7 +8,7 @@ from itertools import chain
 from typing import Any
 
 from ovenbird.controller.declared.sb_watch import GATEWAY_BINDING_TYPES
-from ovenbird.model.cluster import Database
+from ovenbird.model.cluster import ChassisNames, Database
 from ovenbird.ovsdb import Client, NotConnected, Row, Transaction
 from ovenbird.plan.declared.rows import VACANT
 
@@ -44,7 +44,7 @@ class Southbound:
     """By logical port; see `plan.declared.gateway_ports`."""
 
 
-async def read_southbound(client: Client, answering: Sequence[str]) -> Southbound:
+async def read_southbound(client: Client, answering: Sequence[str], hosts: ChassisNames) -> Southbound:
     """Read SB from a member in `answering`: over `client` if it is connected to one, else over a new connection.
 
     A connection to a member that has just become unreachable hangs until its inactivity probe fails. Raises OvsdbError
@@ -53,10 +53,10 @@ async def read_southbound(client: Client, answering: Sequence[str]) -> Southboun
     if not answering:
         raise NotConnected("no reachable member is in contact with a majority")
     if client.remote and _address(client.remote) in map(_address, answering):
-        return await _read(client)
+        return await _read(client, hosts)
     async with Client(Database.SB.value, answering, tls=client.tls, leader_only=False) as fresh:
         await fresh.wait_connected(timeout_s=CONNECT_TIMEOUT_S)
-        return await _read(fresh)
+        return await _read(fresh, hosts)
 
 
 def _address(remote: str) -> str:
@@ -64,7 +64,7 @@ def _address(remote: str) -> str:
     return remote.rpartition(":")[0]
 
 
-async def _read(client: Client) -> Southbound:
+async def _read(client: Client, hosts: ChassisNames) -> Southbound:
     txn = Transaction()
     txn.select("Chassis", columns=["name"])
     txn.select("Chassis_Private", columns=["name", "nb_cfg"])
@@ -78,7 +78,7 @@ async def _read(client: Client) -> Southbound:
     chassis, private, groups, members, *bindings = (
         result.rows(index) for index in range(4 + len(GATEWAY_BINDING_TYPES))
     )
-    return southbound(chassis, private, chain.from_iterable(bindings), groups, members)
+    return southbound(chassis, private, chain.from_iterable(bindings), groups, members, hosts)
 
 
 def southbound(
@@ -87,12 +87,13 @@ def southbound(
     bindings: Iterable[Row],
     groups: Iterable[Row],
     members: Iterable[Row],
+    hosts: ChassisNames,
 ) -> Southbound:
-    """Convert SB rows to a `Southbound`."""
-    names = {row.uuid: row["name"] for row in chassis}
-    by_member = {row.uuid: _gateway(row, names) for row in members}
+    """Convert SB rows to a `Southbound`, in which a chassis has the name of its host."""
+    names = {row.uuid: hosts.host(row["name"]) for row in chassis}
+    by_member = {row.uuid: _gateway(row, names, hosts) for row in members}
     by_group = {row.uuid: row for row in groups}
-    private_by_name = {row["name"]: row["nb_cfg"] for row in private}
+    private_by_name = {hosts.host(row["name"]): row["nb_cfg"] for row in private}
     return Southbound(
         chassis=frozenset(names.values()) & private_by_name.keys(),
         orphans=frozenset(names.values()) - private_by_name.keys(),
@@ -104,8 +105,8 @@ def southbound(
     )
 
 
-def _gateway(row: Row, names: Mapping[str, str]) -> tuple[str, int]:
-    name = names.get(row["chassis"] or "") or row["external_ids"].get(NAME_HINT, "")
+def _gateway(row: Row, names: Mapping[str, str], hosts: ChassisNames) -> tuple[str, int]:
+    name = names.get(row["chassis"] or "") or hosts.host(row["external_ids"].get(NAME_HINT, ""))
     return name, row["priority"]
 
 
@@ -116,7 +117,7 @@ def _binding(
     if group is None:
         return Binding(active=active)
     members = [by_member[uuid] for uuid in _set(group["ha_chassis"]) if uuid in by_member]
-    gateways = [member for member in members if member[0] != VACANT]
+    gateways = [member for member in members if not member[0].startswith(VACANT)]
     return Binding(
         active=active,
         gateways=tuple(sorted(gateways, key=lambda gateway: (-gateway[1], gateway[0]))),

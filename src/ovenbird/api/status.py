@@ -38,11 +38,13 @@ from ovenbird.controller.gateways.health import gateway_measurements
 from ovenbird.controller.gateways.latest import active_since, latest_changes
 from ovenbird.controller.gateways.partition_groups import partitions_in_nb
 from ovenbird.controller.service import ControllerService
+from ovenbird.model.clients import read_clients
 from ovenbird.model.cluster import Database, Role
 from ovenbird.model.facts import NORTHD, ActiveControllerReport, ClaimState, NorthdState, State, parse_northd
 from ovenbird.model.layout import Layout
 from ovenbird.model.objects import ExternalNetwork, Router
 from ovenbird.operations.certificates import reported_certificates
+from ovenbird.operations.clients import client_needs
 from ovenbird.operations.records import Records
 from ovenbird.operations.replicas import with_replicas
 from ovenbird.ovsdb import DeadlineExceeded, OvsdbError, unixctl
@@ -51,8 +53,10 @@ from ovenbird.plan.capabilities import feature_support
 from ovenbird.plan.declared.address_owners import address_owners
 from ovenbird.plan.declared.gateway_ports import GatewayPort, gateway_ports_of
 from ovenbird.plan.gateways.bfd_timers import bfd_timers, warnings
+from ovenbird.plan.gateways.foreign_states import MODE as FOREIGN
 from ovenbird.plan.gateways.health import FRESH_S
 from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S, Health, evaluate_health
+from ovenbird.plan.health.clients import client_warnings
 from ovenbird.plan.health.clocks import clock_warnings
 from ovenbird.plan.health.distributed_floating_ips import cut_off_floating_ips
 from ovenbird.plan.health.flapping import FAILURE_CAUSES, flapping_warnings
@@ -215,6 +219,9 @@ class StatusReporter:
             bfd_detect_ms=bfd_timers(service.cluster, service.gateways.cpu_pressure(), now_s).detect_ms,
             routers=self._routers(seen, why),
             routers_why=why,
+            client_expiry_s={each.name: each.certificate.ends_s for each in read_clients(service.store.state.marks)},
+            client_needs=client_needs(service),
+            managed_routers=tuple(self._managed_routers(seen)),
             fitness=tuple(self._gateway_health(nodes, now_s, active_report)),
             autonomy=tuple(self._autonomy(fresh)),
             unlearned=tuple(self._unlearned_addresses(fresh)),
@@ -234,7 +241,8 @@ class StatusReporter:
             ),
             drift=self._drift() if service.leadership.is_leader else None,
         )
-        return replace(snapshot, warnings=(*snapshot.warnings, *target_warnings(snapshot)))
+        more = (*target_warnings(snapshot), *client_warnings(snapshot.client_needs))
+        return replace(snapshot, warnings=(*snapshot.warnings, *more))
 
     def _joining(self) -> frozenset[str]:
         cluster = self._service.cluster
@@ -286,7 +294,7 @@ class StatusReporter:
         members = next(view for view in views if view.name == Database.SB.short)
         answering = [one.remote for one in members.members_in(MemberState.LEADER, MemberState.FOLLOWER)]
         try:
-            return await read_southbound(self._service.sb.client, answering), ""
+            return await read_southbound(self._service.sb.client, answering, self._service.sb.names), ""
         except OvsdbError as error:
             return None, f"SB: {error}"
 
@@ -407,6 +415,25 @@ class StatusReporter:
         ]
         lacking = self._service.failed_checks()
         return tuple(self._router(port, seen, why, lacking.get(port.name, {})) for port in ports)
+
+    def _managed_routers(self, seen: Southbound | None) -> Iterable[RouterView]:
+        """Yield the gateway ports of the foreign routers that Ovenbird moves."""
+        ports = self._service.gateways.foreign.managed() if seen is not None else {}
+        lacking = self._service.failed_checks() if ports else {}
+        needs = self._service.gateway_health.requirements(self._service.store.state) if ports else {}
+        for name, port in ports.items():
+            binding = seen.bindings.get(port.binding, NO_BINDING) if seen is not None else NO_BINDING
+            yield RouterView(
+                name=name,
+                mode=FOREIGN,
+                binding=port.binding,
+                active=binding.active,
+                gateways=binding.gateways,
+                physnet=port.physnet,
+                peers=binding.peers,
+                measured=needs[name].next_hops,
+                lacking=lacking.get(name, {}),
+            )
 
     def _router(self, port: GatewayPort, seen: Southbound | None, why: str, lacking: Mapping[str, str]) -> RouterView:
         inventory = self._service.store.inventory

@@ -13,6 +13,7 @@ from typing import Any
 
 from starlette.requests import Request
 
+from ovenbird.api.foreign_objects import foreign_networks
 from ovenbird.api.ports import attachment_json, where_bound
 from ovenbird.api.schemas.diagnosis import Packet
 from ovenbird.api.targets import usable_targets
@@ -22,12 +23,14 @@ from ovenbird.model.errors import Timeout, Unavailable, UserError
 from ovenbird.model.objects import Port
 from ovenbird.ovsdb import OvsdbError, Transaction
 from ovenbird.plan.declared.gateway_ports import gateway_ports_of
+from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.packet.drops import listeners_at
 from ovenbird.plan.packet.endpoints import Endpoint, resolve_source, resolve_target
 from ovenbird.plan.packet.flow import DropReason, Flow, Protocol, flow_of, routed_prefix
+from ovenbird.plan.packet.foreign import as_address, datapath_name
 from ovenbird.plan.packet.gaps import Continuation, Gaps
 from ovenbird.plan.packet.path import Bindings, Hop, PacketPath, TraceResult, bindings_of, packet_path
-from ovenbird.plan.packet.trace_output import parse_trace
+from ovenbird.plan.packet.trace_output import Step, parse_trace
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.keys import tls_options
 
@@ -43,6 +46,10 @@ MAX_OUTPUT_BYTES = 256 * 1024
 """Limit on the output of ovn-trace. A unicast path is much shorter, but a flooded packet's can be endless."""
 NEW = ("--ct=new",) * 12
 """Makes every connection tracking lookup on the path return a new connection."""
+NOT_DECLARED = ("not_found", "both_outside")
+"""The errors after which an endpoint may still belong to another system."""
+OUTSIDE = "192.0.2.1"
+"""Stands for any sender that reaches declared objects at their external addresses."""
 
 
 class Tracer:
@@ -57,8 +64,15 @@ class Tracer:
         protocol = Protocol() if query.protocol == "icmp" else Protocol(query.protocol, query.port)
         await self._service.store.ready(READY_S)
         view = self._service.store.inventory
-        source = resolve_source(query.source, view)
-        target = resolve_target(query.to, source, view)
+        try:
+            source = resolve_source(query.source, view)
+            target = resolve_target(query.to, source, view)
+        except UserError as error:
+            if error.code not in NOT_DECLARED or (found := await self._trace_foreign(query, protocol)) is None:
+                raise
+            return found
+        if source.key is None and (found := await self._trace_foreign(query, protocol, to=target.address)):
+            return found
         if source.key is not None and source.key == target.key:
             raise UserError(
                 f"the source and the destination are both {source.key}", code="same_end", subject=str(source.key)
@@ -98,16 +112,55 @@ class Tracer:
         if path.verdict is TraceResult.LEAVES and target.key:
             message = f"{target} is elsewhere in this cluster; the upstream routers must have a route to it"
             path = replace(path, why=DropReason("by_way_of_outside", message))
+        return self._json(str(source), str(target), protocol, path, warnings, raw if is_raw else None)
+
+    def _json(
+        self, source: str, target: str, protocol: Protocol, path: PacketPath, warnings: Iterable[str], raw: str | None
+    ) -> dict[str, Any]:
         return {
-            "from": str(source),
-            "to": str(target),
+            "from": source,
+            "to": target,
             "protocol": str(protocol),
             "verdict": path.verdict.value,
             "why": asdict(path.why) if path.why else None,
             "hops": [{"object": hop.name, "host": hop.host, "notes": list(hop.notes)} for hop in path.hops],
             "warnings": [*warnings, *self._warnings(path.hops)],
-            **({"raw": raw.splitlines()} if is_raw else {}),
+            **({} if raw is None else {"raw": raw.splitlines()}),
         }
+
+    async def _trace_foreign(self, query: Packet, protocol: Protocol, *, to: str = "") -> dict[str, Any] | None:
+        """Return the trace of a packet from or to a port or router of another system; None if neither end is one.
+
+        `to` is the address of a declared destination.
+        """
+        view, networks = self._service.store.inventory, await foreign_networks(self._service)
+        declared = _declared_source(query.source, view)
+        port = networks.source(query.source) if declared is None or declared.key is None else None
+        named = networks.target(query.to, port, ipv6=":" in query.source) if not to else ""
+        address = to or as_address(query.to) or named
+        if port is not None:
+            address = address or resolve_target(query.to, Endpoint(None, OUTSIDE), view).address
+            flow, sender = networks.flow_from(port, address, protocol), str(port.columns["name"])
+        elif declared is None or to or not address:
+            return None
+        elif declared.key is not None:
+            return await self.follow(declared, Endpoint(None, address), protocol, is_raw=query.raw)
+        elif inbound := networks.flow_to(declared.address, address, protocol):
+            flow, sender = inbound, ""
+        else:
+            return None
+        path, raw = await self._foreign_path(flow, sender)
+        source = f"Port/{sender}" if sender else query.source
+        return self._json(source, address, protocol, networks.labelled(path), (), raw if query.raw else None)
+
+    async def _foreign_path(self, flow: Flow | DropReason, sender: str) -> tuple[PacketPath, str]:
+        if isinstance(flow, DropReason):
+            return PacketPath((Hop(name=f"Port/{sender}"),), TraceResult.DROPPED, flow), ""
+        # Friendly names would abbreviate Neutron's port IDs. Without them, a datapath is the UUID of its NB row.
+        raw, steps = await self._steps(flow, (), "--no-friendly-names")
+        steps = tuple(replace(step, datapath=datapath_name(self._service.nb.index, step.datapath)) for step in steps)
+        places = Bindings(await self._chassis(bindings_of(steps)), self._service.gateways.unreachable(), sender)
+        return packet_path(steps, flow, places, self._service.store.inventory), raw
 
     async def with_holder(self, endpoint: Endpoint) -> Endpoint:
         """Return an endpoint with its current holder, if it is a virtual IP."""
@@ -122,11 +175,7 @@ class Tracer:
 
     async def _path(self, gaps: Gaps, start: Continuation) -> tuple[PacketPath, str]:
         """Return the path of a packet and the output of ovn-trace, which runs once more for each gap."""
-        for ttl in start.flow.ttls:
-            raw = await self._run_ovn_trace(start.flow, ttl)
-            steps = (*start.steps, *parse_trace(raw))
-            if not any(step.is_expired for step in steps):
-                break
+        raw, steps = await self._steps(start.flow, start.steps)
         failed = []
         for each in gaps.continuations(steps):
             path, more = await self._path(gaps, each)
@@ -138,7 +187,16 @@ class Tracer:
         places = Bindings(await self._chassis(bindings_of(steps)), self._service.gateways.unreachable())
         return packet_path(steps, gaps.flow, places, gaps.view), raw
 
-    async def _run_ovn_trace(self, flow: Flow, ttl: int) -> str:
+    async def _steps(self, flow: Flow, earlier: Iterable[Step], *options: str) -> tuple[str, tuple[Step, ...]]:
+        """Return the output of ovn-trace, and the earlier tables followed by those that the packet passes."""
+        for ttl in flow.ttls:
+            raw = await self._run_ovn_trace(flow, ttl, options)
+            steps = (*earlier, *parse_trace(raw))
+            if not any(step.is_expired for step in steps):
+                break
+        return raw, steps
+
+    async def _run_ovn_trace(self, flow: Flow, ttl: int, options: Iterable[str]) -> str:
         """Return the output of ovn-trace."""
         remote = self._service.sb.client.remote
         if not remote:
@@ -151,7 +209,7 @@ class Tracer:
             raise Unavailable(message, code="too_many_requests", hint="try again") from None
         argv = ("ovn-trace", f"--db={remote}", "--no-leader-only", *tls_options(self._service.cluster), *NEW)
         try:
-            found = await run(*argv, flow.microflow(ttl), timeout_s=TOOL_S, most_bytes=MAX_OUTPUT_BYTES)
+            found = await run(*argv, *options, flow.microflow(ttl), timeout_s=TOOL_S, most_bytes=MAX_OUTPUT_BYTES)
         except Timeout:
             raise _too_slow(TOOL_S) from None
         except CommandFailed as error:
@@ -173,7 +231,7 @@ class Tracer:
             result = await self._service.sb.client.transact(txn, timeout_s=READ_S)
         except OvsdbError as error:
             raise Unavailable(f"SB: {error}", code="no_southbound", hint="see `ovenbird status`") from None
-        names = {row.uuid: str(row["name"]) for row in result.rows(0)}
+        names = {row.uuid: self._service.sb.names.host(row["name"]) for row in result.rows(0)}
         rows = (row for at in range(len(wanted)) for row in result.rows(at + 1))
         return {row["logical_port"]: names.get(row["chassis"] or "", "") for row in rows}
 
@@ -196,6 +254,15 @@ class Tracer:
         for host in dict.fromkeys(hop.host for hop in hops if hop.host in private):
             if wanted is not None and private[host]["nb_cfg"] < wanted:
                 yield f"{host} has not applied the latest changes yet; run `ovenbird wait` to wait for it"
+
+
+def _declared_source(text: str, view: InventoryView) -> Endpoint | None:
+    try:
+        return resolve_source(text, view)
+    except UserError as error:
+        if error.code not in NOT_DECLARED:
+            raise
+        return None
 
 
 def _too_slow(limit_s: float) -> Timeout:

@@ -13,6 +13,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
+from ovenbird.central.client_access import connections_remote, set_connection
 from ovenbird.central.disks import Disks
 from ovenbird.central.inspect import read_file
 from ovenbird.central.member import DATABASE_CREATED, DATABASE_READY
@@ -23,6 +24,7 @@ from ovenbird.central.replication_lag import ReplicationLag
 from ovenbird.central.server import make_file, server_spec
 from ovenbird.central.tier import OVN_DATABASES, PERMISSION_USED
 from ovenbird.install.system_setup import OCF_AGENT
+from ovenbird.model.clients import probe_ms
 from ovenbird.model.cluster import Cluster, Database, Host, bracketed
 from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird.model.facts import MEMBER, MemberReport
@@ -45,6 +47,7 @@ PROBE_MS = 5000
 """Probe interval of a standby. It is long enough that Corosync detects the loss of the active host first."""
 POLL_S = 0.2
 IDLE_POLL_S = 1.0
+CLIENTS_POLL_S = 5.0
 
 _log = logging.getLogger(__name__)
 
@@ -91,7 +94,10 @@ class Server:
         self.followed = 0
         addresses = (host.address,) if cluster.load_balancer else (host.address, cluster.address)
         listen = f"{'pssl' if cluster.tls else 'ptcp'}:{database.client_port}"
-        self.remotes = tuple(f"{listen}:{bracketed(address)}" for address in addresses)
+        self._own_remotes = tuple(f"{listen}:{bracketed(address)}" for address in addresses)
+        self.client_probe_ms = 0
+        """The inactivity probe of the listener for clients; 0 if there is none."""
+        self._listens_for_clients = False
         self.ready = asyncio.Event()
         # Do not replicate through the virtual IP: it leaves a host before the databases do, which could lose the last
         # changes.
@@ -102,6 +108,21 @@ class Server:
         self._wanted_schema = ""
         self._layout = layout
         self._kept = DaemonSupervisor(self.spec, before_start=self._convert, on_up=self._apply_runtime_settings)
+
+    @property
+    def remotes(self) -> tuple[str, ...]:
+        """The remotes that it listens on while it is active."""
+        return (*self._own_remotes, *([connections_remote(self.database)] if self.client_probe_ms else []))
+
+    async def keep_client_listener(self) -> None:
+        """Open or close the port for clients on the active server. Raises `OvsdbError` or `OSError`."""
+        if not ((self.client_probe_ms or self._listens_for_clients) and self._layout.databases_active.exists()):
+            return
+        if await set_connection(self._layout, self.database, self.client_probe_ms):
+            remote, self._listens_for_clients = connections_remote(self.database), bool(self.client_probe_ms)
+            is_there = remote in (await daemon.appctl(self.spec, "ovsdb-server/list-remotes")).split()
+            if is_there != self._listens_for_clients and self._layout.databases_active.exists():
+                await daemon.appctl(self.spec, f"ovsdb-server/{'remove' if is_there else 'add'}-remote", remote)
 
     async def run(self) -> None:
         """Create the file if needed and supervise the server until cancelled. Raises `Refused` if it is a Raft file."""
@@ -202,7 +223,7 @@ class ActiveBackupTier:
         self.disks = Disks([layout.database_file(database) for database in Database])
         self.northd = DaemonSupervisor(northd_spec(cluster, layout))
         self._lacks_schema = False
-        self.port_filter = PortFilter(cluster, {})
+        self.port_filter = PortFilter(cluster, {}, layout)
         centrals = [each.name for each in cluster.centrals]
         self.succession = Promotion(host.name, centrals, tuple(self.members.values()), layout, peers)
         self.lag = ReplicationLag(cluster, layout)
@@ -243,8 +264,7 @@ class ActiveBackupTier:
 
     async def run_upkeep(self) -> None:
         """Write the listen addresses for the OCF agent, and keep the replicas in sync."""
-        lines = [f"{server.spec.control} {' '.join(server.remotes)}\n" for server in self.members.values()]
-        write_public(self._layout.databases_listen, "".join(lines))
+        self._write_remotes()
         self._use_bootstrap_permission()
         async with asyncio.TaskGroup() as group:
             group.create_task(self.disks.run())
@@ -252,6 +272,24 @@ class ActiveBackupTier:
             group.create_task(self.succession.run())
             group.create_task(self.lag.run())
             group.create_task(self.guard.run())
+            group.create_task(self._serve_clients())
+
+    def _write_remotes(self) -> None:
+        for database, server in self.members.items():
+            server.client_probe_ms = probe_ms(database, self.port_filter.clients)
+        lines = [f"{server.spec.control} {' '.join(server.remotes)}\n" for server in self.members.values()]
+        write_public(self._layout.databases_listen, "".join(lines))
+
+    async def _serve_clients(self) -> None:
+        while True:
+            for server in self.members.values():
+                with suppress(OvsdbError, OSError):  # the next check retries
+                    await server.keep_client_listener()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(CLIENTS_POLL_S):
+                    await self.port_filter.clients_changed.wait()
+                self.port_filter.clients_changed.clear()
+                self._write_remotes()
 
     def _use_bootstrap_permission(self) -> None:
         """Consume the bootstrap permission, which allows this host to be the first active host."""

@@ -13,11 +13,12 @@ from __future__ import annotations
 import json
 import logging
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from ovenbird.model.clients import PORTS, DatabaseClient, probe_ms
 from ovenbird.model.cluster import Access, Cluster, Database, Host, bracketed
 from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird.ovsdb import OvsdbError
@@ -47,6 +48,8 @@ class Listener:
     target: str
     role: str = ""
     """RBAC role of every client that connects here. "" allows all writes."""
+    probe_ms: int = 0
+    """Its own inactivity probe; 0 selects that of the server."""
 
 
 def listeners(cluster: Cluster, host: Host, database: Database) -> tuple[Listener, ...]:
@@ -61,17 +64,28 @@ def listeners(cluster: Cluster, host: Host, database: Database) -> tuple[Listene
     return (at(database.client_port, role), at(database.central_port))
 
 
+def client_listeners(host: Host, database: Database, clients: Iterable[DatabaseClient]) -> tuple[Listener, ...]:
+    """Return the listener for a database's clients, if it has any."""
+    interval_ms = probe_ms(database, clients)
+    return (Listener(f"pssl:{PORTS[database]}:{bracketed(host.address)}", probe_ms=interval_ms),) if interval_ms else ()
+
+
 class Listening:
     """The listeners of one server. `stem` is the common path prefix of its sockets."""
 
     def __init__(self, server: daemon.DaemonSpec, stem: Path, wanted: Sequence[Listener]) -> None:
         self._server = server
         self._stem = stem
-        self._wanted = tuple(wanted)
+        self._own = tuple(wanted)
+        self.for_clients: tuple[Listener, ...] = ()
         self._silence_ms = MIN_INACTIVITY_MS
-        self._last: tuple[daemon.Running, int] | None = None
+        self._last: tuple[daemon.Running, int, tuple[Listener, ...]] | None = None
         self.trouble = ""
         """The error that kept the listeners from being configured, or ""."""
+
+    @property
+    def _wanted(self) -> tuple[Listener, ...]:
+        return (*self._own, *self.for_clients)
 
     async def prepare(self) -> None:
         """Write the listener database for a server that is about to start. Raises `OvenbirdError`.
@@ -99,8 +113,8 @@ class Listening:
 
     async def _keep(self, silence_ms: int) -> None:
         self._silence_ms = silence_ms
-        running = daemon.find(self._server)
-        if running is None or self._last == (running, silence_ms):
+        running, wanted = daemon.find(self._server), self._wanted
+        if running is None or self._last == (running, silence_ms, wanted):
             return
         is_known = await self._has_database()
         if is_known or silence_ms != MIN_INACTIVITY_MS or len(self._wanted) > 1:
@@ -113,7 +127,7 @@ class Listening:
                 await daemon.appctl(self._server, "ovsdb-server/add-remote", REMOTES)
             if silence_ms != (self._last[1] if self._last is not None else MIN_INACTIVITY_MS):
                 _log.info(SILENCE_CHANGED, extra={"server": self._server.name, "silence_ms": silence_ms})
-        self._last = running, silence_ms
+        self._last = running, silence_ms, wanted
 
     async def _has_database(self) -> bool:
         """Whether the server has the listener database. One with an older schema, which has no roles, is removed."""
@@ -133,7 +147,9 @@ class Listening:
         operations.append({"op": "insert", "table": "Server", "row": {"remotes": ["set", remotes]}})
         for (_, name), wanted in zip(remotes, self._wanted, strict=True):
             row: dict[str, Any] = {"target": wanted.target, "other_config": ["map", [["dscp", _dscp(version, wanted)]]]}
-            if self._silence_ms != MIN_INACTIVITY_MS:
+            if wanted.probe_ms:
+                row["inactivity_probe"] = wanted.probe_ms
+            elif self._silence_ms != MIN_INACTIVITY_MS:
                 row["inactivity_probe"] = self._silence_ms // 2  # the server probes after half the timeout
             if wanted.role:
                 row["role"] = wanted.role

@@ -5,7 +5,8 @@ port without a role, like a central host, so nftables closes these ports. Hosts 
 too, because a leaving member must learn that it has been removed.
 
 ovsdb-server does not support certificate revocation either. Packets from a removed host are therefore answered with a
-TCP reset. The removed host's own resets are let through, so that the server closes the connection.
+TCP reset. The removed host's own resets are let through, so that the server closes the connection. The ports
+for clients treat every address but those of their clients in that way.
 """
 
 from __future__ import annotations
@@ -16,11 +17,15 @@ import re
 import time
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
-from ipaddress import ip_address
+from ipaddress import IPv4Network, collapse_addresses, ip_address
 
+from ovenbird.central.client_access import KnownClients
 from ovenbird.central.member import Member
+from ovenbird.model.clients import PORTS as CLIENT_PORTS
+from ovenbird.model.clients import DatabaseClient, clients_of
 from ovenbird.model.cluster import Access, Cluster, Database
 from ovenbird.model.errors import OvenbirdError
+from ovenbird.model.layout import Layout
 from ovenbird.model.removed_hosts import blocked_addresses
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.process.ruleset import ManagedTable, RulesetMonitor
@@ -31,6 +36,7 @@ CHECK_INTERVAL_S = 2.0
 OPEN_TO_ALL = frozenset({Database.SB.client_port, Database.OVENBIRD.client_port})
 CLOSED = frozenset(port for database in Database for port in database.ports) - OPEN_TO_ALL
 TABLE = ("inet", "ovenbird_central")
+_RESET = "tcp flags & rst == 0 reject with tcp reset"
 _REMOTE = re.compile(r"\w+:\[?(.+?)\]?:\d+")
 
 _log = logging.getLogger(__name__)
@@ -45,11 +51,15 @@ async def open_ports() -> None:
 class PortFilter:
     """The database firewall of one central host."""
 
-    def __init__(self, cluster: Cluster, members: Mapping[Database, Member]) -> None:
+    def __init__(self, cluster: Cluster, members: Mapping[Database, Member], layout: Layout) -> None:
         self.trouble = ""
         """The error that left the ports open, or "" if they are closed or do not have to be yet."""
         self.marks: Mapping[str, str] = {}
         """The current `Cluster.marks`, which include the removed hosts."""
+        self.clients: tuple[DatabaseClient, ...] = ()
+        """The clients that the installed rules admit. Their ports must not be opened for any other."""
+        self.clients_changed = asyncio.Event()
+        self._known = KnownClients(layout)
         self._closes = cluster.access is Access.BY_ROLE
         self._is_for_all = cluster.is_active_backup
         self._centrals = frozenset(host.address for host in cluster.centrals)
@@ -60,7 +70,7 @@ class PortFilter:
 
     async def close(self) -> None:
         """Close the ports before the servers start. With active-backup databases, all hosts need them open."""
-        if self._is_for_all:
+        if self._is_for_all and not self._known.current(self.marks):
             await open_ports()  # they may still be closed from before `ovenbird db convert`
         # Servers outlive the agent. Shutting out a member that they still count would cost an election or the quorum.
         await asyncio.gather(*(_read_members(member) for member in self._members.values()))
@@ -72,17 +82,21 @@ class PortFilter:
             while True:
                 centrals = self._centrals | self._member_addresses()
                 wanted = (centrals, blocked_addresses(self.marks, time.time()) - self._hosts - centrals)
-                if news.has_changed() or wanted != self._kept or self.trouble:
+                is_stale = wanted != self._kept or self.clients != self._known.current(self.marks)
+                if news.has_changed() or is_stale or self.trouble:
                     await self._apply(*wanted)
                 await asyncio.sleep(CHECK_INTERVAL_S)
 
     async def _apply(self, centrals: frozenset[str], removed: frozenset[str]) -> None:
-        if not (self._closes or removed or self._kept):
+        clients = self._known.current(self.marks)
+        if not (self._closes or removed or clients or self._kept):
             return
         try:
-            if await self._table.ensure(_chains(centrals if self._closes else None, removed)):
+            if await self._table.ensure(_chains(centrals if self._closes else None, removed, clients)):
                 _log.info(PORTS_CLOSED, extra={"to_all_but": sorted(centrals), "removed": sorted(removed)})
-            self._kept, self.trouble = (centrals, removed), ""
+            if clients != self.clients:
+                self.clients_changed.set()
+            self._kept, self.clients, self.trouble = (centrals, removed), clients, ""
         except OvenbirdError as error:
             if not self.trouble:
                 _log.error(PORTS_OPEN, extra={"error": str(error)})
@@ -99,19 +113,27 @@ async def _read_members(member: Member) -> None:
         await member.status()
 
 
-def _chains(centrals: Collection[str] | None, removed: Collection[str]) -> str:
+def _chains(centrals: Collection[str] | None, removed: Collection[str], clients: Collection[DatabaseClient]) -> str:
     """Return the nft(8) chain. `centrals` is None if all hosts may use all ports.
 
     Closed ports reject with "admin-prohibited", because clients take "connection refused" to mean that no server runs.
     """
     every, closed = (", ".join(map(str, sorted(ports))) for ports in (CLOSED | OPEN_TO_ALL, CLOSED))
-    ended = f"tcp dport {{ {every} }} tcp flags & rst == 0 reject with tcp reset"
-    rules = ['iifname "lo" accept', *(f"{source} {ended}" for source in _sources(removed))]
+    ended = f"tcp dport {{ {every} }} {_RESET}"
+    rules = [*_client_rules(clients), 'iifname "lo" accept', *(f"{source} {ended}" for source in _sources(removed))]
     if centrals is not None:
         rules += [f"{source} accept" for source in _sources(centrals)]
         rules.append(f"tcp dport {{ {closed} }} reject with icmpx admin-prohibited")
     rules.insert(0, "type filter hook input priority filter; policy accept;")
     return "".join(("    chain input {\n", *(f"        {rule}\n" for rule in rules), "    }\n"))
+
+
+def _client_rules(clients: Collection[DatabaseClient]) -> Iterable[str]:
+    for database, port in CLIENT_PORTS.items():
+        prefixes = (IPv4Network(source) for each in clients_of(database, clients) for source in each.sources)
+        if allowed := ", ".join(map(str, collapse_addresses(prefixes))):  # nft rejects overlapping prefixes
+            yield f"ip saddr {{ {allowed} }} tcp dport {port} accept"
+        yield f"tcp dport {port} {_RESET}"
 
 
 def _sources(addresses: Iterable[str]) -> Iterable[str]:

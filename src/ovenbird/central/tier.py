@@ -9,6 +9,7 @@ from contextlib import suppress
 from ovenbird.central.disks import Disks
 from ovenbird.central.election_hold import hold_elections
 from ovenbird.central.election_timer import ElectionTimer
+from ovenbird.central.listening import client_listeners
 from ovenbird.central.member import Member
 from ovenbird.central.northd import northd_spec, older_schema
 from ovenbird.central.port_filter import PortFilter
@@ -53,7 +54,7 @@ class CentralTier:
         self.disks = Disks([layout.database_file(database) for database in Database])
         self._timers = [ElectionTimer(each, self.members, layout, cluster.election_timer_ms) for each in Database]
         self.northd = DaemonSupervisor(northd_spec(cluster, layout))
-        self.port_filter = PortFilter(cluster, self.members)
+        self.port_filter = PortFilter(cluster, self.members, layout)
         self.northd_is_wanted = True
         """Whether ovn-northd should run here. False while the database schemas are too old for it."""
 
@@ -117,10 +118,16 @@ class CentralTier:
                 _log.info(PERMISSION_USED, extra={"file": str(permission)})
             await self._maintain_clients()
             begins = permission.exists() or not all(member.ready.is_set() for member in self.members.values())
-            await asyncio.sleep(BUSY_POLL_S if begins else IDLE_POLL_S)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(BUSY_POLL_S if begins else IDLE_POLL_S):
+                    await self.port_filter.clients_changed.wait()
+            self.port_filter.clients_changed.clear()
 
     async def _maintain_clients(self) -> None:
         """Reset ovn-northd's state for recreated databases, and scale the inactivity probe with the election timers."""
+        for database in OVN_DATABASES:
+            wanted = client_listeners(self._host, database, self.port_filter.clients)
+            self.members[database].listening.for_clients = wanted
         if self.members[Database.OVENBIRD].ready.is_set():
             with suppress(OvsdbError, OSError, OvenbirdError):
                 await self.members[Database.OVENBIRD].listening.keep()

@@ -41,6 +41,10 @@ def apply(
     changes = answer["changes"]
     text = as_lines(changes, dry_run=dry_run)
     warn(answer)
+    if not dry_run and any(one["kind"] in ("Host", "Cluster") and one["action"] != "unchanged" for one in changes):
+        from ovenbird.cli.client_needs import say_client_needs
+
+        say_client_needs(client)
     counts = f"{summary(changes, planned=dry_run)} (revision {answer['revision']})"
     if not wait_ or dry_run:
         emit(answer, output, lambda: text)

@@ -63,6 +63,8 @@ def rotate(servers: Servers, ca_cert: Path | None, ca_key: Path | None, output: 
     rotation has three steps: all hosts trust both CAs, all hosts get new certificates, and the old CA is removed.
     Neither traffic nor changes are interrupted.
 
+    After the first step, the rotation waits until each client has new files; see `ovenbird docs clients`.
+
     All hosts must be online. Unused join tokens become invalid. The rotation continues if the command is interrupted;
     `ovenbird operation abort ID` rolls it back until all hosts trust both CAs.
     """

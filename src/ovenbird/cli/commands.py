@@ -54,6 +54,7 @@ SECTIONS: dict[str, dict[str, Entry]] = {
         "login": Entry("ovenbird.cli.login:login", "Log in to a cluster from this machine."),
         "context": Entry("ovenbird.cli.login:context", "Switch between the clusters that you have logged in to."),
         "access": Entry("ovenbird.cli.access:access", "Grant, list and revoke remote access for users."),
+        "client": Entry("ovenbird.cli.client:client", "Connect Neutron, Incus or another system to NB and SB."),
         "cert": Entry("ovenbird.cli.cert:cert", "Manage host certificates, the CA and TLS."),
     },
     "Labs and failure drills": {

@@ -6,6 +6,7 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
+from ovenbird.cli.client_needs import say_client_needs
 from ovenbird.cli.operation import POLL_S, START_TIMEOUT_S, await_result
 from ovenbird.cli.output import say
 from ovenbird.client.client import Client, path_to
@@ -23,6 +24,7 @@ def run_conversion(client: Client, path: str, body: Mapping[str, Any]) -> dict[s
         ended = client.get(path_to("operations", started["id"]))["operation"]
         if ended["arguments"] != started["arguments"]:
             raise Refused(f"the {ended['title']} was reversed by another command", code="aborted", subject=ended["id"])
+        say_client_needs(client)
         return {"steps": ended["steps"], "is_over": True}
     say(response["text"])
     if not (response["is_over"] or body["dry_run"]):

@@ -40,14 +40,28 @@ def describe(servers: Servers, words: tuple[str, ...], output: str) -> None:
     Shows the spec, the assigned addresses, whether the object is realised, the objects that refer to it, and its rows
     in the OVN northbound database. For a port, also shows its host, floating IP and security groups. For a security
     group, also shows how many packets each rule has allowed and how many were dropped.
+
+    NAME may also be the name or ID of a port, router or network that another system, such as Neutron, created.
     """
     _, wanted = named(words)
     if not wanted:
         raise click.UsageError("Missing argument 'NAME'.")
     client = servers.client()
-    answers = [fetch_object(client, kind, name) for kind, name in wanted]
+    answers = [_declared_or_foreign(client, kind, name) for kind, name in wanted]
     data = answers[0] if len(answers) == 1 else {"objects": answers}
     emit(data, output, lambda: "\n\n".join(map(as_text, answers)))
+
+
+def _declared_or_foreign(client: Client, kind: str, name: str) -> dict[str, Any]:
+    try:
+        return fetch_object(client, kind, name)
+    except OvenbirdError as missing:
+        if missing.code != "not_found" or kind not in ("Port", "Router", "Network"):
+            raise
+        try:
+            return client.get(path_to("foreign", kind, name))
+        except OvenbirdError as error:
+            raise (error if error.code == "ambiguous" else missing) from None
 
 
 def fetch_object(client: Client, kind: str, name: str) -> dict[str, Any]:
@@ -71,7 +85,7 @@ def as_text(answer: Mapping[str, Any]) -> str:
     rows = [f"{row['table']} {row['uuid']}  {_columns(row['columns'])}" for row in answer["rows"]]
     if "counters" in answer:
         answer = {**answer, "counters": _counted(answer["counters"])}
-    answer = {**answer, "spec": with_empties(answer["spec"])}
+    answer = {**answer, "spec": with_empties(answer["spec"]) if "spec" in answer else "created by another system"}
     first = {key: answer[key] for key in _FIRST if key in answer}
     return outline({**first, **{key: value for key, value in answer.items() if key not in first}, "rows": rows})
 

@@ -64,7 +64,7 @@ def drain(servers: Servers, /, node: str, force: bool, **options: Any) -> None:
 
     The routers move to other healthy gateways and do not fail back until you run `ovenbird gateway undrain`. NODE
     remains their gateway of last resort. The command is refused if a router has no other healthy gateway. Routers that
-    other systems created are not moved; they are listed in a warning.
+    other systems created move only with `manage_foreign_routers`; those that stay are listed in a warning.
     """
     _change(servers, "drain", {"node": node, "force": force}, **options)
 
@@ -162,7 +162,7 @@ def _change(
         say(f"{count} moved" if wait_ else f"{count} to move; the controller moves them in the background")
     if staying := sorted({one["name"] for one in answer.get("foreign_routers", ())}):
         say(f"warning: routers that other systems created are still active on {body['node']}: {first_few(staying)}")
-        say("Ovenbird does not move them; move them in the system that created them")
+        say("move them in the system that created them, or see `ovenbird docs foreign-routers`")
     _say_unknown(answer)
 
 
@@ -174,7 +174,8 @@ def _say_unknown(answer: Mapping[str, Any]) -> None:
 def as_table(answer: Mapping[str, Any]) -> str:
     """Return one line per gateway, then one per router."""
     now_s = answer.get("at_s") or time.time()
-    foreign = answer.get("foreign_routers", ())
+    labels = {one.get("managed_as"): one["name"] for one in answer.get("foreign_routers", ())}
+    foreign = [one for one in answer.get("foreign_routers", ()) if not one.get("managed_as")]
     others = Counter(one["active"] for one in foreign)
     gateways = [
         [one["name"], _HEALTHY[one["good"]], _state(one), _active_count(one, others), len(one["home_of"]), one["why"]]
@@ -182,7 +183,7 @@ def as_table(answer: Mapping[str, Any]) -> str:
     ]
     routers = [
         [
-            one["name"],
+            _with_label(one["name"], labels.get(one["name"], "")),
             one["mode"],
             one["active"],
             since(one, now_s),
@@ -196,6 +197,10 @@ def as_table(answer: Mapping[str, Any]) -> str:
     gateway_table = wrapped_table(["gateway", "healthy", "state", "routers", "preferred by", "reason"], gateways)
     headers = ["router", "mode", "active", "since", "preferred", "order", "failback"]
     return f"{gateway_table}\n\n{table(headers, routers)}" if routers else gateway_table
+
+
+def _with_label(name: str, label: str) -> str:
+    return name if name.startswith(label) else f"{name} ({label})"
 
 
 def _active_count(gateway: Mapping[str, Any], others: Mapping[str, int]) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from ovenbird.cli.client_needs import say_client_needs
 from ovenbird.cli.completion import complete_kind
 from ovenbird.cli.fence import fence
 from ovenbird.cli.force import force_option
@@ -79,6 +80,7 @@ def remove(servers: Servers, name: str, dry_run: bool, force: bool, output: str)
     answer = run_operation(servers.client(), "/v1/hosts/remove", {"host": name, "dry_run": dry_run, "force": force})
     emit(answer, output, lambda: removed_text(answer))
     if answer.get("left") and not dry_run:
+        say_client_needs(servers.client())
         say(
             f"if {name} was stolen, run `ovenbird cert rotate-ca` to close its connections and invalidate its "
             "certificate"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -14,15 +15,17 @@ from ovenbird.cli.accept_risk import accept_risk_option
 from ovenbird.cli.ca_options import ca_options, read_ca_options
 from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.words import WORD
-from ovenbird.model.errors import Problem, UserError
+from ovenbird.model.errors import Problem, Refused, UserError
 
 if TYPE_CHECKING:
+    from ovenbird.cli.adopt import Adopter
     from ovenbird.cli.preflight import Preflight
     from ovenbird.install.system_setup import MissingSetup
     from ovenbird.install.this_host import ThisHost
     from ovenbird.model.cluster import Cluster, Role
     from ovenbird.model.layout import Layout
     from ovenbird.pki.ca import CertificateAuthority
+    from ovenbird.pki.join_client import JoinClient
     from ovenbird.pki.token import Token
 
 UP_S = 90.0
@@ -58,6 +61,11 @@ def host_options(function: Any) -> Any:
     """Add the options that `init` and `join` share."""
     for option in (
         click.option("--dry-run", is_flag=True, help="Run the preflight checks without changing anything."),
+        click.option(
+            "--adopt", is_flag=True,
+            help="Take over the OVN that runs on this host, with its data, chassis name and bridges.",
+        ),
+        click.option("--chassis", type=WORD, default="", help="OVN chassis name.  [default: the name of this host]"),
         ignore_firewall_option,
         click.option(
             "-y", "--yes", is_flag=True,
@@ -127,6 +135,8 @@ def init(
     name: str,
     yes: bool,
     ignore_firewall: bool,
+    chassis: str,
+    adopt: bool,
     dry_run: bool,
     output: str,
 ) -> None:
@@ -134,7 +144,11 @@ def init(
 
     By default the host gets the roles central and compute, and also gateway if it has an --uplink. Add more hosts with
     `ovenbird host add`. All preflight checks run before anything is changed, and it is safe to run the command again.
+
+    With --adopt, the cluster takes over the databases of an existing OVN, and the roles and uplinks are detected; see
+    `ovenbird docs adopt`.
     """
+    from ovenbird.cli.adopt import adopter_for, finish_adoption
     from ovenbird.install.bootstrap import create_cluster, known_cluster
     from ovenbird.install.system_setup import missing_setup
     from ovenbird.model.cluster import Role
@@ -149,31 +163,35 @@ def init(
         "databases": databases, "address": address, "load_balancer": load_balancer, "accepted_risk": accept_risk or ""
     }  # fmt: skip
     if cluster is None:
-        host = _detect_host(name, *_own_address(databases, address, host_address), uplinks)
+        adopter, (own_address, option) = (
+            adopter_for(layout, adopt=adopt),
+            _own_address(databases, address, host_address),
+        )
+        host = _detect_host(name, own_address, option, uplinks, chassis, adopter)
+        settings = active_backup if databases != "raft" else {}
+        if adopter is not None:
+            host, roles = adopter.first_host(host, roles, databases)
+            settings = {"datapath": adopter.found.datapath}
         wanted = roles or ("central", *(["gateway"] if uplinks else []), "compute")
         if Role.CENTRAL.value not in wanted:
             raise UserError("the first host must be a central host", hint="add central to --roles")
         arguments = (_valid_cluster_name(cluster_name), host, [Role(role) for role in wanted], layout)
-        settings = active_backup if databases != "raft" else {}
         cluster = preflight.first_host(*arguments, missing.packages, settings)
         if prints:
             return _print_resources(cluster)
         own = host.name
         _prepare_system(missing, yes=yes, dry_run=dry_run)
+        if adopter is not None:
+            adopter.begin(cluster, cluster.hosts[0], dry_run=dry_run)
         if not dry_run:
             # Check again: the newly installed tools can detect more.
             create_cluster(preflight.first_host(*arguments, (), settings) if missing else cluster, layout, own_ca)
             if cluster.is_active_backup and read_shared() is None:
                 write_shared(new_shared())
     else:
-        own = layout.node_file.read_text("utf-8").strip()
-        if own_ca is not None:
-            hint = "to replace it, run `ovenbird cert rotate-ca --ca-cert FILE --ca-key FILE`"
-            raise UserError(f"cluster {cluster.name} already has a CA", code="has_authority", hint=hint)
-        _refuse_stray(cluster, layout)
-        say(f"{own} is already in cluster {cluster.name}")
-        preflight.member(own, cluster)
+        own = _check_member(cluster, layout, preflight, own_ca)
         _prepare_system(missing, yes=yes, dry_run=dry_run)
+    is_new |= finish_adoption(layout, dry_run=dry_run)
     _finish(cluster, own, changed=is_new or bool(missing), dry_run=dry_run, output=output, back_up=True)
     if not dry_run and len(cluster.hosts) == 1:
         say("next: run `ovenbird host add NAME` to get the join command for another host")
@@ -194,6 +212,8 @@ def join(
     name: str,
     yes: bool,
     ignore_firewall: bool,
+    chassis: str,
+    adopt: bool,
     dry_run: bool,
     replace_ca: bool,
     output: str,
@@ -207,32 +227,31 @@ def join(
     On a host that is already in the cluster, the command replaces an expired certificate and keeps everything else.
     A machine that is a copy of a host, or was removed and has not left yet, needs `ovenbird host reset` first.
     """
+    from ovenbird.cli.adopt import adopter_for, finish_adoption
+    from ovenbird.cli.preflight import expected_cluster
     from ovenbird.install.bootstrap import join_cluster, known_cluster
     from ovenbird.install.system_setup import missing_setup
     from ovenbird.model.cluster import Role
-    from ovenbird.model.errors import Refused
     from ovenbird.model.layout import Layout
     from ovenbird.pki.join_client import JoinClient
-    from ovenbird.pki.renewal import is_certified, renew_with_token
+    from ovenbird.pki.renewal import is_certified
 
     layout, join_token = Layout(), _host_token(token, roles)
     preflight = _preflight(ignore_firewall=ignore_firewall)
     cluster, missing = known_cluster(layout), missing_setup()
-    is_new = cluster is None
-    if cluster is not None and cluster.name != join_token.cluster:
-        raise Refused(
-            f"this host is in cluster {cluster.name}, but the token is for cluster {join_token.cluster}",
-            code="another_cluster",
-            hint=(
-                "first remove this host from its current cluster with `ovenbird host remove`; if this machine is a "
-                "copy, or that cluster is gone, run `ovenbird host reset` here"
-            ),
-        )
+    is_new, client, greeting = cluster is None, JoinClient(join_token), dict[str, Any]()
+    _check_same_cluster(cluster, join_token)
     if cluster is None:
-        host = _check_token_host(join_token.host, _detect_host(name, address, "--address", uplinks))
-        client = JoinClient(join_token)
+        adopter = adopter_for(layout, adopt=adopt)
+        host = _check_token_host(join_token.host, _detect_host(name, address, "--address", uplinks, chassis, adopter))
+        if adopter is not None:
+            greeting = client.verify_cluster()
+            host, roles = adopter.joining_host(host, roles or join_token.scope.roles, greeting)
         preflight.joining_host(client, host, roles, layout, missing.packages)
         _prepare_system(missing, yes=yes, dry_run=dry_run)
+        if adopter is not None:
+            own, known = expected_cluster(join_token, greeting, host, roles)
+            adopter.begin(replace(known, tls=str(layout.keys)), own, dry_run=dry_run)
         if dry_run:
             say(f"{host.name} can join {join_token.cluster}; nothing was changed")
             result = {"cluster": join_token.cluster, "host": host.name, "address": host.address}
@@ -242,19 +261,51 @@ def join(
             preflight.joining_host(client, host, roles, layout)  # the newly installed tools can detect more
         cluster = join_cluster(client, host, [Role(role) for role in roles], layout, _store_corosync_secrets)
     else:
-        client = JoinClient(join_token)
         _refuse_stray(cluster, layout, join_token.doors)
         preflight.member(join_token.host, cluster)
         is_new = not is_certified(layout, client, replace_ca=replace_ca)
         _prepare_system(missing, yes=yes, dry_run=dry_run)
-        if not is_new:
-            say(f"{join_token.host} is already in cluster {cluster.name}")
-        elif dry_run:
-            say(f"{join_token.host} would get a new certificate from cluster {cluster.name}")
-        else:
-            cluster = renew_with_token(client, layout)
-            say(f"{join_token.host} has a new certificate from cluster {cluster.name}")
+        cluster = _rejoin(cluster, client, layout, needs_certificate=is_new, dry_run=dry_run)
+    is_new |= finish_adoption(layout, str(greeting.get("adopted", "")), dry_run=dry_run)
     _finish(cluster, join_token.host, changed=is_new or bool(missing), dry_run=dry_run, output=output)
+
+
+def _check_member(cluster: Cluster, layout: Layout, preflight: Preflight, own_ca: CertificateAuthority | None) -> str:
+    """Check a host on which `init` runs again, and return its name."""
+    own = layout.node_file.read_text("utf-8").strip()
+    if own_ca is not None:
+        hint = "to replace it, run `ovenbird cert rotate-ca --ca-cert FILE --ca-key FILE`"
+        raise UserError(f"cluster {cluster.name} already has a CA", code="has_authority", hint=hint)
+    _refuse_stray(cluster, layout)
+    say(f"{own} is already in cluster {cluster.name}")
+    preflight.member(own, cluster)
+    return own
+
+
+def _check_same_cluster(cluster: Cluster | None, token: Token) -> None:
+    if cluster is not None and cluster.name != token.cluster:
+        raise Refused(
+            f"this host is in cluster {cluster.name}, but the token is for cluster {token.cluster}",
+            code="another_cluster",
+            hint=(
+                "first remove this host from its current cluster with `ovenbird host remove`; if this machine is a "
+                "copy, or that cluster is gone, run `ovenbird host reset` here"
+            ),
+        )
+
+
+def _rejoin(cluster: Cluster, client: JoinClient, layout: Layout, *, needs_certificate: bool, dry_run: bool) -> Cluster:
+    """Get a new certificate for a host of the cluster if it needs one, and return the current configuration."""
+    from ovenbird.pki.renewal import renew_with_token
+
+    if not needs_certificate:
+        say(f"{client.token.host} is already in cluster {cluster.name}")
+    elif dry_run:
+        say(f"{client.token.host} would get a new certificate from cluster {cluster.name}")
+    else:
+        cluster = renew_with_token(client, layout)
+        say(f"{client.token.host} has a new certificate from cluster {cluster.name}")
+    return cluster
 
 
 def _refuse_stray(cluster: Cluster, layout: Layout, more_addresses: Sequence[str] = ()) -> None:
@@ -317,14 +368,17 @@ def _own_address(databases: str, address: str, host_address: str) -> tuple[str, 
     return host_address or address, "--address"
 
 
-def _detect_host(name: str, address: str, option: str, uplinks: dict[str, str]) -> ThisHost:
+def _detect_host(
+    name: str, address: str, option: str, uplinks: dict[str, str], chassis: str, adopter: Adopter | None
+) -> ThisHost:
     from ovenbird.install.this_host import detect_host
     from ovenbird.model.preflight import preflight_error
 
-    host, problems = detect_host(name, address, uplinks, option)
+    endpoint = adopter.found.address.partition(",")[0] if adopter is not None else ""
+    host, problems = detect_host(name, address or endpoint, uplinks, option)
     if host is None:
         raise preflight_error(problems)
-    return host
+    return replace(host, fields={"chassis": chassis}) if chassis not in ("", host.name) else host
 
 
 def _check_token_host(name: str, host: ThisHost) -> ThisHost:

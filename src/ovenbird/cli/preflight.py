@@ -53,7 +53,7 @@ class Preflight:
         backups: Mapping[str, Any],
     ) -> Cluster:
         """Return the new cluster, as `first_cluster` does. Raises UserError with all problems."""
-        host = _as_host(found, roles)
+        host = found.with_roles(roles)
         with self._new_host(found, host, Cluster(name=name, hosts=(host,), **backups)):
             cluster = first_cluster(name, found, roles, layout, coming, backups)
             if cluster.is_active_backup:
@@ -67,11 +67,11 @@ class Preflight:
         try:
             greeting = client.verify_cluster()
         except Unavailable:
-            findings = check_host(*_expected(client.token, {}, found, roles), is_new=True)
+            findings = check_host(*expected_cluster(client.token, {}, found, roles), is_new=True)
             if any(finding.is_outgoing for finding in findings):  # the likely cause
                 self._enforce(findings)
             raise
-        with self._new_host(found, *_expected(client.token, greeting, found, roles)):
+        with self._new_host(found, *expected_cluster(client.token, greeting, found, roles)):
             check_joinable(client, found, layout, coming)
 
     def member(self, name: str, cluster: Cluster) -> None:
@@ -97,7 +97,7 @@ class Preflight:
         if cluster.is_active_backup and host.is_central and not installs_packages():
             problems += programs.problems_with(programs.PACEMAKER)
         if host.is_chassis:
-            problems += move_problems(found.interface, found.uplinks, cluster.datapath)
+            problems += move_problems(found.interface, host, cluster.datapath)
         self._enforce(check_host(host, cluster, is_new=True), problems)
 
     def _enforce(self, findings: Sequence[Finding], others: Iterable[Problem] = ()) -> None:
@@ -125,15 +125,13 @@ class Preflight:
             say(f"warning: {text}")
 
 
-def _as_host(found: ThisHost, roles: Iterable[Role]) -> Host:
-    return Host(name=found.name, address=found.address, roles=frozenset(roles), uplinks=found.uplinks)
-
-
-def _expected(token: Token, greeting: Mapping[str, Any], found: ThisHost, roles: Sequence[str]) -> tuple[Host, Cluster]:
+def expected_cluster(
+    token: Token, greeting: Mapping[str, Any], found: ThisHost, roles: Sequence[str]
+) -> tuple[Host, Cluster]:
     """Predict this host and the cluster from the limited information that is available before the join."""
     needs_central = greeting.get("needs_central", len(token.doors) < _USUAL_CENTRALS)  # older versions omit it
     usual = [Role.COMPUTE, *([Role.CENTRAL] if needs_central else [])]
-    host = _as_host(found, [Role(role) for role in roles or token.scope.roles] or usual)
+    host = found.with_roles([Role(role) for role in roles or token.scope.roles] or usual)
     centrals = tuple(Host(name=address, address=address, roles=frozenset(Role)) for address in token.doors)
     settings = {key: greeting[key] for key in ("databases", "datapath") if key in greeting}
     return host, Cluster(name=token.cluster, hosts=centrals, **settings)

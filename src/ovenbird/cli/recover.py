@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from ovenbird.cli.output import emit, output_option
+from ovenbird.cli.output import emit, output_option, say
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -43,6 +43,7 @@ def recover(gone: tuple[str, ...], root: Path, node: str, output: str, *, incons
 
     from ovenbird.agent.cluster_config import read_cluster_config
     from ovenbird.agent.identity import find_host, node_name
+    from ovenbird.central.client_access import KnownClients
     from ovenbird.central.promotion import force_local_promotion
     from ovenbird.central.recovery import request_recovery, survey, with_consistency
     from ovenbird.model.cluster import Database
@@ -65,6 +66,9 @@ def recover(gone: tuple[str, ...], root: Path, node: str, output: str, *, incons
     _await_done(layout, databases, is_active_backup=cluster.is_active_backup)
     result = {"host": host.name, "recovered": [database.short for database in databases], "without": sorted(gone)}
     emit(result, output, lambda: as_text(result, is_active_backup=cluster.is_active_backup))
+    for client in () if cluster.is_active_backup else KnownClients(layout).current({}):
+        if set(client.databases).intersection(result["recovered"]):
+            say(f"warning: restart client {client.name}, then run `ovenbird client confirm {client.name}`")
 
 
 def _settled(observe: Callable[[], Sequence[DatabaseCopies]]) -> Sequence[DatabaseCopies]:

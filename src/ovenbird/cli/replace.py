@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from ovenbird.cli.client_needs import say_client_needs
 from ovenbird.cli.completion import complete_kind
 from ovenbird.cli.force import force_option
 from ovenbird.cli.operation import START_TIMEOUT_S, await_result
@@ -42,6 +43,8 @@ def replace(servers: Servers, old: str, new: str, dry_run: bool, force: bool, ou
         ended = await_result(client, started, until=lambda now: returns_early and now["result"]["old_removed"])
         result = {**ended, "join": join, "old_lives": joins_first}
     emit(result, output, lambda: _text(result))
+    if not dry_run:
+        say_client_needs(client)
 
 
 def _text(result: Mapping[str, Any]) -> str:

@@ -47,6 +47,8 @@ def trace(
     FROM is a port or an external address. TO is a port, floating IP, load balancer, router or any address. No packet is
     sent: the command follows OVN's logical flows, and checks that the hosts on the path are up.
 
+    Ports and routers of other systems, such as Neutron, can be given by name, ID or address.
+
     Exits with 0 if the packet is delivered or leaves for an external network, 4 if a router has not yet resolved the
     next hop's MAC address, and 5 if the packet is dropped.
     """

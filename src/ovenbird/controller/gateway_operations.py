@@ -164,7 +164,9 @@ class GatewayOperations:
 
         def propose() -> Proposal[MovePlan]:
             view = self._view()
-            moves = single_move(router, to, view.names, view.routers, view.gateways, force=force)
+            moves = single_move(
+                self._service.gateways.foreign.resolve(router), to, view.names, view.routers, view.gateways, force=force
+            )
             return self._set_preferred(moves, {move.router: to for move in moves}, Cause.MOVE, dry_run=dry_run)
 
         return await self._write(propose)
@@ -220,7 +222,7 @@ class GatewayOperations:
             )
         view = service.gateways
         seen, _ = view.observe()
-        placement = placement_in_nb(self._store.inventory, service.nb.index)
+        placement = placement_in_nb(self._store.inventory, service.nb.index, self._store.cluster.chassis_names)
         readiness = {name: view.readiness(name) for name in view.names}
         failed = service.failed_checks()
         latest = latest_changes(self._store.state.gateway_changes)

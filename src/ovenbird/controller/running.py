@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from typing import Self
@@ -18,6 +18,7 @@ from ovenbird.controller.declared.nb_watch import NbWatch
 from ovenbird.controller.declared.sb_watch import SbWatch
 from ovenbird.controller.declared.state import StateChange
 from ovenbird.controller.declared.store import Store
+from ovenbird.controller.gateways.foreign_ports import ForeignPorts
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.facts import NO_FACTS, HostFacts
 from ovenbird.ovsdb import Row
@@ -45,6 +46,8 @@ class RunningView:
         self._readable_s = time.monotonic()
         self._routers_key: object = None
         self._gateway_ports: tuple[GatewayPort, ...] = ()
+        self._gateway_physnets: dict[str, str] | None = None
+        self.foreign = ForeignPorts(store, nb, lambda: self._gateway_physnets)
         self._unclaimed_since_s: dict[str, float] = {}
         self._physnets: dict[str, frozenset[str]] = {}
         self._bound_key: object = None
@@ -85,13 +88,10 @@ class RunningView:
         nodes = self._store.state.nodes if self._store.synced else {}
         facts = {name: node.facts for name, node in nodes.items()}
         self._follow_hosts(chassis, facts, down, needs)
-        since_s, is_readable = self._unclaimed_since_s, self._is_readable
+        is_readable = self._is_readable
         return WorkloadInventory(
             by_host={name: there for name, (_, there) in self._hosts.items() if there},
-            gateway_ports=tuple(
-                each if each.host else replace(each, unclaimed_s=now_s - since_s.get(each.port, now_s))
-                for each in self._gateway_ports
-            ),
+            gateway_ports=tuple(self._foreign_gateway_ports(now_s)),
             bound=self._bound_to,
             down=down,
             plugged={name: one.workloads.plugged for name, one in facts.items() if one.workloads and name not in down},
@@ -99,6 +99,12 @@ class RunningView:
             unreadable="" if is_readable else "not connected to a member that has quorum",
             unreadable_s=0.0 if is_readable else now_s - self._readable_s,
         )
+
+    def _foreign_gateway_ports(self, now_s: float) -> Iterator[GatewayPort]:
+        managed = {port.binding: name for name, port in self.foreign.managed().items()}
+        for each in self._gateway_ports:
+            unclaimed_s = now_s - self._unclaimed_since_s.get(each.port, now_s)
+            yield replace(each, unclaimed_s=unclaimed_s, managed_as=managed.get(each.port, ""))
 
     def bound(self) -> Mapping[str, str] | None:
         """Return only `Running.bound`, or None while SB cannot be read."""
@@ -118,8 +124,9 @@ class RunningView:
             self._readable_s = now_s
         if self._routers_key != (key := (self._routers.version, chassis)):
             self._routers_key = key
-            found = sb_ports.foreign_gateway_ports(self._routers, chassis)
+            found = sb_ports.foreign_gateway_ports(self._routers, chassis, self._sb.names)
             self._gateway_ports = tuple(sorted(found, key=lambda each: (each.router, each.port)))
+            self._gateway_physnets = {each.port: each.physnet for each in self._gateway_ports}
             self._unclaimed_since_s = {
                 each.port: self._unclaimed_since_s.get(each.port, now_s)
                 for each in self._gateway_ports

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from types import TracebackType
 from typing import Self
 
@@ -26,6 +26,7 @@ from ovenbird.controller.gateways.estimates import GatewayEstimates
 from ovenbird.controller.gateways.health import GatewayHealth
 from ovenbird.controller.gateways.history import GatewayHistory
 from ovenbird.controller.gateways.mac_bindings import MacBindingUpdater
+from ovenbird.controller.gateways.stale_preferences import delete_stale_preferences
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.controller.reconcile.dead_targets import DeadTargets
 from ovenbird.controller.reconcile.holders import Holders
@@ -72,15 +73,16 @@ class ControllerService:
         inputs = (self.store, self.nb, self.pulses, self.events)
         self.leadership = Leadership(node, *inputs, timers=timers, is_in_place=is_in_place)
         self.realisation = Realisation(cluster, self.store, self.nb, self.sb)
-        self.gateway_health = GatewayHealth(cluster, self.events)
+        self.running = RunningView(cluster, self.store, self.nb, self.sb, away=self._unreachable)
+        self.gateway_health = GatewayHealth(cluster, self.events, self.running.foreign.managed)
         self.gateways = GatewayView(
             cluster,
             self.store,
             self.sb,
             self.realisation.heartbeat_age_s,
+            foreign=self.running.foreign,
             unhealthy=lambda: self.gateway_health.unhealthy,
         )
-        self.running = RunningView(cluster, self.store, self.nb, self.sb, away=self.gateways.unreachable)
         self.reconciler = Reconciler(
             self.store,
             self.nb,
@@ -160,6 +162,14 @@ class ControllerService:
         report = None if self.leadership.is_leader else self.active_report()
         return self.gateway_health.failed_checks(self.store.state, report.unfit if report else {})
 
+    def _unreachable(self) -> Mapping[str, str]:
+        return self.gateways.unreachable()
+
+    def _gateway_ports(self) -> Collection[str] | None:
+        """Return the names of all gateway ports if this is the active controller, and it knows them."""
+        is_known = self.store.synced and self.nb.synced and self.running.bound() is not None
+        return self.gateways.active_gateways().keys() if self.leadership.is_leader and is_known else None
+
     async def _beat(self) -> None:
         leadership = self.leadership
         await send_heartbeats(self.store.client, self.pulses, leadership.timers.pulse, lambda: leadership.epoch)
@@ -182,6 +192,7 @@ class ControllerService:
             "installations": self.installations.keep_records,
             "second-cluster": self.installations.watch_removed,
             "used-invitations": lambda: delete_used_join_tokens(self.store, lambda: self.leadership.is_leader),
+            "stale-preferences": lambda: delete_stale_preferences(self.store, self._gateway_ports),
             "running": self.running.run,
             "upgrade": self.upgrade.run,
             "state-events": self.state_events.run,

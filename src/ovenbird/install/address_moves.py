@@ -3,39 +3,44 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
 from pathlib import Path
 
+from ovenbird.model.bridge_names import UNDERLAY_BRIDGE
+from ovenbird.model.cluster import Host
 from ovenbird.model.errors import Down, Problem
-from ovenbird.plan.host.switch import UNDERLAY_BRIDGE, provider_bridge
 from ovenbird.process.command import run
 from ovenbird.process.links import find_obstacles, has_addresses, read_state
 
 _KERNEL_MODULE = Path("/sys/module/openvswitch")
 
 
-def move_problems(own_interface: str, uplinks: Mapping[str, str], datapath: str) -> list[Problem]:
+def move_problems(own_interface: str, host: Host, datapath: str) -> list[Problem]:
     """Return the problems that would stop the agent. `own_interface` has the host's cluster address."""
-    return asyncio.run(_problems(own_interface, uplinks, datapath))
+    return asyncio.run(_problems(own_interface, host, datapath))
 
 
-def future_bridges(own_interface: str, uplinks: Mapping[str, str], datapath: str) -> dict[str, str]:
+def is_userspace(datapath: str) -> bool:
+    """Return whether a cluster's `datapath` setting selects the userspace datapath on this host."""
+    return asyncio.run(_in_userspace(datapath))
+
+
+def future_bridges(own_interface: str, host: Host, datapath: str) -> dict[str, str]:
     """Return the interfaces whose addresses the agent will move, each with its bridge."""
-    return asyncio.run(_bridges(own_interface, uplinks, datapath))
+    return asyncio.run(_bridges(own_interface, host, datapath))
 
 
-async def _problems(own_interface: str, uplinks: Mapping[str, str], datapath: str) -> list[Problem]:
+async def _problems(own_interface: str, host: Host, datapath: str) -> list[Problem]:
     state, in_userspace = await read_state(), await _in_userspace(datapath)
     return [
         problem
-        for name, bridge in (await _bridges(own_interface, uplinks, datapath)).items()
+        for name, bridge in (await _bridges(own_interface, host, datapath)).items()
         for problem in await find_obstacles(state, name, bridge, in_userspace=in_userspace)
     ]
 
 
-async def _bridges(own_interface: str, uplinks: Mapping[str, str], datapath: str) -> dict[str, str]:
+async def _bridges(own_interface: str, host: Host, datapath: str) -> dict[str, str]:
     state, in_userspace = await read_state(), await _in_userspace(datapath)
-    bridges = {name: provider_bridge(physnet) for physnet, name in uplinks.items()}
+    bridges = {name: host.bridge(physnet) for physnet, name in host.uplinks.items()}
     own = state.links[own_interface]
     # Same rule as in the agent: a tap device is already an OVS bridge.
     if in_userspace and own["link_type"] == "ether" and own.get("linkinfo", {}).get("info_kind") != "tun":

@@ -14,7 +14,7 @@ from uuid import uuid4
 
 from ovenbird.install.enable_tls import uses_cluster_file
 from ovenbird.install.this_host import ThisHost, host_problems
-from ovenbird.model.cluster import KEY_FILES, Access, Cluster, Host, Role
+from ovenbird.model.cluster import KEY_FILES, Access, Cluster, Role
 from ovenbird.model.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.identity import as_uuid
@@ -66,11 +66,11 @@ def first_cluster(
 ) -> Cluster:
     """Return the configuration of a cluster with only this host. Raises UserError with all blockers.
 
-    `backups` holds the settings for active-backup databases.
+    `backups` holds other settings of the cluster, such as those for active-backup databases.
     """
     if problems := list(host_problems(host, layout, coming)):
         raise preflight_error(problems)
-    own = Host(name=host.name, address=host.address, roles=frozenset(roles), uplinks=host.uplinks)
+    own = host.with_roles(roles)
     cluster = Cluster(name=name, hosts=(own,), underlay_mtu=min(host.mtu, 9216), tls=str(layout.keys), **backups or {})
     try:
         return parse_cluster(render_cluster(cluster)).cluster  # validates it like any other configuration
@@ -116,7 +116,7 @@ def join_cluster(
         write_secret(key_file, new_key())
     key = key_file.read_text("ascii")
     wanted = [role.value for role in roles] or list(client.token.scope.roles)  # an older server ignores the scope
-    settings = {"address": host.address, "uplinks": dict(host.uplinks), "roles": wanted}
+    settings = {"address": host.address, "uplinks": dict(host.uplinks), "roles": wanted, **host.fields}
     try:
         answer = client.join(request(key, host.name), settings)
     except (Refused, UserError):
@@ -130,7 +130,8 @@ def join_cluster(
         delete_ca_key(layout.keys)  # left over from a time as a central host
     if keep is not None and answer.get("corosync"):
         keep(answer["corosync"])
-    write_host(layout.keys, key=key, certificate=answer["certificate"], trusted=answer["trusted"])
+    chassis = answer.get("chassis_certificate", "")
+    write_host(layout.keys, key=key, certificate=answer["certificate"], trusted=answer["trusted"], chassis=chassis)
     write_public(layout.node_file, f"{host.name}\n")
     cluster = parse_cluster(answer["description"]).cluster
     write_public(layout.access_file, f"{answer.get('access', Access.SHARED.value)}\n")

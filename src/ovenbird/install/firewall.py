@@ -111,7 +111,7 @@ def _links() -> list[dict[str, Any]]:
 
 def _moves(host: Host, underlay: str, datapath: str) -> Iterator[Move]:
     """Yield the interfaces whose addresses the agent will move to a bridge."""
-    bridges = future_bridges(underlay, host.uplinks, datapath) if host.is_chassis else {}
+    bridges = future_bridges(underlay, host, datapath) if host.is_chassis else {}
     for link in (link for link in _links() if link["ifname"] in bridges):
         addresses = tuple(ip_address(one["local"]) for one in link.get("addr_info", ()) if one["scope"] == "global")
         yield Move(link["ifname"], bridges[link["ifname"]], addresses)

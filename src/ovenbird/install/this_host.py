@@ -13,17 +13,18 @@ import os
 import re
 import socket
 import subprocess
-from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
 from typing import Any
 
 from ovenbird.install import programs
-from ovenbird.model.cluster import JOIN_PORT, Database
+from ovenbird.model.bridge_names import provider_bridge
+from ovenbird.model.cluster import JOIN_PORT, Database, Host, Role
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.explain import did_you_mean, name_hint
 from ovenbird.model.layout import Layout
 from ovenbird.model.names import NAME_PATTERN
-from ovenbird.plan.host.switch import MARK, provider_bridge
+from ovenbird.plan.host.switch import MARK
 
 _COMMAND_S = 10
 _BRIDGE_DOCS = "`ovenbird docs host-network#use-an-existing-bridge-as-the-uplink`"
@@ -34,6 +35,8 @@ _ROWS = (
     '{"op":"select","table":"Logical_Router","where":[],"columns":["_uuid"]}]'
 )
 _NO_ROWS: list[dict[str, list[str]]] = [{"rows": []}, {"rows": []}]
+_OVN_PORTS = {port for each in (Database.NB, Database.SB) for port in (each.client_port, each.raft_port)}
+_ADOPT = "to take that OVN over, add --adopt (see `ovenbird docs adopt`)"
 _HOST_NAME = re.compile(NAME_PATTERN)
 
 
@@ -47,6 +50,14 @@ class ThisHost:
     """The interface that has the address."""
     mtu: int
     uplinks: Mapping[str, str]
+    fields: Mapping[str, Any] = field(default_factory=dict)
+    """Other fields of the Host, such as `chassis`."""
+    is_adopted: bool = False
+    """Whether the OVN that runs on this host is taken over."""
+
+    def with_roles(self, roles: Iterable[Role]) -> Host:
+        """Return it as a host of the cluster configuration."""
+        return Host(name=self.name, address=self.address, roles=frozenset(roles), uplinks=self.uplinks, **self.fields)
 
 
 def detect_host(
@@ -84,10 +95,11 @@ def host_problems(host: ThisHost, layout: Layout, coming: Collection[str] = ()) 
     if os.geteuid() != 0:
         yield Problem(message="this command requires root", hint="run it with sudo")
     yield from programs.problems_with([program for program in programs.HOST if program.package not in coming])
-    if not programs.absent(["openvswitch-switch"]):  # its tools are needed to read databases
+    if not (host.is_adopted or programs.absent(["openvswitch-switch"])):  # its tools are needed to read databases
         yield from _foreign_databases(layout)
         yield from _uplinks_in_use(host.uplinks, layout)
     ports = sorted({JOIN_PORT, *(port for database in Database for port in database.ports)})
+    ports = [port for port in ports if not (host.is_adopted and port in _OVN_PORTS)]
     taken = [port for port in ports if _is_taken(host.address, port)]
     if taken:
         message = f"already in use on {host.address}: TCP port {', '.join(map(str, taken))}"
@@ -100,13 +112,13 @@ def _foreign_databases(layout: Layout) -> Iterator[Problem]:
         file = layout.database_file(database)
         if not file.exists():
             continue
-        hint = f"move {file} elsewhere if it is not needed"
+        hint = f"{_ADOPT}; or move {file} elsewhere if it is not needed"
         if _succeeds("ovsdb-tool", "db-is-clustered", str(file)):
             if layout.database_file(Database.OVENBIRD).exists():
                 hint = "run `ovenbird host reset` to archive the databases of this machine's former cluster"
             yield Problem(message=f"{file} is a member of another database cluster", hint=hint)
         elif database is Database.NB and _json_output("ovsdb-tool", "query", str(file), _ROWS) != _NO_ROWS:
-            hint = f"move {file} elsewhere; once the cluster exists, you can import it with `ovenbird db import`"
+            hint = f"{_ADOPT}; or move {file} elsewhere, and import it later with `ovenbird db import`"
             yield Problem(message=f"{file} contains the networks of another OVN deployment", hint=hint)
 
 

@@ -6,14 +6,18 @@ form and the ports and remotes derived from it. It never reads a file; `cluster_
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
+
+from ovenbird.model.bridge_names import provider_bridge
 
 JOIN_PORT = 6660
 """TCP port of the join endpoint on central hosts."""
 KEY_FILES = ("ca.pem", "host.pem", "host-key.pem")
 """The CA certificate, the host certificate, and the host's private key."""
+CHASSIS_CERTIFICATE = "chassis.pem"
+"""For a host with another chassis name: the certificate of its key under that name, which SB's RBAC requires."""
 
 
 class Role(Enum):
@@ -140,7 +144,7 @@ GATEWAY_TIME_BOUNDS_S = {"hold_down_s": (1, 3600), "longest_hold_down_s": (1, 86
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Host:
-    """One host of the cluster. Its name is also its hostname and its OVN chassis name."""
+    """One host of the cluster."""
 
     name: str
     address: str
@@ -156,6 +160,24 @@ class Host:
     """For a gateway: its share of the active routers, relative to the other gateways."""
     bgp: Bgp | None = None
     """For a gateway that reaches physical networks by routing: its BGP settings."""
+    chassis: str = ""
+    """The OVN chassis name, if it differs from `name`."""
+    hostname: str = ""
+    """The hostname of the chassis, if it differs from `name`."""
+    bridges: Mapping[str, str] = field(default_factory=dict)
+    """Physical network -> the name of its provider bridge, if that is not the default."""
+    bridge_mappings: Mapping[str, str] = field(default_factory=dict)
+    """Physical network -> a bridge that the operator manages."""
+    cms_options: tuple[str, ...] = ()
+
+    @property
+    def chassis_name(self) -> str:
+        """The name of this host's chassis in OVN."""
+        return self.chassis or self.name
+
+    def bridge(self, physnet: str) -> str:
+        """Return the name of this host's provider bridge for a physical network."""
+        return self.bridges.get(physnet) or provider_bridge(physnet)
 
     @property
     def routed(self) -> tuple[str, ...]:
@@ -176,6 +198,26 @@ class Host:
     def is_chassis(self) -> bool:
         """Whether ovs-vswitchd and ovn-controller run on this host."""
         return bool(self.roles & {Role.GATEWAY, Role.COMPUTE})
+
+
+class ChassisNames:
+    """Translates between host names, which Ovenbird uses, and chassis names, which OVN uses. Other names are kept."""
+
+    def __init__(self, hosts: Iterable[Host] = ()) -> None:
+        self._chassis = {host.name: host.chassis for host in hosts if host.chassis}
+        self._hosts = {chassis: host for host, chassis in self._chassis.items()}
+
+    def chassis(self, host: str) -> str:
+        """Return the chassis name of a host."""
+        return self._chassis.get(host, host)
+
+    def host(self, chassis: str) -> str:
+        """Return the name of the host that has a chassis."""
+        return self._hosts.get(chassis, chassis)
+
+
+SAME_NAMES = ChassisNames()
+"""For hosts whose chassis have their names."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -218,6 +260,13 @@ class Cluster:
     """With active-backup: the address of the witness (quorum device)."""
     accepted_risk: str = ""
     """With active-backup: the name of the risk that the operator has explicitly accepted."""
+    manage_foreign_routers: bool = False
+    """Whether the controller sets the gateway priorities of routers that other systems created."""
+
+    @property
+    def chassis_names(self) -> ChassisNames:
+        """The translation between host names and chassis names. It is built on each access."""
+        return ChassisNames(self.hosts)
 
     @property
     def is_active_backup(self) -> bool:

@@ -12,12 +12,15 @@ from pydantic import AfterValidator, BaseModel, ConfigDict, Field
 
 from ovenbird.model.addresses import parse_address
 from ovenbird.model.cluster import GATEWAY_TIME_BOUNDS_S, Bfd, GatewayTimes
-from ovenbird.model.names import Name
+from ovenbird.model.names import Name, Physnet
 from ovenbird.model.spellings import Spelling
 
 _INTERFACE = re.compile(r"[^\s/]{1,15}")
 _DIRECTORY = re.compile(r"(/(?!\.\.?(/|$))[\w.+-]+)+")
 _PASSWORD = re.compile(r"[ !#-~]{0,80}")
+_BRIDGE = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,14}")
+_OVN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
+_CMS_OPTION = re.compile(r"[!-+\--~]{1,255}")
 _RESERVED_ASNS = (23456, 65535)
 """AS_TRANS (RFC 6793) and the last 16-bit AS number (RFC 7300)."""
 
@@ -31,6 +34,31 @@ def _checked_interface(text: str) -> str:
     if not _INTERFACE.fullmatch(text) or text in (".", ".."):
         raise ValueError(f"{text!r} is not a valid network interface name (1 to 15 characters, no '/' or space)")
     return text
+
+
+def _checked_bridge(text: str) -> str:
+    if not _BRIDGE.fullmatch(text):
+        raise ValueError(f"{text!r} is not a valid bridge name (1 to 15 letters, digits, '_', '-' and '.')")
+    return text
+
+
+def _checked_ovn_name(text: str) -> str:
+    if text and not _OVN_NAME.fullmatch(text):
+        raise ValueError(f"{text!r} is not a valid name; use letters, digits, '_', '-' and '.'")
+    return text
+
+
+def _checked_cms_option(text: str) -> str:
+    if not _CMS_OPTION.fullmatch(text):
+        raise ValueError(f"{text!r} is not a valid CMS option; write KEY or KEY=VALUE, without spaces and commas")
+    if text == "enable-chassis-as-gw":
+        raise ValueError(f"{text!r} follows from the role gateway; give the host that role instead")
+    return text
+
+
+def _if_used(default: Any, **limits: Any) -> Any:
+    """Return a field that is stored only if it is set, because hosts of older versions reject unknown fields."""
+    return Field(default=default, exclude_if=lambda value: not value, **limits)
 
 
 def _checked_directory(text: str) -> str:
@@ -52,6 +80,8 @@ def _checked_password(text: str) -> str:
 
 
 Interface = Annotated[str, AfterValidator(_checked_interface)]
+Bridge = Annotated[str, AfterValidator(_checked_bridge)]
+OvnName = Annotated[str, AfterValidator(_checked_ovn_name)]
 Asn = Annotated[int, Field(ge=1, le=4294967294), AfterValidator(_checked_asn)]
 
 
@@ -104,7 +134,7 @@ class BgpFields(Fields):
 
     asn: Asn
     """AS number of this host."""
-    physnets: tuple[Name, ...]
+    physnets: tuple[Physnet, ...]
     """Physical networks that this host reaches by routing instead of through an uplink."""
     neighbors: tuple[NeighborFields, ...]
     """Upstream routers to advertise routes to, each with address and asn."""
@@ -119,7 +149,7 @@ class HostSettings(Fields):
     """Underlay IPv4 address of the host, used for tunnels and database connections."""
     roles: tuple[Annotated[str, Spelling.KEYWORD], ...]
     """Roles of the host: one or more of central, gateway and compute."""
-    uplinks: dict[Name, Interface] = {}
+    uplinks: dict[Physnet, Interface] = {}
     """Maps each physical network to the host interface that is connected to it, e.g. {ext: eth1}."""
     underlay_interface: Interface | Literal[""] = ""
     """Interface that the userspace datapath uses for tunnels. Defaults to the interface that has `address`."""
@@ -129,6 +159,16 @@ class HostSettings(Fields):
     """For a gateway: its share of the active routers, relative to the other gateways."""
     bgp: BgpFields | None = None
     """For a gateway: BGP settings for the physical networks that it reaches by routing."""
+    chassis: OvnName = _if_used("", max_length=64)
+    """OVN chassis name (`system-id`). Defaults to the host's name, and is fixed once the host has joined."""
+    hostname: OvnName = _if_used("", max_length=253)
+    """Hostname of the chassis in SB, by which Neutron and Nova know the host. Defaults to the host's name."""
+    bridges: dict[Physnet, Bridge] = _if_used({})
+    """Names of the uplinks' provider bridges, e.g. {ext: br-ex}. The default is br-PHYSNET."""
+    bridge_mappings: dict[Physnet, Bridge] = _if_used({})
+    """Additional entries for `ovn-bridge-mappings`. Ovenbird neither creates nor checks these bridges."""
+    cms_options: tuple[Annotated[str, AfterValidator(_checked_cms_option)], ...] = _if_used(())
+    """Additional entries for `ovn-cms-options`, e.g. [enable-chassis-as-extport-host]."""
 
 
 class HostFields(HostSettings):
@@ -167,6 +207,8 @@ class ClusterSettings(Fields):
     """With active-backup on two hosts: the address of the witness (quorum device). Set by `ovenbird host witness`."""
     accepted_risk: Literal["", "two-actives"] = ""
     """With active-backup: "two-actives" accepts the risk of split brain on two hosts without a witness or fencing."""
+    manage_foreign_routers: bool = _if_used(False)
+    """Whether Ovenbird fails over, drains and moves the routers of other systems, such as Neutron and Incus."""
 
 
 class ClusterFields(ClusterSettings):

@@ -15,6 +15,7 @@ from pydantic import ValidationError
 
 from ovenbird.model.cluster import Bfd, Cluster, GatewayTimes, Host, Role, Timers
 from ovenbird.model.cluster_bgp import bgp_from_fields, bgp_problems, cross_host_bgp_problems, render_bgp
+from ovenbird.model.cluster_chassis import bridge_problems, chassis_name_problems, ovn_settings
 from ovenbird.model.cluster_fields import ClusterFields, GatewayFields, HostFields
 from ovenbird.model.documents import bad_input
 from ovenbird.model.errors import Problem
@@ -82,7 +83,7 @@ def cluster_fields(cluster: Cluster) -> dict[str, Any]:
             fields["weight"] = host.weight
         if host.bgp is not None:
             fields["bgp"] = render_bgp(host.bgp)
-        hosts.append(fields)
+        hosts.append(fields | ovn_settings(host))
     bfd, times = cluster.own_bfd, cluster.gateways
     return {
         "name": cluster.name,
@@ -99,6 +100,7 @@ def cluster_fields(cluster: Cluster) -> dict[str, Any]:
             for name in _ACTIVE_BACKUP_FIELDS
             if cluster.is_active_backup and (value := getattr(cluster, name))
         },
+        **({"manage_foreign_routers": True} if cluster.manage_foreign_routers else {}),
         "hosts": hosts,
     }
 
@@ -130,6 +132,7 @@ class _Reader:
             self.problems.extend(self._host(at, host))
         self.problems.extend(self._duplicates(fields.hosts))
         self.problems.extend(self._problem(*found) for found in cross_host_bgp_problems(fields.hosts))
+        self.problems.extend(self._problem(*found) for found in chassis_name_problems(fields.hosts))
         self.problems.extend(self._times(fields.gateways))
         self.problems.extend(self._address(fields))
         if self.problems:
@@ -164,7 +167,7 @@ class _Reader:
                 yield self._problem(
                     message, ("hosts", at, "uplinks", physnet), "use a separate interface for each physical network"
                 )
-        for found in bgp_problems(at, host):
+        for found in (*bgp_problems(at, host), *bridge_problems(at, host)):
             yield self._problem(*found)
 
     def _duplicates(self, hosts: tuple[HostFields, ...]) -> Iterator[Problem]:

@@ -310,6 +310,8 @@ class HostFacts:
     bfd: tuple[BfdReport, ...] = field(default_factory=tuple)
     datapath: str | None = None
     """"system" or "netdev"."""
+    chassis: str | None = None
+    """The name of its chassis, which is still needed after the host was removed."""
     southbound: SouthboundReport | None = None
     bgp: tuple[BgpReport, ...] = field(default_factory=tuple)
     leaving: bool = False

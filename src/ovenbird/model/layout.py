@@ -50,6 +50,25 @@ class Layout:
         return self.state_dir / "access"
 
     @property
+    def managed_flag(self) -> Path:
+        """Exists once Ovenbird has replaced the distribution's units, which then no longer start."""
+        return self.root / "etc/ovenbird/managed"
+
+    @property
+    def adoption(self) -> Path:
+        """The directory with the backup of an adopted OVN, and the script that returns to it."""
+        return self.state_dir / "adoption"
+
+    def initial_content(self, database: Database) -> Path:
+        """Return the standalone database from which the first host of an adopted OVN creates its cluster."""
+        return self.adoption / f"initial-{database.short}.db"
+
+    @property
+    def clients_file(self) -> Path:
+        """A central host's cached copy of the clients of NB and SB."""
+        return self.state_dir / "clients.json"
+
+    @property
     def keys(self) -> Path:
         """The directory with the TLS keys that `ovenbird init` or `ovenbird join` created."""
         return self.root / "etc/ovenbird/tls"

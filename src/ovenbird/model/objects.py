@@ -27,7 +27,7 @@ from ovenbird.model.address_fields import (
 from ovenbird.model.addresses6 import is_link_local, is_within
 from ovenbird.model.cluster_fields import ClusterSettings, HostSettings
 from ovenbird.model.load_balancer import BalancedPort, LoadBalancer, Target
-from ovenbird.model.names import Domain, Name
+from ovenbird.model.names import Domain, Name, Physnet
 from ovenbird.model.qos import Qos
 from ovenbird.model.router_external import RouterExternal
 from ovenbird.model.security_group import GroupNames, GroupRules
@@ -70,7 +70,7 @@ class Key(NamedTuple):
 class ExternalNetwork(Spec):
     """A provider network: a physical network, or one VLAN of it, with its upstream router."""
 
-    physnet: Name
+    physnet: Physnet
     """Name of the physical network, as used in the `uplinks` of the hosts."""
     vlan: Annotated[int, Field(ge=1, le=4094)] | None = None
     """VLAN ID on the physical network. Untagged by default."""
@@ -129,7 +129,7 @@ class Network(Spec):
 
     Defaults to the underlay MTU minus the Geneve overhead, or to 1500 if the network's traffic is never tunneled.
     """
-    physnet: Name | None = None
+    physnet: Physnet | None = None
     """Physical network for a VLAN network; requires `vlan`. By default, traffic between hosts uses Geneve tunnels."""
     vlan: Annotated[int, Field(ge=1, le=4094)] | None = None
     """VLAN ID on `physnet`. No other network may use this VLAN."""

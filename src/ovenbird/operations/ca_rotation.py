@@ -16,6 +16,7 @@ from pathlib import Path
 
 from ovenbird.controller.declared import join_tokens
 from ovenbird.controller.declared.marks import put_mark
+from ovenbird.model.clients import read_clients
 from ovenbird.model.errors import Refused
 from ovenbird.model.operation import Activity, Kind, Operation, State
 from ovenbird.operations.certificates import check_can_renew, reported_certificates, select_hosts
@@ -121,6 +122,7 @@ class RotateCa(ClusterWideProcedure):
             keys=keys,
             certificates={name: reported.get(name) for name in hosts},
             silent=[name for name in hosts if not self.records.is_reporting(name)],
+            clients={each.name: each.certificate.ca for each in read_clients(self.service.store.state.marks)},
         )
 
     async def _publish(self, operation: Operation, rotation: Rotation, trusted: Sequence[CertificateAuthority]) -> None:
@@ -137,8 +139,16 @@ class RotateCa(ClusterWideProcedure):
         _log.warning(AUTHORITY_STEP, extra={"trusted": names})
 
     def check_abort(self, operation: Operation) -> None:
-        """Refuse once hosts may have certificates from the new CA."""
-        if self._rotation(operation).phase != Phase.TRUST_BOTH:
+        """Refuse once hosts or clients may have certificates from the new CA."""
+        rotation, clients = self._rotation(operation), read_clients(self.service.store.state.marks)
+        if issued := [each.name for each in clients if (each.renewed or each.certificate).ca == rotation.new]:
+            raise Refused(
+                f"aborting the CA rotation would lock out {', '.join(issued)}, whose certificate is from the new CA",
+                code="too_late",
+                subject=operation.id,
+                hint="complete the rotation, or remove these clients and add them again after the abort",
+            )
+        if rotation.phase != Phase.TRUST_BOTH:
             raise Refused(
                 "the CA rotation cannot be aborted: the new CA is already issuing certificates",
                 code="too_late",

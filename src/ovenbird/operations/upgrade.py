@@ -267,7 +267,7 @@ class HostUpgrade(Procedure):
                 is_active_controller=state.cluster is not None and state.cluster.holder == host.name,
                 active_routers=tuple(sorted(router for router, gateway in active.items() if gateway == host.name)),
                 workloads=tuple(each.port for each in running.on(host.name)),
-                foreign_routers=tuple(sorted({each.router for each in running.gateway_ports_on(host.name)})),
+                foreign_routers=running.unmanaged_routers_on(host.name),
                 is_listed=not (running.unreadable and host.is_chassis),
             )
             for host in service.cluster.hosts

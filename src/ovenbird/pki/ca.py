@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import ipaddress
 import re
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 
@@ -19,6 +20,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from ovenbird.model.cluster import Host
 from ovenbird.model.facts import CertificateReport
 
 CA_LIFETIME = timedelta(days=365 * 30)
@@ -26,6 +28,8 @@ HOST_LIFETIME = timedelta(days=365)
 """Lifetime of a host certificate, which the agent renews (`ovenbird.plan.health.certificates`)."""
 BACKDATE = timedelta(days=7)
 """Certificates are backdated to tolerate clock skew."""
+DATABASE_CLIENT_UNIT = "database client"
+"""The organizational unit in the certificates of chassis and clients."""
 SigningKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 """An external CA may have an RSA key."""
 
@@ -114,20 +118,31 @@ class CertificateAuthority:
 
         Pass a longer `life` for a certificate that will not be renewed. It never outlives the CA's certificate.
         """
-        own = x509.load_pem_x509_certificate(self.certificate.encode())
         join = [x509.NameAttribute(NameOID.SERIAL_NUMBER, join_id)] if join_id else []
-        names = [x509.DNSName(host), x509.IPAddress(ipaddress.ip_address(address))]
-        both = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
-        signer = _private(self.key)
+        names = x509.SubjectAlternativeName([x509.DNSName(host), x509.IPAddress(ipaddress.ip_address(address))])
+        usage = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
+        return self._sign(signing_request, x509.Name([*join, *_name(host)]), life, (names, usage))
+
+    def sign_database_client(self, signing_request: str, name: str, life: timedelta = HOST_LIFETIME) -> str:
+        """Issue a certificate that only OVSDB accepts: it cannot authenticate a server, or a host to the API."""
+        unit = x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, DATABASE_CLIENT_UNIT)
+        usage = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH])
+        return self._sign(signing_request, x509.Name([unit, *_name(name)]), life, (usage,))
+
+    def _sign(
+        self, signing_request: str, subject: x509.Name, life: timedelta, extensions: Iterable[x509.ExtensionType]
+    ) -> str:
+        own = x509.load_pem_x509_certificate(self.certificate.encode())
         expires = min(datetime.now(UTC) + life, own.not_valid_after_utc)
-        builder = (
-            _builder(x509.Name([*join, *_name(host)]), own.subject, _requested_key(signing_request), expires)
-            .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-            .add_extension(x509.SubjectAlternativeName(names), critical=False)
-            .add_extension(x509.ExtendedKeyUsage(both), critical=False)
-            .add_extension(_authority_key_id(own), critical=False)
-        )
-        return _text(builder.sign(signer, hashes.SHA256()))
+        builder = _builder(subject, own.subject, _requested_key(signing_request), expires)
+        builder = builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+        for extension in (*extensions, _authority_key_id(own)):
+            builder = builder.add_extension(extension, critical=False)
+        return _text(builder.sign(_private(self.key), hashes.SHA256()))
+
+    def sign_chassis(self, signing_request: str, host: Host) -> str:
+        """Issue the certificate for a host's ovn-controller; "" if its chassis has no name of its own."""
+        return self.sign_database_client(signing_request, host.chassis) if host.chassis else ""
 
     def has_signed(self, certificate: str) -> bool:
         """Whether this CA issued the certificate."""

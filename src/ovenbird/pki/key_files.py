@@ -10,9 +10,10 @@ from __future__ import annotations
 import os
 import secrets
 import shutil
+from collections.abc import Mapping
 from pathlib import Path
 
-from ovenbird.model.cluster import KEY_FILES
+from ovenbird.model.cluster import CHASSIS_CERTIFICATE, KEY_FILES
 from ovenbird.pki.ca import CertificateAuthority, are_pair, pem_blocks
 
 CA_KEY = "ca-key.pem"
@@ -78,33 +79,36 @@ def delete_ca_key(directory: Path) -> bool:
     return True
 
 
-def write_host(directory: Path, *, key: str, certificate: str, trusted: str) -> None:
-    """Store a host's key, its certificate and the trusted CAs. Running daemons load them immediately."""
+def write_host(directory: Path, *, key: str, certificate: str, trusted: str, chassis: str = "") -> None:
+    """Store a host's key, its certificates and the trusted CAs. Running daemons load them immediately."""
     trusted_file, certificate_file, key_file = KEY_FILES
     if not (directory / trusted_file).exists() or (directory / trusted_file).read_text("ascii") != trusted:
         write_public(directory / trusted_file, trusted)
+    certificates = {**({CHASSIS_CERTIFICATE: chassis} if chassis else {}), certificate_file: certificate}
     if (directory / certificate_file).exists() and (directory / key_file).exists():
-        _replace_pair(directory, key, certificate)
+        _replace_pair(directory, key, certificates)
         return
     write_secret(directory / key_file, key)
-    write_public(directory / certificate_file, certificate)
+    for name, text in certificates.items():
+        write_public(directory / name, text)
 
 
-def _replace_pair(directory: Path, key: str, certificate: str) -> None:
-    """Replace the key and certificate atomically. An interruption leaves either the old or the new pair intact."""
-    _, certificate_file, key_file = KEY_FILES
-    current = directory / _CURRENT
+def _replace_pair(directory: Path, key: str, certificates: Mapping[str, str]) -> None:
+    """Replace the key and its certificates atomically. An interruption leaves either the old or the new ones intact."""
+    key_file, current = KEY_FILES[2], directory / _CURRENT
+    names = (key_file, *certificates)
     if not current.is_symlink():
         first = _new_directory(directory)
-        for name in (key_file, certificate_file):
+        for name in (name for name in names if (directory / name).exists()):
             os.link(directory / name, first / name)  # a hard link keeps the timestamps, so daemons see no change
         _replace_symlink(current, first.name)
-    for name in (key_file, certificate_file):
+    for name in names:
         if not (directory / name).is_symlink():
             _replace_symlink(directory / name, f"{_CURRENT}/{name}")
     new = _new_directory(directory)
     write_secret(new / key_file, key)
-    write_public(new / certificate_file, certificate)
+    for name, text in certificates.items():
+        write_public(new / name, text)
     _replace_symlink(current, new.name)
     for old in directory.glob("pair-*"):
         if old.name != new.name:

@@ -74,8 +74,10 @@ def create_first_keys(cluster: str, host: Host, keys: Path, authority: Certifica
     authority = authority or read_ca(keys) or CertificateAuthority.new(cluster)
     write_cas(keys, authority)
     key = new_key()
-    certificate = authority.sign(request(key, host.name), host.name, host.address)
-    write_host(keys, key=key, certificate=certificate, trusted=authority.certificate)
+    signing_request = request(key, host.name)
+    certificate = authority.sign(signing_request, host.name, host.address)
+    chassis = authority.sign_chassis(signing_request, host)
+    write_host(keys, key=key, certificate=certificate, trusted=authority.certificate, chassis=chassis)
 
 
 def renew(cluster: Cluster, host: Host, keys: Path, source: str = "") -> None:
@@ -88,10 +90,13 @@ def renew(cluster: Cluster, host: Host, keys: Path, source: str = "") -> None:
     if authority is not None and not source:
         _check_clock(read_certificate(authority.certificate), "the cluster's CA certificate", host.name)
         certificate = authority.sign(signing_request, host.name, host.address, join_id=_own_join_id(keys))
-        all_trusted = (keys / KEY_FILES[0]).read_text("ascii")
-        install_certificate(
-            {"certificate": certificate, "trusted": all_trusted, "authority_key": ""}, key, host.name, keys
-        )
+        answer = {
+            "certificate": certificate,
+            "chassis_certificate": authority.sign_chassis(signing_request, host),
+            "trusted": (keys / KEY_FILES[0]).read_text("ascii"),
+            "authority_key": "",
+        }
+        install_certificate(answer, key, host.name, keys)
         return
     install_certificate(_request_certificate(cluster, host, keys, signing_request, source), key, host.name, keys)
 
@@ -232,7 +237,7 @@ def install_certificate(answer: Mapping[str, Any], key: str, host: str, keys: Pa
     _check_clock(found, "the received certificate", host)
     if answer["authority_key"]:
         write_secret(keys / CA_KEY, str(answer["authority_key"]))
-    write_host(keys, key=key, certificate=certificate, trusted=trusted)
+    write_host(keys, key=key, certificate=certificate, trusted=trusted, chassis=answer.get("chassis_certificate", ""))
 
 
 def _check_clock(certificate: CertificateReport, what: str, host: str) -> None:

@@ -7,21 +7,23 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ovenbird.model.cluster import KEY_FILES, Cluster, Database
+from ovenbird.model.cluster import CHASSIS_CERTIFICATE, KEY_FILES, Cluster, Database, Host
 from ovenbird.ovsdb import Tls
 
 
-def tls_of(cluster: Cluster) -> Tls | None:
-    """Return the TLS settings for Ovenbird's own clients; None if the cluster uses plain TCP."""
+def tls_of(cluster: Cluster, chassis: Host | None = None) -> Tls | None:
+    """Return the TLS settings for Ovenbird's own clients, or for a host's `chassis`; None with plain TCP."""
     if not cluster.tls:
         return None
     trusted, certificate, key = (Path(cluster.tls, name) for name in KEY_FILES)
+    if chassis is not None and chassis.chassis and cluster.declared:
+        certificate = certificate.with_name(CHASSIS_CERTIFICATE)
     return Tls(private_key=key, certificate=certificate, ca_certificate=trusted)
 
 
-def tls_options(cluster: Cluster) -> tuple[str, ...]:
+def tls_options(cluster: Cluster, chassis: Host | None = None) -> tuple[str, ...]:
     """Return the TLS command-line options for an OVN daemon; none if the cluster uses plain TCP."""
-    tls = tls_of(cluster)
+    tls = tls_of(cluster, chassis)
     if tls is None:
         return ()
     return (f"--private-key={tls.private_key}", f"--certificate={tls.certificate}", f"--ca-cert={tls.ca_certificate}")

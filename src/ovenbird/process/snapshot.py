@@ -12,5 +12,5 @@ from ovenbird.process.command import run
 
 async def write_snapshot(remote: str, database: str, file: Path, *, timeout_s: float) -> None:
     """Write the snapshot, readable only by root. Raises `CommandFailed` or `Timeout`."""
-    script = f'umask 077; exec ovsdb-client --timeout={timeout_s:.0f} backup "$0" "$1" > "$2"'
+    script = f'umask 077; exec ovsdb-client --no-leader-only --timeout={timeout_s:.0f} backup "$0" "$1" > "$2"'
     await run("sh", "-c", script, remote, database, str(file), timeout_s=timeout_s)

@@ -13,6 +13,7 @@ from ovenbird.plan.gateways.failback import Cause, FailbackState, Gateways, Rout
 from ovenbird.plan.gateways.moves import single_move
 from ovenbird.plan.gateways.partition import PairFault, Partition
 from ovenbird.plan.gateways.placement import RouterNeed, schedule
+from ovenbird.plan.northbound.bfd_watch import BFD_WATCH
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 
 HOSTS = tuple(Gateway(name=name, physnets=frozenset({"ext"})) for name in ("g1", "g2"))
@@ -80,7 +81,7 @@ def test_single_member_group_gets_a_placeholder_and_bfd_keeps_running():
     assert port.columns["ha_chassis_group"] == group.uuid
     assert not port.columns["addresses"], "no chassis claims it"
     before = Placement(routers=placement.routers)
-    assert watched_networks(inventory, before, placement) == {PUBLIC.key}
+    assert watched_networks(inventory, before, placement) == {PUBLIC.key, BFD_WATCH}
     assert watched_networks(inventory, placement, placement) == frozenset()
     assert len(compile_object(PUBLIC.key, inventory, CompileContext(placement=before))) == len(rows) - len(watched) - 2
 

@@ -249,6 +249,10 @@ TRIGGERS = {
     "certificate.ended": (certificate(-1), HealthStatus.DEGRADED),
     "certificate.ending": (certificate(59), HealthStatus.DEGRADED),
     "certificate.other_host": (certificate(300, host="n1"), HealthStatus.DEGRADED),
+    "foreign_router.disputed": (
+        healthy(problems=(Problem("ForeignRouter/edge", "should be on g2"),)),
+        HealthStatus.DEGRADED,
+    ),
     "problem": (healthy(problems=(Problem("Router/r1", "its name is taken"),)), HealthStatus.DEGRADED),
 }
 
@@ -317,6 +321,7 @@ NEAR_MISSES = {
     "certificate.ended": certificate(0.1),
     "certificate.ending": certificate(61),
     "certificate.other_host": replace(certificate(300, host="CN of ovs-pki"), manual_tls_dir="/etc/ovenbird/tls"),
+    "foreign_router.disputed": healthy(problems=(Problem("Router/r1", "its name is taken"),)),
     "problem": healthy(),
 }
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from ovenbird.model.addresses import parse_mac
+from ovenbird.model.bridge_names import interface_name, provider_bridge
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.plan.host.switch import (
     AddBridge,
@@ -21,10 +22,8 @@ from ovenbird.plan.host.switch import (
     SwitchView,
     WantedPort,
     WantedSwitch,
-    interface_name,
     keeping_flows,
     plan_switch,
-    provider_bridge,
     wanted_switch,
 )
 from ovenbird.plan.host.vlan_move import plan_vlan_move

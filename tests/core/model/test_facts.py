@@ -12,11 +12,13 @@ from tests.controller_bench import CLUSTER
 from tests.core.odd_facts import FACTS, MAC, NOW_S, ODD_TEXTS, TOO_DEEP, USUAL_ODDITIES, json_paths, with_odd
 
 from ovenbird.controller.declared.active_report import problems_in
+from ovenbird.controller.declared.nb_watch import NbWatch
 from ovenbird.controller.declared.records import read_node
 from ovenbird.controller.declared.sb_watch import SbWatch
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.events import Events
 from ovenbird.controller.gateways.dead_hops import observed_workload_state
+from ovenbird.controller.gateways.foreign_ports import ForeignPorts
 from ovenbird.controller.gateways.health import GatewayHealth, gateway_measurements
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.model import untrusted_json
@@ -52,7 +54,8 @@ def row(name: str, facts: str) -> Mapping[str, Any]:
 EVENTS = Events("c1")
 STORE = Synced(CLUSTER, EVENTS)
 STORE.state.feed(("Node", None, row(name, json.dumps(FACTS))) for name in ("c1", "g1", "g2", "h1"))
-SIGHT = GatewayView(CLUSTER, STORE, SbWatch(CLUSTER, EVENTS), lambda _name: 0.0)
+FOREIGN = ForeignPorts(STORE, NbWatch(CLUSTER, EVENTS), dict)
+SIGHT = GatewayView(CLUSTER, STORE, SbWatch(CLUSTER, EVENTS), lambda _name: 0.0, foreign=FOREIGN)
 """A controller's view of healthy hosts. The tests change the report of g1."""
 
 

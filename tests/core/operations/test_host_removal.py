@@ -13,7 +13,7 @@ from ovenbird.model.operation import Activity, Kind, Operation, State
 from ovenbird.plan.operations.conflicts import conflicting
 from ovenbird.plan.operations.host_changes import changes_centrals, join_conflict, undrain_conflict
 from ovenbird.plan.operations.removal import DELETED, REMOVED, STARTED
-from ovenbird.plan.operations.succession import after_rejoin, inherit, inherited, not_inherited
+from ovenbird.plan.operations.succession import MACHINE_SETTINGS, after_rejoin, inherit, inherited, not_inherited
 from ovenbird.plan.raft.host_removal import (
     member_removals,
     next_dead_member,
@@ -28,6 +28,8 @@ BGP = {"asn": 64512, "physnets": ["routed"], "neighbors": [{"address": "10.1.0.1
 OLD = Host.model_validate(
     {"address": "10.0.0.3", "roles": ["central", "gateway"], "uplinks": {"ext": "eth1"}}
     | {"underlay_interface": "bond0", "zone": "east", "weight": 7, "bgp": BGP}
+    | {"chassis": "1f3a", "hostname": "h3.example.org", "cms_options": ["enable-chassis-as-extport-host"]}
+    | {"bridges": {"ext": "br-ex"}, "bridge_mappings": {"storage": "br-storage"}}
 )
 NEW = Host(address="10.0.0.4", roles=OLD.roles, uplinks={"ext": "eno2"})
 COMPUTE = Host(address="10.0.0.4", roles=("compute",))
@@ -84,8 +86,8 @@ def test_successor_inherits_every_setting_that_is_not_tied_to_the_machine() -> N
     assert OLD.model_fields_set == set(Host.model_fields), "decide whether a new setting is inherited"
     successor = inherit(OLD, NEW)
     own = {"address": NEW.address, "uplinks": NEW.uplinks, "underlay_interface": ""}
-    assert successor.model_dump() == OLD.model_dump() | own
-    assert inherited(OLD, successor) == ["zone", "weight", "bgp"]
+    assert successor == OLD.model_copy(update=own | {"chassis": "", "hostname": ""})
+    assert inherited(OLD, successor) == ["zone", "weight", "bgp", "bridges", "bridge_mappings", "cms_options"]
 
 
 @pytest.mark.parametrize(
@@ -93,14 +95,14 @@ def test_successor_inherits_every_setting_that_is_not_tied_to_the_machine() -> N
     [
         ({}, []),
         ({"zone": "west"}, ["zone"]),
-        ({"roles": ("central",), "uplinks": {}}, ["roles", "uplinks", "bgp"]),
+        ({"roles": ("central",), "uplinks": {}}, ["roles", "uplinks", "bgp", "bridges"]),
         ({"uplinks": {"ext": "eth1", "routed": "eth2"}}, ["bgp"]),
     ],
 )
 def test_what_the_successor_lacks_is_reported_without_passwords(joined: dict, lacking: list[str]) -> None:
     successor = inherit(OLD, NEW.model_copy(update=joined))
     notes = list(not_inherited(OLD, successor, ["vm"], has_fencing=False))
-    assert {note.partition(":")[0] for note in notes} == {*lacking, "underlay_interface", "ports"}
+    assert {note.partition(":")[0] for note in notes} == {*lacking, *MACHINE_SETTINGS, "ports"}
     assert "s3cret" not in str(notes)
 
 

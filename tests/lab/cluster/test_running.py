@@ -111,7 +111,7 @@ def test_commands_list_guests_and_foreign_objects_and_refuse_to_disconnect_them(
     eventually_sync(lambda: ping(site.workload("vm3"), "192.168.1.71"), within_s=10)
     assert site.cli("plan", "-f", "-", given=port("web", 71, "hosts: [n1, n2]")).status == 0
 
-    theirs = [{"name": "their-router", "port": "cr-their-gw", "active": "g1", "physnet": "ext"}]
+    theirs = [{"name": "their-router", "port": "cr-their-gw", "active": "g1", "physnet": "ext", "managed_as": ""}]
     assert site.cli("gateway", "list", "-o", "json").json["foreign_routers"] == theirs
     assert "their-router" in site.cli("gateway", "drain", "g1", "--dry-run").err
     costs = {one["host"]: " ".join(one["costs"]) for one in site.api.get("/v1/upgrade")["hosts"]}

@@ -63,6 +63,7 @@ from ovenbird.pki.membership import PATH as MEMBERSHIP_PATH
 from ovenbird.pki.membership import installation_of
 from ovenbird.pki.renewal import REJOIN_HINT
 from ovenbird.pki.token import Purpose, Scope, hash_secret
+from ovenbird.plan.host.adoption import DIGEST_KEY
 
 HOST_JOINED = "host.joined"
 HOST_CERTIFIED = "host.certified"
@@ -139,6 +140,7 @@ class JoinEndpoint:
             "databases": cluster.databases,
             "datapath": cluster.datapath,
             "needs_central": self._service.store.synced and Role.CENTRAL.value in self._default_roles({}),
+            "adopted": self._adopted_digest(),
             "is_removed": is_removed,
             "description": render_cluster(declared_cluster(self._service)) if is_member else "",
         }
@@ -190,6 +192,10 @@ class JoinEndpoint:
             return join_tokens.NOTHING
 
         await store.write(check)  # writes nothing, but runs the check on the latest state
+
+    def _adopted_digest(self) -> str:
+        rows = self._service.nb.replica.table("NB_Global").values()
+        return next((row["external_ids"].get(DIGEST_KEY, "") for row in rows), "")
 
     def _is_removed(self, request: Request) -> bool:
         return joins.has_ended(self._service.store.state, installation_of(getattr(request.state, PEER_CERTIFICATE)))
@@ -251,6 +257,7 @@ class JoinEndpoint:
         shared = read_shared() if host.is_central and cluster.is_active_backup else None
         return host, {
             "certificate": authority.sign(signing_request, host.name, host.address, join_id=join_id),
+            "chassis_certificate": authority.sign_chassis(signing_request, host),
             "trusted": (keys / KEY_FILES[0]).read_text("ascii"),
             "authority_key": (keys / CA_KEY).read_text("ascii") if host.is_central else "",
             "description": render_cluster(cluster),
@@ -272,6 +279,7 @@ def _check_repeat(name: str, existing: Host, wanted: Host) -> None:
     differs = {
         "roles": set(wanted.roles) != set(existing.roles),
         "address": wanted.address != existing.address,
+        "chassis name": bool(wanted.chassis) and wanted.chassis != existing.chassis,
         "uplinks": bool(wanted.uplinks) and wanted.uplinks != existing.uplinks,
     }
     if changed := [setting for setting, is_changed in differs.items() if is_changed]:

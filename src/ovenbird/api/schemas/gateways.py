@@ -78,6 +78,8 @@ class ForeignRouter(Reply):
     port: str
     active: str
     physnet: str
+    managed_as: str
+    """Its name in `routers`, or "" if Ovenbird does not move it."""
 
 
 class ForeignRouters(Reply):
@@ -116,7 +118,7 @@ class Moves(Reply):
 
 
 class Drained(Moves, ForeignRouters):
-    """The routers that move, and the routers of other systems, which stay."""
+    """The routers that move, and the routers of other systems that stay."""
 
 
 class GatewayChange(RouterMove):

@@ -92,6 +92,8 @@ class Authority(Reply):
     databases: str
     datapath: str
     needs_central: bool
+    adopted: str
+    """A digest of the NB that `init --adopt` took over; empty in other clusters."""
     is_removed: bool
     description: str
     """The cluster configuration in YAML; empty unless the caller is a cluster host."""
@@ -101,6 +103,8 @@ class Credentials(Reply):
     """A host's certificate and the cluster configuration. Certificates and keys are in PEM format."""
 
     certificate: str
+    chassis_certificate: str
+    """Empty unless the host's chassis has another name."""
     trusted: str
     authority_key: str
     """Empty unless the host is central."""

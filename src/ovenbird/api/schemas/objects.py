@@ -234,6 +234,25 @@ class ObjectDetails(DeclaredObject):
     """Of a LoadBalancer."""
 
 
+class ForeignObject(Reply):
+    """A port, router or network that another system created."""
+
+    kind: str
+    name: str
+    """Its name in NB."""
+    label: str
+    """Its name in Neutron, or ""."""
+    rows: list[NorthboundRow]
+    legs: NotRequired[list[GatewayPort]]
+    """Of a Router: its gateway ports."""
+    network: NotRequired[str]
+    addresses: NotRequired[list[str]]
+    external_addresses: NotRequired[list[str]]
+    """Of a Port: its floating IPs."""
+    host: NotRequired[str | None]
+    """Of a Port: the host that it is bound to; "" if it is unbound, null if unknown."""
+
+
 class ChassisProgress(Reply):
     """Whether one chassis has applied a revision."""
 

@@ -18,11 +18,12 @@ from ovenbird.model.objects import Key
 from ovenbird.ovsdb import ChangeSet, Client, DeadlineExceeded, Replica
 from ovenbird.plan.capabilities import Capabilities
 from ovenbird.plan.election.controller_election import CONTROL_TABLE, CONTROL_UUID, Control, read_control
+from ovenbird.plan.gateways.foreign_lists import TABLES as ROUTER_TABLES
 from ovenbird.plan.northbound.index import NbIndex
 from ovenbird.plan.northbound.view import WATCHED_COLUMNS
 from ovenbird.process.keys import tls_of
 
-GLOBAL_COLUMNS = ("nb_cfg", "sb_cfg", "hv_cfg", "nb_cfg_timestamp", "sb_cfg_timestamp", "options")
+GLOBAL_COLUMNS = ("nb_cfg", "sb_cfg", "hv_cfg", "nb_cfg_timestamp", "sb_cfg_timestamp", "options", "external_ids")
 UPDATE_TIMEOUT_S = 10.0
 SLICE_ROWS = 500
 """Rows processed before yielding to the event loop: about 10 ms."""
@@ -57,13 +58,20 @@ class NbWatch(Watch[[NbChange]]):
         )
         replica = Replica(
             self.client,
-            {**WATCHED_COLUMNS, CONTROL_TABLE: ("name", "external_ids"), "NB_Global": GLOBAL_COLUMNS},
+            {
+                **WATCHED_COLUMNS,
+                CONTROL_TABLE: ("name", "external_ids"),
+                "NB_Global": GLOBAL_COLUMNS,
+                "Gateway_Chassis": WATCHED_COLUMNS["HA_Chassis"],
+            },
             where={CONTROL_TABLE: (("_uuid", "==", CONTROL_UUID),)},
         )
         super().__init__("nb-pump", replica, events, owned=self.client)
         self.index = NbIndex()
         self.version = 0
         """Version of the replica that the index reflects."""
+        self.routers_version = 0
+        """Increases when a router, a router port or a gateway list changes."""
         self._loaded = False
         self._control: Control | None = None
         self._capabilities = Capabilities()
@@ -134,6 +142,7 @@ class NbWatch(Watch[[NbChange]]):
                 control = read_control(row.new["external_ids"] if row.new is not None else None)
             else:
                 touched |= self.index.apply(row.table, row.uuid, row.new)
+                self.routers_version += row.table in ROUTER_TABLES
         if control is not None or self._control is None:
             self._control = control or Control()
         self._loaded = True

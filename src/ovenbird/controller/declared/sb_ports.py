@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
 from ovenbird.controller.declared.sb_watch import GATEWAY_BINDING_TYPES
+from ovenbird.model.cluster import ChassisNames
 from ovenbird.ovsdb import Client, Replica, Row
 from ovenbird.plan.declared.rows import OWNER
 from ovenbird.plan.workloads.host_workloads import NO_PHYSNETS, Binding
@@ -70,7 +71,7 @@ def localnets(routers: Replica) -> dict[str, frozenset[str]]:
     return found
 
 
-def foreign_gateway_ports(routers: Replica, chassis: Mapping[str, Row]) -> Iterator[GatewayPort]:
+def foreign_gateway_ports(routers: Replica, chassis: Mapping[str, Row], names: ChassisNames) -> Iterator[GatewayPort]:
     """Yield the gateway ports of routers that Ovenbird does not manage. `chassis` is keyed by UUID."""
     rows, datapaths = routers.table(BINDINGS).values(), routers.table(DATAPATHS)
     by_name, physnets = {row["logical_port"]: row for row in rows}, localnets(routers)
@@ -93,7 +94,7 @@ def foreign_gateway_ports(routers: Replica, chassis: Mapping[str, Row]) -> Itera
             yield GatewayPort(
                 port=row["logical_port"],
                 router=ids.get("name2") or ids.get("name", ""),
-                host=there["name"] if there else "",
+                host=names.host(there["name"]) if there else "",
                 physnet=physnet,
                 is_mapped=there is None or not physnet or physnet in mapped_physnets(there),
             )

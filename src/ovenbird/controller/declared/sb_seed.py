@@ -41,7 +41,7 @@ async def seeded(store: Store, nb: NbWatch, sb: SbWatch, backup: WireRows) -> As
     Yields warnings, which are complete when the block has ended. A failure to seed does not prevent the restore.
     """
     warnings: list[Problem] = []
-    names = {str(row.get("name")) for row in backup.get("Chassis", ())}
+    names = {sb.names.host(str(row.get("name"))) for row in backup.get("Chassis", ())}
     if has_network_objects(store) or names <= sb.chassis_private().keys():
         yield warnings
         return
@@ -75,9 +75,9 @@ async def _seed(stack: AsyncExitStack, store: Store, sb: SbWatch, backup: WireRo
     client = Client(Database.SB.value, cluster.central_remotes(Database.SB), tls=tls_of(cluster))
     await stack.enter_async_context(client)
     await client.wait_connected(timeout_s=CONNECT_S)
-    addresses = {host.name: host.address for host in cluster.hosts if host.is_chassis}
-    registered = {name: row.uuid for name, row in sb.chassis().items()}
-    seeded = {name for name, row in sb.chassis().items() if RESTORED_KEY in row["external_ids"]}
+    addresses = {host.chassis_name: host.address for host in cluster.hosts if host.is_chassis}
+    registered = {row["name"]: row.uuid for row in sb.chassis().values()}
+    seeded = {row["name"] for row in sb.chassis().values() if RESTORED_KEY in row["external_ids"]}
     txn = Transaction("ovenbird: tunnel keys and bindings of a backup")
     txn.wait("Datapath_Binding", where=[])
     await client.transact(txn, timeout_s=WRITE_S)  # first alone, so that an ovn-northd with networks is not disturbed

@@ -37,6 +37,7 @@ class SbWatch(Watch[[]]):
         where = {"Port_Binding": tuple(("type", "==", each) for each in (*GATEWAY_BINDING_TYPES, "virtual"))}
         super().__init__("sb-pump", Replica(self.client, TABLES, where=where), events, owned=self.client)
         self.changing = ChangeNotifier()
+        self.names = cluster.chassis_names
         self._pending_since_s: dict[str, float] = {}
         """For each Service_Monitor row without a status, when it was first seen without one."""
 
@@ -52,12 +53,12 @@ class SbWatch(Watch[[]]):
         return next((int(row["nb_cfg"]) for row in rows), None)
 
     def chassis(self) -> dict[str, Row]:
-        """Return the Chassis rows by name."""
-        return {row["name"]: row for row in self.replica.table("Chassis").values()}
+        """Return the Chassis rows by host name."""
+        return {self.names.host(row["name"]): row for row in self.replica.table("Chassis").values()}
 
     def chassis_private(self) -> dict[str, Row]:
-        """Return the Chassis_Private rows by name."""
-        return {row["name"]: row for row in self.replica.table("Chassis_Private").values()}
+        """Return the Chassis_Private rows by host name."""
+        return {self.names.host(row["name"]): row for row in self.replica.table("Chassis_Private").values()}
 
     def carriers(self) -> dict[str, str | None]:
         """Return the active chassis, or None, for the binding of each gateway port."""
@@ -66,7 +67,7 @@ class SbWatch(Watch[[]]):
         for row in self.replica.table("Port_Binding").values():
             if row["type"] in GATEWAY_BINDING_TYPES:
                 there = chassis.get(row["chassis"] or "")
-                found[row["logical_port"]] = there["name"] if there is not None else None
+                found[row["logical_port"]] = self.names.host(there["name"]) if there is not None else None
         return found
 
     def announced(self) -> dict[str, str]:
@@ -98,7 +99,7 @@ class SbWatch(Watch[[]]):
             if row["name"] in groups
             for ref in row["ref_chassis"]
         }
-        return frozenset(chassis[ref]["name"] for ref in refs if ref in chassis)
+        return frozenset(self.names.host(chassis[ref]["name"]) for ref in refs if ref in chassis)
 
     def confirmed(self, chassis: Collection[str], nb_cfg: int) -> bool:
         """Whether all these chassis have installed their flows up to this nb_cfg value."""

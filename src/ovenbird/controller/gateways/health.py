@@ -8,14 +8,17 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 from ovenbird.controller.declared.records import NodeRecord
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.events import GATEWAY_FIT, GATEWAY_UNFIT, Events
+from ovenbird.controller.gateways.foreign_ports import NO_PORTS
 from ovenbird.controller.gateways.scheduler import health_requirements
 from ovenbird.model.cluster import Cluster, Role
 from ovenbird.plan.gateways import health
+from ovenbird.plan.gateways.foreign_lists import ForeignPort
+from ovenbird.plan.gateways.foreign_states import foreign_requirements
 from ovenbird.plan.gateways.health import FRESH_S, HealthKey, HealthPolicy, HealthStatus, Measurements, Requirements
 from ovenbird.plan.gateways.hold_down import HoldDown
 
@@ -25,7 +28,11 @@ RECHECK_S = 0.05
 class GatewayHealth:
     """The health status of each gateway, kept between evaluations."""
 
-    def __init__(self, cluster: Cluster, events: Events) -> None:
+    def __init__(
+        self, cluster: Cluster, events: Events, foreign: Callable[[], Mapping[str, ForeignPort]] = lambda: NO_PORTS
+    ) -> None:
+        self._foreign = foreign
+        self._foreign_read = NO_PORTS
         self._cluster = cluster
         self._events = events
         self._policy = HealthPolicy(hold_down=HoldDown.of(cluster.gateways))
@@ -102,8 +109,10 @@ class GatewayHealth:
 
     def requirements(self, state: DeclaredState) -> dict[str, Requirements]:
         """Return the requirements of each gateway port."""
-        if self._needs[0] != state.revision:
-            self._needs = (state.revision, health_requirements(state.inventory))
+        foreign = self._foreign()
+        if self._needs[0] != state.revision or foreign is not self._foreign_read:
+            needs = foreign_requirements(foreign.values(), state.inventory) | health_requirements(state.inventory)
+            self._needs, self._foreign_read = (state.revision, needs), foreign
         return self._needs[1]
 
 

@@ -101,6 +101,7 @@ class GatewayHistory:
         self._events = events
         self._wall_clock = wall_clock
         self._last: dict[str, str] = {}
+        self._foreign: object = None
         self._epoch: int | None = None
         self._unwritten: list[GatewayChangeRecord] = []
         self._woken = asyncio.Event()
@@ -134,8 +135,9 @@ class GatewayHistory:
                 )
                 self._unwritten.append(change)
                 self._estimates.note(change)
-        for gone in self._last.keys() - active_gateways.keys():
-            del self._last[gone]
+        self._foreign = self._view.foreign.tracked()
+        if self._view.foreign.is_known:
+            self._last = {router: last for router, last in self._last.items() if router in active_gateways}
         if self._unwritten:
             self._woken.set()
 
@@ -163,7 +165,8 @@ class GatewayHistory:
             with suppress(TimeoutError):
                 async with asyncio.timeout(RESUMED_POLL_S):
                     await self._woken.wait()
-            if self._woken.is_set():
+            # Foreign routers may appear without a change in SB.
+            if self._woken.is_set() or self._foreign is not self._view.foreign.tracked():
                 self._woken.clear()
                 while self._leadership.is_leader and not self._is_ready:
                     await asyncio.sleep(READY_POLL_S)

@@ -14,6 +14,7 @@ from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.rows import PARTITIONED_KEY, Gateway, Placement
 from ovenbird.plan.gateways.partition import Pair, Partition, allowed_members, format_partitions
 from ovenbird.plan.gateways.placement import RouterNeed, is_eligible
+from ovenbird.plan.northbound.bfd_watch import BFD_WATCH
 from ovenbird.plan.northbound.index import NbIndex
 
 
@@ -59,7 +60,7 @@ def with_partitions(
 
 
 def watched_networks(inventory: InventoryView, before: Placement, after: Placement) -> frozenset[Key]:
-    """Return the external networks whose BFD watch rows differ between two placements."""
+    """Return the owners whose BFD watch rows differ between two placements."""
     if (before.watched, before.partitioned) == (after.watched, after.partitioned):
         return frozenset()
     return frozenset(
@@ -67,14 +68,14 @@ def watched_networks(inventory: InventoryView, before: Placement, after: Placeme
         for name, declared in inventory.of_kind("ExternalNetwork").items()
         if isinstance(declared.spec, ExternalNetwork)
         and (declared.spec.physnet in before.watched or declared.spec.physnet in after.watched)
-    )
+    ) | {BFD_WATCH}
 
 
 def partitions_in_nb(inventory: InventoryView, index: NbIndex) -> frozenset[str]:
     """Return the partitions recorded in NB, in the text format of `ovenbird.plan.gateways.partition`."""
     found: set[str] = set()
-    for name in inventory.of_kind("ExternalNetwork"):
-        for row in index.rows_of(Key("ExternalNetwork", name)):
+    for owner in (BFD_WATCH, *(Key("ExternalNetwork", name) for name in inventory.of_kind("ExternalNetwork"))):
+        for row in index.rows_of(owner):
             if row.table == "HA_Chassis_Group":
                 found.update(text for text in row.columns["external_ids"].get(PARTITIONED_KEY, "").split("; ") if text)
     return frozenset(found)

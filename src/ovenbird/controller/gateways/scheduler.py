@@ -27,7 +27,7 @@ from ovenbird.controller.gateways.partition_groups import (
     with_partitions,
 )
 from ovenbird.controller.gateways.waiting_moves import WaitingMoves
-from ovenbird.model.cluster import Cluster, Role
+from ovenbird.model.cluster import ChassisNames, Cluster, Role
 from ovenbird.model.objects import ExternalNetwork, Key, Router
 from ovenbird.plan.declared.gateway_ports import (
     ACTIVE_ACTIVE,
@@ -118,7 +118,7 @@ class GatewayScheduler:
         self._unsettled.clear()
         self._moves.clear()
         self.waiting_moves.clear()
-        self.placement = placement_in_nb(state.inventory, index)
+        self.placement = placement_in_nb(state.inventory, index, self._cluster.chassis_names)
         self._dead_hops.restore(self.placement.unreachable_hops)
         self.update(state, observed)
 
@@ -365,7 +365,7 @@ def shared_orders(inventory: InventoryView) -> dict[str, tuple[str, ...]]:
     return {port: tuple(sorted(ports)) for ports in found.values() for port in ports}
 
 
-def placement_in_nb(inventory: InventoryView, index: NbIndex) -> Placement:
+def placement_in_nb(inventory: InventoryView, index: NbIndex, names: ChassisNames) -> Placement:
     """Read our gateway ports' placement from NB: their gateways by descending priority, and the preferred ones."""
     routers, preferred, requests, vacant, withdrawn = {}, {}, {}, set(), {}
     for name, declared in inventory.of_kind("Router").items():
@@ -375,7 +375,7 @@ def placement_in_nb(inventory: InventoryView, index: NbIndex) -> Placement:
             if port not in ports:
                 continue
             rows = (index.row("HA_Chassis", uuid) for uuid in row.columns.get("ha_chassis", ()))
-            members = [(each.columns["chassis_name"], each.columns["priority"]) for each in rows if each]
+            members = [(names.host(each.columns["chassis_name"]), each.columns["priority"]) for each in rows if each]
             real = [member for member in members if member[0] != VACANT]
             if real:
                 routers[port] = tuple(sorted(real, key=lambda member: (-member[1], member[0])))

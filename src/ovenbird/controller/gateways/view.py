@@ -12,16 +12,19 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from ovenbird.controller.declared.records import NodeRecord
 from ovenbird.controller.declared.sb_watch import SbWatch
 from ovenbird.controller.declared.store import Store
+from ovenbird.controller.gateways.foreign_ports import ForeignPorts
 from ovenbird.controller.gateways.scheduler import router_states
 from ovenbird.model.cluster import Cluster, Role
 from ovenbird.model.cpu_pressure_facts import CpuPressureReport
 from ovenbird.model.facts import NO_FACTS, DaemonReport
-from ovenbird.plan.declared.gateway_ports import gateway_ports_of
+from ovenbird.plan.declared.gateway_ports import GatewayPort, gateway_ports_of
 from ovenbird.plan.declared.rows import Placement
 from ovenbird.plan.gateways import partition
 from ovenbird.plan.gateways.bfd_timers import bfd_timers
 from ovenbird.plan.gateways.dead_peers import BfdEndpoint, dead_peers
 from ovenbird.plan.gateways.failback import Gateways, RouterState
+from ovenbird.plan.gateways.foreign_lists import ForeignPort
+from ovenbird.plan.gateways.foreign_states import gateway_physnets, router_state
 from ovenbird.plan.gateways.partition import seen_by
 from ovenbird.plan.gateways.readiness import HEARTBEAT_TIMEOUT_S, GatewayFacts, Readiness, ReadinessWatch
 from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
@@ -41,6 +44,7 @@ class GatewayView:
         sb: SbWatch,
         heartbeat_age_s: Callable[[str], float | None],
         *,
+        foreign: ForeignPorts,
         unhealthy: Callable[[], Mapping[str, frozenset[str]]] = dict,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
@@ -48,6 +52,7 @@ class GatewayView:
         self._cluster = cluster
         self._store = store
         self._sb = sb
+        self.foreign = foreign
         self._heartbeat_age_s = heartbeat_age_s
         self._unhealthy = unhealthy
         self._clock = clock
@@ -81,8 +86,10 @@ class GatewayView:
         known, wanted = self._sb.synced, self._sb.nb_cfg
         private = self._sb.chassis_private()
         matter: set[str] = set()
+        foreign = self.foreign.tracked()
         for port, active in self.active_gateways().items():
-            matter |= {active} if active else {name for name, _ in placed.routers.get(port, ())}
+            listed = foreign[port].gateways.order if port in foreign else dict(placed.routers.get(port, ()))
+            matter.update((active,) if active else listed)
         found = []
         for host in self._cluster.hosts:
             if host.is_chassis:
@@ -141,11 +148,12 @@ class GatewayView:
     def active_gateways(self) -> dict[str, str | None]:
         """Return the active gateway of each gateway port; None if it is unknown or there is none."""
         seen = self._sb.carriers() if self._sb.synced else {}
-        return {
-            port.name: seen.get(port.binding)
-            for declared in self._store.inventory.of_kind("Router").values()
-            for port in gateway_ports_of(declared)
-        }
+        return {port.name: seen.get(port.binding) for port in self._ports()}
+
+    def _ports(self) -> Iterator[GatewayPort | ForeignPort]:
+        yield from self.foreign.tracked().values()
+        for declared in self._store.inventory.of_kind("Router").values():
+            yield from gateway_ports_of(declared)
 
     async def wait_active(self, wanted: Mapping[str, str], *, timeout_s: float) -> None:
         """Wait until each gateway port is active on its wanted gateway. Raises TimeoutError."""
@@ -162,13 +170,14 @@ class GatewayView:
 
     def senders(self, ports: Collection[str]) -> frozenset[str]:
         """Return the hosts that send traffic through these gateway ports and have a recent heartbeat."""
-        found = self._sb.senders(ports) if self._sb.synced else frozenset[str]()
+        foreign = self.foreign.tracked()
+        groups = {foreign[port].gateways.sb_name if port in foreign else port for port in ports}
+        found = self._sb.senders(groups) if self._sb.synced else frozenset[str]()
         return frozenset(name for name in found if self._has_heartbeat(name))
 
     def macs(self) -> dict[str, str]:
         """Return the MAC address of each gateway port."""
-        routers = self._store.inventory.of_kind("Router").values()
-        return {port.name: port.mac for declared in routers for port in gateway_ports_of(declared)}
+        return {port.name: port.mac for port in self._ports()}
 
     def next_hops(self) -> dict[str, Mapping[str, Mapping[str, str]]]:
         """Return next hops' MAC addresses by gateway, ExternalNetwork and IP address, from current reports only."""
@@ -201,9 +210,24 @@ class GatewayView:
         return bfd_timers(self._cluster, self.cpu_pressure(), time.time()).detect_ms
 
     def routers(self, placement: Placement) -> list[RouterState]:
-        """Return the state of every gateway port that has a gateway in `placement`."""
+        """Return the state of every gateway port that has a gateway in `placement`, and of the managed foreign ones."""
         state, active_gateways = self._store.state, self.active_gateways()
-        return router_states(self._cluster, state, placement, active_gateways, placement.routers, self._unhealthy())
+        unhealthy, physnets = self._unhealthy(), gateway_physnets(self._cluster)
+        partitions = partition.parse_partitions(placement.partitioned)
+        foreign = (
+            router_state(
+                port,
+                port.gateways.order,
+                physnets,
+                partitions,
+                active=active_gateways.get(name),
+                unhealthy=unhealthy.get(name, frozenset()),
+                preferred=state.homes[name].gateway if name in state.homes else "",
+            )
+            for name, port in self.foreign.managed().items()
+        )
+        declared = router_states(self._cluster, state, placement, active_gateways, placement.routers, unhealthy)
+        return [*declared, *foreign]
 
     def _facts(self, dead: Collection[str]) -> Iterator[GatewayFacts]:
         known, wanted = self._sb.synced, self._sb.nb_cfg

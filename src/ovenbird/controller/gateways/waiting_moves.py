@@ -6,7 +6,7 @@ Ports therefore move in batches (`controller.gateways.planned_move`). This modul
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from itertools import groupby
 
 from ovenbird.model.objects import Key
@@ -32,6 +32,11 @@ class WaitingMoves:
         """The routers with a queued move. Their NB rows must not be written yet."""
         return frozenset(Key("Router", router_of(port)) for port in self._moves)
 
+    @property
+    def ports(self) -> Collection[str]:
+        """The gateway ports with a queued move."""
+        return self._moves.keys()
+
     def add(self, move: Move) -> None:
         """Queue a move, replacing any earlier move of the same gateway port."""
         self._moves[move.router] = move
@@ -40,16 +45,17 @@ class WaitingMoves:
         """Discard all queued moves."""
         self._moves.clear()
 
-    def take(self, wanted: Callable[[str], str]) -> tuple[Move, ...]:
+    def take(self, wanted: Callable[[str], str], begun: int = 0) -> tuple[Move, ...]:
         """Remove and return the next batch, keeping each router's ports together.
 
-        `wanted` returns a gateway port's current first gateway; moves to any other gateway are dropped.
+        `wanted` returns a gateway port's current first gateway; moves to any other gateway are dropped. `begun` is the
+        number of moves from another queue that the batch already has.
         """
         self._moves = {port: move for port, move in self._moves.items() if wanted(port) == move.after}
         taken: list[Move] = []
         for _, ports in groupby(sorted(self._moves, key=lambda port: (router_of(port), port)), key=router_of):
             moves = [self._moves[port] for port in ports]
-            if taken and len(taken) + len(moves) > BATCH_SIZE:
+            if (taken or begun) and begun + len(taken) + len(moves) > BATCH_SIZE:
                 break
             taken += moves
         for move in taken:

@@ -21,6 +21,7 @@ from ovenbird.controller.declared.state import StateChange
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.election.leadership import Leadership, LeadershipLost
 from ovenbird.controller.events import DRIFT_REPAIRED, NB_COMMITTED, NB_UNREACHABLE, Events
+from ovenbird.controller.gateways.foreign_scheduler import ForeignScheduler, add_edits
 from ovenbird.controller.gateways.health import GatewayHealth
 from ovenbird.controller.gateways.partition_groups import partitions_in_nb
 from ovenbird.controller.gateways.partition_watch import PartitionWatch
@@ -33,6 +34,7 @@ from ovenbird.controller.reconcile.nb_options import missing_options, write_opti
 from ovenbird.controller.reconcile.realisation import Realisation
 from ovenbird.controller.reconcile.steps import add_steps
 from ovenbird.controller.reconcile.worklist import Worklist, halves
+from ovenbird.model.clients import NEUTRON, read_clients
 from ovenbird.model.cluster import Bfd
 from ovenbird.model.objects import Key
 from ovenbird.ovsdb import NotConnected, OvsdbError, SchemaError, Transaction, TransactionError
@@ -41,8 +43,10 @@ from ovenbird.plan.gateways.bfd_timers import bfd_timers
 from ovenbird.plan.gateways.failback import Cause
 from ovenbird.plan.gateways.hold_down import HoldDown
 from ovenbird.plan.gateways.partition import PairFault, parse_partitions
+from ovenbird.plan.northbound.bfd_watch import BFD_WATCH
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.diff import diff
+from ovenbird.plan.northbound.map_keys import NEUTRON_RESETS
 
 AUDIT_EVERY_S = 60.0
 IDLE_S = 1.0
@@ -77,12 +81,14 @@ class Reconciler:
         self._audit_every_s = audit_every_s
         self._gateways = gateways
         self._holders = holders
+        self._names = store.cluster.chassis_names
         self._capabilities = nb.capabilities
         self._planned_move = PlannedMove(store, leadership, gateways, events, realisation.raised)
         self.gateway_health = fitness
         self.partition_watch = PartitionWatch(events, realisation.prompt, HoldDown.of(store.cluster.gateways))
         self._checked_s = -math.inf
         self._placing = GatewayScheduler(store.cluster, events)
+        self._foreign = ForeignScheduler(store.cluster, gateways.foreign)
         self._work = Worklist()
         self._place_again = False
         self._recheck = False
@@ -127,7 +133,8 @@ class Reconciler:
 
     def moved_to(self, router: str, gateway: str) -> Cause | None:
         """Return why the controller moved a router to a gateway, or None if it did not. Each cause is returned once."""
-        return self._placing.cause(router, gateway, time.monotonic())
+        now_s = time.monotonic()
+        return self._placing.cause(router, gateway, now_s) or self._foreign.cause(router, gateway, now_s)
 
     def between(self, one: str, other: str) -> PairFault | None:
         """Return the known or suspected connectivity problem between two gateways."""
@@ -135,7 +142,7 @@ class Reconciler:
 
     def first_gateway(self, router: str) -> str:
         """Return the gateway on which a router should be active, or "" if it has none."""
-        return self._placing.placement.first(router)
+        return self._placing.placement.first(router) or self._foreign.first(router)
 
     # The main loop.
 
@@ -168,7 +175,7 @@ class Reconciler:
         self._woken.clear()
 
     async def _turn(self) -> None:
-        if self._placing.waiting_moves.routers:
+        if self._placing.waiting_moves.ports or self._foreign.waiting_moves.ports:
             await self._planned_move.wait_finished()
         if not self._leadership.is_leader:
             self._step_down()
@@ -191,25 +198,31 @@ class Reconciler:
 
     def _place(self) -> None:
         """Recompute the placement of routers on gateways if it may have changed."""
-        if self._place_again or self._work.may_move_routers(self._store.state.inventory):
-            self._place_again = self._recheck = False
-            self._work.again(self._placing.update(self._store.state, self._observe(requirements_changed=True)))
-        elif self._recheck or time.monotonic() - self._checked_s >= min(IDLE_S, self._next_check_s):
-            self._recheck = False
-            self._work.again(self._placing.reevaluate(self._store.state, self._observe()))
+        state, has_news = self._store.state, self._foreign.has_news
+        if self._place_again or self._work.may_move_routers(state.inventory):
+            observed = self._observe(requirements_changed=True)
+            self._work.again(self._placing.update(state, observed))
+        elif self._recheck or has_news or time.monotonic() - self._checked_s >= min(IDLE_S, self._next_check_s):
+            observed = self._observe(requirements_changed=has_news)
+            self._work.again(self._placing.reevaluate(state, observed))
+        else:
+            return
+        self._place_again = self._recheck = False
+        self._work.again(self._foreign.update(state.homes, observed))
 
     async def _process_worklist(self) -> None:
         """Process the worklist. Planned moves are done a few at a time, and the other routers wait for their turn."""
         moves, later = self._placing.take_waiting_moves(), self._placing.waiting_moves.routers
+        moves += self._foreign.waiting_moves.take(self._foreign.first, begun=len(moves))
         taken = self._work.take(self._store.inventory)
         batch, new = taken.without(later), self._held_back | taken.changed
         self._held_back = new & later
         revision = None if self._held_back else self._store.revision
-        if later:
+        if later or self._foreign.waiting_moves.ports:
             self._work.again(later)
             self._woken.set()
-        options = missing_options(self._nb.replica, self._bfd())
-        if not batch.owners and not options and revision == self._leadership.committed_revision:
+        is_due = batch.owners or self._foreign.pending_edits() or missing_options(self._nb.replica, self._bfd())
+        if not is_due and revision == self._leadership.committed_revision:
             return
         try:
             async with self._planned_move.during(moves):
@@ -246,7 +259,9 @@ class Reconciler:
         self._place_again = False
         self._epoch = epoch
         self.partition_watch.restore(parse_partitions(partitions_in_nb(self._store.inventory, self._nb.index)))
-        self._placing.take_over(self._store.state, self._nb.index, self._observe(requirements_changed=True))
+        observed = self._observe(requirements_changed=True)
+        self._placing.take_over(self._store.state, self._nb.index, observed)
+        self._foreign.take_over(self._store.state.homes, observed)
         self._holders.take_over()
         self._capabilities = self._nb.capabilities
         complete = self._nb.last_control.revision == self._store.revision
@@ -262,12 +277,16 @@ class Reconciler:
             underlay_mtu=self._store.cluster.underlay_mtu,
             announced=self._holders.announced,
             capabilities=self._capabilities,
+            names=self._names,
+            manages_foreign_routers=self._store.cluster.manage_foreign_routers,
         )
 
     def _plan(self, owners: Collection[Key]) -> Plan:
         self._leadership.watchdog.mark()
         context, inventory = self._context(), self._store.inventory
-        return diff(owners, {key: compile_object(key, inventory, context) for key in owners}, self._nb.index)
+        has_neutron = any(each.system == NEUTRON for each in read_clients(self._store.state.marks))
+        desired = {key: compile_object(key, inventory, context) for key in owners}
+        return diff(owners, desired, self._nb.index, NEUTRON_RESETS if has_neutron else ())
 
     async def _realise(self, owners: Collection[Key], suspects: Collection[Key], revision: int | None) -> None:
         """Commit the changes that these objects need, and record `revision` in NB unless it is None."""
@@ -305,28 +324,32 @@ class Reconciler:
             # A replica lost sync during this iteration. Unknown objects must not be treated as deleted.
             raise NotConnected("the replica of the desired state or of NB is not in sync")
         due = missing_options(self._nb.replica, self._bfd())
-        if plan or due or revision not in (None, self._leadership.committed_revision):
+        if plan or due or self._foreign.pending_edits() or revision not in (None, self._leadership.committed_revision):
             await self._write(plan, due, revision)
         self._record_problems(owners, plan)
 
     async def _write(self, plan: Plan, options: dict[str, dict[str, str]], revision: int | None) -> None:
+        edits = self._foreign.pending_edits()
+
         def fill(txn: Transaction) -> None:
             add_steps(txn, plan.steps)
+            add_edits(txn, edits)
             write_options(txn, options)
 
         started_s = time.monotonic()
         comment = f"{self._leadership.name} epoch {self._leadership.epoch} revision {revision}"
-        await self._leadership.commit(comment, fill, rows=len(plan.steps), revision=revision)
+        await self._leadership.commit(comment, fill, rows=len(plan.steps) + len(edits), revision=revision)
+        self._foreign.note_written(edits)
         self._leadership.watchdog.mark()
         took_ms = round(1000 * (time.monotonic() - started_s))
-        self._events.emit(NB_COMMITTED, revision=revision, steps=len(plan.steps), took_ms=took_ms)
+        self._events.emit(NB_COMMITTED, revision=revision, steps=len(plan.steps) + len(edits), took_ms=took_ms)
 
     def _record_problems(self, owners: Collection[Key], plan: Plan) -> None:
         found: dict[Key, tuple[ObjectProblem, ...]] = {}
         for conflict in plan.conflicts:
             problem = ObjectProblem(conflict.kind.value, conflict.detail)
             found[conflict.owner] = (*found.get(conflict.owner, ()), problem)
-        for key, problems in self._placing.troubles.items():
+        for key, problems in (*self._placing.troubles.items(), *self._foreign.troubles.items()):
             if key in owners:
                 found[key] = (*found.get(key, ()), *problems)
         self.problems.record(owners, found, time.monotonic())
@@ -360,4 +383,4 @@ class Reconciler:
 
     def _everything(self) -> set[Key]:
         """Return all objects that are declared or have rows in NB."""
-        return {declared.key for declared in self._store.inventory} | set(self._nb.index.owners())
+        return {BFD_WATCH, *(declared.key for declared in self._store.inventory), *self._nb.index.owners()}

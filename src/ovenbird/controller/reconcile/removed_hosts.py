@@ -60,8 +60,12 @@ class RemovedHostCleanup:
 
     async def _delete_rows(self, host: str) -> None:
         chassis, report = Transaction(f"{host} has left"), Transaction(f"{host} has left")
-        for table in ("Chassis", "Chassis_Private"):
-            chassis.delete(table, where=[("name", "==", host)])
+        node, declared = self._store.state.nodes.get(host), self._store.inventory.of_kind("Host").values()
+        name = (node.facts.chassis if node is not None else None) or host
+        # Another host may have joined with this chassis name, and a host's report must not delete another's chassis.
+        if not any(name in (each.name, getattr(each.spec, "chassis", "")) for each in declared):
+            for table in ("Chassis", "Chassis_Private"):
+                chassis.delete(table, where=[("name", "==", name)])
         report.delete("Node", uuid=row_uuid("Node", host))
         try:
             await self._sb.client.transact(chassis, timeout_s=WRITE_S)

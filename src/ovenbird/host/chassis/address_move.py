@@ -17,12 +17,13 @@ from ovenbird.host.chassis.daemons import vswitchd
 from ovenbird.host.chassis.link import NFT_TABLE, give_to_userspace, has_checksum_offload
 from ovenbird.host.chassis.reachability import Responders, find_responders, unresponsive
 from ovenbird.host.chassis.rollback import CONFIRM_TIMEOUT_S, Rollback, script_of
+from ovenbird.model.bridge_names import UNDERLAY_BRIDGE
 from ovenbird.model.errors import Down, OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.host import link_config as plan
 from ovenbird.plan.host.link_config import Config, Item, KernelState, config_of
-from ovenbird.plan.host.switch import MARK, UNDERLAY_BRIDGE, Datapath
+from ovenbird.plan.host.switch import MARK, Datapath
 from ovenbird.process import daemon
 from ovenbird.process.abandoned_moves import AbandonedMove
 from ovenbird.process.atomic_file import write_atomically

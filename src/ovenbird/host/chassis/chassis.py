@@ -25,13 +25,13 @@ from ovenbird.host.chassis.pause_exception import suspend_pause_without_switch
 from ovenbird.host.chassis.provider_ports import ProviderPorts
 from ovenbird.host.chassis.rebuilt import has_sb_global
 from ovenbird.host.chassis.startup_gate import StartupGate
-from ovenbird.host.chassis.switch import DATABASE, TABLES, is_settled, transaction_of, view_of
+from ovenbird.host.chassis.switch import DATABASE, TABLES, is_settled, remote_chassis, transaction_of, view_of
 from ovenbird.host.chassis.underlay import interfaces_with_address
+from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.layout import Layout
-from ovenbird.ovsdb import Client, Replica
+from ovenbird.ovsdb import Client, Replica, Row
 from ovenbird.plan.host.switch import (
-    INTEGRATION_BRIDGE,
     AddBridge,
     Datapath,
     SetBridge,
@@ -40,7 +40,6 @@ from ovenbird.plan.host.switch import (
     keeping_flows,
     localnet_patch,
     plan_switch,
-    provider_bridge,
     vlan_bridge,
 )
 from ovenbird.process import daemon
@@ -81,6 +80,8 @@ class Chassis:
         """Set once the settings and links are in place."""
         self._cluster = cluster
         self._host = host
+        self._names = cluster.chassis_names
+        self.name = host.chassis_name
         self.addresses = addresses
         self._attached: dict[str, WantedPort] = {}
         self._absent: set[str] = set()
@@ -108,9 +109,7 @@ class Chassis:
         self._vswitchd = DaemonSupervisor(
             daemons.vswitchd(layout, datapath), before_start=self._prepare_gate, on_up=self._bring_into_service
         )
-        self._controller = DaemonSupervisor(
-            daemons.ovn_controller(cluster, layout, is_gateway=Role.GATEWAY in host.roles)
-        )
+        self._controller = DaemonSupervisor(daemons.ovn_controller(cluster, layout, host))
 
     @classmethod
     async def prepare(cls, cluster: Cluster, host: Host, layout: Layout) -> Chassis:
@@ -143,6 +142,10 @@ class Chassis:
         if self._gate is None or self.replica is None or not self.replica.synced:
             return None
         return not self._gate.is_serving(running)
+
+    def peer_of(self, port: Row) -> str:
+        """Return the host at the other end of a tunnel port, or "" for any other port."""
+        return self._names.host(remote_chassis(port))
 
     def logical_ports(self) -> set[str]:
         """Return the logical ports that this host forwards for: workload ports and localnet ports."""
@@ -216,14 +219,14 @@ class Chassis:
             await self.settled.wait()
         running = daemon.find(self.controller_spec)
         if running is not None and not daemon.matches_spec(self.controller_spec, running):
-            await daemons.set_tls_keys(self._cluster, self._layout)
+            await daemons.set_tls_keys(self._cluster, self._host, self._layout)
         await self._await_sb()
         await self._controller.run()
 
     async def run_filter(self) -> None:
         """Keep the host's IP stack isolated from forwarded traffic, even if the firewall is reloaded."""
         await self.settled.wait()
-        bridges = (*map(provider_bridge, self._host.uplinks), *map(vlan_bridge, self._host.uplinks))
+        bridges = (*map(self._host.bridge, self._host.uplinks), *map(vlan_bridge, self._host.uplinks))
         closed = (name for name in bridges if name not in self.addresses.bridges)
         provider_ports = ProviderPorts(closed, self._host.address)
         with RulesetMonitor() as changes:
@@ -311,11 +314,11 @@ class Chassis:
 
     @property
     def _other_gateways(self) -> dict[str, str]:
-        """The addresses of the other gateways by name; empty if this host is not a gateway."""
+        """The addresses of the other gateways by chassis name; empty if this host is not a gateway."""
         if Role.GATEWAY not in self._host.roles:
             return {}
         others = (host for host in self._cluster.hosts if Role.GATEWAY in host.roles and host.name != self._host.name)
-        return {host.name: host.address for host in others}
+        return {host.chassis_name: host.address for host in others}
 
     async def _underlay_bridge(self, replica: Replica) -> str:
         """Return the bridge that has the host's cluster address, whether Ovenbird or an operator put it there."""
@@ -369,7 +372,7 @@ class Chassis:
     async def _set_links_up(self) -> None:
         # The health checks report a missing uplink. It must not keep the rest of the host out of service.
         uplinks = interface_indexes(self._host.uplinks.values())
-        up = [*map(provider_bridge, self.addresses.host.physnets), *uplinks]
+        up = [*map(self._host.bridge, self.addresses.host.physnets), *uplinks]
         if up:
             await run("ip", "-batch", "-", stdin="".join(f"link set {name} up\n" for name in up))
         if self.datapath is Datapath.NETDEV:

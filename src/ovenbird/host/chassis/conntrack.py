@@ -10,11 +10,12 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.switch import DATABASE
 from ovenbird.host.wire.openflow import Connection, Message
+from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Replica
 from ovenbird.plan.host.conntrack_entries import ICMP6, Entry, parse_entries, zones_by_name
-from ovenbird.plan.host.switch import INTEGRATION_BRIDGE, Datapath
+from ovenbird.plan.host.switch import Datapath
 from ovenbird.process import daemon
 from ovenbird.process.repair_pause import repair_pause
 

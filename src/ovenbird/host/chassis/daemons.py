@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import shutil
 
-from ovenbird.model.cluster import Cluster
+from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.plan.host.switch import Datapath
@@ -62,14 +62,15 @@ def vswitchd(layout: Layout, datapath: Datapath) -> DaemonSpec:
     )
 
 
-def ovn_controller(cluster: Cluster, layout: Layout, *, is_gateway: bool) -> DaemonSpec:
+def ovn_controller(cluster: Cluster, layout: Layout, host: Host | None = None) -> DaemonSpec:
     """Return the specification of ovn-controller.
 
-    A plain `exit` would delete the chassis and its tunnels; `exit --restart` keeps them.
+    A plain `exit` would delete the chassis and its tunnels; `exit --restart` keeps them. Stopping it needs no `host`.
     """
+    is_gateway = host is not None and Role.GATEWAY in host.roles
     return DaemonSpec(
         name="ovn-controller",
-        argv=("ovn-controller", *tls_options(cluster), layout.ovs_socket),
+        argv=("ovn-controller", *tls_options(cluster, host), layout.ovs_socket),
         pidfile=layout.ovn_run / "ovn-controller.pid",
         control=str(layout.ovn_run / "ovn-controller.{pid}.ctl"),
         log=layout.ovn_log / "ovn-controller.log",
@@ -79,9 +80,9 @@ def ovn_controller(cluster: Cluster, layout: Layout, *, is_gateway: bool) -> Dae
     )
 
 
-async def set_tls_keys(cluster: Cluster, layout: Layout) -> None:
+async def set_tls_keys(cluster: Cluster, host: Host, layout: Layout) -> None:
     """Configure the host's TLS keys, without a restart, for an ovn-controller that was started without any."""
-    if tls := tls_of(cluster):
+    if tls := tls_of(cluster, host):
         files = map(str, (tls.private_key, tls.certificate, tls.ca_certificate))
         await run("ovs-vsctl", "--timeout=5", "--no-wait", f"--db={layout.ovs_socket}", "set-ssl", *files)
 

@@ -22,6 +22,7 @@ from ovenbird.host.chassis.link import watch_ip_config
 from ovenbird.host.chassis.rollback import moves_dir
 from ovenbird.host.chassis.underlay import own_interface
 from ovenbird.install.firewall import check_host
+from ovenbird.model.bridge_names import UNDERLAY_BRIDGE
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import Finding, State
@@ -37,16 +38,7 @@ from ovenbird.plan.host.link_config import (
     has_address,
     uses_ra,
 )
-from ovenbird.plan.host.switch import (
-    UNDERLAY_BRIDGE,
-    Datapath,
-    SwitchView,
-    WantedBridge,
-    WantedPort,
-    WantedSwitch,
-    provider_bridge,
-    wanted_switch,
-)
+from ovenbird.plan.host.switch import Datapath, SwitchView, WantedBridge, WantedPort, WantedSwitch, wanted_switch
 from ovenbird.process.abandoned_moves import OWN_UPLINK, AbandonedMove, read_abandoned_move
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.links import find_obstacles, has_addresses, read_state
@@ -114,7 +106,7 @@ class HostAddresses:
     def _candidate_bridges(self, interface: str) -> dict[str, Path]:
         """Return an interface's candidate bridges, best first, each with the file that records a failed move."""
         is_own, folder = interface == self.own, self._layout.state_dir
-        bridges = [provider_bridge(physnet) for physnet, name in self._host.uplinks.items() if name == interface]
+        bridges = [self._host.bridge(physnet) for physnet, name in self._host.uplinks.items() if name == interface]
         found = {bridge: folder / (OWN_UPLINK if is_own else f"{bridge}-given-up.json") for bridge in bridges}
         if is_own and self._in_userspace:
             found[UNDERLAY_BRIDGE] = folder / f"{UNDERLAY_BRIDGE}-given-up.json"
@@ -154,7 +146,7 @@ class HostAddresses:
         now = {
             name: moved.bridge if (moved := move.moved) else self.bridge_for(name) for name, move in self._moves.items()
         }
-        uplinks = {net: name for net, name in self._host.uplinks.items() if now[name] == provider_bridge(net)}
+        uplinks = {net: name for net, name in self._host.uplinks.items() if now[name] == self._host.bridge(net)}
         underlay = self.own if now.get(self.own) == UNDERLAY_BRIDGE else ""
         return replace(self._host, uplinks=uplinks, underlay_interface=underlay)
 

@@ -12,10 +12,11 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from fnmatch import fnmatchcase
 
+from ovenbird.model.bridge_names import INTEGRATION_BRIDGE, UNDERLAY_BRIDGE
 from ovenbird.model.cluster import Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
-from ovenbird.plan.host.switch import INTEGRATION_BRIDGE, UNDERLAY_BRIDGE, provider_bridge, vlan_bridge
+from ovenbird.plan.host.switch import vlan_bridge
 from ovenbird.process import unit
 from ovenbird.process.command import run
 
@@ -35,7 +36,7 @@ async def keep_off_bridges(host: Host, layout: Layout) -> None:
     bridges = (
         INTEGRATION_BRIDGE,
         UNDERLAY_BRIDGE,
-        *map(provider_bridge, host.physnets),
+        *map(host.bridge, host.physnets),
         *map(vlan_bridge, host.uplinks),
     )
     own = layout.root / FILE

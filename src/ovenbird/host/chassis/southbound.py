@@ -286,7 +286,8 @@ class Southbound:
         if peer == self._omitted:
             return
         self._omitted = None
-        is_changed = await omit_gateway(f"unix:{self._layout.southbound_copy}.sock", peer)
+        chassis = self._cluster.chassis_names.chassis(peer)
+        is_changed = await omit_gateway(f"unix:{self._layout.southbound_copy}.sock", chassis)
         self._omitted = peer
         if is_changed and self._path is Path.COPY:  # ovn-controller 23.03 misses changes of a group's members
             with contextlib.suppress(OvsdbError, OSError):

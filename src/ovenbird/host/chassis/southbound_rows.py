@@ -83,7 +83,7 @@ class SouthboundRows:
         return frozenset(_router_port(row) for row in rows if row["type"] == CLAIMED and not row["chassis"])
 
     def share_a_router(self, chassis: Collection[str], ports: Collection[str]) -> bool:
-        """Return whether one of these router ports is Ovenbird's, and has all these chassis in its HA chassis group."""
+        """Return whether one of these router ports is managed, and has all these chassis in its HA chassis group."""
         if self._replica is None:
             return False
         names = {uuid: row["name"] for uuid, row in self._replica.table("Chassis").items()}
@@ -91,7 +91,8 @@ class SouthboundRows:
         used = {
             row["ha_chassis_group"]
             for row in self._replica.table("Port_Binding").values()
-            if row["type"] == CLAIMED and OWNER in row["external_ids"] and _router_port(row) in ports
+            if row["type"] == CLAIMED and _router_port(row) in ports
+            if self._cluster.manage_foreign_routers or OWNER in row["external_ids"]
         }
         return any(
             uuid in used and set(map(members.get, row["ha_chassis"])).issuperset(chassis)

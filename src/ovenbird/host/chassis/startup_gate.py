@@ -29,12 +29,13 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
 from ovenbird.host.chassis.pause import paused
-from ovenbird.host.chassis.switch import root_row
+from ovenbird.host.chassis.switch import remote_chassis, root_row
 from ovenbird.host.chassis.tunnel_block import FilterBlock, FlowBlock
+from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, Replica, Transaction
-from ovenbird.plan.host.switch import INTEGRATION_BRIDGE, MAPPINGS
+from ovenbird.plan.host.switch import MAPPINGS
 from ovenbird.process import daemon
 from ovenbird.process.command import run
 from ovenbird.process.daemon import DaemonSpec, Running
@@ -186,7 +187,7 @@ class StartupGate:
         interfaces = self._replica.table("Interface")
         unseen = set()
         for port in self._replica.table("Port").values():
-            peer = port["external_ids"].get("ovn-chassis-id", "").partition("@")[0]
+            peer = remote_chassis(port)
             for uuid in port["interfaces"] if peer in self._gateways else ():
                 status = row["bfd_status"] if (row := interfaces.get(uuid)) is not None else {}
                 if status and status.get("state") != "up":

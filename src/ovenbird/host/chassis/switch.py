@@ -39,6 +39,11 @@ def root_row(replica: Replica) -> Row | None:
     return next(iter(replica.table("Open_vSwitch").values()), None)
 
 
+def remote_chassis(port: Row) -> str:
+    """Return the chassis at the other end of a tunnel port, or "" for any other port."""
+    return str(port["external_ids"].get("ovn-chassis-id", "").partition("@")[0])
+
+
 def view_of(replica: Replica) -> SwitchView:
     """Return the current Open vSwitch configuration."""
     root = root_row(replica)

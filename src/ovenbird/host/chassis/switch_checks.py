@@ -9,12 +9,12 @@ from contextlib import suppress
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.uplinks import ProviderBridges, carrier
 from ovenbird.host.wire.openflow import Change, Connection
+from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import Finding, State
 from ovenbird.model.layout import Layout
 from ovenbird.plan.host.evidence import FLOWS, uplink_name
-from ovenbird.plan.host.switch import INTEGRATION_BRIDGE
 
 RECONNECT_S = 0.5
 EMPTY_S = 10.0
@@ -32,7 +32,7 @@ class SwitchChecks:
         self._uplinks = (
             {} if Role.GATEWAY in host.roles else host.uplinks
         )  # a gateway's health checks cover its uplinks
-        self._bridges = ProviderBridges()
+        self._bridges = ProviderBridges(host)
         self._flows: set[bytes] | None = None
         """None while they cannot be read."""
         self._empty_since_s = 0.0

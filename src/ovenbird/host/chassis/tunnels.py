@@ -15,13 +15,13 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.underlay import find_interface
 from ovenbird.host.wire.bridge_flows import change_flows
 from ovenbird.host.wire.tunnel_probe import ProbeConnection, flows
+from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
 from ovenbird.model.cluster import Host
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.model.tunnel_facts import TunnelFault, TunnelsReport
 from ovenbird.plan.health.reason import UNKNOWN_GRACE_S
 from ovenbird.plan.host import tunnel_probes as plan
-from ovenbird.plan.host.switch import INTEGRATION_BRIDGE
 from ovenbird.plan.host.tunnel_probes import Tunnel
 
 FAULTS_CHANGED = "tunnels.faults_changed"
@@ -158,7 +158,7 @@ def tunnel_ports(chassis: Chassis) -> dict[str, TunnelPort]:
     interfaces = chassis.replica.table("Interface")
     found = {}
     for port in chassis.replica.table("Port").values():
-        peer = port["external_ids"].get("ovn-chassis-id", "").partition("@")[0]
+        peer = chassis.peer_of(port)
         for row in (interfaces[uuid] for uuid in port["interfaces"] if uuid in interfaces) if peer else ():
             number = row["ofport"] if isinstance(row["ofport"], int) and row["ofport"] > 0 else 0
             found[peer] = TunnelPort(number=number, has_bfd=bool(row["bfd_status"]), error=row["error"] or "")

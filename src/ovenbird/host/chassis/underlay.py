@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Any
 
 from ovenbird.host.chassis.link import first_address
+from ovenbird.model.bridge_names import UNDERLAY_BRIDGE
 from ovenbird.model.cluster import Host
 from ovenbird.model.errors import Refused
-from ovenbird.plan.host.switch import UNDERLAY_BRIDGE
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.links import read_links
 

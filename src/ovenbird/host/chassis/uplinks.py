@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from ovenbird.host.chassis.link import SYSFS
+from ovenbird.model.bridge_names import provider_bridge
+from ovenbird.model.cluster import Host
 from ovenbird.model.facts import Finding, State
 from ovenbird.ovsdb import Replica
-from ovenbird.plan.host.switch import provider_bridge
 from ovenbird.process.daemon import read_small_file
 
 
 class ProviderBridges:
     """The state of a host's provider bridges, recomputed only when the Open vSwitch database changes."""
 
-    def __init__(self) -> None:
+    def __init__(self, host: Host) -> None:
+        self._host = host
         self._known: dict[str, tuple[Replica, int, Finding]] = {}
 
     def check(self, replica: Replica | None, physnet: str, interface: str) -> Finding:
@@ -21,12 +23,12 @@ class ProviderBridges:
             return Finding(State.UNKNOWN, "the Open vSwitch database cannot be read")
         known = self._known.get(physnet)
         if known is None or known[0] is not replica or known[1] != replica.version:
-            known = self._known[physnet] = (replica, replica.version, _bridge(replica, physnet, interface))
+            finding = _bridge(replica, physnet, self._host.bridge(physnet), interface)
+            known = self._known[physnet] = (replica, replica.version, finding)
         return known[2]
 
 
-def _bridge(replica: Replica, physnet: str, interface: str) -> Finding:
-    bridge = provider_bridge(physnet)
+def _bridge(replica: Replica, physnet: str, bridge: str, interface: str) -> Finding:
     there = next((row for row in replica.table("Bridge").values() if row["name"] == bridge), None)
     if there is None:
         return Finding(State.BAD, f"{bridge} does not exist")

@@ -10,10 +10,10 @@ from ovenbird.host.chassis.daemons import ovn_controller
 from ovenbird.host.chassis.rollback import moves_dir
 from ovenbird.host.chassis.southbound import copy_spec, relay_spec
 from ovenbird.host.chassis.startup_gate import KEY as FLOW_RESTORE_WAIT
+from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
 from ovenbird.model.cluster import Cluster
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
-from ovenbird.plan.host.switch import INTEGRATION_BRIDGE
 from ovenbird.process import daemon
 from ovenbird.process.command import run
 
@@ -26,7 +26,7 @@ async def withdraw(cluster: Cluster, layout: Layout, *, deletes_chassis: bool) -
 
     Without `deletes_chassis`, SB is not changed, because the chassis may belong to another machine with this name.
     """
-    controller = ovn_controller(cluster, layout, is_gateway=False)
+    controller = ovn_controller(cluster, layout)
     if deletes_chassis:
         controller = replace(controller, exit_command=("exit",))  # ovn-controller(8)
     for spec in (controller, relay_spec(cluster, layout), copy_spec(layout)):

@@ -23,6 +23,7 @@ from ovenbird.host.gateway.bridge_rules import BridgeRules
 from ovenbird.host.gateway.next_hop_confirmation import NextHopConfirmation
 from ovenbird.host.wire.announcement import frame
 from ovenbird.host.wire.openflow import Connection
+from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
 from ovenbird.model.cluster import Host
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.layout import Layout
@@ -37,7 +38,6 @@ from ovenbird.plan.host.announcing import (
     ServedAddresses,
     announcements,
 )
-from ovenbird.plan.host.switch import INTEGRATION_BRIDGE, provider_bridge
 
 if TYPE_CHECKING:
     from ovenbird.host.gateway.routed import Routed
@@ -269,7 +269,7 @@ class Announcer:
             for one in ready[start : start + BATCH_SIZE]:
                 port = self._chassis.patch_number(one.localnet)
                 if port and one in served:
-                    frames = by_bridge.setdefault(provider_bridge(one.physnet), [])
+                    frames = by_bridge.setdefault(self._host.bridge(one.physnet), [])
                     frames.append((port, frame(one)))
                     if (request := self._confirmation.arp_request(one, now_s)) is not None:
                         frames.append((port, request))

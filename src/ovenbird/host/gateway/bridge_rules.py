@@ -25,7 +25,6 @@ from ovenbird.host.wire.bridge_flows import change_flows, try_flows
 from ovenbird.model.cluster import Host
 from ovenbird.model.layout import Layout
 from ovenbird.plan.host.announcing import Announcement
-from ovenbird.plan.host.switch import provider_bridge
 from ovenbird.process.command import run
 
 BLOCKED, MUTED, SUPPRESSED, STEERED = "0x6f766973", "0x6f76696d", "0x6f766f75", "0x6f766969"
@@ -100,7 +99,7 @@ class BridgeRules:
             patch = self._chassis.patch_number(one.localnet)
             if uplink and patch:
                 match = f"cookie={STEERED},priority=64000,hard_timeout={LIFETIME_S},in_port={uplink},dl_dst={one.mac}"
-                by_bridge.setdefault(provider_bridge(one.physnet), set()).add(f"add {match},actions=output:{patch}")
+                by_bridge.setdefault(self._host.bridge(one.physnet), set()).add(f"add {match},actions=output:{patch}")
                 self._steered[one] = time.monotonic() + LIFETIME_S
         await try_flows(self._layout, by_bridge, STEER_FAILED)
 
@@ -114,7 +113,7 @@ class BridgeRules:
         """Keep forwarding for these addresses for `SUPPRESS_S`, but do not let switches or neighbors learn them."""
         by_bridge: dict[str, set[str]] = {}
         for one in addresses:
-            by_bridge.setdefault(provider_bridge(one.physnet), set()).update(self._suppression_flows(one))
+            by_bridge.setdefault(self._host.bridge(one.physnet), set()).update(self._suppression_flows(one))
         await try_flows(self._layout, by_bridge, SUPPRESS_FAILED)
 
     async def restore_learning(self, addresses: Collection[Announcement]) -> None:
@@ -135,19 +134,19 @@ class BridgeRules:
         found: dict[str, set[str]] = {}
         for one in addresses:
             if patch := self._chassis.patch_number(one.localnet):
-                found.setdefault(provider_bridge(one.physnet), set()).add(f"in_port={patch},dl_src={one.mac}")
+                found.setdefault(self._host.bridge(one.physnet), set()).add(f"in_port={patch},dl_src={one.mac}")
         return found
 
     async def _delete(self, cookie: str, field: str, addresses: Iterable[Announcement], failed: str) -> None:
         by_bridge: dict[str, set[str]] = {}
         for one in addresses:
-            by_bridge.setdefault(provider_bridge(one.physnet), set()).add(
+            by_bridge.setdefault(self._host.bridge(one.physnet), set()).add(
                 f"delete cookie={cookie}/-1,{field}={one.mac}"
             )
         await try_flows(self._layout, by_bridge, failed)
 
     def _bridges(self) -> list[str]:
-        return [provider_bridge(physnet) for physnet in sorted(self._host.physnets)]
+        return [self._host.bridge(physnet) for physnet in sorted(self._host.physnets)]
 
     def _target(self, bridge: str) -> str:
         return f"unix:{self._layout.ovs_run / bridge}.mgmt"

@@ -119,7 +119,7 @@ class CpuPressureMonitor:
             return
         interfaces = replica.table("Interface")
         for port in replica.table("Port").values():
-            peer = port["external_ids"].get("ovn-chassis-id", "").partition("@")[0]
+            peer = self._chassis.peer_of(port)
             for uuid in port["interfaces"] if peer else ():
                 interface = interfaces.get(uuid)
                 status = interface["bfd_status"] if interface is not None else {}

@@ -27,7 +27,6 @@ from ovenbird.plan.gateways.health import BRIDGE, NEXT_HOP, OVN_CONTROLLER, OVS_
 from ovenbird.plan.gateways.next_hops import Hop, hops_to_probe
 from ovenbird.plan.gateways.probing import NORMAL_INTERVAL_S
 from ovenbird.plan.host.next_hop_answers import Upstream
-from ovenbird.plan.host.switch import provider_bridge
 from ovenbird.process import daemon
 from ovenbird.process.hang_detector import HangDetector
 from ovenbird.process.task_health import task_health
@@ -60,8 +59,8 @@ class GatewayHealthChecks:
             OVS_VSWITCHD: HangDetector(chassis.vswitchd_spec),
             OVN_CONTROLLER: HangDetector(chassis.controller_spec),
         }
-        self._next_hops = {physnet: NextHops(provider_bridge(physnet)) for physnet in host.uplinks}
-        self._bridges = ProviderBridges()
+        self._next_hops = {physnet: NextHops(host.bridge(physnet)) for physnet in host.uplinks}
+        self._bridges = ProviderBridges(host)
         self._found: dict[tuple[str, str], Finding] = {}
         """(physical network, or "" for the host; measurement) -> result."""
         self._hops: dict[str, dict[str, Hop]] = {}
@@ -163,7 +162,7 @@ class GatewayHealthChecks:
             if self._bird is not None:
                 for physnet in self._host.routed:
                     self._note(physnet, UPLINK, self._bird.finding)
-                    bridge = self._bridges.check(self._chassis.replica, physnet, provider_bridge(physnet))
+                    bridge = self._bridges.check(self._chassis.replica, physnet, self._host.bridge(physnet))
                     self._note(physnet, BRIDGE, bridge)
             if any(probes.has_suspect for probes in self._next_hops.values()):
                 self._probe_missed.set()

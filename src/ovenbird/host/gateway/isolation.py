@@ -46,7 +46,7 @@ def bfd_sessions(chassis: Chassis) -> dict[str, bool | None]:
     interfaces = replica.table("Interface")
     found: dict[str, bool | None] = {}
     for port in replica.table("Port").values():
-        peer = port["external_ids"].get("ovn-chassis-id", "").partition("@")[0]
+        peer = chassis.peer_of(port)
         for uuid in port["interfaces"] if peer else ():
             if (row := interfaces.get(uuid)) is not None and (status := row["bfd_status"]):
                 up = {"up": True, "down": False, "init": False}.get(str(status.get("state")))

@@ -151,7 +151,7 @@ class NextHopConfirmation:
         interfaces = replica.table("Interface")
         up: set[str] = set()
         for port in replica.table("Port").values():
-            peer = port["external_ids"].get("ovn-chassis-id", "").partition("@")[0]
+            peer = self._chassis.peer_of(port)
             rows = [interfaces[uuid] for uuid in port["interfaces"] if uuid in interfaces] if peer else []
             if any(row["bfd_status"].get("state") == "up" for row in rows):
                 up.add(peer)

@@ -26,7 +26,6 @@ from ovenbird.model.facts import Finding, State
 from ovenbird.model.layout import Layout
 from ovenbird.plan.gateways.health import NEXT_HOP, UPLINK
 from ovenbird.plan.host.gateway_pair import PROBE_INTERVAL_MS, PairState, Phase, Round, next_state
-from ovenbird.plan.host.switch import provider_bridge
 from ovenbird.process import daemon
 
 PEER_FAILED = "pair.peer_failed"
@@ -59,7 +58,7 @@ async def run_responder(host: Host, chassis: Chassis, layout: Layout) -> None:
             for physnet in host.uplinks:
                 flow = _responder_flow(responder_mac(host, physnet))
                 try:
-                    await change_flows(layout, provider_bridge(physnet), [flow], timeout_s=CHANGE_TIMEOUT_S)
+                    await change_flows(layout, host.bridge(physnet), [flow], timeout_s=CHANGE_TIMEOUT_S)
                 except OvenbirdError as error:
                     _log.info(RESPONDER_FAILED, extra={"physnet": physnet, "error": str(error)})
         await asyncio.sleep(POLL_S)
@@ -101,7 +100,7 @@ class PeerWatch:
         self._vlans: dict[str, int] = {}
         """Physical network with routers that both gateways are connected to -> the VLAN to probe."""
         self._is_shared = False
-        """Whether a router still has both gateways in its group. The controller changes only its own routers."""
+        """Whether a router still has both gateways in its group. The controller changes only managed routers."""
 
     async def run(self) -> None:
         """Watch until cancelled."""
@@ -122,7 +121,7 @@ class PeerWatch:
             known = [one for one in self._announcer.known if one.physnet in self._peer.physnets]
             self._vlans = dict(sorted({(one.physnet, one.vlan) for one in known}, reverse=True))
             ports = set(map(self._announcer.gateway_port, known))
-            self._is_shared = self._rows.share_a_router((self._host.name, self._peer.name), ports)
+            self._is_shared = self._rows.share_a_router((self._host.chassis_name, self._peer.chassis_name), ports)
 
     def _round(self) -> None:
         before = self._state.phase

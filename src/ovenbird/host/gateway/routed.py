@@ -19,6 +19,7 @@ from typing import Any
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.gateway import routed_links
+from ovenbird.model.bridge_names import provider_bridge
 from ovenbird.model.cluster import Bgp, Cluster
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
@@ -34,7 +35,6 @@ from ovenbird.plan.host.routed import (
     filter_chains,
     routed_networks,
 )
-from ovenbird.plan.host.switch import provider_bridge
 from ovenbird.process import daemon
 from ovenbird.process.ruleset import ManagedTable, RulesetMonitor
 

@@ -15,9 +15,10 @@ from pathlib import Path
 from typing import Any
 
 from ovenbird.host.wire.bridge_flows import change_flows
+from ovenbird.model.bridge_names import provider_bridge
 from ovenbird.model.layout import Layout
 from ovenbird.plan.host.routed import PROTOCOL, RULES_FROM, TABLE, AdvertisedRoute, RoutedNetwork, changes, rules
-from ovenbird.plan.host.switch import provider_bridge, routed_mac
+from ovenbird.plan.host.switch import routed_mac
 from ovenbird.process.command import CommandFailed, run
 
 SETTINGS = Path("/proc/sys/net/ipv4")

@@ -23,6 +23,7 @@ from ovenbird.host.workload.declared_port import DeclaredPorts
 from ovenbird.host.workload.interface import host_usage, interface_exists, responds_to_arp
 from ovenbird.host.workload.record import Record
 from ovenbird.host.workload.workload import InterfaceState, Workload
+from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
 from ovenbird.model.cluster import Cluster
 from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird.model.layout import Layout
@@ -32,7 +33,7 @@ from ovenbird.ovsdb import Client, OvsdbError, Replica, Row, Transaction
 from ovenbird.ovsdb.signal import Signal
 from ovenbird.plan.declared.port_settings import PortSettings
 from ovenbird.plan.host.attaching import why_not_interface
-from ovenbird.plan.host.switch import INTEGRATION_BRIDGE, Datapath
+from ovenbird.plan.host.switch import Datapath
 from ovenbird.plan.host.unbound_guests import BIND_GRACE_S, MAX_REPORTED
 from ovenbird.process.task_health import task_health
 

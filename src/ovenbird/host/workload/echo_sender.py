@@ -19,10 +19,10 @@ from ovenbird.host.wire.echo import MIN_PING_BYTES, request
 from ovenbird.host.wire.echo_listener import EchoListener, arrival_filters, reply_filters
 from ovenbird.host.wire.openflow import THROUGH_TABLES, Connection
 from ovenbird.host.workload.request_handler import RequestHandler
+from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
 from ovenbird.model.echoes import Echo, EchoBatchRequest, EchoReport
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
-from ovenbird.plan.host.switch import INTEGRATION_BRIDGE
 from ovenbird.plan.host.tunnel_probes import SMALL_BYTES
 
 TRIES, TRY_S = 3, 0.8

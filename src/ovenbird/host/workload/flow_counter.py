@@ -5,10 +5,10 @@ from __future__ import annotations
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.wire.openflow import Connection
 from ovenbird.host.workload.request_handler import RequestHandler
+from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.flow_counts import FlowCountReport, FlowCountRequest
 from ovenbird.model.layout import Layout
-from ovenbird.plan.host.switch import INTEGRATION_BRIDGE
 
 MAX_COOKIES = 10_000
 """The maximum number of cookies in one request; any more are ignored."""

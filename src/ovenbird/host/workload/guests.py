@@ -13,10 +13,10 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
 from ovenbird.host.workload.declared_port import declared_among
+from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Row, Transaction
 from ovenbird.plan.host.guests import IFACE_ID, binding_keys, claimed_port
-from ovenbird.plan.host.switch import INTEGRATION_BRIDGE
 from ovenbird.process.repair_pause import repair_pause
 
 DATABASE = "Open_vSwitch"

@@ -19,7 +19,6 @@ from ovenbird.ovsdb import Client, Replica
 from ovenbird.plan.declared.names import localnet_port
 from ovenbird.plan.gateways.next_hops import hops_to_probe
 from ovenbird.plan.gateways.probing import SLOW_INTERVAL_S
-from ovenbird.plan.host.switch import provider_bridge
 
 PROBE_S = 5.0
 _TABLES = {"Object": ("kind", "name", "spec")}
@@ -33,7 +32,7 @@ class UpstreamProber:
         self.report: dict[str, Finding] = {}
         self._chassis = chassis
         self._client = client
-        self._probes = {physnet: NextHops(provider_bridge(physnet)) for physnet in host.uplinks}
+        self._probes = {physnet: NextHops(host.bridge(physnet)) for physnet in host.uplinks}
 
     async def run(self) -> None:
         """Probe until cancelled."""

@@ -15,9 +15,10 @@ from typing import Any
 
 from ovenbird.host.chassis.link import give_to_userspace
 from ovenbird.host.workload.interface import interface_exists, is_admin_up
+from ovenbird.model.bridge_names import interface_name
 from ovenbird.model.errors import Refused
 from ovenbird.plan.declared.port_settings import PortSettings
-from ovenbird.plan.host.switch import WantedPort, interface_name
+from ovenbird.plan.host.switch import WantedPort
 from ovenbird.process.command import CommandFailed, run
 
 NAMESPACES = Path("/run/netns")

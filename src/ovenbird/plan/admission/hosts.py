@@ -119,6 +119,10 @@ def _check_change(
     if before is None or after is None:
         return
     match before.spec, after.spec:
+        case (Host(chassis=old), Host(chassis=new)) if (old or key.name) != (new or key.name):
+            hint = f"run `ovenbird host remove {key.name}`, then join the host again with --chassis"
+            message = f"the chassis name cannot be changed; it is {old or key.name}"
+            found.problem(message, FieldRef(key, ("chassis",)), hint=hint)
         case (Host(address=old) as host, Host(address=new)) if old != new and CENTRAL in host.roles:
             _check_address_change(key, old, base, view, found)
         case (Host(address=old), Host(address=new)) if old != new:

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from ovenbird.model.addresses import PHYSICAL_MTU, geneve_mtu
+from ovenbird.model.cluster import SAME_NAMES, ChassisNames
 from ovenbird.model.objects import ExternalNetwork, Network, Router
 from ovenbird.plan.capabilities import BASELINE, Capabilities
 from ovenbird.plan.declared.rows import Placement
@@ -30,6 +31,8 @@ class CompileContext:
     """Virtual IP -> the holder that announced it last."""
     capabilities: Capabilities = BASELINE
     """They change only when NB's schema is converted. The next audit then updates the rows."""
+    names: ChassisNames = SAME_NAMES
+    manages_foreign_routers: bool = False
 
     @property
     def tunnel_mtu(self) -> int:

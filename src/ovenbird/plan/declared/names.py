@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from functools import lru_cache
 
+from ovenbird.model.names import VLAN_SUFFIX
 from ovenbird.plan.declared.rows import row_uuid
 
 _CACHE_SIZE = 4096
@@ -37,7 +38,7 @@ def vlan_physnet(physnet: str) -> str:
     one on external networks, because ovn-controller 23.03.1 keeps replacing the router's MAC address with it after a
     failover.
     """
-    return f"{physnet}_vlans"
+    return physnet + VLAN_SUFFIX
 
 
 def watch(external: str) -> str:

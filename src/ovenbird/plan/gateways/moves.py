@@ -13,6 +13,7 @@ from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.explain import did_you_mean
 from ovenbird.plan.declared.gateway_ports import router_of
 from ovenbird.plan.gateways.failback import Failback, FailbackState, Gateways, RouterState, decide
+from ovenbird.plan.gateways.foreign_states import MODE as FOREIGN
 from ovenbird.plan.gateways.rebalance import Assignment, Move, rebalance
 
 _LONG_AGO = FailbackState(changed_s=-math.inf, settled=True)
@@ -93,6 +94,7 @@ def single_move(
         )
     if found is None:
         hint = did_you_mean(router, [each.name for each in known]) or "see `ovenbird gateway list`"
+        hint += "; routers of other systems can be moved only with `manage_foreign_routers` in the Cluster"
         raise UserError(f"Router/{router} has no gateway to move from", code="not_found", hint=hint)
     if to in found.barred:
         raise Refused(
@@ -100,6 +102,14 @@ def single_move(
             code="apart",
             subject=to,
             hint="see `ovenbird status` for the cause; the gateway rejoins automatically when it is resolved",
+        )
+    if found.mode == FOREIGN and to not in found.order:
+        raise Refused(
+            f"{to} is not one of the gateways of the foreign router {router}",
+            code="not_eligible",
+            subject=to,
+            evidence=f"its gateways: {_abbreviate(found.order)}",
+            hint="add the gateway in the system that created the router",
         )
     if to not in found.eligible:
         raise Refused(

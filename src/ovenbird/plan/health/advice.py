@@ -19,7 +19,7 @@ MAX_SIMILAR = 3
 """Up to this many similar reasons are listed individually."""
 MAX_SYMPTOMS = 20
 """Up to this many symptoms are listed for a host that is down."""
-_EFFECTS = ("router", "workload", "load_balancer", "foreign_router", "problem", "certificate", "pacemaker")
+_EFFECTS = ("router", "workload", "load_balancer", "foreign_router", "problem", "certificate", "client", "pacemaker")
 """Sections whose reasons describe the impact of a host failure. The others are symptoms of the failure."""
 _STEPS = {
     "database": "Run `ovenbird db members` to see how many more members can fail",

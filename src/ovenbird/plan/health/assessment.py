@@ -10,8 +10,10 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
 from ovenbird.model.facts import NorthdState
+from ovenbird.plan.gateways.foreign_states import FOREIGN_KIND
 from ovenbird.plan.health.bfd_sessions import down_by_bfd, sessions_needed
 from ovenbird.plan.health.certificates import certificate_problems
+from ovenbird.plan.health.clients import client_reasons
 from ovenbird.plan.health.observation import HEARTBEAT_STALE_S as HEARTBEAT_STALE_S  # noqa: PLC0414 - exported
 from ovenbird.plan.health.observation import Chassis, Controller, Northd, RouterView, Snapshot
 from ovenbird.plan.health.reason import HealthStatus, Reason, because, degraded, down, unknown
@@ -157,9 +159,8 @@ def chassis_rules(snapshot: Snapshot) -> Iterator[Reason]:
         name = chassis.name
         if not chassis.declared:
             message = f"{name} is a chassis in SB but not a host of this cluster"
-            yield degraded(
-                "chassis.undeclared", name, message, "delete the chassis from SB, or add the host to the cluster"
-            )
+            hint = "add the host to the cluster, with --adopt if it still runs OVN, or delete the chassis from SB"
+            yield degraded("chassis.undeclared", name, message, hint)
             continue
         if chassis.registered is None:
             yield unknown(
@@ -212,7 +213,7 @@ def bfd_rules(snapshot: Snapshot) -> Iterator[Reason]:
     reported = {
         (one.host, one.peer): one.up for one in snapshot.bfd if one.up is not None and one.age_s <= HEARTBEAT_STALE_S
     }
-    for first, second in sessions_needed(snapshot.routers or ()):
+    for first, second in sessions_needed(snapshot.all_routers):
         ends = [reported[pair] for pair in ((first, second), (second, first)) if pair in reported]
         subject = f"{first}-{second}"
         if not ends:
@@ -240,7 +241,7 @@ def is_gateway_up(snapshot: Snapshot, name: str) -> bool | None:
 
 def gateway_liveness(snapshot: Snapshot) -> dict[str, bool | None]:
     """Return whether each active or standby gateway of any router is up."""
-    names = {name for router in snapshot.routers or () for name in _candidates(router)}
+    names = {name for router in snapshot.all_routers for name in _candidates(router)}
     return {name: is_gateway_up(snapshot, name) for name in names}
 
 
@@ -335,10 +336,20 @@ def certificate_rules(snapshot: Snapshot) -> Iterator[Reason]:
     )
 
 
+def client_rules(snapshot: Snapshot) -> Iterator[Reason]:
+    """Check the clients of NB and SB."""
+    return client_reasons(snapshot.client_needs)
+
+
 def problem_rules(snapshot: Snapshot) -> Iterator[Reason]:
     """Report the declared objects that the controller cannot realise."""
     for problem in snapshot.problems or ():
-        yield degraded("problem", problem.subject, f"{problem.subject}: {problem.detail}")
+        kind, _, name = problem.subject.partition("/")
+        if kind == FOREIGN_KIND:
+            hint = "Move it in that system, or run `ovenbird gateway move` to try again"
+            yield degraded("foreign_router.disputed", name, f"the foreign router {name} {problem.detail}", hint)
+        else:
+            yield degraded("problem", problem.subject, f"{problem.subject}: {problem.detail}")
 
 
 RULES: tuple[Callable[[Snapshot], Iterator[Reason]], ...] = (
@@ -358,6 +369,7 @@ RULES: tuple[Callable[[Snapshot], Iterator[Reason]], ...] = (
     workload_rules,
     load_balancer_rules,
     certificate_rules,
+    client_rules,
     operation_rules,
     problem_rules,
 )

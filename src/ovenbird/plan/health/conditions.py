@@ -30,7 +30,7 @@ _CENTRAL_SECTIONS = ("database", "northd")
 """Sections whose subject is a service, and whose messages name the host."""
 _PAIR_SECTIONS = ("bfd", "tunnel", "gateway")
 """Sections whose subject may be two hosts, `a-b`."""
-_NOT_FORWARDING = (*_CENTRAL_SECTIONS, "certificate", "pacemaker", "workload", "foreign_router")
+_NOT_FORWARDING = (*_CENTRAL_SECTIONS, "certificate", "client", "pacemaker", "workload", "foreign_router")
 """Sections that have no bearing on whether a host forwards packets."""
 _SHORT_NOTES = {
     "router.last_gateway": "no standby",

@@ -40,7 +40,7 @@ def consequences(snapshot: Snapshot, host: str) -> tuple[Consequence, ...]:
 def _running(running: WorkloadInventory, host: str) -> Iterator[Consequence]:
     if workloads := [each.port for each in running.on(host)]:
         yield Consequence(Impact.STOPS, f"{_count(workloads, 'workload')} on it: {first_few(workloads)}")
-    if routers := sorted({each.router for each in running.gateway_ports_on(host)}):
+    if routers := running.unmanaged_routers_on(host):
         what = f"{_count(routers, 'foreign router')}: {first_few(routers)}"
         yield Consequence(
             Impact.STOPS,
@@ -94,7 +94,7 @@ def _routers(snapshot: Snapshot, host: str) -> Iterator[Consequence]:
     live = gateway_liveness(snapshot)
     moves: dict[str, list[str]] = {}
     alone: list[str] = []
-    for router in snapshot.routers:
+    for router in snapshot.all_routers:
         left = [name for name in standbys(router, live) if name != host]
         if router.active == host:
             moves.setdefault(left[0] if left else "", []).append(router.name)

@@ -13,6 +13,7 @@ from enum import Enum
 from ovenbird.model.cluster import Host
 from ovenbird.model.facts import CertificateReport, HostFacts, NorthdState
 from ovenbird.model.operation import Operation
+from ovenbird.plan.health.clients import Need
 from ovenbird.plan.health.load_balancer_view import LoadBalancerView
 from ovenbird.plan.pacemaker.report import PacemakerReport
 from ovenbird.plan.raft.quorum import majority
@@ -347,6 +348,10 @@ class Snapshot:
     """The current BFD detection time for a failed gateway."""
     routers: tuple[RouterView, ...] | None = ()
     routers_why: str = ""
+    managed_routers: tuple[RouterView, ...] = ()
+    """The gateway ports of the foreign routers that Ovenbird moves; empty while SB is unreadable."""
+    client_needs: tuple[Need, ...] = ()
+    client_expiry_s: Mapping[str, int] = field(default_factory=dict)
     fitness: tuple[GatewayHealthView, ...] = ()
     """Gateways that have a failed check or are in hold-down."""
     autonomy: tuple[Autonomy, ...] = ()
@@ -365,6 +370,11 @@ class Snapshot:
     """Noteworthy conditions that do not change the health status."""
     drift: tuple[Drift, ...] | None = ()
     """The latest repairs, oldest first; None if the active controller is on another host. Informational only."""
+
+    @property
+    def all_routers(self) -> tuple[RouterView, ...]:
+        """The known gateway ports that Ovenbird places: those of declared routers, and the managed foreign ones."""
+        return (*(self.routers or ()), *self.managed_routers)
 
     @property
     def is_store_readable(self) -> bool:

@@ -131,7 +131,7 @@ def _database(name: str, servers: tuple[Server, ...]) -> Iterator[Finding]:
 
 
 def _gateways(port: GatewayPort) -> set[str]:
-    return set() if port.pinned_to else set(port.listed) - {VACANT}
+    return set() if port.pinned_to else {name for name in port.listed if not name.startswith(VACANT)}
 
 
 def _standbys(nb: Northbound) -> Iterator[Finding]:

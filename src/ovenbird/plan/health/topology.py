@@ -225,7 +225,7 @@ def gateway_list_rules(topology: Topology) -> Iterator[Finding]:
         known = [chassis[name] for name in port.listed if name in chassis] if chassis is not None else []
         if chassis is not None:
             for name in port.listed:
-                if name not in chassis and name != VACANT:
+                if name not in chassis and not name.startswith(VACANT):
                     message = f"its gateway list includes {name}, which is not a chassis in SB"
                     hint = f"chassis in SB: {', '.join(sorted(chassis)) or 'none'}"
                     yield unsafe("gateway.unknown_chassis", subject, message, hint)

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import re
 
+from ovenbird.model.bridge_names import INTEGRATION_BRIDGE, UNDERLAY_BRIDGE
 from ovenbird.model.cluster import Host
-from ovenbird.plan.host.switch import INTEGRATION_BRIDGE, UNDERLAY_BRIDGE, provider_bridge, vlan_bridge
+from ovenbird.plan.host.switch import vlan_bridge
 
 _INTERFACE = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.:@+-]{0,14}")
 """Names that Linux accepts (at most 15 characters, no "/"), without characters special to a shell, `ip -batch` or nft.
@@ -21,7 +22,7 @@ def why_not_interface(name: object, host: Host) -> str:
     for physnet, uplink in host.uplinks.items():
         if name == uplink:
             return f"interface {name} is {host.name}'s uplink to {physnet}"
-    provider_bridges = (*map(provider_bridge, host.physnets), *map(vlan_bridge, host.uplinks))
+    provider_bridges = (*map(host.bridge, host.physnets), *map(vlan_bridge, host.uplinks))
     if name in (INTEGRATION_BRIDGE, UNDERLAY_BRIDGE, *provider_bridges):
         return f"{name} is one of Ovenbird's own bridges"
     return ""

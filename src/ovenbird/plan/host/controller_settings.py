@@ -21,8 +21,8 @@ def controller_settings(cluster: Cluster, host: Host) -> dict[str, str | None]:
     A value of None means that the key must be absent.
     """
     return {
-        "system-id": host.name,
-        "hostname": host.name,
+        "system-id": host.chassis_name,
+        "hostname": host.hostname or host.name,
         "ovn-remote": ",".join(cluster.daemon_remotes(Database.SB)),
         "ovn-encap-type": "geneve",
         "ovn-encap-ip": host.address,
@@ -49,5 +49,6 @@ def _chassis_macs(host: Host) -> str | None:
 def _cms_options(host: Host) -> str | None:
     """Return the chassis options that other OVN managers read by convention. ovn-controller does not use them."""
     options = ["enable-chassis-as-gw"] if Role.GATEWAY in host.roles else []
-    options += [f"availability-zones={host.zone}"] if host.zone else []
-    return ",".join(options) or None
+    has_own_zones = any(each.startswith("availability-zones=") for each in host.cms_options)
+    options += [f"availability-zones={host.zone}"] if host.zone and not has_own_zones else []
+    return ",".join(dict.fromkeys((*options, *host.cms_options))) or None

@@ -12,10 +12,10 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 
 from ovenbird.model.addresses import parse_address, parse_subnet
+from ovenbird.model.bridge_names import provider_bridge
 from ovenbird.model.objects import Declared, ExternalNetwork, Network, Router
 from ovenbird.plan.declared.gateway_ports import gateway_ports_of
 from ovenbird.plan.host.announcing import Announcement
-from ovenbird.plan.host.switch import provider_bridge
 
 TABLE = 111
 """Number of the kernel's routing table."""

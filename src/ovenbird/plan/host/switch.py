@@ -10,9 +10,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum
-from zlib import crc32
+from fnmatch import fnmatchcase
 
 from ovenbird.model.addresses import derived_mac
+from ovenbird.model.bridge_names import INTEGRATION_BRIDGE, UNDERLAY_BRIDGE, provider_bridge
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.plan.declared.names import vlan_physnet
 from ovenbird.plan.host.controller_settings import controller_settings
@@ -24,10 +25,6 @@ TO_VLANS, FROM_VLANS = "to-vlan-bridge", "to-provider-bridge"
 STATIC_MARKS = frozenset({"uplink", "underlay", TO_VLANS})
 """The tags of ports that depend only on the cluster configuration."""
 MAPPINGS = "ovn-bridge-mappings"
-INTEGRATION_BRIDGE = "br-int"
-UNDERLAY_BRIDGE = "br-phy"
-INTERFACE_NAME_LIMIT = 15
-"""The maximum length of a Linux interface name (IFNAMSIZ - 1)."""
 FLOWS_KEPT_MS = 500
 """`ovn-ofctrl-wait-before-clear`. Without it, packets were lost for 130 to 300 ms at each ovn-controller start."""
 
@@ -187,11 +184,6 @@ def routed_mac(physnet: str) -> str:
     return derived_mac("routed", physnet)
 
 
-def provider_bridge(physnet: str) -> str:
-    """Return the name of a physical network's bridge."""
-    return interface_name("br-", physnet)
-
-
 def vlan_bridge(physnet: str) -> str:
     """Return the name of the bridge for a physical network's VLAN Networks, which is patched to its provider bridge.
 
@@ -205,6 +197,12 @@ def localnet_patch(localnet: str) -> str:
     return f"patch-{localnet}-to-{INTEGRATION_BRIDGE}"
 
 
+def parse_mappings(mappings: str) -> dict[str, str]:
+    """Return the bridge of each physical network in `ovn-bridge-mappings`."""
+    pairs = (pair.strip().partition(":") for pair in mappings.split(","))
+    return {name: bridge for name, _, bridge in pairs if bridge}
+
+
 def sharing_a_bridge(mappings: str) -> list[str]:
     """Return the physical networks whose VLAN Networks an earlier version mapped to the provider bridge."""
     pairs = mappings.split(",")
@@ -216,14 +214,6 @@ def remapped(mappings: str, bridges: Mapping[str, str]) -> str:
     """Return `ovn-bridge-mappings` with other bridges for some of its names."""
     pairs = (pair.partition(":") for pair in mappings.split(","))
     return ",".join(f"{name}:{bridges.get(name, bridge)}" for name, _, bridge in pairs)
-
-
-def interface_name(prefix: str, name: str) -> str:
-    """Build an interface name from a prefix and a name. If it is too long, its end is replaced by a checksum."""
-    whole = f"{prefix}{name}"
-    if len(whole) <= INTERFACE_NAME_LIMIT:
-        return whole
-    return f"{whole[: INTERFACE_NAME_LIMIT - 6]}{crc32(name.encode()) & 0xFFFFFF:06x}"
 
 
 def wanted_switch(
@@ -246,10 +236,10 @@ def wanted_switch(
         WantedBridge(name=INTEGRATION_BRIDGE, datapath=datapath, secure=True, ports=attached),
         *(
             WantedBridge(
-                name=provider_bridge(physnet),
+                name=host.bridge(physnet),
                 datapath=datapath,
-                mac=underlay_mac if provider_bridge(physnet) == underlay_bridge else "",
-                not_mac=underlay_mac if provider_bridge(physnet) != underlay_bridge else "",
+                mac=underlay_mac if host.bridge(physnet) == underlay_bridge else "",
+                not_mac=underlay_mac if host.bridge(physnet) != underlay_bridge else "",
                 ports=(WantedPort(name=interface, mark="uplink"), _patch(physnet, vlan_physnet(physnet), TO_VLANS)),
             )
             for physnet, interface in sorted(host.uplinks.items())
@@ -293,12 +283,13 @@ def keeping_flows(wanted: WantedSwitch, host: Host, *, has_flows: bool | None) -
 
 
 def _external_ids(cluster: Cluster, host: Host, datapath: Datapath) -> dict[str, str | None]:
-    names = sorted((*host.physnets, *map(vlan_physnet, host.uplinks)))
+    names = (*host.physnets, *map(vlan_physnet, host.uplinks))
+    bridges = {**host.bridge_mappings, **{name: host.bridge(name) for name in names}}
     return {
         **controller_settings(cluster, host),
         "ovn-bridge": INTEGRATION_BRIDGE,
         "ovn-bridge-datapath-type": datapath.value if datapath is Datapath.NETDEV else None,
-        MAPPINGS: ",".join(f"{name}:{provider_bridge(name)}" for name in names) or None,
+        MAPPINGS: ",".join(f"{name}:{bridge}" for name, bridge in sorted(bridges.items())) or None,
     }
 
 
@@ -313,6 +304,8 @@ def plan_switch(wanted: WantedSwitch, view: SwitchView) -> tuple[SwitchStep, ...
     remove = frozenset(key for key, value in wanted.external_ids.items() if value is None and key in view.external_ids)
     if set_keys or remove or not view.uuid:
         steps.append(SetKeys(set_keys, remove))
+    if MAPPINGS in set_keys:
+        steps += _stranded_patches(parse_mappings(set_keys[MAPPINGS]), view)
     for bridge in wanted.bridges:
         present = view.bridges.get(bridge.name)
         if present is None:
@@ -330,6 +323,18 @@ def plan_switch(wanted: WantedSwitch, view: SwitchView) -> tuple[SwitchStep, ...
             if port.mark in wanted.absent or (port.mark in STATIC_MARKS and port_name not in wanted_names.get(name, ()))
         ]
     return tuple(steps)
+
+
+def _stranded_patches(mappings: Mapping[str, str], view: SwitchView) -> list[SwitchStep]:
+    """Remove OVN's patch ports from a bridge whose network gets another one: their names block the new ports."""
+    before = parse_mappings(view.external_ids.get(MAPPINGS, ""))
+    left = {bridge for name, bridge in before.items() if name in mappings} - set(mappings.values())
+    return [
+        RemovePort(view.bridges[bridge].uuid, port.uuid, name)
+        for bridge in sorted(left & view.bridges.keys())
+        for name, port in view.bridges[bridge].ports.items()
+        if fnmatchcase(name, localnet_patch("*"))
+    ]
 
 
 def describe_steps(steps: Iterable[SwitchStep], view: SwitchView) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from fnmatch import fnmatch
 
+from ovenbird.model.bridge_names import provider_bridge
 from ovenbird.plan.declared.names import vlan_physnet
 from ovenbird.plan.host.switch import (
     MAPPINGS,
@@ -13,7 +14,6 @@ from ovenbird.plan.host.switch import (
     SwitchStep,
     SwitchView,
     localnet_patch,
-    provider_bridge,
     remapped,
     sharing_a_bridge,
     vlan_bridge,

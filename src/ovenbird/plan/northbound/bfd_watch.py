@@ -4,34 +4,55 @@ BFD runs only between members of a group, and without it the end of a partition 
 partitioned (`plan.gateways.partition`), each external network of the physical network gets a port of type "external"
 that refers to a group of all its gateways. ovn-northd copies the group to SB because of the port, and no chassis claims
 a port that has no address. These rows forward no traffic and are deleted when the partition ends.
+
+Foreign routers may have no declared network, so their port is on a switch of its own.
 """
 
 from __future__ import annotations
 
-from ovenbird.model.objects import Declared, ExternalNetwork
+from collections.abc import Sequence
+
+from ovenbird.model.objects import Declared, ExternalNetwork, Key
 from ovenbird.plan.declared import names
 from ovenbird.plan.declared.mtu import CompileContext
 from ovenbird.plan.declared.rows import OWNER, PARTITIONED_KEY, NbRow, Parent, row_uuid
 
+BFD_WATCH = Key("Gateways", "bfd-watch")
+"""The owner of the rows for foreign routers. It is not a declared object."""
+_SWITCH = "ovenbird__bfd"
+
 
 def watch_rows(declared: Declared, spec: ExternalNetwork, context: CompileContext) -> tuple[NbRow, ...]:
     """Return the rows that keep BFD running among an external network's gateways while some are partitioned."""
-    watched = context.placement.watched.get(spec.physnet, ())
-    if not watched:
+    watched, switch = context.placement.watched.get(spec.physnet, ()), names.external_switch(declared.name)
+    return _port_rows(declared.key, names.watch(declared.name), switch, watched, context) if watched else ()
+
+
+def foreign_watch_rows(context: CompileContext) -> tuple[NbRow, ...]:
+    """Return the same rows for the gateways of foreign routers."""
+    watched = sorted({gateway for gateways in context.placement.watched.values() for gateway in gateways})
+    if not (watched and context.manages_foreign_routers):
         return ()
-    owner = {OWNER: str(declared.key)}
-    name = names.watch(declared.name)
+    switch = row_uuid("Logical_Switch", str(BFD_WATCH))
+    return (
+        NbRow("Logical_Switch", switch, {"name": _SWITCH, "external_ids": {OWNER: str(BFD_WATCH)}}, BFD_WATCH),
+        *_port_rows(BFD_WATCH, names.watch(_SWITCH), switch, watched, context),
+    )
+
+
+def _port_rows(key: Key, name: str, switch: str, watched: Sequence[str], context: CompileContext) -> tuple[NbRow, ...]:
+    owner = {OWNER: str(key)}
     group = row_uuid("HA_Chassis_Group", name)
     parent = Parent("HA_Chassis_Group", group, "ha_chassis")
     partitioned = {PARTITIONED_KEY: "; ".join(sorted(context.placement.partitioned))}
     return (
-        NbRow("HA_Chassis_Group", group, {"name": name, "external_ids": {**owner, **partitioned}}, declared.key),
+        NbRow("HA_Chassis_Group", group, {"name": name, "external_ids": {**owner, **partitioned}}, key),
         *(
             NbRow(
                 "HA_Chassis",
                 row_uuid("HA_Chassis", f"{name}_{gateway}"),
-                {"chassis_name": gateway, "priority": len(watched) - at, "external_ids": owner},
-                declared.key,
+                {"chassis_name": context.names.chassis(gateway), "priority": len(watched) - at, "external_ids": owner},
+                key,
                 parent,
             )
             for at, gateway in enumerate(watched)
@@ -46,7 +67,7 @@ def watch_rows(declared: Declared, spec: ExternalNetwork, context: CompileContex
                 "ha_chassis_group": group,
                 "external_ids": owner,
             },
-            declared.key,
-            Parent("Logical_Switch", names.external_switch(declared.name), "ports"),
+            key,
+            Parent("Logical_Switch", switch, "ports"),
         ),
     )

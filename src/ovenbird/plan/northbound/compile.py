@@ -41,7 +41,7 @@ from ovenbird.plan.declared.port_security import routed_prefixes
 from ovenbird.plan.declared.reachability import floating_ip_of, router_between
 from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
 from ovenbird.plan.declared.virtual_ips import peer_groups
-from ovenbird.plan.northbound.bfd_watch import watch_rows
+from ovenbird.plan.northbound.bfd_watch import BFD_WATCH, foreign_watch_rows, watch_rows
 from ovenbird.plan.northbound.dns import filter_membership, record_rows, responder_rows
 from ovenbird.plan.northbound.load_balancer import load_balancer_rows
 from ovenbird.plan.northbound.multi_external import reroute_policy
@@ -59,11 +59,11 @@ def compile_object(key: Key, inventory: InventoryView, context: CompileContext) 
     """Return the rows of an object, parents first. An undeclared object has no rows."""
     declared = inventory.get(key)
     if declared is None:
-        return ()
+        return foreign_watch_rows(context) if key == BFD_WATCH else ()
     rows: tuple[NbRow, ...] = ()
     match declared.spec:
         case Port() as spec:
-            rows = _port_rows(declared, spec, inventory)
+            rows = _port_rows(declared, spec, inventory, context)
         case Network() as spec:
             rows = network_rows(declared, spec, inventory, context)
             rows += tuple(responder_rows(declared, spec, inventory, context.capabilities))
@@ -80,7 +80,7 @@ def compile_object(key: Key, inventory: InventoryView, context: CompileContext) 
     return rows
 
 
-def _port_rows(declared: Declared, spec: Port, inventory: InventoryView) -> tuple[NbRow, ...]:
+def _port_rows(declared: Declared, spec: Port, inventory: InventoryView, context: CompileContext) -> tuple[NbRow, ...]:
     network = inventory.spec(Network, spec.network)
     address, mac = declared.assigned.address, declared.assigned.mac
     if network is None or not address or not mac:
@@ -110,7 +110,7 @@ def _port_rows(declared: Declared, spec: Port, inventory: InventoryView) -> tupl
                 "name": declared.name,
                 "type": "",
                 "addresses": frozenset(addresses),
-                **(virtual_columns(declared, spec) if spec.holders else {"options": _chassis_options(spec)}),
+                **(virtual_columns(declared, spec) if spec.holders else {"options": _chassis_options(spec, context)}),
                 "port_security": frozenset(security),
                 "dhcpv4_options": names.dhcp_options(spec.network) if network.dhcp and not spec.holders else None,
                 **(
@@ -144,9 +144,9 @@ def _outgoing_rows(declared: Declared, inside: str, network: Network, inventory:
                 yield snat_row(declared, router, f"{declared.key} {external.network}", inside, address)
 
 
-def _chassis_options(spec: Port) -> dict[str, str]:
+def _chassis_options(spec: Port, context: CompileContext) -> dict[str, str]:
     """Return the options that restrict a port to its allowed chassis (ovn-nb(5), Logical_Switch_Port.options)."""
-    hosts = dict.fromkeys(spec.hosts)
+    hosts = dict.fromkeys(map(context.names.chassis, spec.hosts))
     if not hosts:
         return {}
     # Without this, the guest's address would be active on both hosts while its memory is being copied.

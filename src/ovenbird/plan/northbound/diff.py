@@ -20,7 +20,7 @@ from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.mtu import CompileContext
 from ovenbird.plan.declared.rows import Conflict, ConflictKind, Delete, Insert, Mutate, NbRow, Plan, Step, Update
 from ovenbird.plan.northbound.compile import compile_object
-from ovenbird.plan.northbound.map_keys import merged
+from ovenbird.plan.northbound.map_keys import Pairs, merged
 from ovenbird.plan.northbound.view import (
     CHILD_SETS,
     MEMBER_SETS,
@@ -37,13 +37,14 @@ from ovenbird.plan.northbound.view import (
 _TABLE_ORDER = {table: at for at, table in enumerate(TABLES)}
 
 
-def diff(owners: Iterable[Key], desired: Mapping[Key, Sequence[NbRow]], actual: NbView) -> Plan:
+def diff(owners: Iterable[Key], desired: Mapping[Key, Sequence[NbRow]], actual: NbView, unwanted: Pairs = ()) -> Plan:
     """Return the plan for the rows of these owners, leaving the rows of other owners unchanged.
 
-    All rows of an owner without desired rows are removed. The result is deterministic.
+    All rows of an owner without desired rows are removed. `unwanted` keys and values are overwritten even where
+    other clients' values are otherwise kept. The result is deterministic.
     """
     keys = sorted(set(owners))
-    return _Differ([row for key in keys for row in desired.get(key, ())], keys, actual).plan()
+    return _Differ([row for key in keys for row in desired.get(key, ())], keys, actual, unwanted).plan()
 
 
 def audit(inventory: InventoryView, context: CompileContext, actual: NbView) -> Plan:
@@ -59,7 +60,8 @@ def audit(inventory: InventoryView, context: CompileContext, actual: NbView) -> 
 class _Differ:
     """One run of `diff`. Collects inserts, updates, mutations and deletes, and then orders them."""
 
-    def __init__(self, wanted: list[NbRow], keys: Sequence[Key], actual: NbView) -> None:
+    def __init__(self, wanted: list[NbRow], keys: Sequence[Key], actual: NbView, unwanted: Pairs) -> None:
+        self._unwanted = unwanted
         self._actual = actual
         self._keys = keys
         self._wanted = {row.uuid: row for row in wanted}
@@ -166,7 +168,7 @@ class _Differ:
             return
         if current is None:
             self._inserts[row.uuid] = row
-        elif changed := _changed(row, current.columns):
+        elif changed := _changed(row, current.columns, self._unwanted):
             reason = f"{row.owner}: {', '.join(changed)}"
             maps = {name: current.columns.get(name) or {} for name, new in changed.items() if isinstance(new, Mapping)}
             self._updates.append(Update(row.table, row.uuid, changed, reason, maps))
@@ -308,14 +310,14 @@ class _Differ:
         self._conflicts.append(Conflict(kind, owner, row.table, row.uuid, f"{row.table} {name} {detail}"))
 
 
-def _changed(row: NbRow, current: Mapping[str, Any]) -> dict[str, Any]:
+def _changed(row: NbRow, current: Mapping[str, Any], unwanted: Pairs) -> dict[str, Any]:
     """Return the columns to write, preserving foreign keys in maps (`ovenbird.plan.northbound.map_keys`)."""
     changed = {}
     for column, wanted in row.columns.items():
         have = current.get(column)
         if have == wanted or (not have and not wanted):
             continue
-        value = merged(row.table, column, wanted, have) if have and isinstance(wanted, Mapping) else wanted
+        value = merged(row.table, column, wanted, have, unwanted) if have and isinstance(wanted, Mapping) else wanted
         if have != value:
             changed[column] = value
     return changed

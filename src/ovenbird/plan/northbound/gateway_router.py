@@ -69,7 +69,7 @@ def pinned_rows(
     yield from _transit_rows(declared, external)
     for gateway_port in gateway_ports:
         gateways = context.placement.routers.get(gateway_port.name, ()) if gateway_port.address else ()
-        chassis = gateways[0][0] if gateways else ""
+        chassis = context.names.chassis(gateways[0][0]) if gateways else ""
         yield _gateway_router_row(declared, gateway_port, chassis)
         if chassis:
             yield from _gateway_port_rows(declared, spec, gateway_port, external, inventory, context)

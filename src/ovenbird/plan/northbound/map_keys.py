@@ -7,7 +7,7 @@ because its keys are themselves declared (such as a load balancer's `vips`).
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from ovenbird.plan.northbound.gateway_router import MAC_BINDING_AGING, SHARED_SWITCH_OPTIONS
 from ovenbird.plan.northbound.network import DHCP_LEASE_S, RA_MAX_INTERVAL_S
@@ -45,8 +45,19 @@ DEFAULTS: Mapping[tuple[str, str], Mapping[str, str]] = {
 }
 
 
-def merged(table: str, column: str, wanted: Mapping[str, str], have: Mapping[str, str]) -> Mapping[str, str]:
-    """Return the desired keys of a map merged with the keys that other clients have set."""
+Pairs = Collection[tuple[str, str]]
+NEUTRON_RESETS = frozenset((key, "0") for key in MAC_BINDING_AGING)
+"""Neutron writes these to every router when it starts. Beside Neutron, they are not taken for an operator's choice."""
+
+
+def merged(
+    table: str,
+    column: str,
+    wanted: Mapping[str, str],
+    have: Mapping[str, str],
+    unwanted: Pairs = (),
+) -> Mapping[str, str]:
+    """Return the desired keys of a map merged with the keys that other clients have set, unless `unwanted`."""
     place = (table, column)
     if column != IDS and place not in OWNED_KEYS:
         return wanted
@@ -55,6 +66,6 @@ def merged(table: str, column: str, wanted: Mapping[str, str], have: Mapping[str
     def is_theirs(key: str, value: str) -> bool:
         if column == IDS:
             return not key.startswith(PREFIX)
-        return key not in OWNED_KEYS[place] and defaults.get(key) != value
+        return key not in OWNED_KEYS[place] and defaults.get(key) != value and (key, value) not in unwanted
 
     return {**wanted, **{key: value for key, value in have.items() if is_theirs(key, value)}}

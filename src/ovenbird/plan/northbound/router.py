@@ -130,7 +130,7 @@ def _group_rows(declared: Declared, gateway_port: str, context: CompileContext) 
             NbRow(
                 "HA_Chassis",
                 row_uuid("HA_Chassis", f"{gateway_port}_{gateway}"),
-                {"chassis_name": gateway, "priority": priority, "external_ids": owner},
+                {"chassis_name": context.names.chassis(gateway), "priority": priority, "external_ids": owner},
                 declared.key,
                 parent,
             )

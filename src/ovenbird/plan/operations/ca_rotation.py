@@ -6,7 +6,7 @@ Every host completes a phase before the next one starts, so any two hosts accept
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import IntEnum
 
 from ovenbird.model.facts import CertificateReport
@@ -107,6 +107,8 @@ class Observed:
     """The last report of every host."""
     silent: Collection[str] = ()
     """Hosts whose agents are not reporting."""
+    clients: Mapping[str, str] = field(default_factory=dict)
+    """Client -> the CA of the certificate that it is known to use."""
 
 
 _GOALS = {
@@ -121,6 +123,13 @@ def next_step(rotation: Rotation, seen: Observed) -> Publish | Waiting | Advance
     goal, done = _GOALS[Phase(rotation.phase)]
     if (step := _reach(rotation.trusted, seen, seen.certificates, goal)) is not None:
         return step
+    # A client that trusts only the old CA would reject the servers' new certificates.
+    behind = sorted(name for name, ca in seen.clients.items() if ca != rotation.new)
+    if behind and rotation.phase == Phase.TRUST_BOTH:
+        return Waiting(
+            f"waiting for client {first_few(behind)}: run `ovenbird client renew {behind[0]}`, install the files, "
+            f"restart it, and run `ovenbird client confirm {behind[0]}`; or remove the client to lock it out"
+        )
     return Finished(done) if rotation.phase == Phase.DROP_OLD else Advanced(done, {"phase": rotation.phase + 1})
 
 

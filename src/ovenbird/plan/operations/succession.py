@@ -13,7 +13,7 @@ from ovenbird.model.problems import first_few
 
 JOIN_OPTIONS = ("address", "roles", "uplinks")
 """The settings that `ovenbird join` determines."""
-MACHINE_SETTINGS = ("underlay_interface",)
+MACHINE_SETTINGS = ("underlay_interface", "chassis", "hostname")
 """Other settings that are valid for one machine only."""
 INHERITED = tuple(name for name in Host.model_fields if name not in (*JOIN_OPTIONS, *MACHINE_SETTINGS))
 
@@ -64,6 +64,10 @@ def inherit(old: Host, new: Host, names: Iterable[str] = INHERITED) -> Host:
     taken = {name: getattr(old, name) for name in names if _is_set(old, name) and not _is_set(new, name)}
     if old.bgp is not None and (Role.GATEWAY.value not in new.roles or new.uplinks.keys() & set(old.bgp.physnets)):
         taken.pop("bgp", None)
+    if "bridges" in taken:
+        taken["bridges"] = {physnet: name for physnet, name in old.bridges.items() if physnet in new.uplinks}
+    if "bridge_mappings" in taken:
+        taken["bridge_mappings"] = {net: name for net, name in old.bridge_mappings.items() if net not in new.uplinks}
     return new.model_copy(update=taken)
 
 

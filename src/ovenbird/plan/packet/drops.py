@@ -37,10 +37,11 @@ def drop_reason(step: Step, earlier: Sequence[Step], flow: Flow, view: Inventory
     """Return why a table dropped a packet."""
     if "_acl" in step.table:
         return acl_drop_reason(step, earlier, flow, view)
-    router = f"Router/{router_of(step.datapath)}"
+    is_declared = view.get(Key("Router", router_of(step.datapath))) is not None
+    router = f"Router/{router_of(step.datapath) if is_declared else step.datapath}"
     if step.table.startswith("lr_in_ip_routing"):
         hint = "set `external` on the Router for a default route, or add a static route to `routes`"
-        return DropReason("no_route", f"{router} has no route to {flow.target}", hint)
+        return DropReason("no_route", f"{router} has no route to {flow.target}", hint if is_declared else "")
     if why := not_balanced(flow, view):
         return why
     if step.is_expired or is_looping(earlier):

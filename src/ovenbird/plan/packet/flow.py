@@ -5,6 +5,7 @@ This module detects why a packet cannot be sent at all. It does not determine wh
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable
 from dataclasses import dataclass
 from ipaddress import ip_address, ip_network
@@ -85,7 +86,7 @@ class Flow:
         ip = "ip6" if is_ipv6 else "ip4"
         return " && ".join(
             (
-                f'inport == "{self.inport}"',
+                f"inport == {json.dumps(self.inport)}",
                 f"eth.src == {self.from_mac}",
                 f"eth.dst == {self.to_mac}",
                 f"{ip}.src == {self.source}",

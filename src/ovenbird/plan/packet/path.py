@@ -69,6 +69,8 @@ class Bindings:
     """SB logical port -> the chassis that has claimed it, or ""."""
     away: Mapping[str, str] = field(default_factory=dict)
     """Host that is down or unreachable -> the evidence for that."""
+    foreign_sender: str | None = None
+    """The port of another system at which the packet starts; "" if it only goes to one."""
 
 
 def bindings_of(steps: Iterable[Step]) -> set[str]:
@@ -98,7 +100,7 @@ def packet_path(steps: Sequence[Step], flow: Flow, places: Bindings, view: Inven
     if verdict is TraceResult.LEAVES and (why := not_balanced(entering[-1], view, towards=step.datapath)):
         verdict = TraceResult.DROPPED
     if verdict is TraceResult.ARRIVES and (port := _arrival(step)):
-        hops.append(Hop(name=_port_name(port, view), binding=port))
+        hops.append(Hop(name=_port_name(port, places, view), binding=port))
     hops = _with_hosts(hops, places)
     for reached, hop in enumerate(hops):
         if problem := _host_problem(hop, places, view):
@@ -117,8 +119,8 @@ def _with_hosts(hops: Iterable[Hop], places: Bindings) -> list[Hop]:
 
 def _enter(hops: list[Hop], step: Step, places: Bindings, view: InventoryView) -> None:
     """Add a table's binding and notes to the hop of its object."""
-    if not hops and (port := view.get(Key("Port", step.inport))) is not None:
-        hops.append(Hop(name=str(port.key), binding=step.inport))
+    if not hops and (step.inport == places.foreign_sender or view.get(Key("Port", step.inport)) is not None):
+        hops.append(Hop(name=f"Port/{step.inport}", binding=step.inport))
     name = _object(step, view)
     if not name:
         return
@@ -135,7 +137,8 @@ def _enter(hops: list[Hop], step: Step, places: Bindings, view: InventoryView) -
 
 def _object(step: Step, view: InventoryView) -> str:
     if step.is_router_table:
-        return f"Router/{router_of(step.datapath)}"
+        declared = Key("Router", router_of(step.datapath))
+        return str(declared) if view.get(declared) else f"Router/{step.datapath}"
     if step.datapath.endswith(_TRANSIT):
         return ""
     kind = "ExternalNetwork" if view.get(Key("ExternalNetwork", step.datapath)) else "Network"
@@ -187,8 +190,9 @@ def _arrival(step: Step) -> str:
     return "" if step.is_router_table else step.outport
 
 
-def _port_name(port: str, view: InventoryView) -> str:
-    return f"Port/{port}" if view.spec(Port, port) else f"port {port} (not managed by Ovenbird)"
+def _port_name(port: str, places: Bindings, view: InventoryView) -> str:
+    is_known = view.spec(Port, port) or places.foreign_sender is not None
+    return f"Port/{port}" if is_known else f"port {port} (not managed by Ovenbird)"
 
 
 def _host_problem(hop: Hop, places: Bindings, view: InventoryView) -> DropReason | None:
@@ -198,6 +202,8 @@ def _host_problem(hop: Hop, places: Bindings, view: InventoryView) -> DropReason
     if not hop.host:
         if port := view.spec(Port, hop.binding):  # the workload itself, or its distributed floating IP
             return not_attached(hop.binding, port)
+        if hop.name.startswith("Port/"):
+            return DropReason("not_attached", f"{hop.name} is not bound to a host", "start its workload")
         return DropReason("no_gateway", f"{hop.name} has no active gateway", "`ovenbird status` shows the reason")
     if why := places.away.get(hop.host):
         return DropReason(

@@ -58,6 +58,8 @@ def _balanced(flow: Flow, sockets: Sequence[str], later: Sequence[Step]) -> Flow
 
 
 def balanced_to(flow: Flow, socket: str) -> Flow:
-    """Return a packet with the destination ADDRESS:PORT."""
+    """Return a packet with the destination ADDRESS:PORT, or ADDRESS if the load balancer has no ports."""
     address, _, port = socket.rpartition(":")
+    if not address or (":" in address and not address.endswith("]")):
+        return replace(flow, target=socket.strip("[]"))
     return replace(flow, target=address.strip("[]"), protocol=replace(flow.protocol, port=int(port)))

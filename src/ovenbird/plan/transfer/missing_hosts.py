@@ -12,8 +12,10 @@ from ovenbird.plan.transfer.nb_import import ImportPlan, pairs
 def missing_host_warnings(takeover: ImportPlan, cluster: Cluster) -> tuple[str, ...]:
     """Return one warning for missing hosts and one for missing physical networks, as applicable."""
     rows = [(one["table"], one["row"]) for one in takeover.operations if one["op"] == "insert"]
-    hosts = {name for table, row in rows for name in _hosts(table, row)} - {host.name for host in cluster.hosts}
+    hosts = {name for table, row in rows for name in _hosts(table, row)}
+    hosts -= {name for host in cluster.hosts for name in (host.chassis_name, host.hostname or host.name)}
     physnets = {name for table, row in rows if (name := _physnet(table, row))} - cluster.physnets
+    physnets -= {name for host in cluster.hosts for name in host.bridge_mappings}
     warnings = []
     if hosts:
         warnings.append(

@@ -74,7 +74,7 @@ def _host(change: Change) -> HostDisruption | None:
 
 
 def _physnets(host: Host) -> frozenset[str]:
-    return frozenset((*host.uplinks, *(host.bgp.physnets if host.bgp else ())))
+    return frozenset((*host.uplinks, *host.bridge_mappings, *(host.bgp.physnets if host.bgp else ())))
 
 
 def _readdressed(change: Change, old: InventoryView, new: InventoryView, cluster: Cluster) -> PortDisruptions:

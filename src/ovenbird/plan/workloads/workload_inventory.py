@@ -68,7 +68,7 @@ class Workload:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GatewayPort:
-    """The gateway port of a foreign router, which another system created. Ovenbird does not move it."""
+    """The gateway port of a foreign router, which another system created."""
 
     port: str
     """Its logical port in SB."""
@@ -81,6 +81,8 @@ class GatewayPort:
     """Whether its host has a bridge mapping for that physical network."""
     unclaimed_s: float = 0.0
     """How long it has been seen without a chassis."""
+    managed_as: str = ""
+    """Its name in `ovenbird gateway` commands; "" if Ovenbird does not move it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -117,6 +119,10 @@ class WorkloadInventory:
         there = self.on(host)
         at = bisect_left(there, port, key=lambda each: each.port)
         return there[at] if at < len(there) and there[at].port == port else None
+
+    def unmanaged_routers_on(self, host: str) -> tuple[str, ...]:
+        """Return the foreign routers that stay on a host when it is drained."""
+        return tuple(sorted({each.router for each in self.gateway_ports_on(host) if not each.managed_as}))
 
     def gateway_ports_on(self, host: str) -> tuple[GatewayPort, ...]:
         """Return the foreign gateway ports that a host has claimed."""

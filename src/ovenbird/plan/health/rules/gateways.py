@@ -38,7 +38,7 @@ def _unanswered(snapshot: Snapshot, report: Report) -> Iterator[tuple[str, str, 
     for physnet, findings in report.facts.fitness.physnets.items():
         for what, found in sorted(findings.items()):
             is_overdue = found.state is State.UNKNOWN and report.elapsed_s(found.since_s) >= UNKNOWN_GRACE_S
-            if is_overdue and any(what in router.measured for router in snapshot.routers or ()):
+            if is_overdue and any(what in router.measured for router in snapshot.all_routers):
                 yield physnet, what, found.evidence
 
 

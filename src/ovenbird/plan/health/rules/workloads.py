@@ -23,7 +23,11 @@ from ovenbird.plan.health.reason import UNKNOWN_GRACE_S, Reason, degraded, unkno
 from ovenbird.plan.workloads.workload_inventory import Fault, GatewayPort, Workload, WorkloadInventory
 
 LIST_HINT = "run `ovenbird port list` to see the state of each workload"
-MOVE_HINT = "Ovenbird does not move foreign routers: repair the gateway, or move them in the system that created them"
+MOVE_HINT = (
+    "repair the gateway, or move them in the system that created them; with `manage_foreign_routers` in the Cluster, "
+    "Ovenbird moves them"
+)
+STUCK_HINT = "repair the gateway; `ovenbird gateway list` shows why none of their other gateways has taken over"
 
 
 def workload_rules(snapshot: Snapshot) -> Iterator[Reason]:
@@ -100,7 +104,8 @@ def _on_bad_gateways(snapshot: Snapshot) -> Iterator[Reason]:
     for (host, physnet), ports in sorted(alike.items()):
         if why := bad.get((host, physnet)) or ("" if ports[0].is_mapped else "it has no uplink to that network"):
             message = f"foreign routers {_routers(ports)} are active on {host}, which cannot reach {physnet}: {why}"
-            yield degraded("foreign_router.bad_gateway", host, message, MOVE_HINT)
+            hint = STUCK_HINT if ports[0].managed_as else MOVE_HINT
+            yield degraded("foreign_router.bad_gateway", host, message, hint)
 
 
 def _routers(ports: Sequence[GatewayPort]) -> str:

@@ -1,0 +1,138 @@
+"""The endpoints behind `ovenbird client`."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from starlette.requests import Request
+
+from ovenbird.api.access import READ_S, READY_S, check_schema_supported
+from ovenbird.api.calls import Call, Permission
+from ovenbird.api.schemas import clients as schemas
+from ovenbird.api.schemas.base import Empty
+from ovenbird.controller.service import ControllerService
+from ovenbird.model.clients import INCUS, NEUTRON, PORTS, DatabaseClient, connection, read_clients
+from ovenbird.model.errors import UserError
+from ovenbird.model.explain import did_you_mean
+from ovenbird.operations.clients import Clients, checked_access, client_site
+from ovenbird.plan.health.clients import needs
+
+_REQUIRED = {NEUTRON: ("nb", "sb"), INCUS: ("nb",), "": ()}
+"""The databases that a system cannot work without."""
+
+
+class ClientHandlers:
+    """Handlers of the client endpoints."""
+
+    def __init__(self, service: ControllerService) -> None:
+        self._service = service
+        self._clients = Clients(service)
+
+    async def list_clients(self, _request: Request) -> Any:
+        """List the clients of NB and SB, and what each needs."""
+        await self._service.store.ready(READY_S)
+        return {"clients": [self._json(each.name) for each in read_clients(self._service.store.state.marks)]}
+
+    async def show(self, request: Request) -> Any:
+        """Return one client."""
+        await self._service.store.ready(READY_S)
+        return self._json(request.path_params["name"])
+
+    async def add(self, _request: Request, body: schemas.AddClient) -> Any:
+        """Add a client, and return its certificate."""
+        await self._ready()
+        if body.system not in _REQUIRED:
+            raise UserError(f"unknown system {body.system!r}", hint=did_you_mean(body.system, (NEUTRON, INCUS)))
+        sources, databases = checked_access(body.sources, body.databases)
+        certificate, files = self._clients.issue(body.name, body.request, body.valid_s)
+        client = DatabaseClient(
+            name=body.name,
+            system=body.system,
+            sources=sources,
+            databases=databases,
+            probe_s=body.probe_s,
+            certificate=certificate,
+            servers=self._clients.servers(),
+        )
+        await self._clients.add(_with_required_access(client))
+        return self._json(body.name) | files
+
+    async def change(self, request: Request, body: schemas.ChangeClient) -> Any:
+        """Change a client's addresses, databases or inactivity probe."""
+        await self._ready()
+
+        def changed(old: DatabaseClient) -> DatabaseClient:
+            sources, databases = checked_access(
+                old.sources if body.sources is None else body.sources,
+                old.databases if body.databases is None else body.databases,
+            )
+            new = replace(old, sources=sources, databases=databases, probe_s=body.probe_s or old.probe_s)
+            return _with_required_access(new)
+
+        await self._clients.change(request.path_params["name"], "changed", changed)
+        return self._json(request.path_params["name"])
+
+    async def renew(self, request: Request, body: schemas.RenewClient) -> Any:
+        """Issue a new certificate to a client. The old one stays valid."""
+        await self._ready()
+        name = self._clients.get(request.path_params["name"]).name
+        certificate, files = self._clients.issue(name, body.request, body.valid_s)
+        await self._clients.change(name, "renewed the certificate of", lambda old: replace(old, renewed=certificate))
+        return self._json(name) | files
+
+    async def confirm(self, request: Request) -> Any:
+        """Record that a client was restarted with its newest files and the current addresses."""
+        await self._ready()
+        await self._clients.confirm(request.path_params["name"])
+        return self._json(request.path_params["name"])
+
+    async def remove(self, request: Request) -> Any:
+        """Remove a client, and close its connections."""
+        await self._ready()
+        await self._clients.remove(request.path_params["name"])
+        return {}
+
+    async def _ready(self) -> None:
+        await self._service.store.ready(READY_S)
+        check_schema_supported(self._service)
+
+    def _json(self, name: str) -> dict[str, Any]:
+        client, site = self._clients.get(name), client_site(self._service)
+        databases = (each for each in PORTS if each.short in client.databases)
+        return {
+            "name": client.name,
+            "system": client.system,
+            "sources": list(client.sources),
+            "connections": {each.short: connection(site.servers.addresses, each) for each in databases},
+            "probe_s": client.probe_s,
+            "expires_s": client.certificate.ends_s,
+            "needs": [
+                {"rule": each.rule, "message": each.message, "hint": each.hint, "is_urgent": each.is_urgent}
+                for each in needs(client, site)
+            ],
+        }
+
+
+def _with_required_access(client: DatabaseClient) -> DatabaseClient:
+    required = _REQUIRED.get(client.system, ())
+    if not set(required) <= set(client.databases):
+        message = f"{client.system.title()} needs access to {' and '.join(required)}; nothing was changed"
+        raise UserError(message, subject=client.name, hint=f"use --access {','.join(required)}")
+    return client
+
+
+def client_calls(service: ControllerService) -> list[Call]:
+    """Return the client endpoints."""
+    handlers, one = ClientHandlers(service), "/v1/clients/{name}"
+    post = partial(Call, right=Permission.CENTRAL, timeout_s=READ_S, method="POST")
+    return [
+        Call("/v1/clients", handlers.list_clients, Permission.READ, timeout_s=READ_S, response=schemas.Clients),
+        post("/v1/clients", handlers.add, response=schemas.CertifiedClient),
+        Call(one, handlers.show, Permission.READ, timeout_s=READ_S, response=schemas.Client),
+        post(one, handlers.change, response=schemas.Client),
+        Call(one, handlers.remove, Permission.CENTRAL, timeout_s=READ_S, method="DELETE", response=Empty),
+        post(f"{one}/renew", handlers.renew, response=schemas.CertifiedClient),
+        post(f"{one}/confirm", handlers.confirm, right=Permission.OPERATE, response=schemas.Client),
+    ]

@@ -1,0 +1,119 @@
+"""The option --adopt of `init` and `join`."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from ovenbird.cli.output import say
+from ovenbird.host.chassis import adoption, existing_ovn
+from ovenbird.install.address_moves import is_userspace
+from ovenbird.install.this_host import ThisHost
+from ovenbird.model.cluster import Cluster, Host, Role
+from ovenbird.model.errors import Problem, UserError
+from ovenbird.model.layout import Layout
+from ovenbird.model.preflight import preflight_error
+from ovenbird.plan.host.adoption import ExistingOvn, adoption_of
+from ovenbird.plan.host.switch import Datapath
+
+_MIGRATE = "see `ovenbird docs migrate` for how to move an OVN's networks into an existing cluster"
+
+
+class Adopter:
+    """The steps of one command."""
+
+    def __init__(self, layout: Layout) -> None:
+        self._layout = layout
+        self.found: ExistingOvn = asyncio.run(existing_ovn.inspect_ovn(layout))
+
+    def first_host(self, host: ThisHost, roles: Sequence[str], databases: str) -> tuple[ThisHost, tuple[str, ...]]:
+        """Return this host with the settings of the existing OVN, and its roles. Raises UserError with all problems."""
+        problems = []
+        if databases != "raft":
+            hint = "adopt with Raft, then run `ovenbird db convert active-backup`"
+            problems.append(Problem(message="--adopt creates Raft databases", hint=hint))
+        if not self.found.has_databases:
+            hint = "run `ovenbird init --adopt` on a host where NB and SB are running, and `join --adopt` on this one"
+            problems.append(Problem(message="this host does not run both NB and SB", hint=hint))
+        for database in existing_ovn.OVN_DATABASES if self.found.has_databases else ():
+            if why := asyncio.run(existing_ovn.why_stale(self._layout, database)):
+                message = f"this host may not have the current content of {database.short.upper()}: {why}"
+                problems.append(Problem(message=message, hint="repair that, or start on another database host"))
+        return self._adopted(host, roles, problems)
+
+    def joining_host(
+        self, host: ThisHost, roles: Sequence[str], greeting: Mapping[str, Any]
+    ) -> tuple[ThisHost, tuple[str, ...]]:
+        """Do the same for a host that joins the cluster that sent a greeting."""
+        problems = []
+        if not greeting.get("adopted"):
+            message = "this cluster was not created by `ovenbird init --adopt`, or its NB is unavailable"
+            problems.append(Problem(message=message, hint=_MIGRATE))
+        wanted = Datapath.NETDEV if is_userspace(str(greeting.get("datapath", "auto"))) else Datapath.SYSTEM
+        if self.found.datapath not in ("auto", wanted.value):
+            message = f"this chassis uses the datapath {self.found.datapath}, but would get {wanted.value}"
+            problems.append(Problem(message=message, hint=f"set `datapath: {self.found.datapath}` in the Cluster"))
+        return self._adopted(host, roles, problems)
+
+    def _adopted(
+        self, host: ThisHost, roles: Sequence[str], problems: list[Problem]
+    ) -> tuple[ThisHost, tuple[str, ...]]:
+        plan = adoption_of(self.found, host.name, roles, host.uplinks)
+        if self.found.address not in ("", host.address):
+            message = f"the tunnel endpoint of this chassis is {self.found.address}, not {host.address}"
+            problems.append(Problem(message=message, hint="omit --address"))
+        if host.fields:
+            problems.append(Problem(message="an adopted host keeps its chassis name", hint="omit --chassis"))
+        if problems or plan.problems:
+            raise preflight_error([*problems, *plan.problems])
+        for warning in plan.warnings:
+            say(f"warning: {warning}")
+        return replace(host, uplinks=plan.uplinks, fields=plan.fields, is_adopted=True), plan.roles
+
+    def begin(self, cluster: Cluster, host: Host, *, dry_run: bool) -> None:
+        """Show what changes on this host and, unless this is a dry run, back it up."""
+        will = "would" if dry_run else "will"
+        lines = [f"{host.name} {will} be adopted as {', '.join(role.value for role in Role if role in host.roles)}"]
+        if self.found.switch is not None:
+            lines.append(f"  it keeps the chassis name {host.chassis_name}; Open vSwitch {will} keep running")
+        lines += [f"  {net}: uplink {name} in {host.bridge(net)}" for net, name in host.uplinks.items()]
+        if self.found.has_databases:
+            lines.append(f"  its NB and SB servers {will} stop, and their files {will} be archived")
+        for key, (before, after) in adoption.new_settings(self.found, cluster, host).items():
+            lines.append(f"  {key}: {before or '(none)'} -> {after or '(none)'}")
+        say("\n".join(lines))
+        if not dry_run:
+            asyncio.run(adoption.back_up(self.found, cluster, host, self._layout))
+            say(f"saved the current state; to return to it, run {self._layout.adoption / adoption.ROLLBACK}")
+
+
+def adopter_for(layout: Layout, *, adopt: bool) -> Adopter | None:
+    """Return the steps of --adopt, or None without that option."""
+    if adopt and os.geteuid() != 0:
+        raise UserError("this command requires root", hint="run it with sudo")
+    if not adopt and adoption.is_pending(layout):
+        hint = f"repeat the command with --adopt, or delete {layout.adoption}"
+        raise UserError("an adoption of this host was interrupted", code="adoption_pending", hint=hint)
+    return Adopter(layout) if adopt else None
+
+
+def finish_adoption(layout: Layout, adopted_digest: str = "", *, dry_run: bool) -> bool:
+    """Replace the existing OVN if that is pending, also after an interruption, and return whether it was.
+
+    `adopted_digest` identifies the content that the cluster began with, if that is known.
+    """
+    if dry_run or not adoption.is_pending(layout):
+        return False
+    is_first = layout.bootstrap_flag.exists()
+    asyncio.run(adoption.take_over(layout, is_first=is_first))
+    if is_first:
+        say("changes to the existing OVN are no longer carried over; adopt every other host with `join --adopt`")
+    elif adopted_digest and adoption.saved_digest(layout) not in ("", adopted_digest):
+        say(
+            "warning: the existing NB was changed after `init --adopt`, and this cluster lacks those changes. Repeat "
+            f"them, or add the new rows with `ovenbird db import {layout.adoption / 'nb.db'}`"
+        )
+    return True

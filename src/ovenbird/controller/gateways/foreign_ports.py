@@ -1,0 +1,65 @@
+"""A read-only view of the foreign gateway ports whose lists Ovenbird manages, or has yet to restore."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from ovenbird.controller.declared.nb_watch import NbWatch
+from ovenbird.controller.declared.store import Store
+from ovenbird.model.errors import UserError
+from ovenbird.model.problems import first_few
+from ovenbird.plan.declared.gateway_ports import gateway_ports_of
+from ovenbird.plan.gateways.foreign_lists import TABLES, ForeignPort, foreign_ports
+
+NO_PORTS: Mapping[str, ForeignPort] = {}
+
+
+class ForeignPorts:
+    """Every central host has this view. It is rebuilt only after the routers in NB or SB have changed."""
+
+    def __init__(self, store: Store, nb: NbWatch, physnets: Callable[[], Mapping[str, str] | None]) -> None:
+        """`physnets` returns the physical network of each foreign gateway port in SB; None until SB has been read."""
+        self.is_on = store.cluster.manage_foreign_routers
+        self._names = store.cluster.chassis_names
+        self._store = store
+        self._nb = nb
+        self._physnets = physnets
+        self._read: object = None
+        self._ports = NO_PORTS
+
+    @property
+    def is_known(self) -> bool:
+        """Whether `tracked` is complete: a port that it lacks does not exist."""
+        return self._nb.synced and self._physnets() is not None
+
+    def tracked(self) -> Mapping[str, ForeignPort]:
+        """Return the ports by name. The same object is returned for as long as they are unchanged."""
+        physnets = self._physnets()
+        if self._nb.synced and self._read != (read := (self._nb.routers_version, self._store.revision, physnets)):
+            self._read = read
+            found = self.everything() if physnets else {}
+            found = {name: port for name, port in found.items() if self.is_on or port.gateways.is_edited}
+            if found != self._ports:
+                self._ports = found
+        return self._ports
+
+    def managed(self) -> Mapping[str, ForeignPort]:
+        """Return the ports that fail over and move like those of declared routers."""
+        return self.tracked() if self.is_on else NO_PORTS
+
+    def resolve(self, text: str) -> str:
+        """Return the name of the managed port that a user means, or else the text. Raises UserError if ambiguous."""
+        if text in self.managed() or text in self._store.inventory.of_kind("Router"):
+            return text
+        found = [name for name, port in self.managed().items() if port.is_named(text)]
+        if len(found) > 1:
+            message = f"{len(found)} gateway ports of foreign routers have the name {text}"
+            raise UserError(message, code="ambiguous", subject=text, hint=f"use one of these: {first_few(found)}")
+        return found[0] if found else text
+
+    def everything(self) -> dict[str, ForeignPort]:
+        """Return all foreign gateway ports that have a list, whether or not they are managed."""
+        routers = self._store.inventory.of_kind("Router")
+        taken = {*routers, *(port.name for declared in routers.values() for port in gateway_ports_of(declared))}
+        tables = {table: self._nb.replica.table(table) for table in TABLES}
+        return foreign_ports(tables, self._physnets() or {}, self._names, taken)

@@ -1,0 +1,126 @@
+"""Debian's Incus runs OVN networks on Ovenbird, set up as the manual says. The tests run in order on one cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from tests.hosts import foreign_routers
+from tests.hosts.debs import Packages
+from tests.hosts.manual import Site
+from tests.hosts.wires import Wires
+from tests.waiting import eventually_sync
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
+
+PAGE = "how-to/incus.md"
+FORWARD = "172.16.0.60"
+IMAGE = r"""
+set -e
+mkdir -p /srv/image && cd /srv/image
+for each in bin sbin dev proc sys run etc tmp; do mkdir -p rootfs/$each; done
+cp /bin/busybox rootfs/bin/
+cat > rootfs/sbin/init << 'END'
+#!/bin/busybox sh
+/bin/busybox --install -s /bin
+ip link set eth0 up
+udhcpc -s /lease -t 100 -T 1
+exec sleep 99999
+END
+cat > rootfs/lease << 'END'
+#!/bin/busybox sh
+[ $1 = bound ] && ip address add $ip/$mask dev eth0 && ip route add default via $router
+END
+chmod +x rootfs/sbin/init rootfs/lease
+echo '{architecture: x86_64, creation_date: 1}' > metadata.yaml
+tar czf ../image.tgz metadata.yaml rootfs
+incus storage create default dir
+incus profile device add default root disk path=/ pool=default
+incus image import ../image.tgz --alias small
+"""
+THIRD_MEMBER = """
+switch=$(ovenbird db exec ovn-nbctl ls-list | grep -o 'incus-net[0-9]*-ls-int')
+ovenbird db exec ovn-nbctl lsp-add $switch third
+ovs-vsctl add-port br-int third -- set Interface third type=internal external_ids:iface-id=third
+"""
+"""Stands in for an instance on a member that is not a gateway."""
+
+
+@pytest.fixture(scope="module")
+def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Site]:
+    site = Site(packages(foreign_routers.RELEASE), disks / "incus", wires)
+    try:
+        yield site
+    finally:
+        site.remove()
+
+
+def incus(site: Site, command: str, host: str = "h3") -> str:
+    return site[host].do("sh", "-c", f"incus --quiet {command} < /dev/null", timeout_s=180)
+
+
+def test_two_hosts_form_an_incus_cluster(site: Site) -> None:
+    foreign_routers.create_cluster(site)
+    site["h3"].do("sh", "-c", IMAGE, timeout_s=180)
+    incus(site, f"config set core.https_address={site['h3'].address}:8443")
+    incus(site, "cluster enable h3")
+    token = incus(site, "cluster add h2").split()[-1]
+    preseed = f"cluster: {{enabled: true, server_address: '{site['h2'].address}:8443', cluster_token: '{token}'}}"
+    site["h2"].do("sh", "-c", 'echo "$1" | incus admin init --preseed', "sh", preseed, timeout_s=180)
+    assert incus(site, "cluster list --format=csv").count("ONLINE") == 2
+
+
+def test_manual_creates_a_network_whose_container_is_reachable(site: Site, wires: Wires) -> None:
+    site.follow(PAGE, "Steps", only_on="h1")
+    site.copy("h1", "h2", "/etc/ovn/clients/incus", "/etc/ovn/incus-ovn.sh")
+    site.follow(PAGE, "Steps", only_on="h2")
+    foreign_routers.manage_routers(site)
+    site.follow(PAGE, "Verification")
+    incus(site, "launch small c1 --network inner --target h3")
+    incus(site, f"network set UPLINK ipv4.routes={FORWARD}/32")
+    incus(site, f"network forward create inner {FORWARD} target_address=192.168.60.2")
+    eventually_sync(lambda: wires.outside("ping", "-c1", "-W1", FORWARD).returncode == 0, within_s=30)
+    assert "arrives" in site["h1"].do("ovenbird", "trace", "172.16.0.254", FORWARD, "-o", "json")
+
+
+def test_power_loss_with_only_two_gateways(site: Site, wires: Wires) -> None:
+    foreign_routers.lose_power(site, wires, FORWARD)
+
+
+def test_uplink_cut(site: Site, wires: Wires) -> None:
+    foreign_routers.make_h1_a_chassis(site)
+    site["h1"].do("sh", "-ec", THIRD_MEMBER)
+    foreign_routers.cut_uplink(site, wires, FORWARD)
+
+
+def test_restart_of_incus_does_not_undo_a_drain(site: Site, wires: Wires) -> None:
+    with foreign_routers.drained(site, wires, FORWARD):
+        for host in ("h2", "h3"):
+            restart_incus(site, host)
+
+
+def restart_incus(site: Site, host: str) -> None:
+    site[host].do("systemctl", "restart", "incus.service", timeout_s=300)
+    site[host].do("incus", "admin", "waitready", "--timeout=120", timeout_s=180)
+
+
+def test_reboot(site: Site, wires: Wires) -> None:
+    foreign_routers.reboot(site, wires, FORWARD)
+
+
+def test_ca_rotation_waits_for_incus(site: Site) -> None:
+    site["h1"].do("systemd-run", "--collect", "ovenbird", "cert", "rotate-ca")
+    eventually_sync(lambda: "client incus" in site["h1"].do("ovenbird", "operation", "list", "-o", "json"), within_s=30)
+    incus(site, "network set inner dns.domain=before.example")
+    site["h1"].do("sh", "-c", "ovenbird client renew incus > /etc/ovn/incus-ovn.sh")
+    site.copy("h1", "h2", "/etc/ovn/clients/incus", "/etc/ovn/incus-ovn.sh")
+    site["h2"].do("sh", "/etc/ovn/incus-ovn.sh")
+    for host in ("h2", "h3"):
+        restart_incus(site, host)
+    incus(site, "network set inner dns.domain=during.example")
+    site["h1"].do("ovenbird", "client", "confirm", "incus")
+    eventually_sync(lambda: site["h1"].read("/etc/ovenbird/tls/ca.pem").count("BEGIN") == 1, within_s=120, every_s=1)
+    site.await_verdict("healthy")
+    incus(site, "network set inner dns.domain=after.example")
+    assert "after.example" in site["h1"].do("ovenbird", "db", "exec", "ovn-nbctl", "list", "DHCP_Options")

@@ -1,0 +1,215 @@
+"""Routers with the rows of Neutron (Gateway_Chassis) and of Incus (HA_Chassis) fail over like declared ones.
+
+They are written through a client's certificate, from a host that is not central. The gateways' chassis names differ
+from their host names. The tests run in order on one lab. tests/hosts has the same with the real Neutron and Incus.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+from collections.abc import Iterator
+
+import pytest
+from tests.lab.test_joining import OVENBIRD, asked, enter, ovenbird, token
+from tests.waiting import eventually_sync
+
+from ovenbird_lab.lab.command import Completed
+from ovenbird_lab.lab.faults import LinkDown, PowerOff
+from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.node import start_agent
+from ovenbird_lab.lab.spec import sized
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
+
+CHASSIS = {"g1": "6f1c7a52-8d0e-4c57-9a3b-2e5d41f0c9b1", "g2": "0b9e33d4-17aa-4e08-b6c2-7c88d2a6f3e5"}
+ADDRESSES = {"neutron-1234": "172.16.0.71", "incus-net1-lr": "172.16.0.72"}
+OWNERS = {CHASSIS["g1"]: 20, CHASSIS["g2"]: 10}
+KEYS = "/run/client"
+ROUTER = """
+-- lr-add {name} -- lrp-add {name} {name}-gw 0a:00:00:00:77:{byte} 172.16.0.{byte}/24
+-- lsp-add outside {name}-peer -- lsp-set-type {name}-peer router -- lsp-set-addresses {name}-peer router
+-- lsp-set-options {name}-peer router-port={name}-gw
+"""
+ROWS = f"""
+ls-add outside -- lsp-add outside uplink -- lsp-set-type uplink localnet -- lsp-set-addresses uplink unknown
+-- lsp-set-options uplink network_name=UPLINK
+{ROUTER.format(name="neutron-1234", byte=71)} {ROUTER.format(name="incus-net1-lr", byte=72)}
+-- set Logical_Router neutron-1234 'external_ids:"neutron:router_name"=edge'
+-- lrp-set-gateway-chassis neutron-1234-gw {CHASSIS["g1"]} 20
+-- lrp-set-gateway-chassis neutron-1234-gw {CHASSIS["g2"]} 10
+-- --id=@first create HA_Chassis chassis_name='"{CHASSIS["g1"]}"' priority=20
+-- --id=@second create HA_Chassis chassis_name='"{CHASSIS["g2"]}"' priority=10
+-- --id=@group create HA_Chassis_Group name=incus-net1 ha_chassis=@first,@second
+-- set Logical_Router_Port incus-net1-lr-gw ha_chassis_group=@group
+"""
+
+
+@pytest.fixture(scope="module")
+def lab() -> Iterator[Lab]:
+    name = f"foreign-{os.getpid()}"
+    try:
+        lab = Lab.create(sized(name, central=1, gateways=2, computes=0), agents=False)
+        enter(lab.node("c1"), "init", "--roles", "central")
+        eventually_sync(lambda: ovenbird(lab.node("c1"), "get", "hosts").ok, within_s=30)
+        for host, chassis in CHASSIS.items():
+            options = ("--roles", "gateway,compute", "--uplink", "UPLINK=eth1", "--chassis", chassis)
+            enter(lab.node(host), "join", token(lab, host), *options)
+        await_healthy(lab)
+        yield lab
+    finally:
+        remove(name)
+
+
+def run(lab: Lab, *words: str) -> Completed:
+    return ovenbird(lab.node("c1"), *words).checked(subject=" ".join(words))
+
+
+def await_healthy(lab: Lab) -> None:
+    def is_healthy() -> bool:
+        status = ovenbird(lab.node("c1"), "status")
+        assert status.ok, status.stdout + status.stderr
+        return True
+
+    eventually_sync(is_healthy, within_s=90, every_s=0.5)
+
+
+def as_client(lab: Lab, host: str, *words: str, database: str = "nb") -> Completed:
+    """Run ovn-nbctl or ovn-sbctl with the client's files, which `test_client…` has copied to both gateways."""
+    remote = f"--db=ssl:{lab.node('c1').address}:{6651 if database == 'nb' else 6652}"
+    keys = ("-p", f"{KEYS}/key.pem", "-c", f"{KEYS}/cert.pem", "-C", f"{KEYS}/ca.pem")
+    return lab.node(host).run([f"ovn-{database}ctl", "--timeout=3", remote, *keys, *words], timeout_s=10)
+
+
+def nbctl(lab: Lab, *words: str) -> str:
+    return run(lab, "db", "exec", "ovn-nbctl", *words).stdout
+
+
+def rows(lab: Lab) -> list[tuple[str, int, str]]:
+    """Return the chassis name, priority and external IDs of the rows of both lists."""
+    columns = "--columns=chassis_name,priority,external_ids"
+    words = ("--format=csv", "--data=bare", "--no-headings", columns, "list", "Gateway_Chassis")
+    lines = nbctl(lab, *words, "--", columns, "list", "HA_Chassis").split()
+    return sorted((name, int(priority), ids) for name, priority, ids in (line.split(",", 2) for line in lines))
+
+
+def are_as_the_owners_wrote_them(lab: Lab, owners: dict[str, int] = OWNERS) -> bool:
+    return rows(lab) == sorted(2 * [(name, priority, "") for name, priority in owners.items()])
+
+
+def await_active(lab: Lab, host: str, *, within_s: float = 30) -> None:
+    """Wait until both routers are active on a host and answer the upstream router."""
+
+    def active() -> list[str]:
+        return [one["active"] for one in asked(lab.node("c1"), "gateway", "list")["foreign_routers"]]
+
+    eventually_sync(lambda: active() == [host, host], within_s=within_s, every_s=0.3)
+    for address in ADDRESSES.values():
+        lab.outside.run(["ping", "-n", "-c1", "-w10", "-i0.2", address], timeout_s=15).checked(subject=address)
+
+
+def manage(lab: Lab, *, is_on: bool) -> None:
+    cluster = asked(lab.node("c1"), "get", "cluster")["objects"][0]
+    spec = {**cluster["spec"], "manage_foreign_routers": is_on}
+    text = json.dumps({"kind": "Cluster", "name": cluster["name"], "spec": spec})
+    lab.node("c1").run([OVENBIRD, "apply", "-f", "-"], stdin=text).checked(subject="apply")
+
+
+def managed(lab: Lab) -> list[str]:
+    answer = json.loads(ovenbird(lab.node("c1"), "gateway", "list", "-o", "json").stdout or "{}")
+    return sorted(one["name"] for one in answer.get("routers", ()))
+
+
+def test_client_writes_to_nb_only_from_its_addresses(lab: Lab) -> None:
+    run(lab, "client", "add", "cms", "--from", lab.node("g2").address, "--directory", KEYS)
+    for host in CHASSIS:
+        lab.node(host).path(KEYS).mkdir()
+        for file in lab.node("c1").path(KEYS).iterdir():
+            (lab.node(host).path(KEYS) / file.name).write_bytes(file.read_bytes())
+    eventually_sync(lambda: as_client(lab, "g2", "show").ok, within_s=20)
+    as_client(lab, "g2", *shlex.split(ROWS)).checked(subject="the client")
+    await_active(lab, "g1")
+    assert not as_client(lab, "g1", "show").ok
+    assert not as_client(lab, "g2", "show", database="sb").ok
+
+    run(lab, "client", "set", "cms", "--access", "nb,sb")
+    annotate = ("set", "Chassis_Private", CHASSIS["g1"], "external_ids:agent=alive")
+    eventually_sync(lambda: as_client(lab, "g2", *annotate, database="sb").ok, within_s=20)
+
+
+def test_drain_names_the_routers_that_stay_without_the_setting(lab: Lab) -> None:
+    warning = run(lab, "gateway", "drain", "g1", "--wait").stderr
+    assert "still active on g1" in warning
+    assert are_as_the_owners_wrote_them(lab)
+    assert "foreign_router.unmanaged" in ovenbird(lab.node("c1"), "check", "-o", "json").stdout
+    run(lab, "gateway", "undrain", "g1")
+
+
+def test_describe_and_trace_accept_the_names_that_the_owner_uses(lab: Lab) -> None:
+    assert "neutron-1234-gw" in run(lab, "describe", "router", "edge").stdout
+    traced = ovenbird(lab.node("c1"), "trace", "172.16.0.254", "172.16.0.71", "-o", "json")
+    assert "edge" in str(json.loads(traced.stdout)["hops"]), traced.stdout
+
+
+def test_routers_leave_a_gateway_whose_uplink_is_cut_and_wait_before_they_return(lab: Lab) -> None:
+    manage(lab, is_on=True)
+    eventually_sync(lambda: managed(lab) == sorted(ADDRESSES), within_s=60, every_s=0.5)
+    await_healthy(lab)
+    assert are_as_the_owners_wrote_them(lab)
+    fault = LinkDown(lab=lab, node="g1", interface="eth1")
+    fault.inject()
+    await_active(lab, "g2")
+    fault.heal()
+    await_healthy(lab)
+    await_active(lab, "g2", within_s=1)
+    changes = asked(lab.node("c1"), "gateway", "history")["changes"][:2]
+    moves = {(one["router"], one["from"], one["to"], one["cause"]) for one in changes}
+    assert moves == {(name, "g1", "g2", "unfit") for name in ADDRESSES}
+    assert 'router="incus-net1-lr"' in run(lab, "metrics").stdout
+
+    for name in ("edge", "incus-net1-lr"):
+        run(lab, "gateway", "move", name, "--to", "g1", "--wait")
+    await_active(lab, "g1", within_s=1)
+    eventually_sync(lambda: are_as_the_owners_wrote_them(lab), within_s=10)
+
+
+def test_drain_outlasts_a_write_by_the_owner_whose_new_values_are_restored_afterwards(lab: Lab) -> None:
+    assert "still active" not in run(lab, "gateway", "drain", "g1", "--wait").stderr
+    await_active(lab, "g2", within_s=1)
+    first = CHASSIS["g1"]
+    rewrite = ("lrp-set-gateway-chassis", "neutron-1234-gw", first, "90")
+    as_client(lab, "g2", *rewrite, "--", "ha-chassis-group-add-chassis", "incus-net1", first, "90").checked()
+    eventually_sync(lambda: all(ids for _, _, ids in rows(lab)), within_s=10)
+    await_active(lab, "g2")
+
+    manage(lab, is_on=False)
+    eventually_sync(lambda: managed(lab) == [], within_s=60, every_s=0.5)
+    await_active(lab, "g1", within_s=60)
+    eventually_sync(lambda: are_as_the_owners_wrote_them(lab, {**OWNERS, first: 90}), within_s=10)
+    run(lab, "gateway", "undrain", "g1")
+
+
+def test_survivor_of_two_gateways_takes_over_and_the_other_returns_as_standby(lab: Lab) -> None:
+    manage(lab, is_on=True)
+    eventually_sync(lambda: managed(lab) == sorted(ADDRESSES), within_s=60, every_s=0.5)
+    await_healthy(lab)
+    fault = PowerOff(lab=lab, node="g1")
+    fault.inject()
+    await_active(lab, "g2")
+    # ovn-northd must come to rest although a list names a chassis that does not exist.
+    nbctl(lab, "--wait=sb", "sync")
+    groups = ("db", "exec", "ovn-sbctl", "--columns=_uuid", "list", "HA_Chassis")
+    before = run(lab, *groups).stdout
+    nbctl(lab, "--wait=sb", "sync")
+    assert run(lab, *groups).stdout == before
+    fault.heal()
+    start_agent(lab.node("g1"))
+    await_healthy(lab)
+    assert sorted(name for name, _, _ in rows(lab)) == sorted(2 * [*CHASSIS.values()])
+    await_active(lab, "g2", within_s=1)
+
+
+def test_removed_client_is_shut_out(lab: Lab) -> None:
+    run(lab, "client", "remove", "cms")
+    eventually_sync(lambda: not as_client(lab, "g2", "show").ok, within_s=20)
