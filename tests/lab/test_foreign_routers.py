@@ -109,11 +109,14 @@ def await_active(lab: Lab, host: str, *, within_s: float = 30) -> None:
         lab.outside.run(["ping", "-n", "-c1", "-w10", "-i0.2", address], timeout_s=15).checked(subject=address)
 
 
+def apply(lab: Lab, kind: str, name: str, spec: dict) -> Completed:
+    text = json.dumps({"kind": kind, "name": name, "spec": spec})
+    return lab.node("c1").run([OVENBIRD, "apply", "-f", "-"], stdin=text, timeout_s=60)
+
+
 def manage(lab: Lab, *, is_on: bool) -> None:
     cluster = asked(lab.node("c1"), "get", "cluster")["objects"][0]
-    spec = {**cluster["spec"], "manage_foreign_routers": is_on}
-    text = json.dumps({"kind": "Cluster", "name": cluster["name"], "spec": spec})
-    lab.node("c1").run([OVENBIRD, "apply", "-f", "-"], stdin=text).checked(subject="apply")
+    apply(lab, "Cluster", cluster["name"], cluster["spec"] | {"manage_foreign_routers": is_on}).checked(subject="apply")
 
 
 def managed(lab: Lab) -> list[str]:
@@ -150,6 +153,33 @@ def test_describe_and_trace_accept_the_names_that_the_owner_uses(lab: Lab) -> No
     assert "neutron-1234-gw" in run(lab, "describe", "router", "edge").stdout
     traced = ovenbird(lab.node("c1"), "trace", "172.16.0.254", "172.16.0.71", "-o", "json")
     assert "edge" in str(json.loads(traced.stdout)["hops"]), traced.stdout
+
+
+def test_restore_says_that_neutron_must_restore_its_own_rows(lab: Lab) -> None:
+    run(lab, "backup", "create", "/run/backup.tar.gz")
+    assert "neutron-ovn-db-sync-util" in run(lab, "backup", "restore", "/run/backup.tar.gz", "--dry-run").stderr
+
+
+def test_host_fields_reach_the_chassis_and_its_name_cannot_be_changed(lab: Lab) -> None:
+    lab.node("g2").run(["ovs-vsctl", "add-br", "br-own", "--", "set", "Bridge", "br-own", "datapath_type=netdev"])
+    spec = asked(lab.node("c1"), "get", "host", "g2")["spec"] | {
+        "hostname": "g2.example.org",
+        "bridges": {"UPLINK": "br-ex"},
+        "bridge_mappings": {"physnet_1": "br-own"},
+        "cms_options": ["enable-chassis-as-extport-host"],
+    }
+    assert not apply(lab, "Host", "g2", spec | {"chassis": "other"}).ok
+    apply(lab, "Host", "g2", spec).checked(subject="apply")
+    wanted = ("g2.example.org", "UPLINK:br-ex", "physnet_1:br-own", "as-extport-host", "enable-chassis-as-gw")
+
+    def has_settings() -> bool:
+        row = ovenbird(lab.node("c1"), "db", "exec", "ovn-sbctl", "list", "Chassis", CHASSIS["g2"]).stdout
+        assert all(each in row for each in wanted), row
+        return True
+
+    eventually_sync(has_settings, within_s=30, every_s=0.5)
+    assert lab.node("g2").run(["ovs-vsctl", "port-to-br", "eth1"]).stdout.strip() == "br-ex"
+    await_healthy(lab)
 
 
 def test_routers_leave_a_gateway_whose_uplink_is_cut_and_wait_before_they_return(lab: Lab) -> None:

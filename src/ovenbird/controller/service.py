@@ -28,6 +28,7 @@ from ovenbird.controller.gateways.history import GatewayHistory
 from ovenbird.controller.gateways.mac_bindings import MacBindingUpdater
 from ovenbird.controller.gateways.stale_preferences import delete_stale_preferences
 from ovenbird.controller.gateways.view import GatewayView
+from ovenbird.controller.reconcile.chassis_hostnames import keep_chassis_hostnames
 from ovenbird.controller.reconcile.dead_targets import DeadTargets
 from ovenbird.controller.reconcile.holders import Holders
 from ovenbird.controller.reconcile.installations import Installations
@@ -104,7 +105,7 @@ class ControllerService:
         self.dead_targets = DeadTargets(
             self.sb,
             self.events,
-            is_leader=lambda: self.leadership.is_leader and not self.store.paused,
+            is_leader=self._may_repair,
             dead=self.gateways.dead,
             bound=self.running.bound,
             is_declared=lambda port: port in self.store.inventory.of_kind("Port"),
@@ -113,7 +114,7 @@ class ControllerService:
             self.store,
             self.sb,
             self.events,
-            is_leader=lambda: self.leadership.is_leader and not self.store.paused,
+            is_leader=self._may_repair,
             silent_s=self.realisation.heartbeat_age_s,
         )
         self.installations = Installations(self.store, lambda: self.leadership.is_leader)
@@ -123,7 +124,7 @@ class ControllerService:
             self.store,
             {Database.NB: self.nb.client, Database.SB: self.sb.client},
             self.events,
-            is_leader=lambda: self.leadership.is_leader and not self.store.paused,
+            is_leader=self._may_repair,
             silent_s=self.realisation.heartbeat_age_s,
         )
         self.state_events = StateEvents(
@@ -162,6 +163,9 @@ class ControllerService:
         report = None if self.leadership.is_leader else self.active_report()
         return self.gateway_health.failed_checks(self.store.state, report.unfit if report else {})
 
+    def _may_repair(self) -> bool:
+        return self.leadership.is_leader and not self.store.paused
+
     def _unreachable(self) -> Mapping[str, str]:
         return self.gateways.unreachable()
 
@@ -193,6 +197,7 @@ class ControllerService:
             "second-cluster": self.installations.watch_removed,
             "used-invitations": lambda: delete_used_join_tokens(self.store, lambda: self.leadership.is_leader),
             "stale-preferences": lambda: delete_stale_preferences(self.store, self._gateway_ports),
+            "chassis-hostnames": lambda: keep_chassis_hostnames(self.cluster, self.sb, is_leader=self._may_repair),
             "running": self.running.run,
             "upgrade": self.upgrade.run,
             "state-events": self.state_events.run,
