@@ -56,7 +56,7 @@ def test_rotation_waits_for_a_client_and_recovery_names_it() -> None:
     with running(RAFT) as lab:
         first, machine = lab.node("c1"), lab.node("n1")
         remote = certify(first, machine, "add", "cms", "--from", machine.address)
-        eventually_sync(lambda: writes(machine, remote, "before"), within_s=20)
+        assert writes(machine, remote, "before")
 
         with first.popen([OVENBIRD, "cert", "rotate-ca"], stdout=subprocess.DEVNULL) as rotation:
             eventually_sync(lambda: "client renew cms" in warnings(first), within_s=60, every_s=1)
@@ -88,7 +88,7 @@ def test_client_follows_the_virtual_ip() -> None:
         lost, machine = eventually_sync(lambda: active(lab), within_s=60, every_s=1), lab.node("n1")
         remote = certify(lab.node(lost), machine, "add", "cms", "--from", machine.address)
         assert remote == f"ssl:{lab.spec.address}:6651"
-        eventually_sync(lambda: writes(machine, remote, "before"), within_s=30)
+        assert writes(machine, remote, "before")
         standby = lab.node("c2" if lost == "c1" else "c1")
         eventually_sync(lambda: standby.name in lab.node(lost).path(TERM).read_text(), within_s=60)
         fault = PowerOff(lab=lab, node=lost, limit_s=300)

@@ -130,7 +130,6 @@ def test_client_writes_to_nb_only_from_its_addresses(lab: Lab) -> None:
         lab.node(host).path(KEYS).mkdir()
         for file in lab.node("c1").path(KEYS).iterdir():
             (lab.node(host).path(KEYS) / file.name).write_bytes(file.read_bytes())
-    eventually_sync(lambda: as_client(lab, "g2", "show").ok, within_s=20)
     as_client(lab, "g2", *shlex.split(ROWS)).checked(subject="the client")
     await_active(lab, "g1")
     assert not as_client(lab, "g1", "show").ok
@@ -138,7 +137,7 @@ def test_client_writes_to_nb_only_from_its_addresses(lab: Lab) -> None:
 
     run(lab, "client", "set", "cms", "--access", "nb,sb")
     annotate = ("set", "Chassis_Private", CHASSIS["g1"], "external_ids:agent=alive")
-    eventually_sync(lambda: as_client(lab, "g2", *annotate, database="sb").ok, within_s=20)
+    as_client(lab, "g2", *annotate, database="sb").checked(subject="SB")
 
 
 def test_drain_names_the_routers_that_stay_without_the_setting(lab: Lab) -> None:

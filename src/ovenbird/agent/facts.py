@@ -18,6 +18,7 @@ from ovenbird.host.chassis.switch import root_row
 from ovenbird.host.gateway.cpu_pressure import CpuPressureMonitor
 from ovenbird.host.gateway.health_checks import GatewayHealthChecks
 from ovenbird.host.gateway.next_hop_confirmation import NextHopConfirmation
+from ovenbird.model.clients import access_digest
 from ovenbird.model.cluster import Database
 from ovenbird.model.cpu_pressure_facts import CpuPressureReport
 from ovenbird.model.facts import (
@@ -69,6 +70,7 @@ async def gather_facts(
             members = {name: replace(one, behind_s=late.get(name)) for name, one in members.items()}
         state = await _northd_state(tier.northd.spec) if northd else NorthdState.STANDBY
         facts = replace(facts, databases=members, northd=state, disks=tier.disks.troubles())
+        facts = replace(facts, clients=access_digest(tier.served_clients) or None)
         facts = replace(facts, reads_schema=packaged_version(Database.OVENBIRD))
         answered |= {member.spec.name for db, member in tier.members.items() if members[db.short].term is not None}
         if northd and facts.northd is not NorthdState.UNKNOWN:

@@ -108,6 +108,7 @@ class ClientHandlers:
             "connections": {each.short: connection(site.servers.addresses, each) for each in databases},
             "probe_s": client.probe_s,
             "expires_s": client.certificate.ends_s,
+            "pending_hosts": self._clients.pending_hosts(),
             "needs": [
                 {"rule": each.rule, "message": each.message, "hint": each.hint, "is_urgent": each.is_urgent}
                 for each in needs(client, site)

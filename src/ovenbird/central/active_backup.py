@@ -24,7 +24,7 @@ from ovenbird.central.replication_lag import ReplicationLag
 from ovenbird.central.server import make_file, server_spec
 from ovenbird.central.tier import OVN_DATABASES, PERMISSION_USED
 from ovenbird.install.system_setup import OCF_AGENT
-from ovenbird.model.clients import probe_ms
+from ovenbird.model.clients import DatabaseClient, probe_ms
 from ovenbird.model.cluster import Cluster, Database, Host, bracketed
 from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird.model.facts import MEMBER, MemberReport
@@ -224,6 +224,7 @@ class ActiveBackupTier:
         self.northd = DaemonSupervisor(northd_spec(cluster, layout))
         self._lacks_schema = False
         self.port_filter = PortFilter(cluster, {}, layout)
+        self.served_clients: tuple[DatabaseClient, ...] = ()
         centrals = [each.name for each in cluster.centrals]
         self.succession = Promotion(host.name, centrals, tuple(self.members.values()), layout, peers)
         self.lag = ReplicationLag(cluster, layout)
@@ -282,14 +283,17 @@ class ActiveBackupTier:
 
     async def _serve_clients(self) -> None:
         while True:
-            for server in self.members.values():
-                with suppress(OvsdbError, OSError):  # the next check retries
+            clients = self.port_filter.clients
+            if self.port_filter.clients_changed.is_set():
+                self.port_filter.clients_changed.clear()
+                self._write_remotes()
+            with suppress(OvsdbError, OSError):  # the next check retries
+                for server in self.members.values():
                     await server.keep_client_listener()
+                self.served_clients = clients
             with suppress(TimeoutError):
                 async with asyncio.timeout(CLIENTS_POLL_S):
                     await self.port_filter.clients_changed.wait()
-                self.port_filter.clients_changed.clear()
-                self._write_remotes()
 
     def _use_bootstrap_permission(self) -> None:
         """Consume the bootstrap permission, which allows this host to be the first active host."""

@@ -13,6 +13,7 @@ from ovenbird.central.listening import client_listeners
 from ovenbird.central.member import Member
 from ovenbird.central.northd import northd_spec, older_schema
 from ovenbird.central.port_filter import PortFilter
+from ovenbird.model.clients import DatabaseClient
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
@@ -55,6 +56,7 @@ class CentralTier:
         self._timers = [ElectionTimer(each, self.members, layout, cluster.election_timer_ms) for each in Database]
         self.northd = DaemonSupervisor(northd_spec(cluster, layout))
         self.port_filter = PortFilter(cluster, self.members, layout)
+        self.served_clients: tuple[DatabaseClient, ...] = ()
         self.northd_is_wanted = True
         """Whether ovn-northd should run here. False while the database schemas are too old for it."""
 
@@ -125,9 +127,9 @@ class CentralTier:
 
     async def _maintain_clients(self) -> None:
         """Reset ovn-northd's state for recreated databases, and scale the inactivity probe with the election timers."""
+        clients = self.port_filter.clients
         for database in OVN_DATABASES:
-            wanted = client_listeners(self._host, database, self.port_filter.clients)
-            self.members[database].listening.for_clients = wanted
+            self.members[database].listening.for_clients = client_listeners(self._host, database, clients)
         if self.members[Database.OVENBIRD].ready.is_set():
             with suppress(OvsdbError, OSError, OvenbirdError):
                 await self.members[Database.OVENBIRD].listening.keep()
@@ -143,6 +145,8 @@ class CentralTier:
         for database in statuses:
             with suppress(OvsdbError, OSError, OvenbirdError):  # the next check retries
                 await self.members[database].listening.keep(silence_ms)
+        if not any(self.members[database].listening.trouble for database in statuses):
+            self.served_clients = clients
 
     async def _reset_northd_if_recreated(self, database: Database, cid: str) -> None:
         """Reset ovn-northd's stored index for a recreated database, which it would otherwise reject as stale."""

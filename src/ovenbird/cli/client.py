@@ -22,6 +22,7 @@ from ovenbird.client.client import path_to
 from ovenbird.model.errors import UserError
 
 DAY_S = 24 * 3600
+PORTS_OPEN_S, POLL_S = 30.0, 0.2
 DIRECTORIES = Path("/etc/ovn/clients")
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -96,6 +97,7 @@ def add(
         raise click.UsageError("Missing option '--from'.")
     body = {"name": name, "system": system or "", "databases": ["nb", "sb"] if system == "neutron" else ["nb"]}
     _certify(servers, "/v1/clients", body | _given(access), name, directory, valid_days, output)
+    _await_ports(servers, name)
 
 
 @client.command("list", epilog="Example: ovenbird client list -o json")
@@ -145,6 +147,7 @@ def set_(servers: Servers, /, name: str, output: str, **access: Any) -> None:
     if not _given(access):
         raise click.UsageError("Give --from, --access or --inactivity-probe.")
     answer = servers.client().post(path_to("clients", name), _given(access))
+    _await_ports(servers, name)
     emit(
         answer, output, lambda: f"{name} may use {', '.join(answer['connections'])} from {', '.join(answer['sources'])}"
     )
@@ -190,6 +193,16 @@ def remove(servers: Servers, name: str) -> None:
     """
     servers.client().delete(path_to("clients", name))
     say(f"removed client {name}; to invalidate its certificate too, run `ovenbird cert rotate-ca`")
+
+
+def _await_ports(servers: Servers, name: str) -> None:
+    """Wait until the client can connect. Some systems, such as Incus, reject settings that do not work at once."""
+    api, deadline_s = servers.client(), time.monotonic() + PORTS_OPEN_S
+    while pending := api.get(path_to("clients", name))["pending_hosts"]:
+        if time.monotonic() > deadline_s:
+            say(f"warning: the ports for clients are not open yet on {', '.join(pending)}; see `ovenbird status`")
+            return
+        time.sleep(POLL_S)
 
 
 def _given(options: Mapping[str, Any]) -> dict[str, Any]:

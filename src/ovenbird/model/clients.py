@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from zlib import crc32
 
 from ovenbird.model.cluster import Cluster, Database, bracketed
 from ovenbird.model.lenient_json import from_json, to_json
@@ -75,6 +76,12 @@ def clients_of(database: Database, clients: Iterable[DatabaseClient]) -> list[Da
 def probe_ms(database: Database, clients: Iterable[DatabaseClient]) -> int:
     """Return the inactivity probe of a database's listener: the longest of its clients, or 0 if it has none."""
     return 1000 * max((each.probe_s for each in clients_of(database, clients)), default=0)
+
+
+def access_digest(clients: Iterable[DatabaseClient]) -> str:
+    """Return a short text that changes whenever the ports for clients must change; "" if there are no clients."""
+    access = sorted((each.sources, each.databases) for each in clients)
+    return f"{crc32(json.dumps(access).encode()):08x}" if access else ""
 
 
 def server_addresses(cluster: Cluster) -> tuple[str, ...]:

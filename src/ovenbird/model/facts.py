@@ -312,6 +312,8 @@ class HostFacts:
     """"system" or "netdev"."""
     chassis: str | None = None
     """The name of its chassis, which is still needed after the host was removed."""
+    clients: str | None = None
+    """On a central host: the `access_digest` of the clients for which its ports are open."""
     southbound: SouthboundReport | None = None
     bgp: tuple[BgpReport, ...] = field(default_factory=tuple)
     leaving: bool = False

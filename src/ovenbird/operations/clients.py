@@ -13,7 +13,16 @@ from pathlib import Path
 from ovenbird.controller.declared.marks import drop_mark, put_mark
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.service import ControllerService
-from ovenbird.model.clients import MARK, PORTS, Certificate, DatabaseClient, Servers, read_clients, server_addresses
+from ovenbird.model.clients import (
+    MARK,
+    PORTS,
+    Certificate,
+    DatabaseClient,
+    Servers,
+    access_digest,
+    read_clients,
+    server_addresses,
+)
 from ovenbird.model.cluster import KEY_FILES, Database
 from ovenbird.model.errors import Problem, Refused, Unavailable, UserError
 from ovenbird.model.explain import did_you_mean, name_hint
@@ -24,6 +33,7 @@ from ovenbird.pki.ca import CertificateAuthority, read_certificate
 from ovenbird.pki.key_files import read_cas
 from ovenbird.pki.renewal import short_fingerprint
 from ovenbird.plan.health.clients import ClientSite, Need, needs
+from ovenbird.plan.health.observation import HEARTBEAT_STALE_S
 from ovenbird.plan.operations.ca_rotation import ca_rotation
 
 MAX_NAME_LENGTH = 57
@@ -105,6 +115,17 @@ class Clients:
         if len(found.cluster_ids) < len(PORTS) and not self._service.cluster.is_active_backup:
             raise Unavailable("NB or SB is unavailable; nothing was changed", hint="see `ovenbird status`")
         return found
+
+    def pending_hosts(self) -> list[str]:
+        """Return the running central hosts whose ports are not yet open for exactly the current clients."""
+        state = self._store.state
+        wanted, age_s = access_digest(read_clients(state.marks)), self._service.realisation.heartbeat_age_s
+        running = (host.name for host in self._service.cluster.centrals if host.name in state.nodes)
+        return [
+            name
+            for name in running
+            if (age_s(name) or 0) <= HEARTBEAT_STALE_S and (state.nodes[name].facts.clients or "") != wanted
+        ]
 
     async def add(self, client: DatabaseClient) -> None:
         """Store a new client."""

@@ -61,6 +61,8 @@ class Client(Reply):
     probe_s: int
     expires_s: int
     """Of the certificate that it is known to use."""
+    pending_hosts: list[str]
+    """The running central hosts that have not yet opened their ports."""
     needs: list[ClientNeed]
 
 
