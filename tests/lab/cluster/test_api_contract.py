@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 
 from tests.api_contract import IN_LAB, Contract
@@ -9,6 +10,7 @@ from tests.lab.cluster.site import OUTSIDE, Site
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
+from ovenbird.model.errors import Refused
 
 DECLARED = """
 {kind: SecurityGroup, name: contract, spec: {in: [{protocol: icmp}]}}
@@ -58,7 +60,13 @@ def use_operations(site: Site, api: Client) -> None:
     api.post("/v1/certificates/renew", {"host": "g3"})
     api.post("/v1/hosts/restart", {"host": leader, "dry_run": True})
     api.post("/v1/hosts/move-leader", {"host": leader, "databases": ["nb"]})
-    api.post("/v1/upgrade/hosts", {"host": "g3", "again": True, "dry_run": True})
+
+    def may_upgrade() -> bool:
+        with suppress(Refused):  # until the controller has reconnected to NB
+            return bool(api.post("/v1/upgrade/hosts", {"host": "g3", "again": True, "dry_run": True}))
+        return False
+
+    eventually_sync(may_upgrade, within_s=20)
     started = api.post("/v1/upgrade/hosts", {"host": "g3", "again": True, "wait": False})["operation"]
     try:
         for path in ("status", "upgrade", "operations", f"operations/{started['id']}"):

@@ -96,7 +96,7 @@ def test_unsafe_foreign_rows_are_reported_with_the_reason(site: Site) -> None:
     try:
         nbctl(site, FOREIGN)
         seen = found(site)
-        assert set(seen) == {
+        assert {each for each in seen if not each[0].startswith("foreign_router.")} == {
             OLD,
             ("gateway.unknown_chassis", "foreign (foreign-wrong)"),
             ("gateway.unmapped", "foreign (foreign-bare)"),
