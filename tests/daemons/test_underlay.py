@@ -292,8 +292,8 @@ async def test_unmovable_configuration_is_refused_before_any_change(host: OneNic
         ip link add vx0 up type vxlan id 4 dev eth0 dstport 4789
         nft 'table inet guard {{ chain input {{ iifname "eth0" tcp dport 22 accept; }}; }}'""")
     before, link = ip_state(), link_state()
-    host = Host(name="h1", address="", roles=frozenset(), uplinks={"ext": "eth0"})
-    problems = await asyncio.to_thread(move_problems, "eth0", host, "netdev")
+    declared = Host(name="h1", address="", roles=frozenset(), uplinks={"ext": "eth0"})
+    problems = await asyncio.to_thread(move_problems, "eth0", declared, "netdev")
     assert [word in each.message for word, each in zip(("vx0", "encap", "dport 22"), problems, strict=True)] == [
         True
     ] * 3

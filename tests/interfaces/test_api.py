@@ -270,7 +270,8 @@ def test_name_conflict_in_nb_is_reported_on_the_object(api, tier):
     """Another system's switch already has a port of that name, which is left untouched."""
     nb = f"unix:{tier.layout('c1').database_run(Database.NB)}.sock"
     nbctl = ["ovn-nbctl", f"--db={nb}"]
-    subprocess.run([*nbctl, "ls-add", "foreign", "--", "lsp-add", "foreign", "vm1"], timeout=10, check=True)
+    add = [*nbctl, "ls-add", "foreign", "--", "lsp-add", "foreign", "vm1"]  # fails until an earlier test's vm1 is gone
+    eventually_sync(lambda: subprocess.run(add, timeout=10, check=False).returncode == 0, within_s=10)
     try:
         api.post("/v1/apply", {"documents": files(NETWORK)})
         [problem] = eventually_sync(lambda: api.get("/v1/status")["problems"], within_s=10)
