@@ -25,7 +25,8 @@ class Cluster:
         self.leadership = SimpleNamespace(is_leader=True, epoch=1, on_change=lambda _wake: None)
         known = {(change.at_ms, change.router): change for change in changes}
         self.store = SimpleNamespace(synced=True, state=SimpleNamespace(gateway_changes=known))
-        view = SimpleNamespace(active_gateways=lambda: {"r1": self.active})
+        foreign = SimpleNamespace(is_known=True, tracked=lambda: None)
+        view = SimpleNamespace(active_gateways=lambda: {"r1": self.active}, foreign=foreign)
         parts: list[Any] = [self.store, self.leadership, view, self, self]
         self.history = GatewayHistory(*parts, events=cast("Any", None), wall_clock=lambda: 1000.0)
 
