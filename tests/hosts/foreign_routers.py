@@ -160,10 +160,14 @@ def lose_power(site: Site, wires: Wires, theirs: str) -> None:
     with pinging(wires, "power loss", OURS, theirs) as (declared, foreign):
         site["h2"].pull_the_plug()
         await_active(site, "h3")
+    _return(site, wires, theirs)
+    assert foreign.outage_s <= MAX_RATIO * declared.outage_s + MAX_LOST * INTERVAL_S
+
+
+def _return(site: Site, wires: Wires, theirs: str) -> None:
     with pinging(wires, "return", OURS, theirs) as (_, returning):
         site["h2"].boot()
         await_active(site, "h2", within_s=180)
-    assert foreign.outage_s <= MAX_RATIO * declared.outage_s + MAX_LOST * INTERVAL_S
     assert returning.lost <= MAX_LOST
 
 
@@ -202,7 +206,5 @@ def reboot(site: Site, wires: Wires, theirs: str) -> None:
     with pinging(wires, "shutdown", OURS, theirs) as (_, leaving):
         site["h2"].power_off()
         await_active(site, "h3")
-    with pinging(wires, "return", OURS, theirs) as (_, returning):
-        site["h2"].boot()
-        await_active(site, "h2", within_s=180)
-    assert max(leaving.lost, returning.lost) <= MAX_LOST
+    _return(site, wires, theirs)
+    assert leaving.lost <= MAX_LOST

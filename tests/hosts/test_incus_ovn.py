@@ -111,16 +111,23 @@ def test_reboot(site: Site, wires: Wires) -> None:
 
 def test_ca_rotation_waits_for_incus(site: Site) -> None:
     site["h1"].do("systemd-run", "--collect", "ovenbird", "cert", "rotate-ca")
-    eventually_sync(lambda: "client incus" in site["h1"].do("ovenbird", "operation", "list", "-o", "json"), within_s=30)
-    incus(site, "network set inner dns.domain=before.example")
-    site["h1"].do("sh", "-c", "ovenbird client renew incus > /etc/ovn/incus-ovn.sh")
-    site.copy("h1", "h2", "/etc/ovn/clients/incus", "/etc/ovn/incus-ovn.sh")
-    site["h2"].do("sh", "/etc/ovn/incus-ovn.sh")
-    for host in ("h2", "h3"):
-        restart_incus(site, host)
-    incus(site, "network set inner dns.domain=during.example")
-    site["h1"].do("ovenbird", "client", "confirm", "incus")
+    for phase, need in (("before", "needs a certificate from the new CA"), ("during", "cannot reconnect")):
+        eventually_sync(lambda need=need: is_awaited(site, need), within_s=120, every_s=1)
+        incus(site, f"network set inner dns.domain={phase}.example")
+        site["h1"].do("sh", "-c", "ovenbird client renew incus > /etc/ovn/incus-ovn.sh")
+        site.copy("h1", "h2", "/etc/ovn/clients/incus", "/etc/ovn/incus-ovn.sh")
+        site["h2"].do("sh", "/etc/ovn/incus-ovn.sh")
+        for host in ("h2", "h3"):
+            restart_incus(site, host)
+        site["h1"].do("ovenbird", "client", "confirm", "incus")
     eventually_sync(lambda: site["h1"].read("/etc/ovenbird/tls/ca.pem").count("BEGIN") == 1, within_s=120, every_s=1)
     site.await_verdict("healthy")
-    incus(site, "network set inner dns.domain=after.example")
-    assert "after.example" in site["h1"].do("ovenbird", "db", "exec", "ovn-nbctl", "list", "DHCP_Options")
+    for host in ("h2", "h3"):
+        incus(site, f"network set inner dns.domain={host}.example", host)
+        assert f"{host}.example" in site["h1"].do("ovenbird", "db", "exec", "ovn-nbctl", "list", "DHCP_Options")
+
+
+def is_awaited(site: Site, need: str) -> bool:
+    """Whether the rotation waits for Incus, and the list of clients says why."""
+    operations, clients = (site["h1"].do("ovenbird", each, "list", "-o", "json") for each in ("operation", "client"))
+    return "client incus" in operations and need in clients

@@ -27,6 +27,8 @@ class Certificate:
     """The issuer, as in `CertificateReport.trusted`."""
     begins_s: int
     ends_s: int
+    first_trusted: str = ""
+    """The first of the CAs that were handed out with it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,6 +58,11 @@ class DatabaseClient:
     """A newer one, until an operator confirms that it is installed."""
     servers: Servers
     """As of the last confirmation."""
+
+    @property
+    def only_trusted_ca(self) -> str:
+        """The one CA whose servers it accepts; "" if it reads all. Incus reads only the first certificate of a file."""
+        return self.certificate.first_trusted if self.system == INCUS else ""
 
     def to_text(self) -> str:
         """Return the stored form."""

@@ -117,12 +117,14 @@ class RotateCa(ClusterWideProcedure):
         mark, reported = self._mark(), reported_certificates(self.service)
         is_mine = mark is not None and (mark.at, mark.operation) == (self.service.node, operation.id)
         hosts = [host.name for host in self.service.cluster.hosts]
+        clients = read_clients(self.service.store.state.marks)
         return Observed(
             published=own if mark is not None and is_mine and mark.trusted == own else (),
             keys=keys,
             certificates={name: reported.get(name) for name in hosts},
             silent=[name for name in hosts if not self.records.is_reporting(name)],
-            clients={each.name: each.certificate.ca for each in read_clients(self.service.store.state.marks)},
+            clients={each.name: each.certificate.ca for each in clients},
+            single_ca_clients={each.name: each.only_trusted_ca for each in clients if each.only_trusted_ca},
         )
 
     async def _publish(self, operation: Operation, rotation: Rotation, trusted: Sequence[CertificateAuthority]) -> None:

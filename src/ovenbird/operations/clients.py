@@ -29,7 +29,7 @@ from ovenbird.model.explain import did_you_mean, name_hint
 from ovenbird.model.names import NAME_PATTERN
 from ovenbird.operations.certificates import reported_certificates
 from ovenbird.operations.declared_hosts import declared_cluster, signing_ca
-from ovenbird.pki.ca import CertificateAuthority, read_certificate
+from ovenbird.pki.ca import CertificateAuthority, pem_blocks, read_certificate
 from ovenbird.pki.key_files import read_cas
 from ovenbird.pki.renewal import short_fingerprint
 from ovenbird.plan.health.clients import ClientSite, Need, needs
@@ -106,7 +106,8 @@ class Clients:
             raise UserError(f"invalid certificate signing request: {error}", code="bad_request") from error
         found, ca = read_certificate(text), short_fingerprint(authority.certificate)
         trusted = Path(self._service.cluster.tls, KEY_FILES[0]).read_text("ascii")
-        record = Certificate(ca=ca, begins_s=found.begins_s or 0, ends_s=found.ends_s or 0)
+        first = short_fingerprint(pem_blocks(trusted)[0])
+        record = Certificate(ca=ca, begins_s=found.begins_s or 0, ends_s=found.ends_s or 0, first_trusted=first)
         return record, {"certificate": text, "trusted": trusted}
 
     def servers(self) -> Servers:

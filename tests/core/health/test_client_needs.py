@@ -43,6 +43,16 @@ def test_certificate_of_the_old_ca_does_not_count_as_renewed_during_a_rotation()
     assert ["client renew" in each.hint for each in (early, late)] == [True, False]
 
 
+def test_incus_needs_new_files_again_once_the_servers_have_certificates_from_the_new_ca():
+    both = replace(OLD, ca="new", first_trusted="old")
+    incus = replace(CLIENT, system="incus", certificate=both)
+    before, after = (replace(SITE, trusted=order, next_ca="new") for order in (("old", "new"), ("new", "old")))
+    assert needs(incus, before) == []
+    assert [(each.is_urgent, "client renew" in each.hint) for each in needs(incus, after)] == [(True, True)]
+    assert needs(replace(incus, certificate=replace(both, first_trusted="new")), after) == []
+    assert needs(replace(incus, system="neutron"), after) == []
+
+
 def test_stored_client_is_read_beside_unreadable_ones():
     marks = {f"{MARK}incus": CLIENT.to_text(), f"{MARK}a": "{", f"{MARK}b": '{"name": 3}', ":uuid": "x"}
     assert read_clients(marks) == (CLIENT,)

@@ -2,7 +2,7 @@
 
 | rule | triggers when |
 |---|---|
-| client.certificate | its certificate expires soon or has expired, or the cluster no longer trusts its CA |
+| client.certificate | its certificate expires soon or has expired, or its CA and the cluster's no longer match |
 | client.addresses | none of the addresses that it knows has the databases any more |
 | client.restart | the databases were recovered since it was started |
 
@@ -71,16 +71,23 @@ def client_warnings(found: Iterable[Need]) -> Iterator[str]:
 
 
 def _certificate(client: DatabaseClient, site: ClientSite) -> Iterator[tuple[str, str, str, bool]]:
-    own, wanted_ca = client.certificate, site.next_ca or next(iter(site.trusted), "")
+    own, signing_ca = client.certificate, next(iter(site.trusted), "")
+    wanted_ca = site.next_ca or signing_ca
     report = CertificateReport(begins_s=own.begins_s, ends_s=own.ends_s)
     is_issued = client.renewed is not None and wanted_ca in ("", client.renewed.ca)
+    if rejects_servers := bool(signing_ca) and client.only_trusted_ca not in ("", signing_ca):
+        is_issued = client.renewed is not None and client.renewed.first_trusted == signing_ca
     step = "install its new files" if is_issued else f"run `ovenbird client renew {client.name}`, install the files"
     if site.trusted and own.ca not in site.trusted:
         yield "client.certificate", "is locked out: the cluster no longer trusts the CA of its certificate", step, True
+    elif rejects_servers:
+        yield "client.certificate", "cannot reconnect: it trusts only the CA that the servers had before", step, True
     elif is_renewal_overdue(report, site.now_s):
         yield "client.certificate", f"has a certificate that {describe_expiry(report, site.now_s)}", step, True
     elif site.next_ca and own.ca != site.next_ca:
-        yield "client.certificate", "needs a certificate from the new CA before the rotation continues", step, False
+        message = "needs a certificate from the new CA before the rotation continues"
+        again = ", and new files again right afterwards, because it reads only one CA" if client.only_trusted_ca else ""
+        yield "client.certificate", message + again, step, False
     elif is_issued:
         yield "client.certificate", "has a new certificate that is not known to be installed", step, False
 

@@ -109,6 +109,8 @@ class Observed:
     """Hosts whose agents are not reporting."""
     clients: Mapping[str, str] = field(default_factory=dict)
     """Client -> the CA of the certificate that it is known to use."""
+    single_ca_clients: Mapping[str, str] = field(default_factory=dict)
+    """Client -> the CA that it is known to trust, if it can trust only one."""
 
 
 _GOALS = {
@@ -123,9 +125,10 @@ def next_step(rotation: Rotation, seen: Observed) -> Publish | Waiting | Advance
     goal, done = _GOALS[Phase(rotation.phase)]
     if (step := _reach(rotation.trusted, seen, seen.certificates, goal)) is not None:
         return step
-    # A client that trusts only the old CA would reject the servers' new certificates.
-    behind = sorted(name for name, ca in seen.clients.items() if ca != rotation.new)
-    if behind and rotation.phase == Phase.TRUST_BOTH:
+    # A client that trusts only the old CA would reject the servers' new certificates. One that cannot trust two has
+    # to follow the servers, and keeps its connection until they drop the old CA.
+    awaited = {Phase.TRUST_BOTH: seen.clients, Phase.REISSUE: seen.single_ca_clients}.get(Phase(rotation.phase), {})
+    if behind := sorted(name for name, ca in awaited.items() if ca != rotation.new):
         return Waiting(
             f"waiting for client {first_few(behind)}: run `ovenbird client renew {behind[0]}`, install the files, "
             f"restart it, and run `ovenbird client confirm {behind[0]}`; or remove the client to lock it out"
