@@ -137,6 +137,7 @@ nav:
   - Explanation:
       - explanation/architecture.md
       - explanation/failover.md
+      - explanation/connection-replication.md
       - explanation/gateway-modes.md
       - Database HA: explanation/database-ha.md
       - explanation/tunnel-checks.md

@@ -14,7 +14,6 @@ from ovenbird.central.member import Member
 from ovenbird.central.tier import CentralTier
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound import Southbound
-from ovenbird.host.chassis.switch import root_row
 from ovenbird.host.gateway.cpu_pressure import CpuPressureMonitor
 from ovenbird.host.gateway.health_checks import GatewayHealthChecks
 from ovenbird.host.gateway.next_hop_confirmation import NextHopConfirmation
@@ -23,7 +22,6 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.cpu_pressure_facts import CpuPressureReport
 from ovenbird.model.facts import (
     AnnouncementsReport,
-    BfdReport,
     DaemonReport,
     GatewayHealthReport,
     HostFacts,
@@ -81,7 +79,7 @@ async def gather_facts(
         controller = NOT_KNOWN if hangs else await _connection_status(chassis.controller_spec)
         if controller != NOT_KNOWN:
             answered.add(chassis.controller_spec.name)
-        facts = replace(facts, controller=controller, bfd=_bfd_reports(chassis), datapath=chassis.datapath.value)
+        facts = replace(facts, controller=controller, bfd=chassis.bfd_sessions(), datapath=chassis.datapath.value)
         facts = replace(facts, chassis=chassis.name)
     specs += southbound.specs if southbound is not None else ()
     answers = await asyncio.gather(*(_daemon_report(spec, answered=spec.name in answered) for spec in specs))
@@ -156,20 +154,3 @@ async def _connection_status(spec: DaemonSpec) -> str:
         return (await daemon.appctl(spec, "connection-status")).strip()
     except (OvsdbError, OSError):
         return NOT_KNOWN
-
-
-def _bfd_reports(chassis: Chassis) -> tuple[BfdReport, ...]:
-    """Return the state of each tunnel with BFD, by the chassis at its other end."""
-    replica = chassis.replica
-    if replica is None or root_row(replica) is None:
-        return ()
-    interfaces = replica.table("Interface")
-    found: list[BfdReport] = []
-    for port in replica.table("Port").values():
-        remote = chassis.peer_of(port)
-        for uuid in port["interfaces"] if remote else ():
-            interface = interfaces.get(uuid)
-            if interface is not None and interface["bfd_status"]:
-                state = interface["bfd_status"].get("state", NOT_KNOWN) if replica.synced else NOT_KNOWN
-                found.append(BfdReport(chassis=remote, state=state))
-    return tuple(sorted(found, key=lambda one: one.chassis))

@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import time
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING
 
 from ovenbird.agent.address_tasks import address_section
 from ovenbird.agent.sections import Section
 from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.chassis.conntrack import Conntrack
 from ovenbird.host.chassis.southbound import Southbound
 from ovenbird.host.chassis.southbound_rows import SouthboundRows
 from ovenbird.host.gateway.announcer import Announcer
@@ -24,10 +25,14 @@ from ovenbird.host.gateway.move_pause import MovePause
 from ovenbird.host.gateway.next_hop_confirmation import NextHopConfirmation
 from ovenbird.host.gateway.pair import PeerWatch, run_responder
 from ovenbird.host.gateway.recompute import Recompute
+from ovenbird.host.gateway.replication.receiver import Receiver
+from ovenbird.host.gateway.replication.sender import Sender
+from ovenbird.host.gateway.replication.table import PortTable
 from ovenbird.host.gateway.stale_flows import StaleFlows
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client
+from ovenbird.process.keys import tls_of
 
 if TYPE_CHECKING:
     from ovenbird.host.gateway.bird import Bird
@@ -41,7 +46,9 @@ class GatewayTasks:
     next_hops: NextHopConfirmation
     active_ports: Callable[[], int]
     """Counts the gateway ports that are active on this gateway, or for which it still forwards."""
-    addresses: Section
+    sections: tuple[Section, ...]
+    is_copying: Callable[[], bool]
+    """Whether a planned move is waiting for this gateway to copy its connections."""
 
 
 def gateway_tasks(
@@ -91,4 +98,15 @@ def gateway_tasks(
         tasks["responder"] = partial(run_responder, host, chassis, layout)
         tasks["peer-watch"] = PeerWatch(cluster, host, peer, chassis, southbound, rows, announcer, gateway_health).run
     addresses = address_section(host, chassis, client, announcer, lambda: is_ours() and not isolated.is_blocked)
-    return GatewayTasks(tasks, outside, lambda: len(rows.claimed_by(host.chassis_name)) + moves.holding, addresses)
+    found = GatewayTasks(
+        tasks, outside, lambda: len(rows.claimed_by(host.chassis_name)) + moves.holding, (addresses,), lambda: False
+    )
+    if (tls := tls_of(cluster)) is None or not cluster.replicates_connections:
+        return found
+    table = PortTable(chassis, Conntrack(chassis, layout), rows, announcer, cluster.chassis_names)
+    sender, receiver = Sender(cluster, host, tls, chassis, table, client), Receiver(cluster, host, tls, chassis, table)
+    replication = Section(
+        {"replication-ports": table.run, "replication-sender": sender.run, "replication-receiver": receiver.run},
+        lambda facts: replace(facts, replication=sender.report()),
+    )
+    return replace(found, sections=(addresses, replication), is_copying=sender.is_awaited)

@@ -407,8 +407,8 @@ class Agent:
         found = gateway_tasks(self._cluster, self._host, self._layout, *sources)
         for name, run in found.tasks.items():
             self._add(name, run)
-        sections.append(self._add_section(found.addresses))
-        shutdown.active_ports = found.active_ports
+        sections.extend(map(self._add_section, found.sections))
+        shutdown.active_ports, shutdown.is_copying = found.active_ports, found.is_copying
         return found.next_hops
 
     async def _stop(self) -> None:

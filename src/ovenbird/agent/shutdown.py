@@ -35,6 +35,8 @@ class Shutdown:
         self._news = news
         self.active_ports: Callable[[], int] = lambda: 0
         """Counts the gateway ports that are active on this host; set by the gateway tasks."""
+        self.is_copying: Callable[[], bool] = lambda: False
+        """Whether a move is waiting for this host to copy its connections; set by the gateway tasks."""
         self.is_pending = False
         """Whether the host is about to shut down."""
 
@@ -63,6 +65,6 @@ class Shutdown:
         changed_s = time.monotonic()
         while time.monotonic() - changed_s < (HANDOVER_TIMEOUT_S if left else HANDOVER_SETTLE_S):
             await asyncio.sleep(POLL_S)
-            if (now := self.active_ports()) != left:
+            if (now := self.active_ports()) != left or self.is_copying():
                 left, changed_s = now, time.monotonic()
         return left

@@ -56,6 +56,7 @@ def _gateway_ports(service: ControllerService, router: ActualRow) -> list[dict[s
         gateway_port_json(
             service,
             name,
+            router_port=port.port,
             address=next(iter(port.networks), "").partition("/")[0],
             active=active.get(port.binding),
             preferred=homes[name].gateway if view.is_on and name in homes else port.gateways.owner_order[0],

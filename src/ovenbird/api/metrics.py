@@ -55,6 +55,7 @@ class CentralCollector(Collector):
         conditions = Conditions(self.snapshot, self.health)
         yield from _gateways(conditions)
         yield from _routers(conditions, self.failovers)
+        yield from _replication(self.snapshot)
         yield from _outages_and_versions(self.outage_ms, self.versions)
         yield from _workloads(self.snapshot)
         yield from _load_balancers(self.snapshot)
@@ -233,6 +234,30 @@ def _routers(conditions: Conditions, failovers: Mapping[str, int]) -> Iterator[M
     for router in snapshot.all_routers:
         family.add_metric((router.name,), failovers.get(router.name, 0))
     yield family
+
+
+def _replication(snapshot: Snapshot) -> Iterator[Metric]:
+    reports = {host: found for host, report in snapshot.reports.items() if (found := report.facts.replication)}
+    ports = [
+        ((router.name,), state)
+        for router in snapshot.all_routers
+        if router.active in reports
+        if (state := reports[router.active].ports.get(router.binding.removeprefix("cr-")))
+    ]
+    what = "Established connections of a router whose connections are being replicated"
+    yield _gauge("router_connections", what, ("router",), [(name, state.connections) for name, state in ports])
+    what = "Connections of a router that its standby gateway has"
+    yield _gauge("router_connections_replicated", what, ("router",), [(name, one.replicated) for name, one in ports])
+    lags = [(name, state.lag_s) for name, state in ports if state.lag_s is not None]
+    what = "Age of the standby gateway's copy of a router's connections"
+    yield _gauge("router_replication_lag_seconds", what, ("router",), lags)
+    degraded = [
+        ((host,), bool(found.problem) or any(state.problem for state in found.ports.values()))
+        for host, found in reports.items()
+    ]
+    yield _gauge(
+        "gateway_replication_degraded", "Whether a gateway fails to replicate connections", ("host",), degraded
+    )
 
 
 def _workloads(snapshot: Snapshot) -> Iterator[Metric]:

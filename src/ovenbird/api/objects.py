@@ -20,6 +20,7 @@ from ovenbird.controller.declared.records import GatewayChangeRecord
 from ovenbird.controller.gateways.latest import active_since, latest_changes
 from ovenbird.controller.gateways.scheduler import placement_in_nb
 from ovenbird.controller.service import ControllerService
+from ovenbird.model.connection_replication import PortReplication
 from ovenbird.model.declared_cluster import objects_from_cluster
 from ovenbird.model.documents import Document, bad_input, parse_documents
 from ovenbird.model.errors import Problem, UserError
@@ -127,6 +128,7 @@ def _gateways(service: ControllerService, key: Key) -> dict[str, Any]:
         gateway_port_json(
             service,
             port.name,
+            router_port="" if port.pinned else port.port,
             address=port.address,
             active=active.get(port.name),
             preferred=placement.preferred_gateway(port.name),
@@ -141,12 +143,16 @@ def gateway_port_json(
     service: ControllerService,
     name: str,
     *,
+    router_port: str,
     address: str,
     active: str | None,
     preferred: str,
     gateways: Iterable[tuple[str, int]],
 ) -> dict[str, Any]:
-    """Return a gateway port with its latest change and the health of its gateways."""
+    """Return a gateway port with its latest change and the health of its gateways.
+
+    `router_port` is "" for a gateway router.
+    """
     unhealthy = service.failed_checks().get(name, {})
     return {
         "name": name,
@@ -155,7 +161,20 @@ def gateway_port_json(
         **_since(latest_changes(service.store.state.gateway_changes), name, active),
         "home": preferred,
         "gateways": [{"chassis": host, "priority": rank, "unfit": unhealthy.get(host, "")} for host, rank in gateways],
+        "connection_replication": _replication(service, router_port, active or ""),
     }
+
+
+def _replication(service: ControllerService, router_port: str, active: str) -> dict[str, Any]:
+    """Return when a port's connections are replicated and, if that is always, how many."""
+    cluster, node = service.cluster, service.store.state.nodes.get(active)
+    mode = cluster.connection_replication if router_port and cluster.replicates_connections else "off"
+    if mode != "continuous":
+        return {"mode": mode}
+    report = node.facts.replication if node is not None and service.gateways.has_heartbeat(active) else None
+    if report is None or report.problem:
+        return {"mode": mode, "problem": report.problem if report else "the active gateway does not report it"}
+    return {"mode": mode, **asdict(report.ports.get(router_port, PortReplication()))}
 
 
 def _since(latest: Mapping[str, GatewayChangeRecord], port: str, active: str | None) -> dict[str, Any]:

@@ -78,6 +78,7 @@ from ovenbird.plan.health.observation import (
     Snapshot,
     UnlearnedAddress,
 )
+from ovenbird.plan.health.replication import replication_warnings
 from ovenbird.plan.health.rules.hosts import cluster_file_warnings
 from ovenbird.plan.health.rules.load_balancers import target_warnings
 from ovenbird.plan.health.rules.workloads import workload_warnings
@@ -235,6 +236,7 @@ class StatusReporter:
                 *unfinished_warnings(service.cluster, service.store.state.marks, reported_certificates(service)),
                 *cluster_file_warnings(reports),
                 *workload_warnings(running),
+                *replication_warnings(service.cluster, reports),
                 *self._flapping(now_s),
                 *log_warnings({name: node.facts.databases for name, node in nodes.items()}),
                 *clock_warnings(service.realisation.clock_ahead_s, service.node),

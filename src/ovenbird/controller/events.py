@@ -36,6 +36,7 @@ GATEWAYS_APART = "gateways.apart"
 GATEWAYS_TOGETHER = "gateways.together"
 GATEWAY_NOT_HELD = "gateway.not_held"
 GATEWAY_HANDED_OVER = "gateway.handed_over"
+CONNECTIONS_NOT_COPIED = "gateway.connections_not_copied"
 GATEWAY_CHANGED = "gateway.changed"
 GATEWAY_OUTAGE = "gateway.outage_estimated"
 GATEWAY_CHANGE_UNTOLD = "gateway.change_untold"
@@ -59,7 +60,7 @@ _WARNINGS = frozenset(
         NB_UNREACHABLE,
         DRIFT_REPAIRED,
     }
-    | {PROBLEM_RAISED, TASK_FAILED, GATEWAY_UNFIT, GATEWAYS_APART, ROUTE_OUT}
+    | {PROBLEM_RAISED, TASK_FAILED, GATEWAY_UNFIT, GATEWAYS_APART, ROUTE_OUT, CONNECTIONS_NOT_COPIED}
 )
 
 

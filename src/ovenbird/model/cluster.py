@@ -14,6 +14,8 @@ from ovenbird.model.bridge_names import provider_bridge
 
 JOIN_PORT = 6660
 """TCP port of the join endpoint on central hosts."""
+REPLICATION_PORT = 6665
+"""TCP port on which a gateway receives the connections of other gateways."""
 KEY_FILES = ("ca.pem", "host.pem", "host-key.pem")
 """The CA certificate, the host certificate, and the host's private key."""
 CHASSIS_CERTIFICATE = "chassis.pem"
@@ -262,6 +264,13 @@ class Cluster:
     """With active-backup: the name of the risk that the operator has explicitly accepted."""
     manage_foreign_routers: bool = False
     """Whether the controller sets the gateway priorities of routers that other systems created."""
+    connection_replication: str = "planned"
+    """When gateways copy connections to each other: before "planned" moves, "continuous" too, or "off"."""
+
+    @property
+    def replicates_connections(self) -> bool:
+        """Whether gateways copy connections to each other, which they do only over TLS."""
+        return self.connection_replication != "off" and bool(self.tls)
 
     @property
     def chassis_names(self) -> ChassisNames:

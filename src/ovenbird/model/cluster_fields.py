@@ -209,6 +209,10 @@ class ClusterSettings(Fields):
     """With active-backup: "two-actives" accepts the risk of split brain on two hosts without a witness or fencing."""
     manage_foreign_routers: bool = _if_used(False)
     """Whether Ovenbird fails over, drains and moves the routers of other systems, such as Neutron and Incus."""
+    connection_replication: Literal["planned", "continuous", "off"] = Field(
+        default="planned", exclude_if=lambda value: value == "planned"
+    )
+    """When gateways copy connection state to each other: before "planned" moves, "continuous" too, or "off"."""
 
 
 class ClusterFields(ClusterSettings):

@@ -101,6 +101,7 @@ def cluster_fields(cluster: Cluster) -> dict[str, Any]:
             if cluster.is_active_backup and (value := getattr(cluster, name))
         },
         **({"manage_foreign_routers": True} if cluster.manage_foreign_routers else {}),
+        **({"connection_replication": mode} if (mode := cluster.connection_replication) != "planned" else {}),
         "hosts": hosts,
     }
 

@@ -14,6 +14,7 @@ from enum import Enum
 
 from ovenbird.model.address_facts import AddressesReport
 from ovenbird.model.cluster import Access, Database
+from ovenbird.model.connection_replication import ReplicationReport
 from ovenbird.model.cpu_pressure_facts import CpuPressureReport
 from ovenbird.model.echoes import EchoReport
 from ovenbird.model.flow_counts import FlowCountReport
@@ -350,6 +351,8 @@ class HostFacts:
     """None on a host that is not a chassis, and from older agents."""
     addresses: AddressesReport | None = None
     """None on a host that is not a chassis, and from older agents."""
+    replication: ReplicationReport | None = None
+    """None on a host that is not a gateway, if connections are not replicated, and from older agents."""
     tasks: Mapping[str, TaskReport] = field(default_factory=dict)
     """The tasks that keep failing or are stuck, keyed by name."""
     unknown: Mapping[str, str] = field(default_factory=dict)

@@ -14,6 +14,7 @@ from ovenbird.cli.output import emit, output_option, say, table
 from ovenbird.cli.words import WORD
 from ovenbird.model.errors import UserError
 from ovenbird.process.pidfd import require_pidfd
+from ovenbird_lab.cli.drill_connections import connections
 from ovenbird_lab.cli.drill_list import describe, list_
 from ovenbird_lab.cli.drill_live import heal_live, run_live
 from ovenbird_lab.cli.drill_report import compare, figures, goals, rejudge, report
@@ -273,5 +274,5 @@ def heal(live: bool) -> None:
     heal_leftovers(lab, LabApi(lab), say)
 
 
-for _command in (soak, list_, describe, report, compare, rejudge, figures, goals):
+for _command in (soak, connections, list_, describe, report, compare, rejudge, figures, goals):
     drill.add_command(_command)

@@ -71,16 +71,16 @@ def test_the_table_has_every_port_of_the_databases():
 @pytest.mark.parametrize(
     ("roles", "is_active_backup", "ports"),
     [
-        (list(Role), False, ["6641:6645,6660:6661,6663:6664 proto tcp", "6081 proto udp"]),
+        (list(Role), False, ["6641:6645,6660:6661,6663:6664 proto tcp", "6081 proto udp", "6665 proto tcp"]),
         ([Role.CENTRAL], False, ["6641:6645,6660:6661,6663:6664 proto tcp"]),
-        (list(Role), True, ["6641:6642,6660:6661 proto tcp", "5405,6081 proto udp"]),
-        ([Role.GATEWAY], True, ["6081 proto udp", "6660 proto tcp"]),
+        (list(Role), True, ["6641:6642,6660:6661 proto tcp", "5405,6081 proto udp", "6665 proto tcp"]),
+        ([Role.GATEWAY], True, ["6081 proto udp", "6660,6665 proto tcp"]),
     ],
 )
 def test_ports_follow_from_roles_and_database_model(roles: list[Role], is_active_backup: bool, ports: list[str]):
     host = replace(HOST, groups=groups_of(roles, is_active_backup=is_active_backup))
     assert commands(ufw(), host) == [f"ufw allow from 10.98.0.0/24 to any port {one}" for one in ports]
-    assert [one.severity for one in findings(ufw(), host)][1:] == [Severity.WARNING] * (Role.CENTRAL not in roles)
+    assert [one.severity for one in findings(ufw(), host)][1:] == [Severity.WARNING] * (Role.GATEWAY in roles)
 
 
 @pytest.mark.parametrize(

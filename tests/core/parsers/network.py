@@ -11,7 +11,8 @@ from tests.core.parsers.playback import played
 
 from ovenbird.host.chassis.link import concerns_interfaces
 from ovenbird.host.gateway.bird_socket import PROTOCOLS, send_command
-from ovenbird.host.wire import arp_probe, echo, tunnel_probe
+from ovenbird.host.gateway.replication import protocol
+from ovenbird.host.wire import arp_probe, conntrack_messages, echo, tunnel_probe
 from ovenbird.host.wire.echo_listener import arrival_filters, reply_filters
 from ovenbird.host.wire.icmpv6 import unsolicited_advertisement
 from ovenbird.host.wire.ip_packet import ETHERNET, frame
@@ -19,6 +20,7 @@ from ovenbird.host.wire.openflow import Connection, flow_changes
 from ovenbird.model.echoes import Echo
 from ovenbird.model.errors import Refused, Unavailable
 from ovenbird.plan.host.conntrack_entries import parse_entries
+from ovenbird.plan.host.replicated_entries import parse_line
 
 MAC = bytes.fromhex("0a0000000001")
 ARP_REPLY = bytes.fromhex(
@@ -108,7 +110,28 @@ CONNTRACK = (
     b"zone=5\n"
 )
 
+UPDATE = protocol.encode(
+    protocol.Update(port="gw", add=(CONNTRACK.decode().partition(",protoinfo")[0].replace("zone=5", "zone=1"),))
+)
+
+
+def replication_message(data):
+    message = protocol.decode(data)
+    for line in message.add if isinstance(message, protocol.Update) else ():
+        entry = parse_line(line)
+        try:
+            conntrack_messages.establish(entry), conntrack_messages.flush(entry)
+        except ValueError as error:
+            raise AssertionError(line) from error
+    return message
+
+
 PARSERS = {
+    "replication_message": Parser(
+        replication_message,
+        [UPDATE, *map(protocol.encode, (protocol.Round(ports=("gw",)), protocol.Result(replicated={"gw": 1})))],
+        (ValueError,),
+    ),
     "neighbor_reply": Parser(neighbor_reply, [ARP_REPLY, ADVERTISEMENT]),
     "echo_reply": Parser(echo_reply, [each for one in ECHOES for each in frames_of(one)]),
     "tunnel_reply": Parser(lambda data: tunnel_probe.reply_in(data, TOKEN), [PACKET_IN]),

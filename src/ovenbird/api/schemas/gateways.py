@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import NotRequired
+
 from ovenbird.api.schemas.base import Body, DryRun, FromTo, Query, Reply
 
 
@@ -152,6 +154,18 @@ class GatewayPriority(Reply):
     """Why it is unhealthy for this router, or ""."""
 
 
+class ConnectionReplication(Reply):
+    """When a gateway port's connections are replicated. The counts are present only in the mode `continuous`."""
+
+    mode: str
+    standby: NotRequired[str]
+    """The gateway that receives them; "" while there are no connections."""
+    connections: NotRequired[int]
+    replicated: NotRequired[int]
+    lag_s: NotRequired[int | None]
+    problem: NotRequired[str]
+
+
 class GatewayPort(Reply):
     """A router's gateway port."""
 
@@ -163,3 +177,4 @@ class GatewayPort(Reply):
     home: str
     """The preferred gateway."""
     gateways: list[GatewayPriority]
+    connection_replication: ConnectionReplication

@@ -150,6 +150,10 @@ class ForeignScheduler:
         if router.order[0] != each.order[0]:  # its first gateway is taken out
             each.memory = FailbackState(changed_s=observed.now_s)
             self._note_move(each, router.order[0], Cause.UNPAIRED, observed)
+        if any(port.name in self.waiting_moves.ports for port in each.ports):
+            each.memory = replace(each.memory, changed_s=observed.now_s)  # NB does not have the new order yet
+            for name in (port.name for port in each.ports if port.name in self._moves):
+                self._moves[name] = (*self._moves[name][:2], observed.now_s)
         decision = decide(router, each.memory, observed.gateways, observed.now_s)
         first, avoided = decision.order[0], observed.gateways.for_router(router).last
         asked = {port.name: homes[port.name].request for port in each.ports if port.name in homes}

@@ -130,9 +130,9 @@ class GatewayScheduler:
         del self._moves[router]
         return cause if now_s - at_s < PENDING_S else None
 
-    def take_waiting_moves(self) -> tuple[Move, ...]:
-        """Remove and return the next batch of planned moves."""
-        return self.waiting_moves.take(self.placement.first)
+    def take_waiting_moves(self, held: Collection[str] = ()) -> tuple[Move, ...]:
+        """Remove and return the next batch of planned moves, except those of the ports in `held`."""
+        return self.waiting_moves.take(self.placement.first, held)
 
     def update(self, state: DeclaredState, observed: Observation) -> frozenset[Key]:
         """Recompute the placement, and return the routers whose gateways changed."""
@@ -212,11 +212,15 @@ class GatewayScheduler:
             router_states(self._cluster, state, placed, observed.active_gateways, names, observed.unhealthy)
         ):
             # Decide once for all gateway ports that share an order.
-            states = (self._memories.get(each.name) for each in group)
-            decision = decide(merge_group(group), next(filter(None, states), None), observed.gateways, observed.now_s)
+            memory = next(filter(None, (self._memories.get(each.name) for each in group)), None)
+            if memory is not None and any(each.name in self.waiting_moves.ports for each in group):
+                memory = replace(memory, changed_s=observed.now_s)  # NB does not have the new order yet
+            decision = decide(merge_group(group), memory, observed.gateways, observed.now_s)
             for router in group:
                 name = router.name
                 self._memories[name] = decision.memory
+                if name in self.waiting_moves.ports and name in self._moves:
+                    self._moves[name] = (*self._moves[name][:2], observed.now_s)
                 preferred[name] = decision.preferred
                 # The requested gateway may be unhealthy. The request stays pending until it recovers.
                 if (

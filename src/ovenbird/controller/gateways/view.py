@@ -129,7 +129,7 @@ class GatewayView:
 
     def _watchers(self) -> Iterator[BfdEndpoint]:
         for name, node in self._store.state.nodes.items():
-            has_heartbeat = self._has_heartbeat(name)
+            has_heartbeat = self.has_heartbeat(name)
             for peer, is_up in node.facts.bfd_up.items():
                 yield BfdEndpoint(host=name, peer=peer, up=is_up, has_heartbeat=has_heartbeat)
 
@@ -137,11 +137,16 @@ class GatewayView:
         """Return a gateway's readiness at the last observation."""
         return self._watch.statuses.get(name, Readiness(healthy=None, why="not evaluated yet"))
 
+    def is_working(self, port: str, gateway: str) -> bool:
+        """Whether a gateway was healthy at the last observation, and passes the health checks of a gateway port."""
+        return bool(self.readiness(gateway).healthy) and gateway not in self._unhealthy().get(port, ())
+
     def cpu_pressure(self) -> dict[str, CpuPressureReport]:
         """Return the CPU pressure of each host that has a recent heartbeat."""
-        return {name: node.facts.strain for name, node in self._store.state.nodes.items() if self._has_heartbeat(name)}
+        return {name: node.facts.strain for name, node in self._store.state.nodes.items() if self.has_heartbeat(name)}
 
-    def _has_heartbeat(self, name: str) -> bool:
+    def has_heartbeat(self, name: str) -> bool:
+        """Whether a host's report is current."""
         age_s = self._heartbeat_age_s(name)
         return age_s is not None and age_s <= HEARTBEAT_TIMEOUT_S
 
@@ -173,7 +178,11 @@ class GatewayView:
         foreign = self.foreign.tracked()
         groups = {foreign[port].gateways.sb_name if port in foreign else port for port in ports}
         found = self._sb.senders(groups) if self._sb.synced else frozenset[str]()
-        return frozenset(name for name in found if self._has_heartbeat(name))
+        return frozenset(name for name in found if self.has_heartbeat(name))
+
+    def distributed_ports(self) -> dict[str, str]:
+        """Return the logical router port of each gateway port that is not a gateway router."""
+        return {port.name: port.port for port in self._ports() if port.binding != port.port}
 
     def macs(self) -> dict[str, str]:
         """Return the MAC address of each gateway port."""
@@ -185,7 +194,7 @@ class GatewayView:
         return {
             name: nodes[name].facts.fitness.neighbors
             for name in self.names
-            if name in nodes and self._has_heartbeat(name)
+            if name in nodes and self.has_heartbeat(name)
         }
 
     def neighbors(self) -> dict[str, Mapping[str, str]]:

@@ -37,6 +37,11 @@ class WaitingMoves:
         """The gateway ports with a queued move."""
         return self._moves.keys()
 
+    @property
+    def moves(self) -> Collection[Move]:
+        """The queued moves."""
+        return self._moves.values()
+
     def add(self, move: Move) -> None:
         """Queue a move, replacing any earlier move of the same gateway port."""
         self._moves[move.router] = move
@@ -45,16 +50,18 @@ class WaitingMoves:
         """Discard all queued moves."""
         self._moves.clear()
 
-    def take(self, wanted: Callable[[str], str], begun: int = 0) -> tuple[Move, ...]:
+    def take(self, wanted: Callable[[str], str], held: Collection[str] = (), begun: int = 0) -> tuple[Move, ...]:
         """Remove and return the next batch, keeping each router's ports together.
 
-        `wanted` returns a gateway port's current first gateway; moves to any other gateway are dropped. `begun` is the
-        number of moves from another queue that the batch already has.
+        `wanted` returns a gateway port's current first gateway; moves to any other gateway are dropped. Routers with
+        a port in `held` stay queued. `begun` is the number of moves from another queue that the batch already has.
         """
         self._moves = {port: move for port, move in self._moves.items() if wanted(port) == move.after}
         taken: list[Move] = []
         for _, ports in groupby(sorted(self._moves, key=lambda port: (router_of(port), port)), key=router_of):
             moves = [self._moves[port] for port in ports]
+            if any(move.router in held for move in moves):
+                continue
             if (taken or begun) and begun + len(taken) + len(moves) > BATCH_SIZE:
                 break
             taken += moves

@@ -21,6 +21,7 @@ from ovenbird.controller.declared.state import StateChange
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.election.leadership import Leadership, LeadershipLost
 from ovenbird.controller.events import DRIFT_REPAIRED, NB_COMMITTED, NB_UNREACHABLE, Events
+from ovenbird.controller.gateways.connection_copy import ConnectionCopy
 from ovenbird.controller.gateways.foreign_scheduler import ForeignScheduler, add_edits
 from ovenbird.controller.gateways.health import GatewayHealth
 from ovenbird.controller.gateways.partition_groups import partitions_in_nb
@@ -84,6 +85,7 @@ class Reconciler:
         self._names = store.cluster.chassis_names
         self._capabilities = nb.capabilities
         self._planned_move = PlannedMove(store, leadership, gateways, events, realisation.raised)
+        self._connection_copy = ConnectionCopy(store, leadership, gateways, events)
         self.gateway_health = fitness
         self.partition_watch = PartitionWatch(events, realisation.prompt, HoldDown.of(store.cluster.gateways))
         self._checked_s = -math.inf
@@ -212,14 +214,16 @@ class Reconciler:
 
     async def _process_worklist(self) -> None:
         """Process the worklist. Planned moves are done a few at a time, and the other routers wait for their turn."""
-        moves, later = self._placing.take_waiting_moves(), self._placing.waiting_moves.routers
-        moves += self._foreign.waiting_moves.take(self._foreign.first, begun=len(moves))
+        own, foreign = self._placing.waiting_moves, self._foreign.waiting_moves
+        held = await self._connection_copy.held_ports((*own.moves, *foreign.moves))
+        moves, later = self._placing.take_waiting_moves(held), own.routers
+        moves += foreign.take(self._foreign.first, held, begun=len(moves))
         taken = self._work.take(self._store.inventory)
         batch, new = taken.without(later), self._held_back | taken.changed
         self._held_back = new & later
         revision = None if self._held_back else self._store.revision
-        if later or self._foreign.waiting_moves.ports:
-            self._work.again(later)
+        self._work.again(later)
+        if moves and (later or foreign.ports):
             self._woken.set()
         is_due = batch.owners or self._foreign.pending_edits() or missing_options(self._nb.replica, self._bfd())
         if not is_due and revision == self._leadership.committed_revision:

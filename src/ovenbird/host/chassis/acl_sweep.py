@@ -68,7 +68,7 @@ class AclSweep:
         if not (plugged := self._chassis.workloads()):
             return
         bindings = await self._bindings_of(frozenset(plugged))
-        zones = await self._conntrack.zones()
+        zones = self._conntrack.zones()
         # Other systems' ports can have stateless ACLs, which would look like an untracked network.
         addresses = {
             row["logical_port"]: (*row["mac"], *row["port_security"])

@@ -25,11 +25,13 @@ from ovenbird.host.chassis.pause_exception import suspend_pause_without_switch
 from ovenbird.host.chassis.provider_ports import ProviderPorts
 from ovenbird.host.chassis.rebuilt import has_sb_global
 from ovenbird.host.chassis.startup_gate import StartupGate
-from ovenbird.host.chassis.switch import DATABASE, TABLES, is_settled, remote_chassis, transaction_of, view_of
+from ovenbird.host.chassis.switch import DATABASE, TABLES, is_settled, remote_chassis, root_row, transaction_of, view_of
 from ovenbird.host.chassis.underlay import interfaces_with_address
 from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
 from ovenbird.model.cluster import Cluster, Database, Host, Role
+from ovenbird.model.facts import BfdReport
 from ovenbird.model.layout import Layout
+from ovenbird.model.lenient_json import NOT_KNOWN
 from ovenbird.ovsdb import Client, Replica, Row
 from ovenbird.plan.host.switch import (
     AddBridge,
@@ -146,6 +148,22 @@ class Chassis:
     def peer_of(self, port: Row) -> str:
         """Return the host at the other end of a tunnel port, or "" for any other port."""
         return self._names.host(remote_chassis(port))
+
+    def bfd_sessions(self) -> tuple[BfdReport, ...]:
+        """Return the state of each tunnel with BFD, by the chassis at its other end."""
+        replica = self.replica
+        if replica is None or root_row(replica) is None:
+            return ()
+        interfaces = replica.table("Interface")
+        found: list[BfdReport] = []
+        for port in replica.table("Port").values():
+            remote = self.peer_of(port)
+            for uuid in port["interfaces"] if remote else ():
+                interface = interfaces.get(uuid)
+                if interface is not None and interface["bfd_status"]:
+                    state = interface["bfd_status"].get("state", NOT_KNOWN) if replica.synced else NOT_KNOWN
+                    found.append(BfdReport(chassis=remote, state=state))
+        return tuple(sorted(found, key=lambda one: one.chassis))
 
     def logical_ports(self) -> set[str]:
         """Return the logical ports that this host forwards for: workload ports and localnet ports."""

@@ -6,14 +6,14 @@ import asyncio
 import logging
 import time
 from collections.abc import Awaitable, Callable, Collection, Sequence
+from pathlib import Path
 
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.chassis.switch import DATABASE
 from ovenbird.host.wire.openflow import Connection, Message
 from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
-from ovenbird.model.errors import OvenbirdError
+from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout
-from ovenbird.ovsdb import Client, OvsdbError, Replica
+from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.host.conntrack_entries import ICMP6, Entry, parse_entries, zones_by_name
 from ovenbird.plan.host.switch import Datapath
 from ovenbird.process import daemon
@@ -29,6 +29,7 @@ REST_FACTOR, MAX_REST_S = 10, 30.0
 """After a pass, rest this many times its CPU time, so that frequent changes cannot keep a host busy."""
 COMMAND_S = 30.0
 BATCH = 100
+KERNEL_COUNT = Path("/proc/sys/net/netfilter/nf_conntrack_count")
 
 _log = logging.getLogger(__name__)
 
@@ -44,23 +45,37 @@ class Conntrack:
         """Return a new OpenFlow connection to br-int."""
         return Connection(self._layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt")
 
-    async def zones(self) -> dict[str, int]:
+    def zones(self) -> dict[str, int]:
         """Return OVN's zones by name."""
-        tables, where = {"Bridge": ("external_ids",)}, {"Bridge": [("name", "==", INTEGRATION_BRIDGE)]}
-        async with (
-            Client(DATABASE, [self._layout.ovs_socket], leader_only=False) as client,
-            Replica(client, tables, where=where) as replica,
-        ):
-            await replica.ready(timeout_s=COMMAND_S)
-            return next((zones_by_name(row["external_ids"]) for row in replica.table("Bridge").values()), {})
+        replica = self._chassis.replica
+        if replica is None or not replica.synced:
+            raise Unavailable("the Open vSwitch database cannot be read")
+        bridges = (row for row in replica.table("Bridge").values() if row["name"] == INTEGRATION_BRIDGE)
+        return next((zones_by_name(row["external_ids"]) for row in bridges), {})
 
     async def entries(self, zones: Collection[int]) -> list[Entry]:
         """Return the entries of some zones."""
         if not zones:
             return []
-        kind = self._chassis.datapath.value
-        dump = await self._run("dpctl/dump-conntrack", f"{kind}@ovs-{kind}")
-        return await asyncio.to_thread(list, parse_entries(dump, zones))
+        return await asyncio.to_thread(list, parse_entries(await self.dump(), zones))
+
+    async def dump(self) -> str:
+        """Return the whole table as text. ovs-vswitchd does nothing else meanwhile."""
+        return await self._dpctl("dump-conntrack")
+
+    async def count(self) -> int:
+        """Return the number of entries."""
+        if self._chassis.datapath is Datapath.NETDEV:
+            return int(await self._dpctl("ct-get-nconns"))
+        return int(KERNEL_COUNT.read_text("ascii"))
+
+    async def accept_any_sequence(self) -> None:
+        """Let entries that were created in midstream accept their connections' packets.
+
+        The kernel does that by itself. The userspace datapath has only a switch for all entries, until it restarts.
+        """
+        if self._chassis.datapath is Datapath.NETDEV:
+            await self._dpctl("ct-disable-tcp-seq-chk")
 
     def can_flush(self, entry: Entry) -> bool:
         """Whether an entry may be flushed on its own. For ICMPv6, the userspace datapath of OVS 3.1.0 aborts."""
@@ -75,6 +90,10 @@ class Conntrack:
         async with self.bridge() as bridge:
             for at in range(0, len(messages), BATCH):
                 await bridge.execute(messages[at : at + BATCH])
+
+    async def _dpctl(self, command: str) -> str:
+        kind = self._chassis.datapath.value
+        return await self._run(f"dpctl/{command}", f"{kind}@ovs-{kind}")
 
     async def _run(self, command: str, *arguments: str) -> str:
         return await daemon.appctl(self._chassis.vswitchd_spec, command, *arguments, timeout_s=COMMAND_S)

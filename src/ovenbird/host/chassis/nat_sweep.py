@@ -53,7 +53,7 @@ class NatSweep:
                     self._due.set()
 
     async def _sweep(self) -> None:
-        zones = await self._conntrack.zones()
+        zones = self._conntrack.zones()
         changed, self._changed = self._changed, []
         local = set(self._in_force.routers(zones).values())
         is_new = any(may_leave_stale(old, new, local) for old, new in changed)

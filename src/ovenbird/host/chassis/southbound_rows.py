@@ -20,9 +20,9 @@ TABLES = {
         *("logical_port", "type", "datapath", "nat_addresses", "options", "tag", "external_ids"),
         *("chassis", "mac", "tunnel_key", "ha_chassis_group"),
     ),
-    "Datapath_Binding": ("tunnel_key",),
+    "Datapath_Binding": ("tunnel_key", "external_ids"),
     "HA_Chassis_Group": ("name", "ha_chassis"),
-    "HA_Chassis": ("chassis",),
+    "HA_Chassis": ("chassis", "priority"),
     "Chassis": ("name",),
 }
 CLAIMED, PINNED = "chassisredirect", "l3gateway"

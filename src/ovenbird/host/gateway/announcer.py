@@ -33,6 +33,7 @@ from ovenbird.plan.host.announcing import (
     REANNOUNCE_OFFSETS_S,
     Announcement,
     Binding,
+    Ingress,
     Owner,
     Schedule,
     ServedAddresses,
@@ -121,6 +122,15 @@ class Announcer:
         if not self._admission.is_connected:
             return f"the flows of {INTEGRATION_BRIDGE} cannot be read"
         return "" if self._has_read else "the agent has not read SB yet"
+
+    @property
+    def address_ports(self) -> dict[str, str]:
+        """External address -> its `gateway_port`."""
+        return {one.address: self.gateway_port(one) for one in self._known if one.address}
+
+    def admits(self, ingress: Ingress) -> bool:
+        """Return whether this host has the flow that admits packets to a router port."""
+        return self._admission.admits(ingress)
 
     def announce_again(self, addresses: Collection[Announcement]) -> None:
         """Announce these once more, if this host still answers for them."""

@@ -1,19 +1,20 @@
-"""Builds the OpenFlow 1.0 messages that flush or mark conntrack entries (Open vSwitch's nicira-ext.h)."""
+"""Builds the OpenFlow 1.0 messages that flush, mark or create conntrack entries (Open vSwitch's nicira-ext.h)."""
 
 from __future__ import annotations
 
 import struct
-from ipaddress import ip_address
 
 from ovenbird.host.wire import ip_packet
 from ovenbird.host.wire.openflow import NICIRA, PACKET_OUT, VENDOR, Message, packet_out_with
-from ovenbird.plan.host.conntrack_entries import UDP, Ends, Entry
+from ovenbird.plan.host.conntrack_entries import TCP, UDP, Ends, Entry
 
 _FLUSH_ZONE, _FLUSH = 29, 32
 _ORIGINAL_TUPLE, _ZONE = 0, 2
-_ACTION_CT, _ACTION_LOAD = 35, 7
+_ACTION_CT, _ACTION_LOAD, _ACTION_NAT = 35, 7, 36
+_NAT_SOURCE, _NAT_DESTINATION, _RANGE_IPV4, _RANGE_IPV6, _RANGE_PORT = 1, 2, 1, 4, 16
 _VENDOR_ACTION, _COMMIT, _NO_TABLE, _CONTROLLER = 0xFFFF, 1, 0xFF, 0xFFFD
-_CT_MARK = 0x0001D604
+_CT_MARK, _CT_LABEL = 0x0001D604, 0x0001D810
+_TCP_ACK = 0x10
 _MAC = "02:00:00:00:00:01"
 
 
@@ -38,18 +39,63 @@ def flush(entry: Entry) -> Message:
 
 def set_blocked(entry: Entry, *, is_blocked: bool) -> Message:
     """Return the message that sets `ct_mark.blocked`, by committing an empty packet that is not forwarded."""
-    load = struct.pack("!HHIHHIQ", _VENDOR_ACTION, 24, NICIRA, _ACTION_LOAD, 0, _CT_MARK, is_blocked)
-    fields = (_VENDOR_ACTION, 24 + len(load), NICIRA, _ACTION_CT, _COMMIT, 0, entry.zone, _NO_TABLE, 0)
-    ends = entry.original
-    body = _empty_datagram(ends) if entry.protocol == UDP else bytes(8)
+    return _tracked(entry, entry.original, _COMMIT, _load(_CT_MARK, 0, 1, is_blocked))
+
+
+def commit(entry: Entry) -> Message:
+    """Return the message that creates an entry with its translation, mark and labels, or restarts its timeout."""
+    translated = entry.reply.reversed()
+    # Committed with a `nat` that has no range, the userspace datapath would translate to the address 0.
+    actions = b"" if translated == entry.original else _nat(entry.original, translated)
+    if entry.mark:
+        actions += _load(_CT_MARK, 0, 32, entry.mark)
+    if entry.labels:
+        actions += b"".join(_load(_CT_LABEL, at, 64, entry.labels >> at & (1 << 64) - 1) for at in (0, 64))
+    return _tracked(entry, entry.original, _COMMIT, actions)
+
+
+def establish(entry: Entry) -> list[Message]:
+    """Return the messages that create an entry, and give it the state and the timeout of an established connection."""
+    first, reply = commit(entry), _tracked(entry, entry.reply, 0, _nat(entry.reply, entry.reply))
+    # The userspace datapath counts each side as established once the other has acknowledged it.
+    return [first, reply, first] if entry.protocol == TCP else [first, reply]
+
+
+def _tracked(entry: Entry, ends: Ends, flags: int, actions: bytes) -> Message:
+    """Return the message that passes an empty packet through an entry's zone, and then drops it."""
+    fields = (_VENDOR_ACTION, 24 + len(actions), NICIRA, _ACTION_CT, flags, 0, entry.zone, _NO_TABLE, 0)
+    body = _empty_segment(entry.protocol, ends) if entry.protocol in (TCP, UDP) else bytes(8)
     frame = ip_packet.frame(_MAC, _MAC, ends.source, ends.destination, entry.protocol, body)
-    return PACKET_OUT, packet_out_with(_CONTROLLER, frame, struct.pack("!HHIHHIHB3xH", *fields) + load)
+    return PACKET_OUT, packet_out_with(_CONTROLLER, frame, struct.pack("!HHIHHIHB3xH", *fields) + actions)
 
 
-def _empty_datagram(ends: Ends) -> bytes:
-    header = struct.pack("!HHH", ends.source_port, ends.destination_port, 8)
-    pseudo_header = ip_packet.packed_addresses(ends.source, ends.destination) + struct.pack("!HH", UDP, 8)
-    return header + (ip_packet.checksum(pseudo_header + header) or 0xFFFF).to_bytes(2)
+def _load(field: int, offset: int, bits: int, value: int) -> bytes:
+    return struct.pack("!HHIHHIQ", _VENDOR_ACTION, 24, NICIRA, _ACTION_LOAD, offset << 6 | bits - 1, field, value)
+
+
+def _nat(before: Ends, after: Ends) -> bytes:
+    """Return the action that translates the side that differs. If none does, it applies an existing translation."""
+    flags, present, bounds = 0, 0, b""
+    if before != after:
+        is_source = (before.source, before.source_port) != (after.source, after.source_port)
+        address, port = (after.source, after.source_port) if is_source else (after.destination, after.destination_port)
+        flags = _NAT_SOURCE if is_source else _NAT_DESTINATION
+        present = _RANGE_PORT | (_RANGE_IPV6 if ":" in address else _RANGE_IPV4)
+        bounds = ip_packet.packed(address) + port.to_bytes(2)
+        bounds += bytes(-len(bounds) % 8)
+    return struct.pack("!HHIH2xHH", _VENDOR_ACTION, 16 + len(bounds), NICIRA, _ACTION_NAT, flags, present) + bounds
+
+
+def _empty_segment(protocol: int, ends: Ends) -> bytes:
+    """Return a UDP datagram or a TCP acknowledgment without data."""
+    ports = struct.pack("!HH", ends.source_port, ends.destination_port)
+    if protocol == UDP:
+        head, tail = ports + struct.pack("!H", 8), b""
+    else:
+        head, tail = ports + struct.pack("!IIBBH", 1, 1, 5 << 4, _TCP_ACK, 0xFFFF), bytes(2)
+    lengths = struct.pack("!HH", protocol, len(head) + 2 + len(tail))
+    pseudo_header = ip_packet.packed_addresses(ends.source, ends.destination) + lengths
+    return head + (ip_packet.checksum(pseudo_header + head) or 0xFFFF).to_bytes(2) + tail
 
 
 def _property(number: int, value: bytes) -> bytes:
@@ -57,4 +103,4 @@ def _property(number: int, value: bytes) -> bytes:
 
 
 def _as_ipv6(address: str) -> bytes:
-    return ip_address(address if ":" in address else f"::ffff:{address}").packed
+    return ip_packet.packed(address if ":" in address else f"::ffff:{address}")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import struct
+from functools import lru_cache
 from ipaddress import ip_address
 
 ETHERNET, IPV4, IPV6 = 14, 20, 40
@@ -26,7 +27,13 @@ def frame(to_mac: str, from_mac: str, source: str, target: str, protocol: int, b
 
 def packed_addresses(source: str, target: str) -> bytes:
     """Return the source and destination addresses as they appear in an IP header."""
-    return ip_address(source).packed + ip_address(target).packed
+    return packed(source) + packed(target)
+
+
+@lru_cache(maxsize=4096)
+def packed(address: str) -> bytes:
+    """Return an address in network byte order."""
+    return ip_address(address).packed
 
 
 def checksum(data: bytes) -> int:

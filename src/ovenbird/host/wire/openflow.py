@@ -171,8 +171,7 @@ class Connection:
 
     async def execute(self, messages: Sequence[Message]) -> None:
         """Send messages that have no reply, and wait until the bridge has processed them."""
-        for message in messages:
-            self._send(*message)
+        self._writer.write(b"".join(_framed(kind, next(self._numbers), body) for kind, body in messages))
         number = self.send_barrier()
         async with asyncio.timeout(HANDSHAKE_S):
             while True:
@@ -220,4 +219,8 @@ class Connection:
         return number
 
     def _write(self, kind: int, number: int, body: bytes) -> None:
-        self._writer.write(_HEADER.pack(VERSION, kind, _HEADER.size + len(body), number) + body)
+        self._writer.write(_framed(kind, number, body))
+
+
+def _framed(kind: int, number: int, body: bytes) -> bytes:
+    return _HEADER.pack(VERSION, kind, _HEADER.size + len(body), number) + body

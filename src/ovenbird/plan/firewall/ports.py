@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from enum import Enum
 
-from ovenbird.model.cluster import JOIN_PORT, Database, Role
+from ovenbird.model.cluster import JOIN_PORT, REPLICATION_PORT, Database, Role
 
 WITNESS_PORT = 5403
 _NB, _SB, _OWN = Database.NB, Database.SB, Database.OVENBIRD
@@ -21,6 +21,7 @@ class Group(Enum):
     RAFT = "central hosts, with Raft"
     ACTIVE_BACKUP = "central hosts, with active-backup"
     CHASSIS = "gateways and compute hosts"
+    GATEWAYS = "gateways"
     WITNESS = "the witness"
     BGP = "gateways with `bgp`, and their neighbors"
 
@@ -49,6 +50,7 @@ SERVICES = (
     Service("BGP", "tcp", (179,), Group.BGP, Group.BGP),
     Service("BFD", "udp", (3784,), Group.BGP, Group.BGP),
     Service("monitoring", "tcp", (JOIN_PORT,), Group.NOT_CENTRAL, Group.CENTRAL, is_optional=True),
+    Service("connection replication", "tcp", (REPLICATION_PORT,), Group.GATEWAYS, Group.GATEWAYS, is_optional=True),
 )
 
 
@@ -56,6 +58,7 @@ def groups_of(roles: Collection[Role], *, is_active_backup: bool) -> frozenset[G
     """Return the groups of a host with these roles."""
     central = (Group.CENTRAL, Group.ACTIVE_BACKUP if is_active_backup else Group.RAFT)
     chassis = [Group.CHASSIS] if Role.GATEWAY in roles or Role.COMPUTE in roles else []
+    chassis += [Group.GATEWAYS] if Role.GATEWAY in roles else []
     return frozenset({Group.HOSTS, *chassis, *(central if Role.CENTRAL in roles else [Group.NOT_CENTRAL])})
 
 

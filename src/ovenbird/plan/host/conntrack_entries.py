@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 ICMP, TCP, UDP, ICMP6 = 1, 6, 17, 58
 DCCP, SCTP, UDPLITE = 33, 132, 136
@@ -49,6 +49,8 @@ class Entry:
     """Whether OVN drops its replies, because an ACL has dropped one of its requests."""
     is_balanced: bool = False
     """Whether a load balancer has translated its destination."""
+    mark: int = field(default=0, compare=False)
+    labels: int = field(default=0, compare=False)
 
 
 def parse_entries(dump: str, zones: Collection[int]) -> Iterator[Entry]:
@@ -56,14 +58,16 @@ def parse_entries(dump: str, zones: Collection[int]) -> Iterator[Entry]:
     for found in _ENTRY.finditer(dump):
         if int(found[16]) in zones:
             fields = found.groups()
-            bits = int(fields[16] or 0) | int(fields[17] or "0", 16)
+            mark, labels = int(fields[16] or 0), int(fields[17] or "0", 16)
             yield Entry(
                 zone=int(fields[15]),
                 protocol=_NUMBERS.get(fields[0]) or int(fields[0]),
                 original=_ends(*fields[1:8]),
                 reply=_ends(*fields[8:15]),
-                is_blocked=bool(bits & _BLOCKED),
-                is_balanced=bool(bits & _BALANCED),
+                is_blocked=bool((mark | labels) & _BLOCKED),
+                is_balanced=bool((mark | labels) & _BALANCED),
+                mark=mark,
+                labels=labels,
             )
 
 

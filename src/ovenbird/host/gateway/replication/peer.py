@@ -1,0 +1,146 @@
+"""Sends the latest state of some ports to one other gateway, and tracks how much of it that gateway has."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Set as AbstractSet
+from dataclasses import dataclass, field, replace
+
+from ovenbird.host.gateway.replication.protocol import BROKEN, LINES_PER_UPDATE, Channel, Result, Round, Update
+from ovenbird.model.cluster import REPLICATION_PORT
+from ovenbird.model.connection_replication import PortReplication
+from ovenbird.ovsdb.remotes import describe
+
+ROUND_S, ROUND_PER_ENTRY_S = 5.0, 0.002
+"""The time that a standby may take for a round."""
+MAX_LAG_S = 15.0
+MAX_PROBLEM = 200
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Snapshot:
+    """What one peer should have."""
+
+    taken_s: float = 0.0
+    ports: Mapping[str, AbstractSet[str]] = field(default_factory=dict)
+    moving: frozenset[str] = frozenset()
+    keys: frozenset[str] = frozenset()
+    """The controller's requests that this snapshot answers."""
+
+
+class Peer:
+    """One other gateway. A slow one skips snapshots, so nothing queues up."""
+
+    def __init__(
+        self,
+        name: str,
+        connect: Callable[[], Awaitable[Channel]],
+        is_active: Callable[[str], bool],
+        answered: Callable[[frozenset[str]], None],
+    ) -> None:
+        self._name = name
+        self._connect = connect
+        self._is_active = is_active
+        self._answered = answered
+        self.latest = Snapshot()
+        self._offered = asyncio.Event()
+        self._channel: Channel | None = None
+        self._sent: Mapping[str, AbstractSet[str]] = {}
+        self._confirmed: dict[str, tuple[float, PortReplication]] = {}
+        """Port -> the time of the last snapshot that the peer has answered, and the result."""
+        self._problem = ""
+
+    def offer(self, snapshot: Snapshot) -> None:
+        """Replace the snapshot that is sent next."""
+        self.latest = snapshot
+        self._offered.set()
+
+    def state(self, port: str) -> PortReplication:
+        """Return how far the replication of a port of the latest snapshot is."""
+        if port not in self._confirmed:
+            return PortReplication(standby=self._name, connections=len(self.latest.ports[port]), problem=self._problem)
+        taken_s, state = self._confirmed[port]
+        lag_s = max(state.lag_s or 0, round(time.monotonic() - taken_s))
+        if self._problem:
+            return replace(state, connections=len(self.latest.ports[port]), lag_s=lag_s, problem=self._problem)
+        late = f"the copy is more than {MAX_LAG_S:g} s old: a gateway is overloaded" if lag_s > MAX_LAG_S else ""
+        return replace(state, lag_s=lag_s, problem=state.problem or late)
+
+    async def run(self) -> None:
+        """Send snapshots until cancelled."""
+        try:
+            while True:
+                await self._offered.wait()
+                self._offered.clear()
+                snapshot, began_s = self.latest, time.monotonic()
+                await self._send(snapshot)
+                self._answered(snapshot.keys)
+                if not snapshot.ports:
+                    self._disconnect()
+                # Leave the standby half of its time, unless a move is waiting.
+                rested_s = 2 * time.monotonic() - began_s
+                while not self.latest.keys and (left_s := rested_s - time.monotonic()) > 0:
+                    await asyncio.sleep(min(left_s, 0.2))
+        finally:
+            self._disconnect()
+
+    async def _send(self, snapshot: Snapshot) -> None:
+        self._confirmed = {port: each for port, each in self._confirmed.items() if port in snapshot.ports}
+        while snapshot.ports or self._sent:
+            is_new = self._channel is None
+            try:
+                self._channel = self._channel or await self._connect()
+                self._confirm(snapshot, await self._round(self._channel, snapshot))
+            except BROKEN as error:
+                self._disconnect()
+                why = "no response" if isinstance(error, TimeoutError) else str(error)
+                why = describe(error) if isinstance(error, OSError) and error.errno else why
+                self._problem = f"cannot send to TCP port {REPLICATION_PORT} of {self._name}: {why}"
+                if not is_new and not isinstance(error, TimeoutError):
+                    continue  # its agent may have restarted
+            return
+
+    async def _round(self, channel: Channel, snapshot: Snapshot) -> Result:
+        # Replicas that are no longer updated would become stale, unless their port has moved there.
+        withdrawn = dict.fromkeys(filter(self._is_active, self._sent), frozenset[str]())
+        ports = {**withdrawn, **snapshot.ports}
+        entries = sum(map(len, (*ports.values(), *self._sent.values())))
+        async with asyncio.timeout(ROUND_S + ROUND_PER_ENTRY_S * entries):
+            for port, lines in ports.items():
+                for update in _updates(port, self._sent.get(port, frozenset()), lines):
+                    await channel.send(update)
+                    await asyncio.sleep(0)
+            await channel.send(Round(ports=tuple(ports), moving=tuple(snapshot.moving)))
+            self._sent = snapshot.ports
+            result = await channel.receive()
+        if not isinstance(result, Result):
+            raise ValueError("invalid message")
+        return result
+
+    def _confirm(self, snapshot: Snapshot, result: Result) -> None:
+        self._problem, now_s = "", time.monotonic()
+        for port, lines in snapshot.ports.items():
+            before_s = self._confirmed[port][0] if port in self._confirmed else snapshot.taken_s
+            state = PortReplication(
+                standby=self._name,
+                connections=len(lines),
+                replicated=result.replicated.get(port, 0),
+                lag_s=round(now_s - before_s),
+                problem=result.problems.get(port, "")[:MAX_PROBLEM],
+            )
+            self._confirmed[port] = (snapshot.taken_s, state)
+
+    def _disconnect(self) -> None:
+        if self._channel is not None:
+            self._channel.close()
+        self._channel, self._sent = None, {}
+
+
+def _updates(port: str, before: AbstractSet[str], after: AbstractSet[str]) -> Iterator[Update]:
+    gone, new = tuple(before - after), tuple(after - before)
+    for at in range(0, len(gone), LINES_PER_UPDATE):
+        yield Update(port=port, remove=gone[at : at + LINES_PER_UPDATE])
+    for at in range(0, len(new), LINES_PER_UPDATE):
+        yield Update(port=port, add=new[at : at + LINES_PER_UPDATE])

@@ -1,0 +1,36 @@
+"""Warns about connections that a failover would break, or that a planned move may have broken. Pure."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+
+from ovenbird.model.cluster import Cluster
+from ovenbird.model.connection_replication import PortReplication
+from ovenbird.model.problems import first_few
+from ovenbird.plan.health.observation import Report
+
+_DOCS = "see `ovenbird docs connection-replication`"
+
+
+def replication_warnings(cluster: Cluster, reports: Mapping[str, Report]) -> Iterator[str]:
+    """Yield one warning for each gateway and cause."""
+    if cluster.connection_replication == "continuous" and not cluster.replicates_connections:
+        yield "connections are not replicated, because the cluster does not use TLS; see `ovenbird docs enable-tls`"
+    for host, report in sorted(reports.items()):
+        if (found := report.facts.replication) is None:
+            continue
+        if found.problem:
+            yield f"{host} does not replicate its connections: {found.problem}; {_DOCS}"
+        for (standby, why), ports in _by_problem({} if found.problem else found.ports).items():
+            yield f"a failover from {host} to {standby} would break connections of {first_few(ports)}: {why}; {_DOCS}"
+        for (target, why), ports in _by_problem(found.incomplete_moves).items():
+            yield f"{first_few(ports)} moved from {host} to {target} without all connections: {why}; {_DOCS}"
+
+
+def _by_problem(ports: Mapping[str, PortReplication]) -> dict[tuple[str, str], list[str]]:
+    found = defaultdict[tuple[str, str], list[str]](list)
+    for port, state in sorted(ports.items()):
+        if state.problem:
+            found[state.standby, state.problem].append(port)
+    return found

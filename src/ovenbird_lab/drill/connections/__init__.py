@@ -1,0 +1,1 @@
+"""The drill that counts the established connections that survive a gateway change."""

@@ -1,0 +1,197 @@
+"""The lab of the connections drill: two gateways, and one dual-stack router with SNAT and load balancers."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+from ovenbird.agent.main import AGENT_STARTED
+from ovenbird.model.errors import OvenbirdError, Timeout
+from ovenbird_lab.drill.connections.traffic import PORT, Endpoint
+from ovenbird_lab.drill.load.testbed import attach, document, wait_attached
+from ovenbird_lab.drill.run.lab_api import LabApi
+from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.node import Node, Workload
+from ovenbird_lab.lab.readiness import wait_ready
+from ovenbird_lab.lab.spec import from_yaml
+
+LAB_FILE = """
+gateways: {hold_down_s: 3, longest_hold_down_s: 3}
+outside: [{address: 172.16.0.254/24}, {address: "2001:db8::fe/64"}]
+nodes:
+  - {name: c1, roles: [central]}
+  - {name: g1, roles: [gateway]}
+  - {name: g2, roles: [gateway]}
+  - {name: n1, roles: [compute]}
+"""
+GATEWAYS, COMPUTE, ROUTER, WORKLOADS, OUTSIDE = ("g1", "g2"), "n1", "r1", ("vm1", "vm2"), "outside"
+UPSTREAM, UPSTREAM6, ROUTER_ADDRESS = "172.16.0.254", "2001:db8::fe", "172.16.0.1"
+BALANCER, BALANCER6, FORWARDED_PORT = "172.16.0.100", "2001:db8::2", 2222
+READY_S, POLL_S = 120.0, 0.2
+
+
+@dataclass(frozen=True, slots=True)
+class Case:
+    """One kind of connection."""
+
+    name: str
+    client: str
+    address: str
+    protocol: str = "tcp"
+    port: int = PORT
+    ports_of: str = ""
+    """The earlier case whose source ports it uses too, so that SNAT must rewrite them."""
+
+
+CASES = (
+    Case("snat-idle", "vm1", UPSTREAM),
+    Case("snat-rewritten", "vm2", UPSTREAM, ports_of="snat-idle"),
+    Case("snat-receiving", "vm2", UPSTREAM),
+    Case("snat-udp", "vm1", UPSTREAM, "udp"),
+    Case("snat-ipv6", "vm1", UPSTREAM6),
+    Case("snat-udp-ipv6", "vm2", UPSTREAM6, "udp"),
+    Case("port-forward", OUTSIDE, ROUTER_ADDRESS, port=FORWARDED_PORT),
+    Case("load-balancer", OUTSIDE, BALANCER),
+    Case("load-balancer-udp", OUTSIDE, BALANCER, "udp"),
+    Case("load-balancer-ipv6", OUTSIDE, BALANCER6),
+)
+FIRST_PORT = 10_000
+
+
+def _documents() -> list[dict[str, Any]]:
+    public = {"physnet": "ext", "cidr": "172.16.0.0/24", "gateway": UPSTREAM, "pool": ["172.16.0.100-172.16.0.199"]}
+    external = {"network": "public", "address": ROUTER_ADDRESS, "snat6": True}
+    listeners = [{"port": PORT, "targets": [{"port": name} for name in WORKLOADS]}]
+    balancer = {"network": "public", "address": BALANCER, "ports": listeners}
+    forward = [{"port": FORWARDED_PORT, "targets": [{"port": WORKLOADS[0], "target_port": PORT}]}]
+    return [
+        document("ExternalNetwork", "public", public | {"cidr6": "2001:db8::/64", "gateway6": UPSTREAM6}),
+        document("Router", ROUTER, {"external": external, "gateways": {"failback": "manual"}}),
+        document("Network", "blue", {"cidr": "192.168.1.0/24", "cidr6": "fd00:1::/64", "router": ROUTER}),
+        *(document("Port", name, {"network": "blue"}) for name in WORKLOADS),
+        document("LoadBalancer", "tcp", balancer | {"address6": BALANCER6}),
+        document("LoadBalancer", "udp", balancer | {"protocol": "udp"}),
+        document("LoadBalancer", "forward", {"network": "public", "address": ROUTER_ADDRESS, "ports": forward}),
+    ]
+
+
+def wait_until(what: str, condition: Callable[[], object]) -> None:
+    """Poll a condition, ignoring the errors of a cluster that is changing. Raises Timeout."""
+    deadline_s, evidence = time.monotonic() + READY_S, ""
+    while time.monotonic() < deadline_s:
+        try:
+            if condition():
+                return
+        except OvenbirdError as error:
+            evidence = str(error)
+        time.sleep(POLL_S)
+    raise Timeout(f"timed out after {READY_S:g} s waiting until {what}", evidence=evidence)
+
+
+class Site:
+    """The running lab."""
+
+    def __init__(self, lab: Lab) -> None:
+        self.lab = lab
+        self.api = LabApi(lab)
+
+    def apply(self, *documents: dict[str, Any]) -> None:
+        """Declare objects."""
+        text = "---\n".join(json.dumps(each) + "\n" for each in documents)
+        self.api.post("/v1/apply", {"documents": [{"file": "drill", "text": text}]})
+
+    def set_replication(self, mode: str) -> None:
+        """Change the cluster's `connection_replication`, and wait until every agent has restarted with it."""
+        (cluster,) = self.api.get("/v1/objects", query={"kind": "Cluster"})["objects"]
+        if cluster["spec"].get("connection_replication", "planned") != mode:
+            before = self._agent_starts()
+            self.apply(document("Cluster", cluster["name"], cluster["spec"] | {"connection_replication": mode}))
+            wait_until("the agents have restarted", lambda: all(map(int.__gt__, self._agent_starts(), before)))
+        self.wait_healthy()
+
+    def _agent_starts(self) -> list[int]:
+        logs = (node.disk("/var/log/ovenbird/agent.log") for node in self.lab.nodes.values())
+        return [log.read_text("utf-8").count(AGENT_STARTED) for log in logs]
+
+    def wait_healthy(self) -> None:
+        """Wait until the cluster is healthy, and the router could move to either gateway."""
+        wait_ready(self.lab, timeout_s=READY_S, progress=lambda _line: None)
+
+        def are_healthy() -> bool:
+            return all(each["good"] and not each["unfit"] for each in self.api.get("/v1/gateways")["gateways"])
+
+        wait_until("both gateways are healthy", lambda: are_healthy() and self.active())
+
+    def active(self) -> str:
+        """Return the router's active gateway, or ""."""
+        return next((str(each["active"] or "") for each in self.api.get("/v1/gateways")["routers"]), "")
+
+    def standby(self) -> str:
+        """Return the other gateway."""
+        return GATEWAYS[self.active() == GATEWAYS[0]]
+
+    def move(self, verb: str, **body: str) -> None:
+        """Drain the active gateway or move the router, and wait until it is active on the other gateway."""
+        target = self.standby()
+        self.api.post(f"/v1/gateways/{verb}", body)
+        wait_until(f"{ROUTER} is active on {target}", lambda: self.active() == target)
+
+    def wait_handed_over(self) -> None:
+        """Wait until the old gateway of a move has stopped forwarding."""
+        query = json.dumps(["Ovenbird", {"op": "select", "table": "Handover", "where": [], "columns": ["held"]}])
+        argv = ["ovsdb-client", "query", "unix:/run/ovenbird/db.sock", query]
+        wait_until(
+            "the handover is over", lambda: not json.loads(self.lab.node("c1").run(argv).checked().stdout)[0]["rows"]
+        )
+
+    def replication(self) -> dict[str, Any]:
+        """Return what `describe router` says about the replication."""
+        return dict(self.api.get(f"/v1/objects/Router/{ROUTER}")["legs"][0]["connection_replication"])
+
+    @contextlib.contextmanager
+    def endpoints(self) -> Iterator[dict[str, Endpoint]]:
+        """Run an endpoint in each workload and on the upstream host, starting from empty conntrack tables."""
+        # A standby follows its active gateway, and would notice only later that its replicas were flushed.
+        for name in (COMPUTE, *([self.active()] if self.replication()["mode"] == "continuous" else GATEWAYS)):
+            self.lab.node(name).run(["ovs-appctl", "dpctl/flush-conntrack"]).checked(subject=name)
+        wait_until("earlier connections are forgotten", lambda: not self.replication().get("connections"))
+        places: list[Node | Workload] = [self.lab.outside, *map(self.lab.node(COMPUTE).workload, WORKLOADS)]
+        with contextlib.ExitStack() as stack:
+            yield {place.name: stack.enter_context(contextlib.closing(Endpoint(place))) for place in places}
+
+
+def open_cases(endpoints: dict[str, Endpoint], connections: int) -> None:
+    """Open the same number of connections for each case, together at least `connections`."""
+    count = -(-connections // len(CASES))
+    first_ports = {case.name: FIRST_PORT + at * count for at, case in enumerate(CASES)}
+    for case in CASES:
+        how = {"first_port": first_ports[case.ports_of or case.name], "port": case.port}
+        endpoints[case.client].open(case.name, case.address, count, protocol=case.protocol, **how)
+
+
+def _succeeds(workload: Workload, argv: list[str]) -> bool:
+    return workload.run(argv).ok
+
+
+@contextlib.contextmanager
+def running_site(name: str) -> Iterator[Site]:
+    """Create the lab with its networks and workloads, and remove it afterwards."""
+    try:
+        site = Site(Lab.create(from_yaml(LAB_FILE, name=name)))
+        wait_ready(site.lab, timeout_s=READY_S, progress=lambda _line: None)
+        site.apply(*_documents())
+        for port in WORKLOADS:
+            attach(site.api, port, COMPUTE)
+        wait_attached(site.api, WORKLOADS, READY_S)
+        site.wait_healthy()
+        workloads, ping = map(site.lab.node(COMPUTE).workload, WORKLOADS), ["ping", "-c1", "-W1", UPSTREAM6]
+        for workload in workloads:
+            wait_until(f"{workload.name} has its IPv6 address", partial(_succeeds, workload, ping))
+        yield site
+    finally:
+        remove(name)
