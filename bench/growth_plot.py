@@ -1,4 +1,4 @@
-"""Plots the latency of a change against the size of the network, with one line per measurement."""
+"""Plots measurements against the size of a network or a cluster, with one line per measurement."""
 
 from __future__ import annotations
 
@@ -19,8 +19,12 @@ LABEL_SPACING = 15
 """Minimum vertical distance between two labels."""
 
 
-def growth_plot(found: Mapping[int, Mapping[str, float]]) -> str:
-    """Return the SVG. `found` maps each number of ports to the milliseconds of each measurement in `LINES`."""
+def growth_plot(
+    found: Mapping[int, Mapping[str, float]],
+    lines: Mapping[str, tuple[str, str, str | None]] = LINES,
+    axes: tuple[str, str] = ("ports in 200 security groups", "ms until the host has the new flow"),
+) -> str:
+    """Return the SVG. `found` maps each size to the value of each measurement in `lines`."""
     most, longest = max(found), max(max(figures.values()) for figures in found.values())
     top = _round_up(longest)
 
@@ -39,10 +43,10 @@ def growth_plot(found: Mapping[int, Mapping[str, float]]) -> str:
         parts.append(tag("line", x1=LEFT, x2=WIDTH - RIGHT, y1=y(took_ms), y2=y(took_ms), stroke="#ddd"))
         parts.append(words(f"{took_ms:g}", LEFT - 8, y(took_ms) + 4, "end"))
     parts += [words(f"{ports:,}", x(ports), HEIGHT - BOTTOM + 18, "middle") for ports in found]
-    parts.append(words("ms until the host has the new flow", 8, 14))
-    parts.append(words("ports in 200 security groups", (LEFT + WIDTH - RIGHT) / 2, HEIGHT - 10, "middle"))
+    parts.append(words(axes[1], 8, 14))
+    parts.append(words(axes[0], (LEFT + WIDTH - RIGHT) / 2, HEIGHT - 10, "middle"))
     named_y = -LABEL_SPACING * 1.0
-    for name, (label, color, dashes) in sorted(LINES.items(), key=lambda one: -found[most][one[0]]):
+    for name, (label, color, dashes) in sorted(lines.items(), key=lambda one: -found[most][one[0]]):
         places = [(x(ports), y(figures[name])) for ports, figures in found.items()]
         path = "M" + " L".join(f"{at_x:.1f} {at_y:.1f}" for at_x, at_y in places)
         parts.append(tag("path", d=path, fill="none", stroke=color, stroke_width=2, stroke_dasharray=dashes))

@@ -132,7 +132,7 @@ def measure(ports: int) -> None:
     peer = measure_peer(request)
     line: dict[str, Any] = {"name": f"{ports} ports declared until realised on every chassis", "unit": "s"}
     line |= {"ours": round(ours, 1), "peer": round(peer, 1), "limit": None, "ratio": round(ours / peer, 2)}
-    print_line(line | {"elections": elections}, Goal("ratio", "<=", 1.5))
+    print_line(line | {"elections": elections}, Goal("ratio", "<=", 1.2))
 
 
 def measure_large(ports: int) -> None:

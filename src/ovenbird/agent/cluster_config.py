@@ -1,13 +1,15 @@
 """The host's cluster configuration: a static cluster file, or a local copy of the declared hosts and settings.
 
 A host needs the configuration before it can connect to any database, so it keeps a copy of the last one it saw. `run`
-watches the database, and returns after it has saved a changed configuration.
+watches the database, and returns after it has saved a change that needs a restart. Changes of other compute hosts are
+applied in place.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -75,7 +77,16 @@ def read_cluster_config(layout: Layout, given: Path | None = None) -> ClusterFil
 class ConfigWatcher:
     """Watches the declared hosts and cluster settings."""
 
-    def __init__(self, cluster: Cluster, host: str, client: Client, layout: Layout) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        host: str,
+        client: Client,
+        layout: Layout,
+        follow: Callable[[Cluster], None] = lambda _: None,
+    ) -> None:
+        """`follow` takes a configuration that differs only in other compute hosts."""
+        self._follow = follow
         self.has_host = True
         """Whether this host is still part of the cluster."""
         self.is_name_free = False
@@ -136,12 +147,19 @@ class ConfigWatcher:
         self.has_host = False
 
     def _save_if_changed(self, found: Cluster) -> bool:
-        """Save `found` as the local copy if it differs from the agent's configuration; return whether it did."""
+        """Save `found` as the local copy if it differs from the agent's; return whether the agent must restart."""
         if found == self._cluster:
             return False
         write_secret(self._layout.cached_cluster_file, render_cluster(found))
-        _log.warning(CONFIG_CHANGED, extra={"hosts": [host.name for host in found.hosts]})
-        return True
+        if self._needs_restart(found):
+            _log.warning(CONFIG_CHANGED, extra={"hosts": [host.name for host in found.hosts]})
+            return True
+        self._cluster = replace(self._cluster, hosts=found.hosts)
+        self._follow(self._cluster)
+        return False
+
+    def _needs_restart(self, found: Cluster) -> bool:
+        return found.without_other_computes(self._host) != self._cluster.without_other_computes(self._host)
 
     async def _watch_database(self) -> None:
         async with Replica(self._client, _TABLES, where=_WHERE) as replica:
@@ -161,6 +179,8 @@ class ConfigWatcher:
         before, found = self._cluster, self._read(replica)
         for _ in range(MAX_JOIN_WAITS):
             if found is None or found == before or self._without_new_hosts(found) != self._cluster:
+                break
+            if not self._needs_restart(found):
                 break
             await asyncio.sleep(JOIN_QUIET_S)
             before, found = found, self._read(replica)

@@ -8,19 +8,14 @@ from ovenbird.host.chassis.acl_sweep import AclSweep
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.conntrack import Conntrack
 from ovenbird.host.chassis.nat_sweep import NatSweep
-from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client
-from ovenbird.process.keys import tls_of
 
 
-async def follow_changes(cluster: Cluster, layout: Layout, chassis: Chassis) -> None:
+async def follow_changes(southbound: Client, layout: Layout, chassis: Chassis) -> None:
     """Run until cancelled."""
     await chassis.settled.wait()
-    conntrack, remotes = Conntrack(chassis, layout), cluster.remotes(Database.SB)
-    async with (
-        Client(Database.SB.value, remotes, tls=tls_of(cluster), leader_only=False) as southbound,
-        asyncio.TaskGroup() as group,
-    ):
+    conntrack = Conntrack(chassis, layout)
+    async with asyncio.TaskGroup() as group:
         group.create_task(AclSweep(chassis, conntrack, southbound).run())
         group.create_task(NatSweep(conntrack, southbound).run())

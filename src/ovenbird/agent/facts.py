@@ -30,6 +30,7 @@ from ovenbird.model.facts import (
     PackagesReport,
     parse_northd,
 )
+from ovenbird.model.heartbeat_locks import WATCHED
 from ovenbird.model.lenient_json import NOT_KNOWN
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.process import daemon
@@ -69,7 +70,7 @@ async def gather_facts(
         state = await _northd_state(tier.northd.spec) if northd else NorthdState.STANDBY
         facts = replace(facts, databases=members, northd=state, disks=tier.disks.troubles())
         facts = replace(facts, clients=access_digest(tier.served_clients) or None)
-        facts = replace(facts, reads_schema=packaged_version(Database.OVENBIRD))
+        facts = replace(facts, reads_schema=packaged_version(Database.OVENBIRD), heartbeat_locks=WATCHED)
         answered |= {member.spec.name for db, member in tier.members.items() if members[db.short].term is not None}
         if northd and facts.northd is not NorthdState.UNKNOWN:
             answered.add(tier.northd.spec.name)

@@ -83,7 +83,7 @@ def gateway_tasks(
     if host.bgp is not None and bird is not None:
         from ovenbird.host.gateway.routed import Routed
 
-        arguments = (host.bgp, cluster, chassis, layout, client)
+        arguments = (host.bgp, chassis, layout, client)
         routed = Routed(*arguments, may_add=may_add, is_blocked=lambda: isolated.is_blocked)
         tasks |= {"routed": routed.run, "bird": bird.run}
     tasks |= {

@@ -13,11 +13,13 @@ import os
 import signal
 import time
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import nullcontext
 from dataclasses import replace
 from enum import Enum
 from functools import partial
 from typing import TYPE_CHECKING
 
+from ovenbird.agent.clients import agent_client
 from ovenbird.agent.identity import check_address, is_local
 from ovenbird.agent.leaving import ask_other_centrals
 from ovenbird.agent.shutdown import Shutdown
@@ -32,13 +34,12 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound import Southbound
 from ovenbird.host.chassis.tunnel_neighbors import keep_tunnel_neighbors
 from ovenbird.host.chassis.vlan_bridges import move_vlans
-from ovenbird.model.cluster import Cluster, Database, Host, Role
+from ovenbird.model.cluster import Cluster, Database, Host, Role, Timers
 from ovenbird.model.errors import Refused
 from ovenbird.model.layout import Layout
 from ovenbird.model.membership import Standing
 from ovenbird.ovsdb import Client
 from ovenbird.process import cpu_priority
-from ovenbird.process.keys import tls_of
 
 if TYPE_CHECKING:
     from ovenbird.agent.certificate import CertificateRenewer
@@ -86,6 +87,8 @@ class Agent:
         """The cluster-wide flags and requests (`Cluster.marks`)."""
         self.chassis: Chassis | None = None
         self.southbound: Southbound | None = None
+        self._sb_client = agent_client(cluster, host, Database.SB)
+        """Shared by the tasks of a chassis, because each connection costs the servers time."""
         self._service: ControllerService | None = None
         self.access: AccessMigration | None = None
         self.encryption: TlsEnrollment | None = None
@@ -125,8 +128,10 @@ class Agent:
         roles = sorted(role.value for role in self._host.roles)
         took_ms = round((time.monotonic() - began) * 1000)
         _log.info(AGENT_STARTED, extra={"roles": roles, "pid": os.getpid(), "took_ms": took_ms})
-        remotes, tls = self._cluster.remotes(Database.OVENBIRD), tls_of(self._cluster)
-        async with Client(Database.OVENBIRD.value, remotes, tls=tls) as client:
+        async with (
+            agent_client(self._cluster, self._host, Database.OVENBIRD) as client,
+            self._sb_client if chassis is not None else nullcontext(),
+        ):
             try:
                 # Run the slow imports while the daemons start, not before.
                 await asyncio.to_thread(
@@ -158,8 +163,7 @@ class Agent:
             "another central host; if this machine is a copy of that host, run `ovenbird host reset` here"
         )
         _log.error(HOST_WITHOUT_ADDRESS, extra={"error": str(why), "hint": hint})
-        remotes, tls = self._cluster.remotes(Database.OVENBIRD), tls_of(self._cluster)
-        async with Client(Database.OVENBIRD.value, remotes, tls=tls) as client:
+        async with agent_client(self._cluster, self._host, Database.OVENBIRD) as client:
             last = asyncio.create_task(self._wait_for_exit(ended, client))
             while not last.done() and not is_local(self._host.address):
                 await asyncio.wait((last,), timeout=ADDRESS_POLL_S)
@@ -181,7 +185,7 @@ class Agent:
             return ExitReason.REQUESTED if ended.is_set() else ExitReason.CONFIG_CHANGED
         from ovenbird.agent.cluster_config import ConfigWatcher
 
-        watcher = ConfigWatcher(self._cluster, self._host.name, client, self._layout)
+        watcher = ConfigWatcher(self._cluster, self._host.name, client, self._layout, self._follow_hosts)
         changed = [asyncio.create_task(supervise_task("description", watcher.run))]
         if self.access is not None:
             changed.append(asyncio.create_task(supervise_task("access", self.access.run)))
@@ -193,6 +197,13 @@ class Agent:
         if watcher.has_host:
             return ExitReason.CONFIG_CHANGED
         return ExitReason.HOST_REMOVED if watcher.is_name_free else ExitReason.INSTALLATION_REMOVED
+
+    def _follow_hosts(self, cluster: Cluster) -> None:
+        """Take a configuration that differs only in other compute hosts."""
+        self._cluster = cluster
+        for part in (self.chassis, self.tier.port_filter if self.tier else None, self._service):
+            if part is not None:
+                part.follow_hosts(cluster)
 
     def _add(self, name: str, run: Callable[[], Awaitable[None]]) -> None:
         self._tasks.append(asyncio.create_task(supervise_task(name, run), name=name))
@@ -241,6 +252,7 @@ class Agent:
             chassis.controller_spec,
             chassis.use_southbound,
             is_gateway=Role.GATEWAY in self._host.roles,
+            shared=self._sb_client,
             served=chassis.logical_ports,
             news=chassis.news,
         )
@@ -253,6 +265,7 @@ class Agent:
 
         async with ControllerService(self._cluster, self._host.name, is_in_place=self._may_lead) as service:
             self._service = service
+            service.follow_hosts(self._cluster)
             socket, layout = self._layout.api_socket, self._layout
             calls = await load_calls(service, layout)
             from ovenbird.operations.procedures import run_operations  # loaded with the API, in a thread
@@ -275,7 +288,7 @@ class Agent:
 
         logging.getLogger("ovenbird").addHandler(repairs)
         news = self.chassis.news if self.chassis else asyncio.Event()
-        shutdown = Shutdown(self._layout, self.tier, news)
+        shutdown = Shutdown(self._layout, self.tier, news, is_urgent=not self._host.is_compute_only)
         bird = self._bird()
         gateway_health = self._add_gateway_health(client, bird)
         sections = self._add_sections(client)
@@ -311,7 +324,7 @@ class Agent:
             facts = replace(facts, acting=active, certificate=certificate.report, repairs=repairs.latest())
             return own_health.add_facts(facts)
 
-        reporter = Reporter(self._host, client, gather, news=news)
+        reporter = Reporter(self._host, client, gather, news=news, marks=self._marks)
         self._add(REPORTER, reporter.run)
         self._add("shutdown", shutdown.run)
         self._add_metrics_server(client, reporter.latest)
@@ -335,7 +348,7 @@ class Agent:
         from ovenbird.agent.tunnel_tasks import tunnel_section
         from ovenbird.agent.workload_tasks import workload_section
 
-        self._add("conntrack", partial(follow_changes, self._cluster, self._layout, self.chassis))
+        self._add("conntrack", partial(follow_changes, self._sb_client, self._layout, self.chassis))
         given = (self._cluster, self._host, self._layout, self.chassis, client)
         return [self._add_section(make(*given)) for make in (workload_section, tunnel_section)]
 
@@ -363,7 +376,8 @@ class Agent:
             return None
         from ovenbird.host.gateway.cpu_pressure import CpuPressureMonitor
 
-        cpu_pressure = CpuPressureMonitor(self.chassis)
+        is_relaxed = self._host.is_compute_only and self._cluster.bfd.detect_ms >= Timers.NORMAL.bfd.detect_ms
+        cpu_pressure = CpuPressureMonitor(self.chassis, is_relaxed=is_relaxed)
         self._add("strain", cpu_pressure.run)
         return cpu_pressure
 

@@ -1,7 +1,7 @@
 """Writes this host's own row in the Node table: its identity, its host report and a heartbeat.
 
 Each write is an entry in a replicated log that is synced to disk, so the row is written only when the report changes or
-a heartbeat is due.
+a heartbeat is due. In a large cluster, a compute host holds a lock in place of most heartbeats (ADR 0038).
 """
 
 from __future__ import annotations
@@ -9,12 +9,15 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
+from types import MappingProxyType
 
 from ovenbird.model.cluster import Host
 from ovenbird.model.facts import NO_FACTS, HostFacts
+from ovenbird.model.heartbeat_locks import HELD, MARK, lock_name
 from ovenbird.ovsdb import Client, OvsdbError, Transaction, TransactionError
 from ovenbird.plan.declared.rows import row_uuid
 from ovenbird.plan.raft.peer_reports import FRESH_S
@@ -26,7 +29,9 @@ REPORT_FAILED = "report.failed"
 WARN_AFTER_REFUSALS = 10
 """The first refusals are expected: a new cluster takes a moment to set up the hosts' permissions."""
 HEARTBEAT_S = 5.0
-POLL_S = 1.0
+LOCKED_HEARTBEAT_S = 600.0
+"""With a lock, heartbeats only show the host's clock."""
+POLL_S, COMPUTE_POLL_S = 1.0, 2.5
 STARTUP_POLL_S = 0.25
 """While a host starts, its state changes quickly and other hosts are waiting for it."""
 STARTUP_S = 30.0
@@ -47,12 +52,17 @@ class Reporter:
         gather: Callable[[], Awaitable[HostFacts]],
         *,
         news: asyncio.Event | None = None,
+        marks: Mapping[str, str] = MappingProxyType({}),
     ) -> None:
         """`gather` returns the host report. `news` is set by any task that knows that the report has changed."""
         self._host = host
         self._client = client
         self._gather = gather
         self._news = news or asyncio.Event()
+        self._marks = marks
+        self._lock = client.lock(lock_name(host.name))
+        self._locked_session: object = None
+        self._heartbeat_s = 0
         self._refusals = 0
         """Consecutive refused writes."""
         self._boot_id = BOOT_ID.read_text(encoding="ascii").strip()
@@ -65,26 +75,62 @@ class Reporter:
 
     async def run(self) -> None:
         """Gather and write reports until cancelled."""
+        await self._report_own_failure()
+        watchdog = asyncio.create_task(self._release_if_stuck())
+        try:
+            await self._report()
+        finally:
+            watchdog.cancel()
+            await self._lock.release()
+
+    async def _release_if_stuck(self) -> None:
+        """Give up the lock when heartbeats would stop, because gathering the report hangs."""
+        while True:
+            await asyncio.sleep(HEARTBEAT_S)
+            if self._lock.held and time.monotonic() - self._latest[0] > COMPUTE_POLL_S + HEARTBEAT_S:
+                await self._lock.release()
+
+    async def _report(self) -> None:
         began = time.monotonic()
         written, written_at = "", 0.0
-        await self._report_own_failure()
+        poll_s = COMPUTE_POLL_S if self._host.is_compute_only else POLL_S
         while True:
             polled = time.monotonic()
+            uses_lock = self._host.is_compute_only and MARK in self._marks
             seen = await self._gather()
-            self._latest, facts = (polled, seen), seen.to_text()
+            self._latest, facts = (polled, seen), (replace(seen, heartbeat_locks=HELD) if uses_lock else seen).to_text()
             now = time.monotonic()
-            if self._client.connected and (facts != written or now - written_at >= HEARTBEAT_S):
+            is_due = now - written_at >= (LOCKED_HEARTBEAT_S if uses_lock else HEARTBEAT_S)
+            if self._client.connected and (facts != written or is_due or uses_lock != self._has_lock):
                 written = ""  # an unconfirmed write may have succeeded, so the row's content is unknown
                 try:
+                    await self._set_lock(is_wanted=uses_lock)
                     await self._write(facts)
                     written, written_at, self._refusals = facts, now, 0
                 except OvsdbError as error:
+                    await self._lock.release()
                     self._log_failure(str(error), is_refused=isinstance(error, TransactionError))
             with suppress(TimeoutError):
-                async with asyncio.timeout(POLL_S if now - began > STARTUP_S else STARTUP_POLL_S):
+                async with asyncio.timeout(poll_s if now - began > STARTUP_S else STARTUP_POLL_S):
                     await self._news.wait()
                 await asyncio.sleep(max(0.0, polled + MIN_INTERVAL_S - time.monotonic()))
             self._news.clear()
+
+    @property
+    def _has_lock(self) -> bool:
+        """Whether a heartbeat has followed the lock. The client takes it again automatically after a reconnect."""
+        return self._lock.held and self._client.session is self._locked_session
+
+    async def _set_lock(self, *, is_wanted: bool) -> None:
+        """Take or release the lock. The central hosts queue for it again when they see a new heartbeat."""
+        session = self._client.session
+        if not is_wanted:
+            await self._lock.release()
+        elif not self._has_lock:
+            await self._lock.steal()
+            self._locked_session = session
+            if int(time.time()) == self._heartbeat_s:
+                await asyncio.sleep(1 - time.time() % 1)
 
     async def _report_own_failure(self) -> None:
         """If gathering the report keeps failing, report that error. Otherwise the agent would appear to be dead."""
@@ -102,13 +148,14 @@ class Reporter:
     async def _write(self, facts: str) -> None:
         """Update the row, or insert it the first time. Its UUID is derived from the name, so retries are harmless."""
         uuid = row_uuid("Node", self._host.name)
+        self._heartbeat_s = int(time.time())
         columns = {
             "name": self._host.name,
             "address": self._host.address,
             "roles": frozenset(role.value for role in self._host.roles),
             "physnets": self._host.physnets,
             "boot_id": self._boot_id,
-            "heartbeat_s": int(time.time()),
+            "heartbeat_s": self._heartbeat_s,
             "facts": facts,
         }
         txn = Transaction("ovenbird agent: heartbeat")

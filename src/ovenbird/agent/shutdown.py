@@ -16,7 +16,7 @@ from ovenbird.central.tier import CentralTier
 from ovenbird.model.layout import Layout
 
 HANDED_OVER = "host.handed_over"
-POLL_S = 0.2
+POLL_S, RELAXED_POLL_S = 0.2, 1.0
 HANDOVER_TIMEOUT_S = 5.0
 """If no router moves for this long, the remaining ones stay on this host until it shuts down."""
 HANDOVER_SETTLE_S = 0.6
@@ -28,8 +28,16 @@ _log = logging.getLogger(__name__)
 class Shutdown:
     """Watches for a shutdown request and performs the handover."""
 
-    def __init__(self, layout: Layout, tier: CentralTier | ActiveBackupTier | None, news: asyncio.Event) -> None:
-        """Take the `news` event, which triggers a new host report."""
+    def __init__(
+        self,
+        layout: Layout,
+        tier: CentralTier | ActiveBackupTier | None,
+        news: asyncio.Event,
+        *,
+        is_urgent: bool = True,
+    ) -> None:
+        """`news` triggers a new host report. `is_urgent` is whether this host may have anything to hand over."""
+        self._poll_s = POLL_S if is_urgent else RELAXED_POLL_S
         self._layout = layout
         self._tier = tier
         self._news = news
@@ -57,7 +65,7 @@ class Shutdown:
                     _log.info(HANDED_OVER, extra={"routers_kept": kept, "took_ms": took_ms})
                 else:
                     answer.unlink(missing_ok=True)
-            await asyncio.sleep(POLL_S)
+            await asyncio.sleep(self._poll_s)
 
     async def _wait_for_handover(self) -> int:
         """Wait until this host's routers have moved, or stop moving. Return how many remain."""

@@ -5,6 +5,7 @@ None always means that the query failed, and the adjacent `why` gives the reason
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import asdict
 from typing import Any
@@ -12,12 +13,16 @@ from typing import Any
 from ovenbird.model.facts import NorthdState
 from ovenbird.plan.health.advice import advise
 from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S, Health, gateway_liveness, why_unhealthy
-from ovenbird.plan.health.observation import DatabaseView, Member, MemberState, RouterView, Snapshot
+from ovenbird.plan.health.observation import Bfd, Chassis, DatabaseView, Member, MemberState, RouterView, Snapshot
 from ovenbird.plan.health.rules.gateways import is_gateway_healthy
 
 
 def render_status(snapshot: Snapshot, health: Health) -> dict[str, Any]:
     """Return the response body."""
+    sessions = defaultdict[str, list[Bfd]](list)
+    for session in snapshot.bfd:
+        if session.age_s <= HEARTBEAT_STALE_S:
+            sessions[session.host].append(session)
     return {
         "verdict": health.verdict.value,
         "cluster": snapshot.cluster,
@@ -42,7 +47,7 @@ def render_status(snapshot: Snapshot, health: Health) -> dict[str, Any]:
         "controller": _controller(snapshot),
         "contacts": {name: {"reach": one.reach.value, "why": one.why} for name, one in snapshot.contacts.items()},
         "sb_cfg": snapshot.sb_cfg,
-        "chassis": [_chassis(snapshot, health, index) for index in range(len(snapshot.chassis))],
+        "chassis": [_chassis(snapshot, health, one, sessions[one.name]) for one in snapshot.chassis],
         "bfd": [
             {"host": one.host, "peer": one.peer, "up": one.up, "age_s": round(one.age_s, 1)} for one in snapshot.bfd
         ],
@@ -132,9 +137,7 @@ def _controller(snapshot: Snapshot) -> dict[str, Any]:
     }
 
 
-def _chassis(snapshot: Snapshot, health: Health, index: int) -> dict[str, Any]:
-    seen = snapshot.chassis[index]
-    ends = [one for one in snapshot.bfd if one.host == seen.name and one.age_s <= HEARTBEAT_STALE_S]
+def _chassis(snapshot: Snapshot, health: Health, seen: Chassis, ends: list[Bfd]) -> dict[str, Any]:
     lag = None if snapshot.sb_cfg is None or seen.nb_cfg is None else max(0, snapshot.sb_cfg - seen.nb_cfg)
     return {
         "name": seen.name,

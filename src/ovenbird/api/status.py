@@ -175,7 +175,7 @@ class StatusReporter:
         sb_has, silent_s = self._northd.progress()
         active_report = service.active_report()
         reports = {
-            name: Report(facts=node.facts, host_now_s=node.heartbeat_s + node.age_s(now_s))
+            name: Report(facts=node.facts, host_now_s=node.heartbeat_s + node.written_age_s(now_s))
             for name, node in fresh.items()
         }
         snapshot = Snapshot(

@@ -68,6 +68,10 @@ class PortFilter:
         self._table = ManagedTable(*TABLE)
         self._kept: tuple[frozenset[str], frozenset[str]] | None = None
 
+    def follow_hosts(self, cluster: Cluster) -> None:
+        """Take a configuration that differs only in compute hosts."""
+        self._hosts = frozenset(host.address for host in cluster.hosts)
+
     async def close(self) -> None:
         """Close the ports before the servers start. With active-backup databases, all hosts need them open."""
         if self._is_for_all and not self._known.current(self.marks):

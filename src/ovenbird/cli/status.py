@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 import click
@@ -18,12 +18,15 @@ from ovenbird.cli.pause import as_text as paused
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.tables import WIDE, wide_output_option, wrapped_table
 from ovenbird.model.errors import Degraded, Down, Unavailable
+from ovenbird.model.problems import first_few
 
 REQUEST_TIMEOUT_S = 6.0
 EXIT = {"healthy": 0, "degraded": Degraded.exit_status, "down": Down.exit_status}
 COLOURS = {"healthy": "green", "degraded": "yellow", "down": "red"}
 MARKS = {"healthy": "ok", "degraded": "!", "down": "!!"}
 ACTORS = {"ovn": "OVN", "ovenbird": "Ovenbird", "nobody": "neither"}
+MAX_ROWS = 20
+"""A longer table shows only the rows with problems, and at most this many."""
 CLEAR = "\x1b[H\x1b[2J"
 
 Status = Mapping[str, Any]
@@ -43,7 +46,7 @@ Status = Mapping[str, Any]
     "--wide",
     "is_wide",
     is_flag=True,
-    help="Also show the evidence for each problem, and the tasks that Ovenbird performs in place of OVN.",
+    help="Also show all rows of long tables, the evidence for each problem, and the tasks that Ovenbird does for OVN.",
 )
 @wide_output_option
 @click.pass_context
@@ -95,9 +98,17 @@ def _refresh(servers: Servers, output: str, *, is_wide: bool) -> None:
 
 def as_text(seen: Status, *, is_wide: bool = False) -> str:
     """Return the status as text."""
-    parts = [*_head(seen, is_wide=is_wide), "", _databases(seen), "", *_central(seen), "", _chassis(seen)]
+    parts = [
+        *_head(seen, is_wide=is_wide),
+        "",
+        _databases(seen),
+        "",
+        *_central(seen),
+        "",
+        _chassis(seen, is_wide=is_wide),
+    ]
     if seen["routers"] is None or seen["routers"]:
-        parts += ["", _routers(seen)]
+        parts += ["", _routers(seen, is_wide=is_wide)]
     if seen.get("warnings"):
         parts += ["", *(f"warning:     {text}" for text in seen["warnings"])]
     if seen["drift"]:
@@ -178,7 +189,17 @@ def _northd(one: Mapping[str, Any]) -> str:
     return f"{one['host']} {one['state']}{why}"
 
 
-def _chassis(seen: Status) -> str:
+def _selected(rows: Sequence[Status], what: str, *, is_wide: bool) -> tuple[Sequence[Status], list[str]]:
+    """Return the rows to show, and the summary line if some are left out."""
+    if is_wide or len(rows) <= MAX_ROWS:
+        return rows, []
+    troubled = sorted((one for one in rows if one["verdict"] != "healthy"), key=lambda one: -EXIT[one["verdict"]])
+    summary = f"{len(rows)} {what}, {len(troubled) or 'none'} with problems; --wide lists all"
+    return troubled[:MAX_ROWS], [summary]
+
+
+def _chassis(seen: Status, *, is_wide: bool) -> str:
+    shown, summary = _selected(seen["chassis"], "chassis", is_wide=is_wide)
     dead = {reason["subject"] for reason in seen["reasons"] if reason["rule"] == "chassis.dead"}
     rows = [
         [
@@ -188,9 +209,10 @@ def _chassis(seen: Status) -> str:
             _age(one["heartbeat_age_s"]),
             "UNREACHABLE from its peers" if one["name"] in dead else _bfd(one),
         ]
-        for one in seen["chassis"]
+        for one in shown
     ]
-    return table(["chassis", "registered", "nb_cfg", "heartbeat", "bfd"], rows) if rows else "no chassis"
+    tables = [table(["chassis", "registered", "nb_cfg", "heartbeat", "bfd"], rows)] if rows else []
+    return "\n".join(summary + tables) or "no chassis"
 
 
 def _lag(lag: int | None) -> str:
@@ -201,20 +223,22 @@ def _bfd(one: Mapping[str, Any]) -> str:
     up, down = one["bfd_up"], one["bfd_down"]
     if not up and not down:
         return "-"
-    return f"{len(up)} up" + (f", DOWN to {', '.join(down)}" if down else "")
+    return f"{len(up)} up" + (f", DOWN to {first_few(down)}" if down else "")
 
 
-def _routers(seen: Status) -> str:
+def _routers(seen: Status, *, is_wide: bool) -> str:
     if seen["routers"] is None:
         return "routers: unknown"
+    shown, summary = _selected(seen["routers"], "routers", is_wide=is_wide)
     rows = []
-    for router in seen["routers"]:
+    for router in shown:
         active = {None: "unknown", "": "NONE"}.get(router["active"], router["active"])
         if any(one["chassis"] == router["active"] and one.get("unfit") for one in router["gateways"]):
             active = f"{active} UNHEALTHY"
         standbys = [_gateway(one) for one in router["gateways"] if one["chassis"] != router["active"]]
         rows.append([router["name"], router.get("mode", ""), active, since(router, seen["at_s"]), ", ".join(standbys)])
-    return table(["router", "mode", "active gateway", "since", "standbys"], rows)
+    tables = [table(["router", "mode", "active gateway", "since", "standbys"], rows)] if rows else []
+    return "\n".join(summary + tables)
 
 
 def _drift(seen: Status) -> Iterator[str]:

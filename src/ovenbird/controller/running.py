@@ -19,7 +19,7 @@ from ovenbird.controller.declared.sb_watch import SbWatch
 from ovenbird.controller.declared.state import StateChange
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.gateways.foreign_ports import ForeignPorts
-from ovenbird.model.cluster import Cluster, Host
+from ovenbird.model.cluster import Host
 from ovenbird.model.facts import NO_FACTS, HostFacts
 from ovenbird.ovsdb import Row
 from ovenbird.plan.declared.reachability import uplinks_needed
@@ -36,11 +36,9 @@ RELEASE_S = 15.0
 class RunningView:
     """An async context manager. `run` tracks how long SB has been unreadable and ports have been unclaimed."""
 
-    def __init__(
-        self, cluster: Cluster, store: Store, nb: NbWatch, sb: SbWatch, *, away: Callable[[], Mapping[str, str]]
-    ) -> None:
+    def __init__(self, store: Store, nb: NbWatch, sb: SbWatch, *, away: Callable[[], Mapping[str, str]]) -> None:
         """`away` returns the hosts that are down, each with the evidence."""
-        self._cluster, self._store, self._nb, self._sb, self._away = cluster, store, nb, sb, away
+        self._store, self._nb, self._sb, self._away = store, nb, sb, away
         self._bound, self._routers = sb_ports.bound_ports(sb.client), sb_ports.router_ports(sb.client)
         self._life = AsyncExitStack()
         self._readable_s = time.monotonic()
@@ -95,7 +93,7 @@ class RunningView:
             bound=self._bound_to,
             down=down,
             plugged={name: one.workloads.plugged for name, one in facts.items() if one.workloads and name not in down},
-            unregistered=frozenset(host.name for host in self._cluster.hosts if host.name not in chassis),
+            unregistered=frozenset(host.name for host in self._store.cluster.hosts if host.name not in chassis),
             unreadable="" if is_readable else "not connected to a member that has quorum",
             unreadable_s=0.0 if is_readable else now_s - self._readable_s,
         )
@@ -191,7 +189,7 @@ class RunningView:
         attached = defaultdict[str, dict[str, tuple[str, str]]](dict)
         for each in self._store.attachments():
             attached[each.node][each.port] = str(each.status.get("state", "")), str(each.status.get("detail", ""))
-        declared = {host.name: host for host in self._cluster.hosts}
+        declared = {host.name: host for host in self._store.cluster.hosts}
         before, self._hosts = self._hosts, {}
         for name in sorted({*declared, *chassis, *attached}):
             evidence = Evidence(

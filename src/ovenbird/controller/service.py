@@ -14,6 +14,7 @@ from types import TracebackType
 from typing import Self
 
 from ovenbird.controller.declared.active_report import problems_in, read_active_report, report_of
+from ovenbird.controller.declared.heartbeat_locks import HeartbeatLocks
 from ovenbird.controller.declared.nb_watch import NbWatch
 from ovenbird.controller.declared.problems import ObjectProblem
 from ovenbird.controller.declared.sb_watch import SbWatch
@@ -73,11 +74,10 @@ class ControllerService:
         self.pulses = PulseWatch(self.store.client, self.events, timers.pulse)
         inputs = (self.store, self.nb, self.pulses, self.events)
         self.leadership = Leadership(node, *inputs, timers=timers, is_in_place=is_in_place)
-        self.realisation = Realisation(cluster, self.store, self.nb, self.sb)
-        self.running = RunningView(cluster, self.store, self.nb, self.sb, away=self._unreachable)
+        self.realisation = Realisation(self.store, self.nb, self.sb)
+        self.running = RunningView(self.store, self.nb, self.sb, away=self._unreachable)
         self.gateway_health = GatewayHealth(cluster, self.events, self.running.foreign.managed)
         self.gateways = GatewayView(
-            cluster,
             self.store,
             self.sb,
             self.realisation.heartbeat_age_s,
@@ -119,7 +119,6 @@ class ControllerService:
         )
         self.installations = Installations(self.store, lambda: self.leadership.is_leader)
         self.upgrade = Upgrade(
-            cluster,
             node,
             self.store,
             {Database.NB: self.nb.client, Database.SB: self.sb.client},
@@ -144,6 +143,11 @@ class ControllerService:
         self.pulses.subscribe(self.leadership.wake)
         self._parts = contextlib.AsyncExitStack()
         self._tasks: list[asyncio.Task[None]] = []
+
+    def follow_hosts(self, cluster: Cluster) -> None:
+        """Take a configuration that differs only in compute hosts. Parts that need them read `store.cluster`."""
+        self.cluster = self.store.cluster = cluster
+        self.sb.names = cluster.chassis_names
 
     @property
     def problems(self) -> Mapping[Key, tuple[ObjectProblem, ...]]:
@@ -197,7 +201,8 @@ class ControllerService:
             "second-cluster": self.installations.watch_removed,
             "used-invitations": lambda: delete_used_join_tokens(self.store, lambda: self.leadership.is_leader),
             "stale-preferences": lambda: delete_stale_preferences(self.store, self._gateway_ports),
-            "chassis-hostnames": lambda: keep_chassis_hostnames(self.cluster, self.sb, is_leader=self._may_repair),
+            "chassis-hostnames": lambda: keep_chassis_hostnames(self.store, self.sb, is_leader=self._may_repair),
+            "heartbeat-locks": HeartbeatLocks(self.store, lambda: self.leadership.is_leader).run,
             "running": self.running.run,
             "upgrade": self.upgrade.run,
             "state-events": self.state_events.run,

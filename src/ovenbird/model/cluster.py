@@ -7,7 +7,7 @@ form and the ports and remotes derived from it. It never reads a file; `cluster_
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum
 
 from ovenbird.model.bridge_names import provider_bridge
@@ -197,6 +197,11 @@ class Host:
         return Role.CENTRAL in self.roles
 
     @property
+    def is_compute_only(self) -> bool:
+        """Whether this host only runs workloads, so that no other host's tasks are built from its settings."""
+        return self.roles == {Role.COMPUTE}
+
+    @property
     def is_chassis(self) -> bool:
         """Whether ovs-vswitchd and ovn-controller run on this host."""
         return bool(self.roles & {Role.GATEWAY, Role.COMPUTE})
@@ -306,6 +311,10 @@ class Cluster:
     def gateway_zones(self) -> frozenset[str]:
         """Every availability zone that has a gateway."""
         return frozenset(host.zone for host in self.hosts if host.zone and Role.GATEWAY in host.roles)
+
+    def without_other_computes(self, own: str) -> Cluster:
+        """Return the part of the configuration whose change restarts the tasks of one host's agent."""
+        return replace(self, hosts=tuple(host for host in self.hosts if host.name == own or not host.is_compute_only))
 
     def host(self, name: str) -> Host | None:
         """Return the host with this name, or None."""

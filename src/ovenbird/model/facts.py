@@ -353,6 +353,8 @@ class HostFacts:
     """None on a host that is not a chassis, and from older agents."""
     replication: ReplicationReport | None = None
     """None on a host that is not a gateway, if connections are not replicated, and from older agents."""
+    heartbeat_locks: str | None = None
+    """"held" while a lock replaces this host's heartbeats; "watched" on a central host that understands that."""
     tasks: Mapping[str, TaskReport] = field(default_factory=dict)
     """The tasks that keep failing or are stuck, keyed by name."""
     unknown: Mapping[str, str] = field(default_factory=dict)

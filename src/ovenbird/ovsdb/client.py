@@ -26,7 +26,7 @@ from ovenbird.ovsdb.schema import Schema
 from ovenbird.ovsdb.server import ServerDatabase, ServerInfo, judge
 from ovenbird.ovsdb.session import Session
 from ovenbird.ovsdb.signal import Signal
-from ovenbird.ovsdb.successor import watch_for_move, watch_for_successor
+from ovenbird.ovsdb.successor import ECHO_S, watch_for_move, watch_for_successor
 from ovenbird.ovsdb.transaction import Result, Transaction, read_answers
 
 log = logging.getLogger(__name__)
@@ -56,7 +56,7 @@ class ConnectionState:
 class Client:
     """A supervised connection: `async with Client("OVN_Northbound", ["tcp:127.0.0.1:6641"]) as client`."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913
         self,
         database: str,
         remotes: Sequence[str],
@@ -67,6 +67,7 @@ class Client:
         probe_interval_ms: int = 5000,
         backoff: Backoff = Backoff(),  # noqa: B008 - a frozen value
         bulk_operations: int | None = None,
+        patience_s: float = 0.0,
     ) -> None:
         """Create the client without connecting.
 
@@ -77,6 +78,9 @@ class Client:
         A server that does not respond for twice `probe_interval_ms` is disconnected; 0 disables probing. A server is
         single-threaded, so that time must exceed its time for the largest transaction. An unresponsive server is left
         after about two seconds if another server passes the checks (`ovenbird.ovsdb.successor`).
+
+        `patience_s` is for one of many clients: it checks a silent server less often, and waits a random part of that
+        time before it reconnects.
         """
         if not remotes:
             raise ValueError("at least one remote is needed")
@@ -89,6 +93,7 @@ class Client:
         self._probe_interval_ms = probe_interval_ms
         self._backoff = backoff
         self._bulk_operations = bulk_operations
+        self._patience_s = patience_s
         self._session: Session | None = None
         self._left: Remote | None = None
         """The remote of the current or most recent session."""
@@ -275,7 +280,8 @@ class Client:
             started_s = loop.time()
             await self._serve(session)
             short_lived = 0 if loop.time() - started_s > self._backoff.cap_ms / 1000 else short_lived + 1
-            await asyncio.sleep(self._backoff.delay_ms(short_lived - 1, random.random()) / 1000)
+            delay_s = self._backoff.delay_ms(short_lived - 1, random.random()) / 1000
+            await asyncio.sleep(delay_s + random.random() * self._patience_s)
 
     async def _serve(self, session: Session) -> None:
         """Use a session until it ends."""
@@ -308,7 +314,8 @@ class Client:
         if self._probe_interval_ms == 0 or (remote.kind == "unix" and not others):
             return None
         known = self.tls, self._check_server
-        watching = watch_for_successor(session, others, *known) if others else watch_for_move(session, *known)
+        echo_s = max(ECHO_S, self._patience_s)
+        watching = watch_for_successor(session, others, *known, echo_s) if others else watch_for_move(session, *known)
         return asyncio.get_running_loop().create_task(watching, name=f"ovsdb successor {self.database}")
 
     def _leave(self, session: Session) -> None:
@@ -327,9 +334,10 @@ class Client:
         order = random.sample(self._remotes, len(self._remotes))
         order.sort(key=lambda remote: remote is self._left)
         loop = asyncio.get_running_loop()
+        stagger_s = STAGGER_S + self._patience_s
         turns = [asyncio.Event() for _ in range(len(order) + 1)]
         racers = [
-            loop.create_task(self._try_remote(remote, place * STAGGER_S, turns[place], turns[place + 1]))
+            loop.create_task(self._try_remote(remote, place * stagger_s, turns[place], turns[place + 1]))
             for place, remote in enumerate(order)
         ]
         winner: Session | None = None

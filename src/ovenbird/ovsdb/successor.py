@@ -33,12 +33,16 @@ TURN_S = 0.2
 
 
 async def watch_for_successor(
-    session: Session, others: Sequence[Remote], tls: Tls | None, judge: Callable[[ServerDatabase], None]
+    session: Session,
+    others: Sequence[Remote],
+    tls: Tls | None,
+    judge: Callable[[ServerDatabase], None],
+    echo_s: float = ECHO_S,
 ) -> None:
     """Abort the session if its server is unresponsive and another server is usable. Runs until then or cancelled."""
     while not session.ended.done():
-        await asyncio.sleep(ECHO_S)
-        if session.connection.silent_s < ECHO_S or await _is_alive(session):
+        await asyncio.sleep(max(echo_s - session.connection.silent_s, ECHO_S))
+        if session.connection.silent_s < echo_s or await _is_alive(session, echo_s):
             continue
         # An election may be in progress, so keep querying for as long as this server stays unresponsive.
         while session.connection.silent_s >= ECHO_S and not session.ended.done():
@@ -48,7 +52,7 @@ async def watch_for_successor(
                 reason = f"no response for {session.connection.silent_s:.1f} s"
                 session.abort(f"{reason}, and {successor.text} is available")
                 break
-            await asyncio.sleep(ASK_AGAIN_S)
+            await asyncio.sleep(ASK_AGAIN_S * echo_s / ECHO_S)
 
 
 async def watch_for_move(session: Session, tls: Tls | None, judge: Callable[[ServerDatabase], None]) -> None:

@@ -55,7 +55,7 @@ EVENTS = Events("c1")
 STORE = Synced(CLUSTER, EVENTS)
 STORE.state.feed(("Node", None, row(name, json.dumps(FACTS))) for name in ("c1", "g1", "g2", "h1"))
 FOREIGN = ForeignPorts(STORE, NbWatch(CLUSTER, EVENTS), dict)
-SIGHT = GatewayView(CLUSTER, STORE, SbWatch(CLUSTER, EVENTS), lambda _name: 0.0, foreign=FOREIGN)
+SIGHT = GatewayView(STORE, SbWatch(CLUSTER, EVENTS), lambda _name: 0.0, foreign=FOREIGN)
 """A controller's view of healthy hosts. The tests change the report of g1."""
 
 

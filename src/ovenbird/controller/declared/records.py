@@ -58,6 +58,8 @@ class NodeRecord:
     """Monotonic time at which the heartbeat arrived here, or None if it was part of the initial content."""
     clock_ahead_s: float | None = None
     """How far the host's clock was ahead of ours when the heartbeat arrived."""
+    locked_s: float | None = None
+    """Monotonic time at which its agent was last known to hold its heartbeat lock."""
     former_boot_id: str = ""
     alternated_s: float | None = None
     """Monotonic time at which the former boot ID last came back, which cannot happen on one machine."""
@@ -68,6 +70,11 @@ class NodeRecord:
         return self.alternated_s is not None and time.monotonic() - self.alternated_s < DUPLICATED_FOR_S
 
     def age_s(self, now_s: float) -> float:
+        """Return the time since the host's last sign of life: its heartbeat, or its lock."""
+        age_s = self.written_age_s(now_s)
+        return age_s if self.locked_s is None else min(age_s, time.monotonic() - self.locked_s)
+
+    def written_age_s(self, now_s: float) -> float:
         """Return the heartbeat's age. The host's clock may be wrong, so it is used only until a heartbeat arrives."""
         return max(0.0, now_s - self.heartbeat_s) if self.came_s is None else time.monotonic() - self.came_s
 
@@ -265,8 +272,8 @@ def read_cluster(row: Mapping[str, Any]) -> ClusterRecord:
     return ClusterRecord(**fields, marks=row.get("marks"))
 
 
-def read_node(row: Mapping[str, Any]) -> NodeRecord:
-    """Parse a Node row."""
+def read_node(row: Mapping[str, Any], facts: HostFacts | None = None) -> NodeRecord:
+    """Parse a Node row. `facts` is its report, if that has been parsed before."""
     return NodeRecord(
         name=row["name"],
         address=row["address"],
@@ -274,7 +281,7 @@ def read_node(row: Mapping[str, Any]) -> NodeRecord:
         physnets=row["physnets"],
         boot_id=row["boot_id"],
         heartbeat_s=row["heartbeat_s"],
-        facts=read_facts(row["facts"]),
+        facts=facts or read_facts(row["facts"]),
     )
 
 

@@ -32,12 +32,16 @@ from ovenbird.controller.declared.records import (
     read_node,
     read_preferred_gateway,
 )
+from ovenbird.model.heartbeat_locks import HELD
 from ovenbird.model.identity import UUID_MARK
 from ovenbird.model.objects import Declared, Key
 from ovenbird.plan.declared.inventory import Inventory
 
 RowChange = tuple[str, Mapping[str, Any] | None, Mapping[str, Any] | None]
 """Table, old row, new row."""
+
+UNCHECKED_LOCK_AGE_S = 10.0
+"""5 s less than the age at which a heartbeat is stale."""
 
 
 @dataclass(slots=True)
@@ -210,7 +214,8 @@ class DeclaredState:
     def _feed_node(self, old: Mapping[str, Any] | None, new: Mapping[str, Any] | None, change: StateChange) -> None:
         before = self.nodes.pop(old["name"], None) if old is not None else None
         if new is not None:
-            self.nodes[new["name"]] = _with_arrival_time(read_node(new), before)
+            known = before.facts if before is not None and old is not None and old["facts"] == new["facts"] else None
+            self.nodes[new["name"]] = _with_arrival_time(read_node(new, known), before)
         for row in (old, new):
             if row is not None and (old is None or new is None or _without_heartbeat(old) != _without_heartbeat(new)):
                 change.nodes.add(row["name"])
@@ -283,11 +288,14 @@ def _batch_key(row: Mapping[str, Any]) -> Key:
 def _with_arrival_time(node: NodeRecord, before: NodeRecord | None) -> NodeRecord:
     """Return a host's record with the arrival time of its heartbeat, and with what its previous reports show."""
     if before is None:
-        return node
+        # The row of a host that holds a lock is always old. It is not down before its lock could be checked.
+        is_locking = node.facts.heartbeat_locks == HELD
+        return replace(node, locked_s=time.monotonic() - UNCHECKED_LOCK_AGE_S) if is_locking else node
     is_other = before.boot_id != node.boot_id
     is_back = is_other and bool(node.boot_id) and node.boot_id == before.former_boot_id
     node = replace(
         node,
+        locked_s=before.locked_s,
         former_boot_id=before.boot_id if is_other else before.former_boot_id,
         alternated_s=time.monotonic() if is_back else before.alternated_s,
     )

@@ -14,7 +14,7 @@ from ovenbird.controller.declared.sb_watch import SbWatch
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.gateways.foreign_ports import ForeignPorts
 from ovenbird.controller.gateways.scheduler import router_states
-from ovenbird.model.cluster import Cluster, Role
+from ovenbird.model.cluster import Role
 from ovenbird.model.cpu_pressure_facts import CpuPressureReport
 from ovenbird.model.facts import NO_FACTS, DaemonReport
 from ovenbird.plan.declared.gateway_ports import GatewayPort, gateway_ports_of
@@ -39,7 +39,6 @@ class GatewayView:
 
     def __init__(
         self,
-        cluster: Cluster,
         store: Store,
         sb: SbWatch,
         heartbeat_age_s: Callable[[str], float | None],
@@ -49,19 +48,18 @@ class GatewayView:
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         """`unfit` returns, for each gateway port, the gateways that its health checks rule out."""
-        self._cluster = cluster
         self._store = store
         self._sb = sb
         self.foreign = foreign
         self._heartbeat_age_s = heartbeat_age_s
         self._unhealthy = unhealthy
         self._clock = clock
-        self._watch = ReadinessWatch(float(cluster.gateways.lost_after_s))
+        self._watch = ReadinessWatch(float(store.cluster.gateways.lost_after_s))
 
     @property
     def names(self) -> tuple[str, ...]:
         """Every gateway of the cluster."""
-        return tuple(host.name for host in self._cluster.hosts if Role.GATEWAY in host.roles)
+        return tuple(host.name for host in self._store.cluster.hosts if Role.GATEWAY in host.roles)
 
     def observe(self) -> tuple[Gateways, float]:
         """Return the current state of the gateways and the time of the observation."""
@@ -76,7 +74,7 @@ class GatewayView:
             healthy_since_s=healthy_since_s,
             dead=dead,
             seen_by=seen,
-            weights={host.name: host.weight for host in self._cluster.hosts if host.weight != 1},
+            weights={host.name: host.weight for host in self._store.cluster.hosts if host.weight != 1},
             lost=self._watch.lost(now_s),
         )
         return known, now_s
@@ -91,7 +89,7 @@ class GatewayView:
             listed = foreign[port].gateways.order if port in foreign else dict(placed.routers.get(port, ()))
             matter.update((active,) if active else listed)
         found = []
-        for host in self._cluster.hosts:
+        for host in self._store.cluster.hosts:
             if host.is_chassis:
                 progress = private.get(host.name) if known else None
                 node = self._store.state.nodes.get(host.name)
@@ -112,7 +110,7 @@ class GatewayView:
         """Return the chassis that are down or isolated, each with the evidence. Their last reports are stale."""
         dead = dead_peers(self._watchers()) if self._store.synced else frozenset[str]()
         found = dict.fromkeys(dead, "its peers report its BFD sessions down")
-        for host in self._cluster.hosts:
+        for host in self._store.cluster.hosts:
             age_s = self._heartbeat_age_s(host.name) if host.is_chassis and host.name not in found else None
             if age_s is not None and age_s > HEARTBEAT_STALE_S:
                 found[host.name] = f"no heartbeat for {age_s:.0f} s"
@@ -216,12 +214,12 @@ class GatewayView:
     @property
     def detect_ms(self) -> int:
         """The maximum time that BFD needs to detect a dead gateway."""
-        return bfd_timers(self._cluster, self.cpu_pressure(), time.time()).detect_ms
+        return bfd_timers(self._store.cluster, self.cpu_pressure(), time.time()).detect_ms
 
     def routers(self, placement: Placement) -> list[RouterState]:
         """Return the state of every gateway port that has a gateway in `placement`, and of the managed foreign ones."""
         state, active_gateways = self._store.state, self.active_gateways()
-        unhealthy, physnets = self._unhealthy(), gateway_physnets(self._cluster)
+        unhealthy, physnets = self._unhealthy(), gateway_physnets(self._store.cluster)
         partitions = partition.parse_partitions(placement.partitioned)
         foreign = (
             router_state(
@@ -235,7 +233,7 @@ class GatewayView:
             )
             for name, port in self.foreign.managed().items()
         )
-        declared = router_states(self._cluster, state, placement, active_gateways, placement.routers, unhealthy)
+        declared = router_states(self._store.cluster, state, placement, active_gateways, placement.routers, unhealthy)
         return [*declared, *foreign]
 
     def _facts(self, dead: Collection[str]) -> Iterator[GatewayFacts]:

@@ -10,19 +10,19 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from ovenbird.controller.declared.sb_watch import SbWatch
-from ovenbird.model.cluster import Cluster
+from ovenbird.controller.declared.store import Store
 from ovenbird.ovsdb import OvsdbError, Transaction
 
 CHECK_INTERVAL_S = 2.0
 WRITE_S = 5.0
 
 
-async def keep_chassis_hostnames(cluster: Cluster, sb: SbWatch, *, is_leader: Callable[[], bool]) -> None:
+async def keep_chassis_hostnames(store: Store, sb: SbWatch, *, is_leader: Callable[[], bool]) -> None:
     """Check periodically until cancelled, while this process is the active controller."""
-    wanted = [(host.name, host.hostname or host.name) for host in cluster.hosts]
     while True:
         await asyncio.sleep(CHECK_INTERVAL_S)
         rows = sb.chassis() if is_leader() and sb.synced else {}
+        wanted = [(host.name, host.hostname or host.name) for host in store.cluster.hosts]
         stale = {rows[host].uuid: name for host, name in wanted if host in rows and rows[host]["hostname"] != name}
         if stale:
             txn = Transaction("ovenbird: the declared hostnames")

@@ -17,7 +17,7 @@ from ovenbird.controller.declared.attached import is_machine, pending_settings
 from ovenbird.controller.declared.nb_watch import NbWatch
 from ovenbird.controller.declared.sb_watch import SbWatch
 from ovenbird.controller.declared.store import Store
-from ovenbird.model.cluster import Cluster, Database
+from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Unavailable
 from ovenbird.ovsdb import OvsdbError, Transaction
 from ovenbird.plan.health.realised import (
@@ -66,7 +66,6 @@ class Realisation:
 
     def __init__(
         self,
-        cluster: Cluster,
         store: Store,
         nb: NbWatch,
         sb: SbWatch,
@@ -74,7 +73,6 @@ class Realisation:
         clock: Callable[[], float] = time.monotonic,
         wall_clock: Callable[[], float] = time.time,
     ) -> None:
-        self._cluster = cluster
         self._store = store
         self._nb = nb
         self._sb = sb
@@ -217,7 +215,7 @@ class Realisation:
     def _chassis_facts(self, workloads_behind: Mapping[str, Sequence[str]]) -> list[ChassisFacts]:
         known = self._sb.synced
         rows, private = self._sb.chassis(), self._sb.chassis_private()
-        names = {host.name for host in self._cluster.hosts if host.is_chassis} | rows.keys()
+        names = {host.name for host in self._store.cluster.hosts if host.is_chassis} | rows.keys()
         found = []
         for name in sorted(names):
             progress = private.get(name)
@@ -241,7 +239,7 @@ class Realisation:
         for each in self._store.attachments():
             if is_machine(each):
                 continue
-            if what := pending_settings(each, self._store.inventory, self._cluster.underlay_mtu):
+            if what := pending_settings(each, self._store.inventory, self._store.cluster.underlay_mtu):
                 found.setdefault(each.node, []).append(f"workload {each.port} has not applied {what}")
         return found
 

@@ -13,7 +13,7 @@ from contextlib import suppress
 from ovenbird.controller.declared.marks import put_mark
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.events import ACCESS_CHANGED, DATABASE_CONVERTED, Events
-from ovenbird.model.cluster import Cluster, Database
+from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import HostFacts
 from ovenbird.model.versions import is_older
@@ -40,7 +40,6 @@ class Upgrade:
 
     def __init__(
         self,
-        cluster: Cluster,
         node: str,
         store: Store,
         ovns: Mapping[Database, Client],
@@ -54,7 +53,6 @@ class Upgrade:
         `ovns` are the clients of NB and SB. `silent_s` returns the age of a host's last heartbeat, or None if it is
         unknown.
         """
-        self._cluster = cluster
         self._node = node
         self._ovns = ovns
         self._store = store
@@ -71,7 +69,7 @@ class Upgrade:
                     await self._check()
 
     async def _check(self) -> None:
-        facts = {host.name: self._recent_facts(host.name) for host in self._cluster.centrals}
+        facts = {host.name: self._recent_facts(host.name) for host in self._store.cluster.centrals}
         read = {name: report.reads_schema or "" for name, report in facts.items()}
         there, own = self._store.client.schema.version, packaged_version(Database.OVENBIRD)
         is_old, behind = may_convert_schema(there, own, read), self.behind()
@@ -81,7 +79,7 @@ class Upgrade:
                 return
             for database in behind:
                 await self._convert(database, self._ovns[database])
-        if not (self._cluster.has_host_identities and self._store.has_rbac):
+        if not (self._store.cluster.has_host_identities and self._store.has_rbac):
             return
         txn = Transaction("update RBAC permissions of hosts")
         is_wrong = self._store.grant(txn)
@@ -97,7 +95,7 @@ class Upgrade:
         state = self._store.state
         current = access_stage(state.marks)
         wanted = next_access_stage(
-            later_stage(current, self._cluster.access), {name: one.access for name, one in facts.items()}
+            later_stage(current, self._store.cluster.access), {name: one.access for name, one in facts.items()}
         )
         if wanted is not current:
             await self._store.write(lambda: put_mark(state, ACCESS_MARK, wanted.value, f"access: {wanted.value}"))
@@ -116,7 +114,7 @@ class Upgrade:
         versions = {
             name: node.facts.versions for name, node in self._store.state.nodes.items() if self._is_reporting(name)
         }
-        return schema_upgrade_blockers(self._cluster, self._node, versions)
+        return schema_upgrade_blockers(self._store.cluster, self._node, versions)
 
     async def _convert(self, database: Database, client: Client) -> None:
         """Convert a database, with its content, to the schema in this host's packages."""

@@ -80,7 +80,7 @@ class Chassis:
         self.datapath = datapath
         self.settled = asyncio.Event()
         """Set once the settings and links are in place."""
-        self._cluster = cluster
+        self.cluster = cluster
         self._host = host
         self._names = cluster.chassis_names
         self.name = host.chassis_name
@@ -131,6 +131,11 @@ class Chassis:
         return self._vswitchd.spec
 
     @property
+    def vswitchd(self) -> Running | None:
+        """The ovs-vswitchd process, as its supervisor knows it."""
+        return self._vswitchd.running
+
+    @property
     def controller_spec(self) -> DaemonSpec:
         """The daemon specification of ovn-controller."""
         return self._controller.spec
@@ -144,6 +149,10 @@ class Chassis:
         if self._gate is None or self.replica is None or not self.replica.synced:
             return None
         return not self._gate.is_serving(running)
+
+    def follow_hosts(self, cluster: Cluster) -> None:
+        """Take a configuration that differs only in other compute hosts."""
+        self.cluster, self._names = cluster, cluster.chassis_names
 
     def peer_of(self, port: Row) -> str:
         """Return the host at the other end of a tunnel port, or "" for any other port."""
@@ -237,7 +246,7 @@ class Chassis:
             await self.settled.wait()
         running = daemon.find(self.controller_spec)
         if running is not None and not daemon.matches_spec(self.controller_spec, running):
-            await daemons.set_tls_keys(self._cluster, self._host, self._layout)
+            await daemons.set_tls_keys(self.cluster, self._host, self._layout)
         await self._await_sb()
         await self._controller.run()
 
@@ -335,7 +344,7 @@ class Chassis:
         """The addresses of the other gateways by chassis name; empty if this host is not a gateway."""
         if Role.GATEWAY not in self._host.roles:
             return {}
-        others = (host for host in self._cluster.hosts if Role.GATEWAY in host.roles and host.name != self._host.name)
+        others = (host for host in self.cluster.hosts if Role.GATEWAY in host.roles and host.name != self._host.name)
         return {host.chassis_name: host.address for host in others}
 
     async def _underlay_bridge(self, replica: Replica) -> str:
@@ -403,7 +412,7 @@ class Chassis:
 
         Without that row, ovn-controller crashes, and its monitor then waits 10 s before restarting it.
         """
-        remotes, tls = self._cluster.remotes(Database.SB), tls_of(self._cluster)
+        remotes, tls = self.cluster.remotes(Database.SB), tls_of(self.cluster)
         try:
             async with asyncio.timeout(SB_TIMEOUT_S), Client(Database.SB.value, remotes, tls=tls) as client:
                 # A host that restarted while no member is reachable may have been given a local copy instead.

@@ -72,7 +72,7 @@ class Conntrack:
     async def accept_any_sequence(self) -> None:
         """Let entries that were created in midstream accept their connections' packets.
 
-        The kernel does that by itself. The userspace datapath has only a switch for all entries, until it restarts.
+        The kernel does that automatically. The userspace datapath has only a switch for all entries, until it restarts.
         """
         if self._chassis.datapath is Datapath.NETDEV:
             await self._dpctl("ct-disable-tcp-seq-chk")

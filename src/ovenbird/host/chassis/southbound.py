@@ -37,7 +37,7 @@ COPY_TAKEN = "southbound.copy_taken"
 COPY_LEFT = "southbound.copy_left"
 COPY_FAILED = "southbound.copy_failed"
 REBUILT = "southbound.rebuilt"
-POLL_S = 0.25
+POLL_S, IDLE_POLL_S = 0.25, 2.5
 COPY_TIMEOUT_S = 30.0
 RESTORE_TIMEOUT_S = 1.0
 """Less than the time that a stopping agent waits for its tasks."""
@@ -111,10 +111,15 @@ class Southbound:
         use: Callable[[str], None],
         *,
         is_gateway: bool,
+        shared: Client,
         served: Callable[[], Collection[str]],
         news: asyncio.Event,
     ) -> None:
-        """Take `served`, which returns the logical ports that this host forwards for."""
+        """Take `served`, which returns the logical ports that this host forwards for.
+
+        Other hosts use the `shared` SB client. A gateway has its own, which notices a failed member sooner.
+        """
+        self._shared = shared
         self._cluster = cluster
         self._layout = layout
         self._controller = controller
@@ -179,10 +184,10 @@ class Southbound:
         relay = f"unix:{self._layout.southbound_relay}.sock"
         name = Database.SB.value
         async with contextlib.AsyncExitStack() as stack:
-            members = Client(name, remotes, tls=tls_of(self._cluster), leader_only=False, probe_interval_ms=PROBE_MS)
-            self._members = members
-            await stack.enter_async_context(members)
+            self._members = members = self._shared
             if self._is_gateway:
+                own = Client(name, remotes, tls=tls_of(self._cluster), leader_only=False, probe_interval_ms=PROBE_MS)
+                self._members = members = await stack.enter_async_context(own)
                 self._relayed = await stack.enter_async_context(Client(name, [relay], leader_only=False))
             group = await stack.enter_async_context(asyncio.TaskGroup())
             if self._is_gateway:
@@ -194,7 +199,7 @@ class Southbound:
                 self._woken.clear()
                 await self._step(group, members)
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(POLL_S):
+                    async with asyncio.timeout(IDLE_POLL_S if self._had_members and not self._is_gateway else POLL_S):
                         await self._woken.wait()
 
     async def _restore_peer(self) -> None:

@@ -11,6 +11,7 @@ import asyncio
 import random
 import socket
 import struct
+import time
 from collections.abc import Mapping
 from contextlib import closing, suppress
 
@@ -22,6 +23,8 @@ from ovenbird.plan.host.switch import Datapath
 from ovenbird.process import daemon
 
 EVERY_S, REPLY_S = 1.0, 0.2
+RESOLVED_S = 10.0
+"""While all next hops are resolved, ovs-vswitchd is asked only this often, or when it or the tunnels change."""
 MAX_REQUESTS = 16
 """ARP requests per round, whatever the size of the cluster."""
 
@@ -32,12 +35,17 @@ async def keep_tunnel_neighbors(chassis: Chassis) -> None:
         return
     await chassis.settled.wait()
     next_hops: dict[str, str] = {}
-    routes = ""
+    routes, due_s = "", 0.0
+    seen: object = None
     while True:
-        next_hops = {remote: next_hops.get(remote, remote) for remote in _remotes(chassis)}
-        with suppress(OvsdbError, OSError):  # ovs-vswitchd or the bridge is down; other checks report that
-            await _resolve(chassis.vswitchd_spec, next_hops)
-            routes = await copy_routes(chassis.vswitchd_spec, routes)
+        now = (chassis.vswitchd, chassis.replica and chassis.replica.version)
+        if now != seen or time.monotonic() >= due_s:
+            seen, due_s = now, 0.0
+            next_hops = {remote: next_hops.get(remote, remote) for remote in _remotes(chassis)}
+            with suppress(OvsdbError, OSError):  # ovs-vswitchd or the bridge is down; other checks report that
+                were_resolved = await _resolve(chassis.vswitchd_spec, next_hops)
+                before, routes = routes, await copy_routes(chassis.vswitchd_spec, routes)
+                due_s = time.monotonic() + RESOLVED_S if were_resolved and routes == before else 0.0
         await asyncio.sleep(EVERY_S)
 
 
@@ -49,8 +57,8 @@ def _remotes(chassis: Chassis) -> set[str]:
     return {remote for remote in remotes if remote and ":" not in remote}
 
 
-async def _resolve(vswitchd: daemon.DaemonSpec, next_hops: dict[str, str]) -> None:
-    """Resolve the next hops that are missing from the cache, and record them in `next_hops` by remote address."""
+async def _resolve(vswitchd: daemon.DaemonSpec, next_hops: dict[str, str]) -> bool:
+    """Resolve the next hops that are not cached, record them by remote address, and return whether none was missing."""
     shown = await daemon.appctl(vswitchd, "tnl/neigh/show") if next_hops else ""
     cached = {line.split()[0] for line in shown.splitlines() if line.strip() and "STALE" not in line}
     missing = [remote for remote, hop in next_hops.items() if hop not in cached]
@@ -67,6 +75,7 @@ async def _resolve(vswitchd: daemon.DaemonSpec, next_hops: dict[str, str]) -> No
         # ovs-vswitchd snoops replies too, but not those that match a cached datapath flow.
         for hop, mac in (await _arp_resolve(bridge, senders)).items():
             await daemon.appctl(vswitchd, "tnl/neigh/set", bridge, hop, mac)
+    return not missing
 
 
 async def _arp_resolve(bridge: str, senders: Mapping[str, str]) -> dict[str, str]:

@@ -19,7 +19,7 @@ from ovenbird.model.cpu_pressure_facts import CpuPressureReport, Flap
 from ovenbird.plan.gateways.bfd_timers import wait_class
 from ovenbird.process import daemon, steal_time
 
-SAMPLE_S = 0.2
+SAMPLE_S, RELAXED_SAMPLE_S = 0.2, 1.0
 WINDOW_S = 60.0
 """The worst wait within this window counts, so that faster timers do not return between two bursts of load."""
 BEFORE_FLAP_S = 3.0
@@ -60,7 +60,11 @@ class SlidingMaximum:
 class CpuPressureMonitor:
     """Measures the CPU pressure on one host."""
 
-    def __init__(self, chassis: Chassis) -> None:
+    def __init__(self, chassis: Chassis, *, is_relaxed: bool = False) -> None:
+        """With `is_relaxed`, it samples less often while the host does not wait for a CPU."""
+        self._is_relaxed = is_relaxed
+        self._extra_s = 0.0
+        """How much longer than `SAMPLE_S` the current interval is."""
         self._chassis = chassis
         self._waited_ns: dict[str, int] = {}
         """Thread -> its total wait since it started."""
@@ -87,7 +91,9 @@ class CpuPressureMonitor:
         await self._chassis.settled.wait()
         while True:
             self._sample(time.monotonic())
-            await asyncio.sleep(SAMPLE_S)
+            is_idle = self._is_relaxed and self.report().waited_ms <= wait_class(0.0)
+            self._extra_s = RELAXED_SAMPLE_S - SAMPLE_S if is_idle else 0.0
+            await asyncio.sleep(SAMPLE_S + self._extra_s)
 
     def _sample(self, now_s: float) -> None:
         running = daemon.find(self._chassis.vswitchd_spec)
@@ -130,7 +136,7 @@ class CpuPressureMonitor:
         now_s = time.monotonic()
         is_flap = count > self._flap_counts.get(peer, count)
         # A session that was down for longer had really lost its peer, for example because the peer died.
-        if is_flap and now_s - self._up_s.get(peer, 0.0) < SHORT_S:
+        if is_flap and now_s - self._up_s.get(peer, 0.0) < SHORT_S + self._extra_s:
             since_s = now_s - BEFORE_FLAP_S
             flap = Flap(
                 peer=peer,

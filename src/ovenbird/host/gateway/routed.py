@@ -20,7 +20,7 @@ from typing import Any
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.gateway import routed_links
 from ovenbird.model.bridge_names import provider_bridge
-from ovenbird.model.cluster import Bgp, Cluster
+from ovenbird.model.cluster import Bgp
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.model.objects import KINDS, Assigned, Declared
@@ -59,7 +59,6 @@ class Routed:
     def __init__(
         self,
         bgp: Bgp,
-        cluster: Cluster,
         chassis: Chassis,
         layout: Layout,
         client: Client,
@@ -69,7 +68,6 @@ class Routed:
     ) -> None:
         """`may_add` returns whether new routes may be advertised, and `is_blocked` whether all must be withdrawn."""
         self._bgp = bgp
-        self._filter_chains = filter_chains(bgp.physnets, [host.address for host in cluster.hosts])
         self._filter = ManagedTable("ip", routed_links.NFT_TABLE)
         self._chassis = chassis
         self._layout = layout
@@ -115,7 +113,8 @@ class Routed:
         checked_s = 0.0
         with RulesetMonitor() as changes:
             while True:
-                now = (self._networks, daemon.find(self._chassis.vswitchd_spec), *map(_index, self._bgp.physnets))
+                process, hosts = daemon.find(self._chassis.vswitchd_spec), self._chassis.cluster.hosts
+                now = (self._networks, hosts, process, *map(_index, self._bgp.physnets))
                 if now != seen or time.monotonic() - checked_s >= POLL_S:
                     done = await self._try(self._ready_links, first=now != seen, is_filtered=not changes.has_changed())
                     if done and now != seen:
@@ -133,7 +132,8 @@ class Routed:
         await routed_links.ensure_rules(physnets, self._networks)
         await routed_links.ensure_addresses(by_physnet)
         if first or not is_filtered:
-            await self._filter.ensure(self._filter_chains)
+            addresses = [host.address for host in self._chassis.cluster.hosts]
+            await self._filter.ensure(filter_chains(self._bgp.physnets, addresses))
         if first:
             await routed_links.ensure_flows(self._layout, physnets)
 

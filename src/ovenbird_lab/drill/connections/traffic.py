@@ -50,7 +50,7 @@ class Endpoint:
         self.ask("open", case=case, protocol=protocol, address=address, port=port, count=count, first_port=first_port)
 
     def ask(self, command: str, **arguments: Any) -> Any:
-        """Run one of the program's commands, each of which ends by itself."""
+        """Run one of the program's commands, each of which has a time limit."""
         self.tell(command, **arguments)
         return self.answer(str(arguments.get("case", command)))
 

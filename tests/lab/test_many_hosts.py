@@ -1,0 +1,89 @@
+"""A cluster with enough simulated hosts for heartbeat locks. Its real compute host n1 uses one too."""
+
+from __future__ import annotations
+
+import json
+import signal
+from collections.abc import Iterator
+
+import pytest
+from bench.hosts import SIMULATOR, agent_starts, prepare_simulator, simulating, wait_healthy
+from tests.lab.conftest import unique_name
+from tests.lab.test_joining import ovenbird
+from tests.waiting import eventually_sync
+
+from ovenbird.model.heartbeat_locks import LARGE_CLUSTER
+from ovenbird_lab.drill.run.lab_api import LabApi
+from ovenbird_lab.lab.faults import Stop
+from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.spec import sized
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[tuple[Lab, int]]:
+    """The lab, and how often its agents had started before the simulated hosts were added."""
+    name = unique_name()
+    try:
+        lab = Lab.create(sized(name), agents=False)
+        lab.start_cluster(without={SIMULATOR})
+        wait_healthy(LabApi(lab))
+        prepare_simulator(lab)
+        starts = agent_starts(lab)
+        with simulating(lab, LARGE_CLUSTER + 6):
+            yield lab, starts
+    finally:
+        remove(name)
+
+
+def written_age_s(lab: Lab) -> float:
+    """Return how much older a simulated host's row is than that of a host that writes heartbeats."""
+    query = ["Ovenbird", {"op": "select", "table": "Node", "where": [], "columns": ["name", "heartbeat_s"]}]
+    done = lab.node("c1").run(["ovsdb-client", "query", "unix:/run/ovenbird/db.sock", json.dumps(query)]).checked()
+    written = {row["name"]: row["heartbeat_s"] for row in json.loads(done.stdout)[0]["rows"]}
+    return written["g1"] - written["s0"]
+
+
+def stale_hosts(lab: Lab, central: str) -> list[str]:
+    seen = json.loads(ovenbird(lab.node(central), "status", "-o", "json").stdout)
+    return [each["name"] for each in seen["chassis"] if (each["heartbeat_age_s"] or 99) > 15]
+
+
+def test_adding_and_changing_compute_hosts_restarts_no_other_agent(cluster) -> None:
+    lab, starts = cluster
+    api = LabApi(lab)
+    spec = api.get("/v1/objects/Host/s1")["spec"] | {"hostname": "renamed"}
+    api.post(
+        "/v1/apply", {"documents": [{"file": "t", "text": json.dumps({"kind": "Host", "name": "s1", "spec": spec})}]}
+    )
+    hostname = ["ovn-sbctl", "--no-leader-only", "get", "Chassis", "s1", "hostname"]
+    eventually_sync(lambda: "renamed" in lab.node("c1").run(hostname).stdout, within_s=20, every_s=0.5)
+    assert agent_starts(lab) == starts
+
+
+def test_hosts_stay_up_without_writing_and_a_hung_agent_is_reported_everywhere(cluster) -> None:
+    lab, _ = cluster
+    hang = Stop(lab=lab, node="n1", daemon="agent")
+    hang.inject()
+    try:
+        eventually_sync(lambda: written_age_s(lab) > 20, within_s=60, every_s=1)
+        for central in ("c1", "c2", "c3"):
+            eventually_sync(lambda central=central: stale_hosts(lab, central) == ["n1"], within_s=30, every_s=1)
+        text = ovenbird(lab.node("c1"), "status").stdout
+        assert "23 chassis, 1 with problems" in text
+        assert ("\nn1 " in text, "\ns0 " in text) == (True, False)
+        assert "\ns0 " in ovenbird(lab.node("c1"), "status", "--wide").stdout
+    finally:
+        hang.heal()
+    wait_healthy(LabApi(lab))
+
+
+@pytest.mark.long
+def test_locks_are_taken_again_on_a_new_leader(cluster) -> None:
+    lab, _ = cluster
+    leader = LabApi(lab).get("/v1/status")["databases"]["ovenbird"]["leader"]
+    lab.node(leader).pids()["db"].signal(signal.SIGKILL)
+    eventually_sync(lambda: lab.node(leader).pids().get("db") and written_age_s(lab) < 5, within_s=30, every_s=0.5)
+    eventually_sync(lambda: written_age_s(lab) > 20, within_s=60, every_s=1)
+    assert [stale_hosts(lab, central) for central in ("c1", "c2", "c3")] == [[], [], []]
