@@ -133,6 +133,7 @@ nav:
       - Drills: reference/drills.md
       - reference/limits.md
       - reference/benchmarks.md
+      - reference/sizing.md
       - reference/glossary.md
   - Explanation:
       - explanation/architecture.md

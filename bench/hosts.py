@@ -1,6 +1,6 @@
 """Benchmark: what a cluster costs as its hosts grow.
 
-    .venv/bin/python -m bench.hosts [--real 3,50] [--simulated 50,250,500] [--plot FILE]     (needs root; 20 minutes)
+    .venv/bin/python -m bench.hosts [--real 3,50] [--simulated 50,100,500] [--plot FILE]     (needs root; 20 minutes)
 
 `--real` builds labs in which every host has its agent and daemons. `--simulated` adds simulated compute hosts
 (`bench.simulated_hosts`) to a lab of three central hosts, two gateways and one compute host.
@@ -38,7 +38,7 @@ from ovenbird_lab.lab.spec import from_yaml, sized
 
 ROLES = {"central": ["c1", "c2", "c3"], "gateway": ["g1", "g2"], "compute": ["n1"]}
 REAL_HOSTS, SIMULATOR, DIRECTORY = 6, "n2", "/run/simulated"
-READY_S, STARTUP_S, AFTER_KILL_S = 300.0, 32.0, 40.0
+READY_S, STARTUP_S, AFTER_KILL_S = 450.0, 32.0, 40.0
 THREE = "nodes: [" + ", ".join(f"{{name: h{n}, roles: [central, gateway, compute]}}" for n in (1, 2, 3)) + "]"
 PLOTTED = {
     "central_daemons_cpu": ("databases, ovn-northd", "#d95f02", None),
@@ -230,7 +230,7 @@ def main() -> None:
 
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--real", type=numbers, default="3,50")
-    parser.add_argument("--simulated", type=numbers, default="50,250,500")
+    parser.add_argument("--simulated", type=numbers, default="50,100,500")
     parser.add_argument("--plot", type=Path)
     args = parser.parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)

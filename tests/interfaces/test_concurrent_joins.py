@@ -60,7 +60,7 @@ def test_agent_restarts_once_for_hosts_that_join_together(tmp_path: Path, monkey
                 await client.wait_connected(timeout_s=10)
                 restart = asyncio.create_task(cluster_config.ConfigWatcher(known, "c1", client, layout).run())
                 for host in others:
-                    await asyncio.to_thread(host.join, tokens[host], "compute")
+                    await asyncio.to_thread(host.join, tokens[host], "gateway")
                 await restart
 
         asyncio.run(watch_joins())

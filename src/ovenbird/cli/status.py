@@ -129,7 +129,10 @@ def _head(seen: Status, *, is_wide: bool) -> Iterator[str]:
         if not one["stuck"]:  # a stuck one is listed as a problem
             yield f"  in progress: {one['title']} (operation {one['id']}): {detail_text(one) or 'starting'}"
     if (issues := seen.get("matters")) is not None:
-        yield from (line for issue in issues for line in _issue_lines(issue, is_wide=is_wide))
+        shown = issues if is_wide else issues[:MAX_ROWS]
+        yield from (line for issue in shown for line in _issue_lines(issue, is_wide=is_wide))
+        if more := len(issues) - len(shown):
+            yield f"     and {more} more; --wide lists all"
         return
     for reason in seen["reasons"]:  # the server runs an older version
         hint = f" ({reason['hint']})" if reason["hint"] else ""
