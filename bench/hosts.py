@@ -154,6 +154,10 @@ def kill_leaders(lab: Lab, total: int) -> None:
     """Kill the leader of each database at once, and watch the hosts reconnect."""
     api = LabApi(lab)
     before, changes = api.get("/v1/status")["databases"], len(api.get("/v1/gateways/history")["changes"])
+    name = f"{total} hosts (simulated) reconnect after the leaders are killed"
+    if not all(each["leader"] for each in before.values()):
+        print_line({"name": name, "leaders_known": 0}, Goal("leaders_known", ">=", 1))
+        return
     for database, daemon in (("nb", "ovnnb_db"), ("sb", "ovnsb_db"), ("ovenbird", "db")):
         lab.node(before[database]["leader"]).pids()[daemon].signal(signal.SIGKILL)
     began_s, down, terms, unhealthy_s = time.monotonic(), set[str](), dict[str, int](), 0.0
@@ -168,7 +172,7 @@ def kill_leaders(lab: Lab, total: int) -> None:
         down |= {each["name"] for each in seen["chassis"] if (each["heartbeat_age_s"] or 0) > 15}
         terms |= {name: each["term"] - before[name]["term"] for name, each in seen["databases"].items() if each["term"]}
     line = {
-        "name": f"{total} hosts (simulated) reconnect after the leaders are killed",
+        "name": name,
         "unhealthy_s": round(unhealthy_s),
         "recovered": int(unhealthy_s < AFTER_KILL_S - 4),
         "elections": max(terms.values(), default=0),
