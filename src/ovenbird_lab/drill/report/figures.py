@@ -47,8 +47,9 @@ OTHER_MEASUREMENTS = """\
 ## Other measurements
 
 The results of `scripts/bench` are on the pages of their topics: [database failover and member
-replacement](../explanation/database-ha.md), [changes to security groups](../how-to/security-groups.md) and [the cost
-of a Prometheus scrape](../how-to/monitoring.md).
+replacement](../explanation/database-ha.md), [changes to security groups](../how-to/security-groups.md), [the cost
+of a Prometheus scrape](../how-to/monitoring.md), [connection
+replication](../explanation/connection-replication.md#measurements) and [large clusters](sizing.md).
 
 The Grafana dashboard is checked against its schema and against Prometheus, but has not been loaded in Grafana.
 """
