@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import json
 import statistics
@@ -10,11 +11,13 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from ovenbird.api.northd_progress import SETTLE_S
+from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.drill.run.lab_api import LabApi
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import ovenbird_command
 
-IDLE_S, RUNS = 20.0, 7
+IDLE_S, RUNS, REALISED_S = 20.0, 7, 60.0
 DATABASES = ("ovnnb_db", "ovnsb_db", "db")
 _numbers = itertools.count()
 
@@ -56,10 +59,10 @@ def idle_costs(lab: Lab, roles: dict[str, list[str]]) -> dict[str, float]:
     return found | {"gb_per_day": round(written / took_s * 86_400 / 1e9, 2)}
 
 
-def median_ms(action: Callable[[], object]) -> float:
-    """Return the median duration of `RUNS` calls."""
+def median_ms(action: Callable[[], object], runs: int = RUNS) -> float:
+    """Return the median duration of some calls."""
     took_s = []
-    for _ in range(RUNS):
+    for _ in range(runs):
         began_s = time.perf_counter()
         action()
         took_s.append(time.perf_counter() - began_s)
@@ -74,7 +77,10 @@ def declare_port(api: LabApi) -> tuple[str, int]:
 
 
 def latencies(lab: Lab) -> dict[str, float]:
-    """Return the time until a change is in NB, and that of `ovenbird status` and of its request alone."""
+    """Return the time of `ovenbird status` and of its request alone, and until a change is in NB and on all chassis.
+
+    The order matters: after a change, every chassis confirms it with a write to SB, which delays the rest.
+    """
     api = LabApi(lab)
 
     def change() -> None:
@@ -84,8 +90,20 @@ def latencies(lab: Lab) -> dict[str, float]:
             time.sleep(0.002)
 
     status = [*ovenbird_command(), "--lab", lab.name, "status"]
-    return {
-        "change_ms": median_ms(change),
+    found = {
         "status_ms": median_ms(lambda: subprocess.run(status, capture_output=True, check=False, timeout=60)),
         "status_request_ms": median_ms(lambda: api.get("/v1/status")),
+        "change_ms": median_ms(change),
     }
+    time.sleep(2 * SETTLE_S)
+    with contextlib.suppress(TimeoutError, OvenbirdError):  # the figure is then missing
+        wait_realised(api)
+        found["realised_ms"] = median_ms(lambda: wait_realised(api), runs=1)
+    return found
+
+
+def wait_realised(api: LabApi, revision: int | None = None) -> None:
+    """Wait until every chassis has confirmed a revision, by default the latest. Raises TimeoutError."""
+    report = api.post("/v1/wait", {"revision": revision, "timeout_s": REALISED_S}, timeout_s=2 * REALISED_S)
+    if report["state"] != "done":
+        raise TimeoutError(report["detail"])

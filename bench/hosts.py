@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.growth_plot import growth_plot
-from bench.host_costs import declare_port, idle_costs, latencies, median_ms
+from bench.host_costs import declare_port, idle_costs, latencies, median_ms, wait_realised
 from bench.line import Goal, print_line
 from bench.simulated_hosts import simulated
 
@@ -94,7 +94,7 @@ def measure_real(count: int) -> None:
         time.sleep(STARTUP_S)
         line: dict[str, Any] = {"name": f"{count} real hosts: ms until one port is realised everywhere"}
         line |= idle_costs(lab, roles)
-        ours = median_ms(lambda: api.post("/v1/wait", {"revision": declare_port(api)[1], "timeout_s": 60}))
+        ours = median_ms(lambda: wait_realised(api, declare_port(api)[1]))
         nbctl = ["ovn-nbctl", "--no-leader-only", "--timeout=60"]
         central.run([*nbctl, "ls-add", "peer"]).checked()
         peer = median_ms(lambda: central.run([*nbctl, "--wait=hv", "lsp-add", "peer", f"p{next(numbers)}"]).checked())
@@ -130,8 +130,9 @@ def simulating(lab: Lab, total: int) -> Iterator[None]:
         key = ca.new_key()
         certificate = authority.sign(ca.request(key, host.name), host.name, host.address)
         key_files.write_host(directory / host.name, key=key, certificate=certificate, trusted=authority.certificate)
-    program = ["env", f"PYTHONPATH={Path(__file__).parents[1]}", sys.executable, "-m", "bench.simulated_hosts"]
-    central.run([*program, "declare", DIRECTORY, str(count)], timeout_s=READY_S).checked()
+    # A node has its own /tmp, so it may not see this checkout.
+    program = [sys.executable, "-c", Path(__file__).with_name("simulated_hosts.py").read_text()]
+    central.run([*program, "declare", DIRECTORY, str(count)], timeout_s=READY_S).checked(subject="declare")
     wait_for("the hosts are declared", lambda: simulated(count)[-1].address in cached.read_text())
     (directory / "cluster.yaml").write_text(cached.read_text())
     (directory / "ready").unlink(missing_ok=True)

@@ -16,6 +16,7 @@ import sys
 import time
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
+from functools import cache
 from ipaddress import IPv4Address
 from pathlib import Path
 
@@ -25,18 +26,18 @@ from ovenbird.agent.reporter import Reporter
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.events import Events
 from ovenbird.host.chassis import nat_sweep
-from ovenbird.host.workload import attachments, guests, next_hops
+from ovenbird.host.workload import attachments, next_hops
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.cluster_file import parse_cluster
 from ovenbird.model.declared_cluster import objects_from_cluster
 from ovenbird.model.documents import Document
 from ovenbird.model.facts import HostFacts, read_facts
 from ovenbird.model.layout import Layout
-from ovenbird.ovsdb import Backoff, Client, OvsdbError, Replica, Transaction
+from ovenbird.ovsdb import Backoff, Client, OvsdbError, Replica, Transaction, remotes
 from ovenbird.plan.declared.rows import row_uuid
 from ovenbird.process.keys import tls_of
 
-TIMEOUT_S, AT_ONCE = 120.0, 4
+TIMEOUT_S, AT_ONCE = 120.0, 8
 WHOLE_TABLES = (
     *("SB_Global", "Chassis", "Encap", "Datapath_Binding", "HA_Chassis", "HA_Chassis_Group", "Gateway_Chassis"),
     *("Address_Set", "Port_Group", "Meter", "Meter_Band", "DHCP_Options", "DHCPv6_Options", "Service_Monitor", "BFD"),
@@ -69,8 +70,9 @@ class SimulatedHost:
         self._host, self._other_config = host, other_config
         self._facts = replace(facts, chassis=host.name, certificate=certificate, bfd=())
         self._own, self._sb = (agent_client(cluster, host, each) for each in (Database.OVENBIRD, Database.SB))
-        remotes, tls = cluster.remotes(Database.SB), tls_of(cluster)
-        self._ovn = Client(Database.SB.value, remotes, tls=tls, leader_only=False, backoff=OVN_BACKOFF, patience_s=5)
+        members, tls = cluster.remotes(Database.SB), tls_of(cluster)
+        self._ovn = Client(Database.SB.value, members, tls=tls, leader_only=False, backoff=OVN_BACKOFF, patience_s=5)
+        """With patience, it tries one member at a time, as ovn-controller does."""
         self._marks: dict[str, str] = {}
 
     async def connect(self, stack: AsyncExitStack, group: asyncio.TaskGroup) -> None:
@@ -105,7 +107,6 @@ class SimulatedHost:
         for replica in (
             Replica(self._own, {"Object": ("kind", "name", "spec")}, where=hosts),
             Replica(self._own, attachments.TABLES, where={"Attachment": [("node", "==", name)]}),
-            Replica(self._own, guests.REVISIONS),
             Replica(self._own, next_hops.TABLES, where=next_hops.WHERE),
             Replica(self._own, {"Handover": None}),
             Replica(self._sb, nat_sweep.TABLES, where=nat_sweep.WHERE),
@@ -114,6 +115,15 @@ class SimulatedHost:
             await stack.enter_async_context(replica)
             await replica.ready(timeout_s=TIMEOUT_S)
         group.create_task(self._confirm(ovn))
+        group.create_task(self._receive_commits())
+
+    async def _receive_commits(self) -> None:
+        """Have the server announce its log index at every commit, as it does to ovn-controller, and discard that."""
+        session, request = None, ["_Server", "commits", {"Database": [{"columns": ["index"]}]}]
+        while True:
+            session = await self._ovn.session_after(session)
+            with suppress(OvsdbError):
+                await self._ovn.call("monitor_cond", request, timeout_s=TIMEOUT_S)
 
     async def _gather(self) -> HostFacts:
         return self._facts
@@ -139,6 +149,7 @@ async def run(directory: Path, count: int) -> None:
     """Run the hosts until killed. The directory has their keys, and a real host's configuration and report."""
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     gc.set_threshold(100_000, 100, 1000)  # a full collection would stall all hosts at once
+    remotes._context = cache(remotes._context.__wrapped__)  # each real host has its own cache of TLS contexts
     cluster = parse_cluster((directory / "cluster.yaml").read_text()).cluster
     facts, config = read_facts((directory / "facts").read_text()), json.loads((directory / "config").read_text())
     hosts = [

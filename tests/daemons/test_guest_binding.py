@@ -132,3 +132,23 @@ async def test_a_guest_is_bound_while_the_ovenbird_database_is_unreachable(host:
     await host.central.start() if outage == "down" else host.central.resume()
     await host.has("vnet0", {"iface-id": "web2", "port-profile": "web2"})
     await host.has("vnet1", {"iface-id": UUID, "port-profile": "theirs"})
+
+
+async def test_a_host_receives_changes_only_while_an_interface_waits_for_its_port(host: Host) -> None:
+    async def monitors() -> int:
+        shown = await host.central.appctl("memory/show")
+        return int(shown.partition("monitors:")[2].split()[0])
+
+    async def has_monitors(count: int) -> None:
+        async def is_so() -> bool:
+            return await monitors() == count
+
+        await eventually(is_so, within_s=WITHIN_S)
+
+    await host.caught_up()
+    idle = await monitors()
+    await host.plug("late")
+    await has_monitors(idle + 1)
+    await host.store.apply(documents(port("late", "blue")))
+    await host.has("late", {"iface-id": "late"})
+    await has_monitors(idle)

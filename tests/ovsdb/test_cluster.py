@@ -181,6 +181,23 @@ async def test_server_with_an_older_log_is_rejected_until_expect_cluster_is_call
         assert client.server.index < newest.index
 
 
+async def test_patient_client_polls_the_log_index_instead_of_receiving_every_commit(cluster):
+    leader = await cluster.leader()
+    async with (
+        Client(cluster.database, [leader.remote], patience_s=600) as rare,
+        Client(cluster.database, cluster.remotes, patience_s=0.1) as frequent,
+        Client(cluster.database, [leader.remote]) as writer,
+    ):
+        for client in (rare, frequent, writer):
+            await client.wait_connected(timeout_s=10)
+        first = rare.server.index
+        for number in range(5):
+            await add_switch(writer, f"s{number}")
+        await eventually(lambda: frequent.server.index >= first + 5, within_s=10)
+        await rare.echo(timeout_s=5)
+        assert rare.server.index == first
+
+
 async def test_member_without_quorum_is_rejected(cluster):
     leader = await cluster.leader()
     followers = [member for member in cluster.members if member is not leader]

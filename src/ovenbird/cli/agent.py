@@ -39,6 +39,7 @@ def agent(cluster_file: Path | None, node: str, root: Path, verbose: bool) -> No
     from ovenbird.agent.lock import agent_lock
     from ovenbird.agent.logs import start_logging
     from ovenbird.agent.main import Agent, ExitReason
+    from ovenbird.agent.timer_slack import CoalescingLoop
     from ovenbird.agent.watchdog import run_with_watchdog
     from ovenbird.model.layout import Layout
     from ovenbird.process.local_secrets import restrict_old_files
@@ -59,7 +60,9 @@ def agent(cluster_file: Path | None, node: str, root: Path, verbose: bool) -> No
         logging.getLogger(__name__).warning("cluster_file.warning", extra={"problem": warning.render()})
 
     def run_once() -> ExitReason:
-        return asyncio.run(run_with_watchdog(Agent(config.cluster, find_host(config.cluster, name), layout).run()))
+        host = find_host(config.cluster, name)
+        with asyncio.Runner(loop_factory=CoalescingLoop if host.is_compute_only else None) as runner:
+            return runner.run(run_with_watchdog(Agent(config.cluster, host, layout).run()))
 
     with agent_lock(layout.agent_pidfile):
         while (reason := run_once()) is ExitReason.CONFIG_CHANGED:

@@ -79,8 +79,8 @@ class Client:
         single-threaded, so that time must exceed its time for the largest transaction. An unresponsive server is left
         after about two seconds if another server passes the checks (`ovenbird.ovsdb.successor`).
 
-        `patience_s` is for one of many clients: it checks a silent server less often, and waits a random part of that
-        time before it reconnects.
+        `patience_s` is for one of many clients: it asks for the server's log index that often instead of receiving
+        it at every commit, and waits a random part of that time before it reconnects.
         """
         if not remotes:
             raise ValueError("at least one remote is needed")
@@ -381,6 +381,7 @@ class Client:
             probe_interval_ms=self._probe_interval_ms,
             timeout_s=HANDSHAKE_S,
             with_bulk=self._bulk_operations is not None,
+            polls_index=self._patience_s > 0,
             on_wait=on_wait,
         )
         self._connections = {connection for connection in self._connections if not connection.released}

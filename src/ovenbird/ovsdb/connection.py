@@ -68,10 +68,11 @@ class _Subscription:
 
 @dataclass(slots=True)
 class _Activity:
-    """When data last arrived, and whether we are waiting for the peer rather than decoding."""
+    """When data last arrived and was last sent, and whether we are waiting for the peer rather than decoding."""
 
     received_s: float = field(default_factory=time.monotonic)
     reading: bool = False
+    sent_s: float = 0.0
 
 
 class Connection:
@@ -219,12 +220,14 @@ class Connection:
 
     def _request(self, request: int, method: str, params: list[Any] | RawJson) -> None:
         if isinstance(params, RawJson):
+            self._activity.sent_s = time.monotonic()
             head = json.dumps({"id": request, "method": method})[:-1]
             self._writer.write(f'{head},"params":{params.text}}}'.encode())
         else:
             self._send({"id": request, "method": method, "params": params})
 
     def _send(self, message: dict[str, Any]) -> None:
+        self._activity.sent_s = time.monotonic()
         self._writer.write(json.dumps(message, separators=(",", ":"), ensure_ascii=False).encode())
 
     def _end(self, reason: str) -> None:
@@ -304,11 +307,11 @@ class Connection:
             pending.future.set_result(message["result"])
 
     async def _probe(self) -> None:
-        """Send an echo every interval, and abort if nothing arrives for two intervals while we are reading.
+        """Send an echo after an interval without a request, and abort if nothing arrives for two while we are reading.
 
         The echo also shows the server that this client is alive while it processes a long dump.
         """
-        half_s, echo_next = self._probe_interval_s / 2, False
+        half_s = self._probe_interval_s / 2
         while not self.closed.done():
             asked_s = time.monotonic()
             await asyncio.sleep(half_s)
@@ -318,7 +321,6 @@ class Connection:
             if self._activity.reading and silent_s > 2 * self._probe_interval_s and not we_paused:
                 self.abort(f"no response to probes for {silent_s:.1f} s")
                 return
-            echo_next = not echo_next
-            if echo_next:
+            if now_s - self._activity.sent_s > 1.5 * half_s:  # two checks, whatever the timer's jitter
                 self._last_id += 1
                 self._send({"id": self._last_id, "method": "echo", "params": []})

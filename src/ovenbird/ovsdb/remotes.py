@@ -131,7 +131,11 @@ async def _connected(remote: Remote) -> socket.socket:
 
 async def _connect(remote: Remote) -> socket.socket:
     loop, refused = asyncio.get_running_loop(), OSError("the host name has no address")
-    for family, kind, protocol, _, address in await loop.getaddrinfo(remote.host, remote.port, type=socket.SOCK_STREAM):
+    try:  # an IP address needs no thread
+        addresses = socket.getaddrinfo(remote.host, remote.port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
+    except socket.gaierror:
+        addresses = await loop.getaddrinfo(remote.host, remote.port, type=socket.SOCK_STREAM)
+    for family, kind, protocol, _, address in addresses:
         found = socket.socket(family, kind, protocol)
         found.setblocking(False)
         try:

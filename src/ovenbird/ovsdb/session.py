@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
 from ovenbird.ovsdb.connection import CallError, Connection
-from ovenbird.ovsdb.errors import NotConnected, NotLeader, OvsdbError
+from ovenbird.ovsdb.errors import NotConnected, NotLeader, OvsdbError, reading
 from ovenbird.ovsdb.remotes import Remote, Tls
 from ovenbird.ovsdb.schema import Schema, parse_schema
 from ovenbird.ovsdb.server import SERVER_COLUMNS, ServerDatabase, read_row
@@ -43,13 +43,15 @@ class Session:
         """Resolves to the reason why the session ended."""
         for each in self.connections:
             each.closed.add_done_callback(lambda closed: self.end(closed.result()))
+        self.polls_index = False
+        """Whether `server.index` changes only by `ping`, so that the server need not announce each commit."""
         self._judge = judge
         self._accepted = False
         self._updated = Signal()
         self._row_uuid: str | None = None
 
     @classmethod
-    async def open(
+    async def open(  # noqa: PLR0913
         cls,
         remote: Remote,
         tls: Tls | None,
@@ -59,6 +61,7 @@ class Session:
         probe_interval_ms: int,
         timeout_s: float,
         with_bulk: bool = False,
+        polls_index: bool = False,
         on_wait: Callable[[str], None] = lambda _: None,
     ) -> Session:
         """Connect to a server and check it. Raises OvsdbError or OSError with the reason if it is not usable.
@@ -77,6 +80,7 @@ class Session:
                     opened.append(await connect())
                 opened.append(await connect())
                 session = cls(opened[-1], database, judge, bulk=opened[0] if with_bulk else None)
+                session.polls_index = polls_index
                 await session._handshake(timeout_s, on_wait)
         except BaseException:
             for connection in opened:
@@ -113,9 +117,22 @@ class Session:
             self.ended.set_result(reason)
             self._updated.fire()
 
+    async def ping(self, timeout_s: float) -> None:
+        """Do one round trip, which reads the log index if that is polled. Raises OvsdbError."""
+        if not self.polls_index:
+            await self.connection.call("echo", [], timeout_s=timeout_s)
+            return
+        select = {"op": "select", "table": "Database", "where": [["name", "==", self.database]], "columns": ["index"]}
+        answer = await self.connection.call("transact", ["_Server", select], timeout_s=timeout_s)
+        with reading("the server's log index"):
+            for row in answer[0]["rows"]:
+                self._update_server(row)
+
     async def _handshake(self, timeout_s: float, on_wait: Callable[[str], None]) -> None:
         await self._be_change_aware(timeout_s)
         await self._watch_server(timeout_s)
+        if self.polls_index:
+            await self.ping(timeout_s)
         await self._accept(on_wait)
         try:
             data = await self.connection.call("get_schema", [self.database], timeout_s=timeout_s)
@@ -169,7 +186,8 @@ class Session:
     async def _watch_server(self, timeout_s: float) -> None:
         connection = self.connection
         connection.subscribe(_SERVER_MONITOR, self._on_notification)
-        request = {"Database": [{"columns": list(SERVER_COLUMNS)}]}
+        columns = [each for each in SERVER_COLUMNS if each != "index" or not self.polls_index]
+        request = {"Database": [{"columns": columns}]}
         try:
             await connection.call(
                 "monitor_cond",
@@ -201,6 +219,9 @@ class Session:
         if wire is None:
             self.end(f"database {self.database} was removed")
             return
+        self._update_server(wire)
+
+    def _update_server(self, wire: Mapping[str, Any]) -> None:
         self.server = read_row(wire, self.server)
         self._updated.fire()
         if not self._accepted:

@@ -41,8 +41,9 @@ async def watch_for_successor(
 ) -> None:
     """Abort the session if its server is unresponsive and another server is usable. Runs until then or cancelled."""
     while not session.ended.done():
-        await asyncio.sleep(max(echo_s - session.connection.silent_s, ECHO_S))
-        if session.connection.silent_s < echo_s or await _is_alive(session, echo_s):
+        await asyncio.sleep(echo_s if session.polls_index else max(echo_s - session.connection.silent_s, ECHO_S))
+        is_due = session.polls_index or session.connection.silent_s >= echo_s
+        if not is_due or await _is_alive(session, echo_s):
             continue
         # An election may be in progress, so keep querying for as long as this server stays unresponsive.
         while session.connection.silent_s >= ECHO_S and not session.ended.done():
@@ -73,7 +74,7 @@ async def watch_for_move(session: Session, tls: Tls | None, judge: Callable[[Ser
 
 async def _is_alive(session: Session, within_s: float = ECHO_S) -> bool:
     try:
-        await session.connection.call("echo", [], timeout_s=within_s)
+        await session.ping(within_s)
     except OvsdbError:
         return session.connection.silent_s < within_s
     return True

@@ -105,6 +105,10 @@ def test_gateways_fail_over_without_the_central_hosts(breakable: Site) -> None:
     assert all(0 < outage < OUTAGE_LIMIT_MS for outage in outages.values()), outages
     for fault in faults:
         fault.heal()
+    # The other two can have a majority before this one serves.
+    eventually_sync(
+        lambda: site.central().run(["ovn-sbctl", "--no-leader-only", "--timeout=5", "show"]).ok, within_s=60
+    )
     eventually_sync(lambda: "ovnsb_copy" not in remote(site, standby), within_s=60)
     eventually_sync(lambda: site.bound_to(PORTS["r1"]) == standby, within_s=30)
     gateway.heal()

@@ -15,6 +15,7 @@ from ovenbird.process.hang_detector import HangDetector
 from ovenbird.process.repair_pause import POLL_S, repair_pause
 
 PAUSE_SUSPENDED = "agent.pause_suspended"
+IDLE_POLL_S = 1.0
 
 _log = logging.getLogger(__name__)
 
@@ -31,6 +32,6 @@ async def suspend_pause_without_switch(vswitchd: DaemonSpec, is_starting: Callab
                     detector.kill_if_hung()
                     await asyncio.sleep(POLL_S)
                 repair_pause.is_suspended = False
-            await asyncio.sleep(POLL_S)
+            await asyncio.sleep(POLL_S if repair_pause.is_active else IDLE_POLL_S)
     finally:
         repair_pause.is_suspended = False

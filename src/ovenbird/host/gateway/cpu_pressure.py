@@ -20,6 +20,8 @@ from ovenbird.plan.gateways.bfd_timers import wait_class
 from ovenbird.process import daemon, steal_time
 
 SAMPLE_S, RELAXED_SAMPLE_S = 0.2, 1.0
+IDLE_WAIT_MS = 25.0
+"""Sampling may be relaxed once no sample within `WINDOW_S` had a longer wait."""
 WINDOW_S = 60.0
 """The worst wait within this window counts, so that faster timers do not return between two bursts of load."""
 BEFORE_FLAP_S = 3.0
@@ -65,6 +67,7 @@ class CpuPressureMonitor:
         self._is_relaxed = is_relaxed
         self._extra_s = 0.0
         """How much longer than `SAMPLE_S` the current interval is."""
+        self._busy_s = -WINDOW_S
         self._chassis = chassis
         self._waited_ns: dict[str, int] = {}
         """Thread -> its total wait since it started."""
@@ -91,7 +94,7 @@ class CpuPressureMonitor:
         await self._chassis.settled.wait()
         while True:
             self._sample(time.monotonic())
-            is_idle = self._is_relaxed and self.report().waited_ms <= wait_class(0.0)
+            is_idle = self._is_relaxed and time.monotonic() - self._busy_s > WINDOW_S
             self._extra_s = RELAXED_SAMPLE_S - SAMPLE_S if is_idle else 0.0
             await asyncio.sleep(SAMPLE_S + self._extra_s)
 
@@ -103,13 +106,15 @@ class CpuPressureMonitor:
             default=0.0,
         )
         # A late sample covers many waits, so scale it down to one sampling interval.
-        waited_ms *= min(1.0, SAMPLE_S / max(SAMPLE_S, now_s - self._sampled_s))
+        scale = SAMPLE_S / max(SAMPLE_S, now_s - self._sampled_s)
         self._waited_ns, self._sampled_s = counts, now_s
         if running is not None and running.started != self._started:
             self._started, self._since_s = running.started, now_s
         if now_s - self._since_s < STARTING_S:
             waited_ms = 0.0
-        self._waits.add(now_s, waited_ms)
+        if waited_ms > IDLE_WAIT_MS:
+            self._busy_s = now_s
+        self._waits.add(now_s, scale * waited_ms)
         self._sample_steal_time(now_s)
         self._sample_flaps()
 

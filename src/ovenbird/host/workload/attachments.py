@@ -22,6 +22,7 @@ from ovenbird.host.workload import workload as ends
 from ovenbird.host.workload.declared_port import DeclaredPorts
 from ovenbird.host.workload.interface import host_usage, interface_exists, responds_to_arp
 from ovenbird.host.workload.record import Record
+from ovenbird.host.workload.revisions import RevisionWatch
 from ovenbird.host.workload.workload import InterfaceState, Workload
 from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
 from ovenbird.model.cluster import Cluster
@@ -41,12 +42,7 @@ ATTACHED = "attachment.attached"
 DETACHED = "attachment.detached"
 ATTACH_FAILED = "attachment.failed"
 
-TABLES = {
-    "Attachment": ("port", "node", "spec", "status"),
-    # The desired state changes with the revision, or when the objects of a large change get their own rows.
-    "Cluster": ("revision",),
-    "Batch": ("revision", "part"),
-}
+TABLES = {"Attachment": ("port", "node", "spec", "status")}
 RETRY_S = 1.0
 CHECK_S = 5.0
 """The interval for checking that the created resources still exist."""
@@ -90,23 +86,24 @@ class Attachments:
         await self._chassis.settled.wait()
         self._record = Record.load(self._path)
         where = {"Attachment": [("node", "==", self._node)]}
-        known: object = None
+        revisions = RevisionWatch(self._client, self._on_declared_change)
         try:
-            async with Replica(self._client, TABLES, where=where) as replica:
+            async with Replica(self._client, TABLES, where=where) as replica, asyncio.TaskGroup() as group:
+                group.create_task(revisions.run())
                 async for _ in replica.changes():
                     session = await self._client.session_after(None)
                     rows = dict(replica.table("Attachment"))
                     self._bind(session.server.cid or "", {row["port"] for row in rows.values()})
+                    revisions.set_needed(is_needed=bool(rows))
                     await self._reconcile(rows)
-                    revisions = [row["revision"] for row in replica.table("Cluster").values()]
-                    if (now := (revisions, frozenset(replica.table("Batch")))) != known:
-                        known = now
-                        self._declared.invalidate()
-                        self._declared_change.fire()
         finally:
             for _, task in self._tasks.values():
                 task.cancel()
             self._tasks.clear()
+
+    def _on_declared_change(self) -> None:
+        self._declared.invalidate()
+        self._declared_change.fire()
 
     def _bind(self, cluster_id: str, attached: Collection[str]) -> None:
         before, self.kept = self.kept, self._record.orphans(cluster_id, attached)

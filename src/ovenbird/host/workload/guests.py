@@ -13,6 +13,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
 from ovenbird.host.workload.declared_port import declared_among
+from ovenbird.host.workload.revisions import RevisionWatch
 from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Row, Transaction
@@ -27,8 +28,6 @@ LOOKUP_S = 1.0
 """The maximum time that a starting guest waits for the Ovenbird database."""
 RETRY_S = 1.0
 COLUMNS = {"Bridge": ("name", "ports"), "Port": ("interfaces",), "Interface": ("name", "type", "external_ids")}
-REVISIONS = {"Cluster": ("revision",), "Batch": ("revision", "part")}
-"""Changes whenever a Port may have been declared."""
 
 _log = logging.getLogger(__name__)
 
@@ -40,31 +39,37 @@ class GuestBinder:
         self._client = client
         self._remotes = [layout.ovs_socket]
         self._undeclared: dict[str, int] = {}
-        """Claimed name that is not a Port -> the version of the `REVISIONS` replica at the last lookup."""
+        """Claimed name that is not a Port -> `_version` at the last lookup."""
+        self._version = 0
+        """Incremented whenever a Port may have been declared."""
+        self._changed = asyncio.Event()
+        self._revisions = RevisionWatch(client, self._on_declared_change)
 
     async def run(self) -> None:
         """Bind guests until cancelled."""
         self._undeclared = {}
-        changed = asyncio.Event()
         async with (
             Client(DATABASE, self._remotes, leader_only=False) as client,
             Replica(client, COLUMNS) as switch,
-            Replica(self._client, REVISIONS) as revisions,
             asyncio.TaskGroup() as group,
         ):
-            for replica in (switch, revisions):
-                group.create_task(_signal_changes(replica, changed))
+            group.create_task(_signal_changes(switch, self._changed))
+            group.create_task(self._revisions.run())
             with suppress(OvsdbError):
-                await revisions.ready(timeout_s=LOOKUP_S)
+                await self._client.wait_connected(timeout_s=LOOKUP_S)
             while True:
                 await repair_pause.wait_until_over()
-                changed.clear()
-                is_done = await self._bind(client, switch, revisions)
+                self._changed.clear()
+                is_done = await self._bind(client, switch)
                 with suppress(TimeoutError):
                     async with asyncio.timeout(None if is_done else RETRY_S):
-                        await changed.wait()
+                        await self._changed.wait()
 
-    async def _bind(self, client: Client, switch: Replica, revisions: Replica) -> bool:
+    def _on_declared_change(self) -> None:
+        self._version += 1
+        self._changed.set()
+
+    async def _bind(self, client: Client, switch: Replica) -> bool:
         """Bind the waiting guests; return False if a database did not respond."""
         claims = [
             (row, port)
@@ -72,7 +77,8 @@ class GuestBinder:
             if (port := claimed_port(row["name"], row["type"], row["external_ids"]))
         ]
         ports = {port for _, port in claims}
-        declared = await self._look_up(ports, revisions)
+        declared = await self._look_up(ports)
+        self._revisions.set_needed(is_needed=bool(self._undeclared))
         for row, port in claims:
             keys = binding_keys(port, row["external_ids"], is_declared=declared.get(port))
             try:
@@ -80,21 +86,21 @@ class GuestBinder:
             except OvsdbError as error:
                 _log.warning(GUEST_NOT_BOUND, extra={"interface": row["name"], "port": port, "error": str(error)})
                 return False
-        return all(declared.get(port) for port in self._outdated(ports, revisions))
+        return all(declared.get(port) for port in self._outdated(ports))
 
-    async def _look_up(self, ports: set[str], revisions: Replica) -> dict[str, bool]:
+    async def _look_up(self, ports: set[str]) -> dict[str, bool]:
         """Return whether each name is a declared Port, omitting names that could not be looked up."""
         self._undeclared = {port: version for port, version in self._undeclared.items() if port in ports}
-        outdated, version = self._outdated(ports, revisions), revisions.version
+        outdated, version = self._outdated(ports), self._version
         found: frozenset[str] = frozenset()
-        if outdated and revisions.synced:
+        if outdated and self._client.connected:
             with suppress(OvsdbError):
                 found = await declared_among(self._client, outdated, timeout_s=LOOKUP_S)
                 self._undeclared |= dict.fromkeys(outdated - found, version)
         return dict.fromkeys(self._undeclared, False) | dict.fromkeys(found, True)
 
-    def _outdated(self, ports: set[str], revisions: Replica) -> set[str]:
-        return {port for port in ports if self._undeclared.get(port) != revisions.version}
+    def _outdated(self, ports: set[str]) -> set[str]:
+        return {port for port in ports if self._undeclared.get(port) != self._version}
 
 
 async def _write(client: Client, row: Row, keys: Mapping[str, str | None]) -> None:

@@ -16,6 +16,7 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.wire.arp_probe import Target
 from ovenbird.host.wire.next_hops import NextHops
 from ovenbird.host.workload.declared_port import read_ports
+from ovenbird.host.workload.revisions import RevisionWatch
 from ovenbird.model.addresses6 import derived_address6
 from ovenbird.model.facts import Finding, State
 from ovenbird.model.untrusted_json import read_object
@@ -24,7 +25,7 @@ from ovenbird.plan.declared.port_settings import PortSettings
 from ovenbird.plan.gateways.next_hops import shared_vias
 from ovenbird.plan.gateways.probing import FAILURE_THRESHOLD, NORMAL_INTERVAL_S
 
-TABLES = {"Object": ("kind", "spec"), "Cluster": ("revision",)}
+TABLES = {"Object": ("kind", "spec")}
 WHERE = {"Object": [("kind", "==", "Router")]}
 IDLE_S = 1.0
 """The interval for checking whether a next hop has appeared on this host."""
@@ -42,6 +43,7 @@ class WorkloadHops:
         self._vias: frozenset[str] = frozenset()
         self._is_known = False
         """Whether `_wanted` reflects the current desired state."""
+        self._revisions = RevisionWatch(client, self._invalidate)
         self._local: Mapping[str, str] = {}
         self._wanted: Mapping[str, Target] = {}
         """Port -> the address to probe."""
@@ -56,13 +58,18 @@ class WorkloadHops:
         await self._chassis.settled.wait()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._watch_routes())
+            group.create_task(self._revisions.run())
             group.create_task(self._probe())
 
     async def _watch_routes(self) -> None:
         async with Replica(self._client, TABLES, where=WHERE) as replica:
             async for _ in replica.changes():
                 self._vias = shared_vias(read_object(row["spec"]) for row in replica.table("Object").values())
-                self._is_known = False
+                self._revisions.set_needed(is_needed=bool(self._vias))
+                self._invalidate()
+
+    def _invalidate(self) -> None:
+        self._is_known = False
 
     async def _probe(self) -> None:
         last_s = time.monotonic()
