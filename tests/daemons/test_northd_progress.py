@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -11,6 +12,7 @@ import pytest
 from tests.daemons.site import Site, cluster_of
 from tests.waiting import eventually_sync
 
+from ovenbird.api.northd_progress import SETTLE_S
 from ovenbird.client.client import Client
 
 pytestmark = pytest.mark.daemons
@@ -63,6 +65,14 @@ def test_northd_with_failing_commits_is_reported_after_the_next_change(site: Sit
     assert "ovn-northd.log on c1" in found["hint"]
     nbctl(site, "pg-del", "twice")
     eventually_sync(lambda: rules(site) == set(), within_s=30)
+
+
+def test_a_change_that_a_client_waits_for_is_confirmed_only_once(site: Site) -> None:
+    declare(site, "blue", "10.1.0.0/24")
+    first = api(site).post("/v1/wait", {})["nb_cfg"]
+    settled_s = time.monotonic() + SETTLE_S + 1
+    eventually_sync(lambda: time.monotonic() > settled_s, within_s=10)
+    assert api(site).post("/v1/wait", {})["nb_cfg"] == first + 1
 
 
 def test_hung_northd_is_killed_and_changes_resume(site: Site) -> None:

@@ -2,8 +2,8 @@
 
 ovn-northd reports itself as active even while it hangs or endlessly retries an impossible commit. In the latter case,
 OVN 23.03 even updates `NB_Global.sb_cfg` as if it had finished. The comparison works only if nb_cfg is incremented,
-which the active controller's host does once after each change. A status query must never increment it, because every
-chassis responds with a write.
+which the active controller's host does once after each change, unless a waiting client has done it. A status query must
+never increment it, because every chassis responds with a write.
 """
 
 from __future__ import annotations
@@ -30,6 +30,7 @@ class NorthdProgress:
     def __init__(self, service: ControllerService) -> None:
         self._service = service
         self._requested_revision = 0
+        self._nb_cfg_at_revision: int | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._lag: tuple[int, float] | None = None
         """While SB is behind: its nb_cfg, and since when it has had that value."""
@@ -47,11 +48,13 @@ class NorthdProgress:
             if self._timer is None:
                 settle_s = SETTLE_S + SETTLE_PER_OBJECT_S * len(self._service.store.inventory)
                 self._timer = asyncio.get_running_loop().call_later(settle_s, self._bump_nb_cfg)
-            self._requested_revision = revision
+            self._requested_revision, self._nb_cfg_at_revision = revision, self.nb_cfg
 
     def _bump_nb_cfg(self) -> None:
         self._timer = None
-        if self._service.leadership.is_leader:
+        before, now = self._nb_cfg_at_revision, self.nb_cfg
+        is_incremented = before is not None and now is not None and now > before
+        if self._service.leadership.is_leader and not is_incremented:
             self._service.realisation.prompt()
 
     def progress(self) -> tuple[int | None, float | None]:
