@@ -28,6 +28,8 @@ NORTHD_RESET = "northd.cluster_state_reset"
 NORTHD_WAITS = "northd.waits_for_schema"
 IDLE_POLL_S = 5.0
 BUSY_POLL_S = 0.2
+NORTHD_HANDOVER_S = 4.0
+"""The other ovn-northd instances may need this long to reach SB's new leader, which has the lock."""
 TRANSFER_TIMEOUT_S = 5.0
 """Time limit for a leadership transfer. Without quorum it never completes."""
 OVN_DATABASES = (Database.NB, Database.SB)
@@ -99,6 +101,8 @@ class CentralTier:
             for member in self.members.values():
                 group.create_task(_step_down(member))
         if self.northd.up.is_set():
+            if len(self._cluster.centrals) > 1:
+                self.northd.delay_restart(NORTHD_HANDOVER_S)
             with suppress(OvenbirdError):
                 await daemon.stop(self.northd.spec)  # releases its lock; it restarts as a standby
 

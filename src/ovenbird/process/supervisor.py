@@ -60,6 +60,7 @@ class DaemonSupervisor:
         self._before_start = before_start
         self._on_up = on_up
         self._delay_s = 0.0
+        self._not_before_s = 0.0
         self._lost: tuple[Running, float] | None = None
         """The process that exited unexpectedly and the monotonic time of its exit, until it is replaced."""
         self.failure = ""
@@ -96,6 +97,10 @@ class DaemonSupervisor:
             while repair_pause.is_active and daemon.find(self.spec) is None:
                 await asyncio.sleep(PAUSED_POLL_S)
 
+    def delay_restart(self, for_s: float) -> None:
+        """Do not start the daemon within this time, if it exits."""
+        self._not_before_s = time.monotonic() + for_s
+
     def _log_restart(self, running: Running) -> None:
         if self._lost is None:
             return
@@ -121,7 +126,7 @@ class DaemonSupervisor:
             _log.info(DAEMON_ADOPTED, extra={"daemon": self.spec.name, "pid": running.pid})
             open_files.raise_limit(running.pid)
             return running
-        await asyncio.sleep(self._delay_s)
+        await asyncio.sleep(max(self._delay_s, self._not_before_s - time.monotonic()))
         began = time.monotonic()
         try:
             if self._before_start is not None:
