@@ -146,4 +146,5 @@ nav:
       - explanation/drill-method.md
   - Contributing:
       - development.md
+      - testing.md
       - adr/index.md

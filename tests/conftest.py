@@ -1,12 +1,38 @@
-"""Settings for all tests: the Hypothesis profile, and how `pytest -n 2` distributes the tests."""
+"""Settings for all tests: shards, plugins, Hypothesis, and distribution by `pytest -n`."""
 
 import pytest
 from hypothesis import HealthCheck, settings
+from tests import shards
 from xdist.scheduler import LoadScopeScheduling
 
 # No Hypothesis deadline, because a busy machine must not make a test fail.
 settings.register_profile("ovenbird", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("ovenbird")
+
+pytest_plugins = ["tests.lab.labs", "tests.lifetime"]
+UNASSIGNED = "unassigned"
+
+
+def pytest_addoption(parser):
+    parser.addoption("--shard", help=f"keep only the tests of this shard; `{UNASSIGNED}`: those not in exactly one")
+
+
+def pytest_collection_modifyitems(config, items):
+    if (wanted := config.getoption("--shard")) is None:
+        return
+
+    def shard_of(item):
+        found = shards.containing(item.nodeid, {mark.name for mark in item.iter_markers()})
+        return found[0] if len(found) == 1 else UNASSIGNED
+
+    config.hook.pytest_deselected(items=[item for item in items if shard_of(item) != wanted])
+    items[:] = [item for item in items if shard_of(item) == wanted]
+
+
+def pytest_exception_interact(node, report):
+    """A shard runs for minutes, so its log shows each failure at once."""
+    if node.config.getoption("--shard"):
+        node.config.get_terminal_writer().line(f"\n{report.longreprtext}\n{report.capstdout[-2000:]}")
 
 
 class ByFile(LoadScopeScheduling):

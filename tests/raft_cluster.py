@@ -6,6 +6,7 @@ nothing behind.
 
 from __future__ import annotations
 
+import json
 import re
 import signal
 import socket
@@ -39,6 +40,10 @@ def run(*command: str) -> str:
     """Run a command with a timeout and return its output. Raises CalledProcessError."""
     done = subprocess.run(command, capture_output=True, text=True, timeout=COMMAND_DEADLINE_S, check=True)
     return done.stdout
+
+
+def _log_end(status: str) -> int:
+    return int(re.search(r"^Log: \[\d+, (\d+)\]", status, re.M)[1])
 
 
 @dataclass
@@ -169,6 +174,24 @@ class RaftDatabase:
             return found
 
         return eventually_sync(leading, within_s=within_s)
+
+    def reset(self) -> None:
+        """Start the members that a test has killed, and delete all rows."""
+        for member in self.members:
+            if member.process is None:
+                member.start()
+        self.wait_settled(self.members)
+        tables = json.loads(self.schema.read_text("utf-8"))["tables"]
+        deletion = json.dumps([self.name, *({"op": "delete", "table": table, "where": []} for table in tables)])
+        results = json.loads(run("ovsdb-client", "transact", self.leader().remote, deletion))
+        assert all("count" in result for result in results), results
+
+        def is_applied(member: Member) -> bool:
+            status = member.status()
+            return "Entries not yet applied: 0" in status and _log_end(status) >= end
+
+        end = _log_end(self.leader().status())
+        eventually_sync(lambda: all(map(is_applied, self.members)), within_s=10, every_s=0.01)
 
     def stop(self) -> None:
         for member in self.members:

@@ -15,11 +15,12 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from datetime import timedelta
 from pathlib import Path
 
 import pytest
+from tests.lab.labs import Topology
 from tests.lab.prometheus import configure, prometheus, query_labels
 from tests.waiting import eventually_sync
 
@@ -30,10 +31,8 @@ from ovenbird.pki.ca import new_key, request
 from ovenbird.pki.key_files import read_ca, write_host
 from ovenbird.process.keys import tls_options
 from ovenbird_lab.lab.faults import KINDS, heal
-from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.readiness import wait_ready
-from ovenbird_lab.lab.spec import sized
-from ovenbird_lab.lab.topology import LabSpec
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
@@ -427,43 +426,30 @@ FAULTS = {
 """The faults, by the lab in which they are injected."""
 
 
-@contextmanager
-def monitored_lab(spec: LabSpec, watcher: str, declared: str) -> Iterator[MonitoredLab]:
-    try:
-        lab = Lab.create(spec)
-        site = MonitoredLab(lab, watcher)
-        wait_ready(lab, timeout_s=60, progress=lambda _line: None)
-        site.declare(declared)
-        site.api.post(
-            "/v1/attachments", {"port": "vm1", "node": "n1", "spec": {"type": "namespace", "address": "dhcp"}}
-        )
-        configure(lab, site.watcher, shorten_waits)
-        try:
-            yield site
-        finally:
-            site.end()
-    finally:
-        remove(spec.name)
+TOPOLOGIES = {
+    "gateways": Topology.sized(central=1, computes=1),
+    "databases": Topology.sized(gateways=0, computes=1),
+}
 
 
 @pytest.fixture(scope="module")
-def site(request: pytest.FixtureRequest) -> Iterator[MonitoredLab]:
-    """Run one lab at a time, because the other's daemons would slow it down."""
-    if request.param == "gateways":
-        spec, watcher = sized(f"alerts-g-{os.getpid()}", central=1, computes=1), "c1"
-        declared = ROUTER + NETWORK.replace("ROUTER", ", router: r1")
-    else:
-        spec, watcher = sized(f"alerts-d-{os.getpid()}", gateways=0, computes=1), "n1"
-        declared = NETWORK.replace("ROUTER", "")
-    with monitored_lab(spec, watcher, declared) as made:
-        yield made
+def site(shared_lab: Lab) -> Iterator[MonitoredLab]:
+    has_gateways = "g1" in shared_lab.nodes
+    made = MonitoredLab(shared_lab, "c1" if has_gateways else "n1")
+    made.declare(ROUTER + NETWORK.replace("ROUTER", ", router: r1") if has_gateways else NETWORK.replace("ROUTER", ""))
+    made.api.post("/v1/attachments", {"port": "vm1", "node": "n1", "spec": {"type": "namespace", "address": "dhcp"}})
+    configure(shared_lab, made.watcher, shorten_waits)
+    yield made
+    made.end()
 
 
 @pytest.mark.parametrize(
-    ("site", "fault"),
-    [pytest.param(lab, fault, id=fault.__name__) for lab, faults in FAULTS.items() for fault in faults],
-    indirect=["site"],
-    scope="module",
+    "fault",
+    [
+        pytest.param(fault, id=f"{lab}-{fault.__name__}", marks=pytest.mark.topology(TOPOLOGIES[lab]))
+        for lab, faults in FAULTS.items()
+        for fault in faults
+    ],
 )
 def test_fault_fires_its_alerts_and_no_others(
     site: MonitoredLab, fault: Callable[[MonitoredLab], set[str]], tmp_path: Path

@@ -3,23 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
-from tests.controller_bench import Databases, databases, documents, network, port
+from tests.controller_bench import Databases, documents, network, port
 from tests.waiting import eventually
 
 from ovenbird.api.audit import audit_json
 from ovenbird.model.errors import Unavailable
 
-pytestmark = pytest.mark.daemons
-
-
-@pytest.fixture
-def dbs(tmp_path: Path) -> Iterator[Databases]:
-    with databases(tmp_path, size=1) as found:
-        yield found
+pytestmark = [pytest.mark.daemons, pytest.mark.databases(size=1)]
 
 
 async def test_audit_reports_differences_without_repairing_them(dbs: Databases) -> None:

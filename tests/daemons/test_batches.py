@@ -6,12 +6,12 @@ import asyncio
 import contextlib
 import json
 import sys
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.controller_bench import CLUSTER, Databases, databases, documents, network, port
+from tests.controller_bench import CLUSTER, Databases, documents, network, port
 from tests.packing_process import PORTS, declaration
 from tests.raft_cluster import OVENBIRD_SCHEMA, RaftDatabase
 from tests.waiting import eventually
@@ -25,24 +25,16 @@ from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.objects import Key
 from ovenbird.ovsdb import Transaction, WaitFailed
 
-pytestmark = pytest.mark.daemons
+pytestmark = [pytest.mark.daemons, pytest.mark.databases(size=1)]
 
 WIDE = network("wide", "10.60.0.0/16")
 TIMEOUT_S = 60.0
 
 
-@pytest.fixture(scope="module")
-def dbs(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Databases]:
-    with databases(tmp_path_factory.mktemp("batches")) as found:
-        yield found
-
-
 @pytest.fixture
 async def store(dbs: Databases) -> AsyncIterator[Store]:
-    """An API server's store, which is empty at the start of each test."""
+    """An API server's store."""
     async with store_of(dbs) as found:
-        with contextlib.suppress(UserError):
-            await found.delete([each.key for each in found.inventory], timeout_s=TIMEOUT_S)
         yield found
 
 

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from dataclasses import replace
-from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.controller_bench import Databases, databases, documents, network, port
+from tests.controller_bench import Databases, documents, network, port
 from tests.waiting import eventually
 
 from ovenbird.controller.declared.state import DeclaredState
@@ -21,7 +20,7 @@ from ovenbird.model.objects import Key
 from ovenbird.ovsdb import Transaction
 from ovenbird.plan.election.controller_election import CONTROL_NAME
 
-pytestmark = pytest.mark.daemons
+pytestmark = [pytest.mark.daemons, pytest.mark.databases(size=1)]
 
 BLUE = network("blue", "10.0.0.0/24")
 ROUTED = """
@@ -33,12 +32,6 @@ kind: Router
 name: r1
 spec: {external: {network: public}}
 """
-
-
-@pytest.fixture
-def dbs(tmp_path: Path) -> Iterator[Databases]:
-    with databases(tmp_path) as found:
-        yield found
 
 
 @pytest.fixture

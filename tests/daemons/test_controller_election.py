@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import signal
-from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
@@ -24,12 +23,6 @@ from ovenbird.plan.election.controller_election import CONTROL_UUID, Claim, Cont
 from ovenbird.plan.election.controller_heartbeat import HeartbeatTimers
 
 pytestmark = pytest.mark.daemons
-
-
-@pytest.fixture
-def dbs(tmp_path: Path) -> Iterator[Databases]:
-    with databases(tmp_path) as found:
-        yield found
 
 
 def leaders(candidates: list[ControllerService]) -> list[ControllerService]:

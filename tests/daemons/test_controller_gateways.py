@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import AsyncIterator, Iterator
-from pathlib import Path
+from collections.abc import AsyncIterator
 
 import pytest
-from tests.controller_bench import Databases, databases, documents
+from tests.controller_bench import Databases, documents
 from tests.gateway_bench import Chassis
 from tests.waiting import eventually
 
@@ -22,7 +21,7 @@ from ovenbird.model.objects import Key
 from ovenbird.ovsdb import Transaction
 from ovenbird.plan.gateways.rebalance import Move
 
-pytestmark = pytest.mark.daemons
+pytestmark = [pytest.mark.daemons, pytest.mark.databases(size=1, only=tuple(Database))]
 
 PUBLIC = """
 kind: ExternalNetwork
@@ -35,12 +34,6 @@ name: {name}
 spec: {{external: {{network: public}}, gateways: {gateways}}}
 """
 BINDING = "cr-{}_public"
-
-
-@pytest.fixture
-def dbs(tmp_path: Path) -> Iterator[Databases]:
-    with databases(tmp_path, size=1, only=tuple(Database)) as found:
-        yield found
 
 
 @pytest.fixture

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator
-from pathlib import Path
+from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
-from tests.controller_bench import Databases, databases
+from tests.controller_bench import Databases
 from tests.daemons.test_controller_gateways import declare, history, order, ordered
 from tests.gateway_bench import Chassis
 from tests.waiting import eventually
@@ -20,16 +19,10 @@ from ovenbird.ovsdb import Client, Transaction
 from ovenbird.plan.declared.names import gateway_router
 from ovenbird.plan.declared.rows import row_uuid
 
-pytestmark = pytest.mark.daemons
+pytestmark = [pytest.mark.daemons, pytest.mark.databases(size=1, only=tuple(Database))]
 
 PINNED = "{mode: gateway-router, failback_delay_s: 1}"
 BINDING = "r1_gw_public"
-
-
-@pytest.fixture
-def dbs(tmp_path: Path) -> Iterator[Databases]:
-    with databases(tmp_path, size=1, only=tuple(Database)) as found:
-        yield found
 
 
 @pytest.fixture

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator
-from pathlib import Path
+from collections.abc import AsyncIterator
 
 import pytest
-from tests.controller_bench import Databases, databases
+from tests.controller_bench import Databases
 from tests.daemons.test_controller_gateways import BINDING, declare, history
 from tests.gateway_bench import Chassis
 from tests.waiting import eventually
@@ -16,15 +15,9 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.objects import Key
 from ovenbird.plan.declared.rows import VACANT
 
-pytestmark = pytest.mark.daemons
+pytestmark = [pytest.mark.daemons, pytest.mark.databases(size=1, only=tuple(Database))]
 
 ROUTER, NETWORK = Key("Router", "r1"), Key("ExternalNetwork", "public")
-
-
-@pytest.fixture
-def dbs(tmp_path: Path) -> Iterator[Databases]:
-    with databases(tmp_path, size=1, only=tuple(Database)) as found:
-        yield found
 
 
 @pytest.fixture

@@ -3,30 +3,23 @@
 from __future__ import annotations
 
 import signal
-from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
-from tests.controller_bench import Databases, databases
+from tests.controller_bench import Databases
 from tests.daemons.test_drill_watch import watched
 from tests.waiting import eventually
 
 from ovenbird.model.cluster import Database
 from ovenbird_lab.drill.record.record import MEMBER_WATCHED, Event
 
-pytestmark = pytest.mark.daemons
-
-
-@pytest.fixture
-def dbs(tmp_path: Path) -> Iterator[Databases]:
-    with databases(tmp_path, only=(Database.NB,)) as found:
-        yield found
+pytestmark = [pytest.mark.daemons, pytest.mark.databases(only=(Database.NB,))]
 
 
 def sights(events: list[Event]) -> dict[str, str]:
     return {event.subject: event.data["sight"] for event in events if event.kind == MEMBER_WATCHED}
 
 
+@pytest.mark.long
 async def test_killed_member_is_off_and_hung_member_is_unknown(dbs: Databases) -> None:
     async with watched(dbs) as events:
         await eventually(lambda: sights(events) == dict.fromkeys(("nb@c1", "nb@c2", "nb@c3"), "seen"), within_s=15)

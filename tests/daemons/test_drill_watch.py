@@ -5,12 +5,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import signal
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
-from tests.controller_bench import Databases, databases, documents, network, scribbler, wait_for_line
+from tests.controller_bench import Databases, documents, network, scribbler, wait_for_line
 from tests.core.drill.test_invariants import run
 from tests.waiting import eventually
 
@@ -21,12 +20,6 @@ from ovenbird_lab.drill.watch.database_watch import DatabaseWatch
 from ovenbird_lab.drill.watch.member_watch import MemberEndpoint
 
 pytestmark = pytest.mark.daemons
-
-
-@pytest.fixture
-def dbs(tmp_path: Path) -> Iterator[Databases]:
-    with databases(tmp_path) as found:
-        yield found
 
 
 @contextlib.asynccontextmanager

@@ -69,6 +69,7 @@ async def test_timer_increases_before_a_large_change_and_decreases_afterwards(
         await asyncio.gather(tending, return_exceptions=True)
 
 
+@pytest.mark.long
 async def test_member_that_joins_or_returns_changes_neither_timer_nor_leader(tmp_path: Path) -> None:
     site = Site(tmp_path, cluster_of(3))
 
@@ -127,7 +128,8 @@ async def test_member_that_joins_or_returns_changes_neither_timer_nor_leader(tmp
         site.power_cut()
 
 
-@pytest.mark.parametrize("others", [("c1", "c2"), pytest.param(("c1",), marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("others", [("c1", "c2"), ("c1",)])
 async def test_candidate_with_an_outdated_timer_does_not_prevent_an_election(
     tmp_path: Path, others: tuple[str, ...]
 ) -> None:

@@ -68,6 +68,7 @@ async def test_deleted_file_is_rewritten_with_all_data(kept: DaemonSupervisor, t
     assert await run("ovsdb-tool", "db-sid", str(file)) == sid
 
 
+@pytest.mark.long
 async def test_damaged_file_is_abandoned_only_if_another_host_is_the_leader(
     kept: DaemonSupervisor, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

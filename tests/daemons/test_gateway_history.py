@@ -5,14 +5,15 @@ from __future__ import annotations
 import time
 
 import pytest
-from tests.daemons.test_controller_gateways import BINDING, chassis, dbs, declare, service
+from tests.daemons.test_controller_gateways import BINDING, chassis, declare, service
 from tests.gateway_bench import Chassis
 from tests.waiting import eventually
 
 from ovenbird.controller.service import ControllerService
+from ovenbird.model.cluster import Database
 
-__all__ = ["chassis", "dbs", "service"]
-pytestmark = pytest.mark.daemons
+__all__ = ["chassis", "service"]
+pytestmark = [pytest.mark.daemons, pytest.mark.databases(size=1, only=tuple(Database))]
 
 
 async def test_upstream_response_time_is_kept_after_the_router_moves_again(

@@ -20,7 +20,7 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Refused
 from ovenbird.ovsdb import TransactionError, unixctl
 
-pytestmark = [pytest.mark.daemons, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.daemons, pytest.mark.timeout(300), pytest.mark.long]
 HOSTS = ("c1", "c2", "c3")
 NO_ROW = "00000000-0000-4000-8000-000000000001"
 WITHIN_S = 60
@@ -100,7 +100,6 @@ async def test_inconsistent_member_is_reported_and_replaced_even_after_compactio
     assert archived(site, Database.NB) == {"c3"}
 
 
-@pytest.mark.long
 async def test_inconsistent_leader_transfers_leadership(site: Site) -> None:
     await add_switch(site, "skipped")
     await add_switch(site, "later")
@@ -123,7 +122,6 @@ async def test_inconsistent_leader_transfers_leadership(site: Site) -> None:
     await add_switch(site, "taken")
 
 
-@pytest.mark.long
 async def test_all_members_inconsistent_requires_recovery_by_an_operator(site: Site) -> None:
     await add_switch(site, "skipped")
     await add_switch(site, "kept")
@@ -143,7 +141,6 @@ async def test_all_members_inconsistent_requires_recovery_by_an_operator(site: S
     assert epoch < len(HOSTS) * (time.monotonic() - began_s), "rejected controllers retried without a delay"
 
 
-@pytest.mark.long
 async def test_only_consistent_copy_of_the_desired_state_becomes_the_new_cluster(site: Site) -> None:
     await declare(site, "skipped", 1)
     await corrupt_log(site, Database.OVENBIRD, "Object", "c2", "c3")
@@ -158,7 +155,6 @@ async def test_only_consistent_copy_of_the_desired_state_becomes_the_new_cluster
         await eventually(lambda: ask(site, "get", "network", name, on="c3").status == 0, within_s=WITHIN_S)  # noqa: B023
 
 
-@pytest.mark.long
 async def test_recovery_works_without_host_reports_when_all_members_skipped_the_last_change(site: Site) -> None:
     await declare(site, "kept", 1)
     await declare(site, "skipped", 2)

@@ -23,7 +23,7 @@ from ovenbird.model.cluster import Database
 from ovenbird.ovsdb import Backoff, Client, OvsdbError, Transaction
 from ovenbird_lab.drill.load.writer import CIDR, NETWORK, Writer
 
-pytestmark = pytest.mark.daemons
+pytestmark = [pytest.mark.daemons, pytest.mark.long]
 WHOLE_WITHIN_S = 20
 NAMES = ("c1", "c2", "c3")
 NOTES = {

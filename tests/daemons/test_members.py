@@ -94,6 +94,7 @@ async def test_a_host_that_lost_its_files_leaves_no_dead_member_behind(site: Sit
     await eventually(lambda: removed() == each_once, within_s=WHOLE_WITHIN_S)
 
 
+@pytest.mark.long
 async def test_long_election_timer_does_not_prevent_rejoining(tmp_path: Path, sites: list[Site]) -> None:
     site = Site(tmp_path, replace(cluster_of(3), election_timer_ms=64_000))  # as for a large database
     sites.append(site)
@@ -114,6 +115,7 @@ async def members(site: Site, name: str) -> dict[Database, int]:
     return {database: len(status.members) for database, status in found.items() if status is not None}
 
 
+@pytest.mark.long
 async def test_host_removed_while_down_rejoins_and_archives_its_old_files(site: Site) -> None:
     site.start()
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
@@ -161,6 +163,7 @@ async def test_host_joins_while_another_is_unresponsive(four: Site) -> None:
     await eventually(four.is_whole, within_s=WHOLE_WITHIN_S)
 
 
+@pytest.mark.long
 async def test_host_rejoins_although_the_member_list_is_unavailable_at_first(site: Site) -> None:
     def waits() -> list[str]:
         return [one["reason"] for one in site.events("c1", "database.waiting") if "former member" in one["reason"]]

@@ -22,7 +22,7 @@ from ovenbird.ovsdb import Client, Transaction, unixctl
 from ovenbird.pki.ca import CertificateAuthority, new_key, request
 from ovenbird.pki.key_files import write_cas, write_host
 
-pytestmark = pytest.mark.daemons
+pytestmark = [pytest.mark.daemons, pytest.mark.long]
 JOIN = """
 import sys
 from pathlib import Path
@@ -114,7 +114,6 @@ def declare(site: Site, name: str, number: int) -> Done:
     return ask(site, "apply", "-f", "-", given=f"{{kind: Host, name: {name}, spec: {spec}}}")
 
 
-@pytest.mark.long
 async def test_central_hosts_move_and_are_replaced(site: Site) -> None:
     site.start()
     await eventually(lambda: members(site) == on_all(1, 2, 3), within_s=30)
@@ -157,7 +156,6 @@ async def leader(site: Site, database: Database, but: str = "") -> str:
     return next((name for name, status in found.items() if status and status.is_leader and name != but), "")
 
 
-@pytest.mark.long
 async def test_leader_without_an_agent_is_removed_only_when_it_is_down(site: Site) -> None:
     site.start()
     await eventually(lambda: members(site) == on_all(1, 2, 3), within_s=30)

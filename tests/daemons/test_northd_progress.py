@@ -56,6 +56,7 @@ def declare(site: Site, name: str, cidr: str) -> None:
     api(site).post("/v1/apply", {"documents": [{"file": "x", "text": text}]})
 
 
+@pytest.mark.long
 def test_northd_with_failing_commits_is_reported_after_the_next_change(site: Site) -> None:
     # Both rows make ovn-northd write an Address_Set with this name. SB has a unique index on it, so every commit fails.
     nbctl(site, "pg-add", "twice", "--", "create", "Address_Set", "name=twice_ip4")

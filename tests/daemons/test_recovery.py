@@ -90,6 +90,7 @@ async def test_recovery_from_one_of_three_hosts(site: Site) -> None:
         assert all(len(list(file.parent.glob(f"{file.name}.{mark}-*"))) == 1 for file in files)
 
 
+@pytest.mark.long
 async def test_excluded_hosts_that_return_together_never_serve_the_old_cluster(site: Site) -> None:
     site.start()
     await eventually(site.is_whole, within_s=20)

@@ -14,7 +14,7 @@ from ovenbird.central.listening import Listener, Listening
 from ovenbird.ovsdb import Client
 from ovenbird.process import daemon
 
-pytestmark = pytest.mark.daemons
+pytestmark = [pytest.mark.daemons, pytest.mark.long]
 SCHEMA = "/usr/share/ovn/ovn-nb.ovsschema"
 
 

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import pytest
 from tests.controller_bench import Databases
-from tests.daemons.test_controller_gateways import BINDING, chassis, dbs, declare, service
+from tests.daemons.test_controller_gateways import BINDING, chassis, declare, service
 from tests.gateway_bench import Chassis
 from tests.waiting import eventually
 
 from ovenbird.controller.declared.event_log import CHANGE
 from ovenbird.controller.service import ControllerService
+from ovenbird.model.cluster import Database
 from ovenbird.model.facts import MEMBER
 
-__all__ = ["chassis", "dbs", "service"]
-pytestmark = pytest.mark.daemons
+__all__ = ["chassis", "service"]
+pytestmark = [pytest.mark.daemons, pytest.mark.databases(size=1, only=tuple(Database))]
 
 
 def logged(service: ControllerService) -> list[str]:

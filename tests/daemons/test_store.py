@@ -7,7 +7,7 @@ import contextlib
 import signal
 import subprocess
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -27,13 +27,7 @@ from ovenbird.model.identity import as_uuid
 from ovenbird.model.objects import Key
 from ovenbird.ovsdb import Client, ConnectionLost, Replica, Result, Transaction
 
-pytestmark = pytest.mark.daemons
-
-
-@pytest.fixture
-def dbs(tmp_path: Path) -> Iterator[Databases]:
-    with databases(tmp_path, only=(Database.OVENBIRD,)) as found:
-        yield found
+pytestmark = [pytest.mark.daemons, pytest.mark.databases(only=(Database.OVENBIRD,))]
 
 
 def store_of(dbs: Databases, node: str = "c1") -> Store:

@@ -18,7 +18,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--release", default="bookworm", help="Debian release, for tests that run on only one")
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def wires() -> Iterator[Wires]:
     """The virtual switches that connect the machines."""
     made = Wires()
@@ -26,7 +26,7 @@ def wires() -> Iterator[Wires]:
     made.close()
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def disks(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The directory for the machines' writable disks."""
     return tmp_path_factory.mktemp("disks")

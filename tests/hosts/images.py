@@ -152,10 +152,3 @@ def _run(words: list[str]) -> None:
         words, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace", timeout=_STEP_S, check=False
     )
     assert done.returncode == 0, f"{' '.join(words)[:200]} failed: {(done.stdout + done.stderr)[-3000:]}"
-
-
-if __name__ == "__main__":
-    from tests.hosts.checkout import root_with_tools
-
-    root_with_ifupdown()
-    root_with_tools("trixie")

@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.hosts.images import CHECKOUT, required_packages, root_with
+from tests.hosts.images import CHECKOUT, root_with_all
 from tests.hosts.machine import Machine
 from tests.hosts.wires import OUTSIDE, Wires
 from tests.waiting import eventually_sync
@@ -88,8 +88,8 @@ class Site:
             self[name].do("dpkg", "--install", f"/root/{self._package.name}", timeout_s=600)
 
     def install_new(self, *names: str, further: tuple[str, ...] = ()) -> None:
-        """Boot fresh systems and install the package. The images have its dependencies, or else `further` packages."""
-        self.boot_new(*names, root=root_with(RELEASE, *(further or required_packages())))
+        """Boot fresh systems and install the package. The images have its dependencies, and `further` packages."""
+        self.boot_new(*names, root=root_with_all(RELEASE, *further))
         (install,) = commands(INSTALL, "1. Install the package")
         self._run(Command(names, install.text, 0))
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from threading import Event, Thread
 from typing import Any
 
-from tests.hosts.images import CHECKOUT, root_with
+from tests.hosts.images import CHECKOUT, root_with_all
 from tests.hosts.machine import Machine
 from tests.hosts.wires import UNDERLAY, Wires
 from tests.waiting import eventually_sync
@@ -75,7 +75,7 @@ class Pair:
 
     def __init__(self, release: str, disks: Path, wires: Wires, witness: Machine | None = None) -> None:
         """With the running `witness` of another pair, this is a second cluster of the same name."""
-        root = root_with(release, *packages_of(release))
+        root = root_with_all(release, *packages_of(release))
         self.machines = {
             name: Machine(name, number, root, disks / f"{release}-{name}", wires, seen=_MOUNTS)
             for number, name in (enumerate(("h1", "h2"), 34) if witness else enumerate(("h1", "h2", "witness"), 31))

@@ -63,6 +63,24 @@ def trio(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
         made.remove()
 
 
+@pytest.fixture(scope="module")
+def encrypted(trio: Trio) -> Trio:
+    """That cluster with TLS."""
+    trio.await_healthy()
+    if "does not use TLS" in trio.all[0].do("ovenbird", "cert", "list"):
+        trio.all[0].do("ovenbird", "cert", "encrypt", timeout_s=600)
+    trio.await_healthy()
+    return trio
+
+
+@pytest.fixture(scope="module")
+def two_centrals(encrypted: Trio) -> None:
+    """h3 is no longer central, so it has no CA key to sign its own certificates with."""
+    machine = encrypted.all[2]
+    declare_roles(encrypted, machine, "gateway, compute")
+    eventually_sync(lambda: not machine.read(f"{KEYS}/ca-key.pem"), within_s=120, every_s=1)
+
+
 @contextmanager
 def changing(trio: Trio, prefix: str, least: int) -> Iterator[None]:
     """Apply objects continuously, at least `least` of them, and check that none is lost."""
@@ -98,6 +116,7 @@ def try_apply(api: Client, body: dict) -> bool:
     return True
 
 
+@pytest.mark.before("encrypted")
 def test_plain_tcp_cluster_is_encrypted_under_traffic(trio: Trio) -> None:
     trio.await_healthy()
     first = trio.all[0]
@@ -117,6 +136,7 @@ def test_plain_tcp_cluster_is_encrypted_under_traffic(trio: Trio) -> None:
         ).items()
 
 
+@pytest.mark.usefixtures("encrypted")
 def test_remote_user_is_limited_to_the_role(trio: Trio, wires: Wires, tmp_path: Path) -> None:
     first = trio.all[0]
     wires.add_underlay_address(f"{UNDERLAY}.200")
@@ -152,11 +172,9 @@ def declare_roles(trio: Trio, machine: Machine, roles: str) -> None:
     eventually_sync(lambda: trio.all[0].run(*words).ok, within_s=60, every_s=1)  # its API may be restarting
 
 
+@pytest.mark.usefixtures("two_centrals")
 def test_host_with_an_expired_certificate_rejoins(trio: Trio) -> None:
-    trio.await_healthy()
     first, machine = trio.all[0], trio.all[2]
-    declare_roles(trio, machine, "gateway, compute")  # central hosts sign their own certificates
-    eventually_sync(lambda: not machine.read(f"{KEYS}/ca-key.pem"), within_s=120, every_s=1)
     authority, key = read_ca(first.path(KEYS)), new_key()
     assert authority is not None
     expired = authority.sign(request(key, "h3"), "h3", machine.address, life=timedelta(seconds=-5))
@@ -172,14 +190,16 @@ def test_host_with_an_expired_certificate_rejoins(trio: Trio) -> None:
         lambda: "ovenbird join TOKEN" in machine.do("journalctl", "-u", "ovenbird"), within_s=120, every_s=1
     )
     machine.do(*first.do("ovenbird", "host", "add", "h3").split(), timeout_s=120)
-    eventually_sync(lambda: not reasons(), within_s=120, every_s=1)
-    trio.await_healthy()
+    eventually_sync(lambda: reasons().keys() == {"database.two_members"}, within_s=120, every_s=1)
+    eventually_sync(trio.reaches_all, within_s=120, every_s=1)
 
 
+@pytest.mark.destructive
+@pytest.mark.usefixtures("two_centrals")
 def test_removed_host_is_blocked_and_ca_rotation_invalidates_its_keys_under_1000_changes(
     trio: Trio,
 ) -> None:
-    trio.await_healthy()
+    eventually_sync(trio.reaches_all, within_s=120, every_s=1)
     first, removed = trio.all[0], trio.all[2]
     removed.do("cp", "-rL", KEYS, "/root/old")
     keys = "--private-key=/root/old/host-key.pem --certificate=/root/old/host.pem --ca-cert=/root/old/ca.pem"

@@ -82,11 +82,26 @@ def databases(request: pytest.FixtureRequest) -> tuple[str, ...]:
 
 @pytest.fixture(scope="module")
 def site(packages: Packages, disks: Path, wires: Wires, databases: tuple[str, ...]) -> Iterator[Site]:
+    """The OVN, without Ovenbird."""
     site = Site(packages("trixie"), disks / f"adopt-{len(databases)}", wires)
     try:
+        build_by_hand(site, databases)
         yield site
     finally:
         site.remove()
+
+
+@pytest.fixture(scope="module")
+def installed(site: Site) -> None:
+    """Ovenbird's package is installed."""
+    site.install(*(name for name in CENTRAL if not site[name].run("ovenbird", "--version").ok))
+
+
+@pytest.fixture
+def adopted(site: Site, installed: None) -> None:
+    """Ovenbird manages the hosts."""
+    if not site["h1"].run("systemctl", "is-active", "ovenbird").ok:
+        adopt(site)
 
 
 def remotes(site: Site, databases: tuple[str, ...], port: int) -> str:
@@ -109,7 +124,7 @@ def switch_pids(site: Site) -> list[str]:
     return [site[name].do("pidof", "ovs-vswitchd") for name in CENTRAL]
 
 
-def test_ovn_built_by_hand_is_refused_without_the_option(site: Site, wires: Wires, databases: tuple[str, ...]) -> None:
+def build_by_hand(site: Site, databases: tuple[str, ...]) -> None:
     site.boot_new(*CENTRAL, root=root_with_all("trixie"))
     for name in CENTRAL:
         host = site[name]
@@ -122,6 +137,22 @@ def test_ovn_built_by_hand_is_refused_without_the_option(site: Site, wires: Wire
         if name != "h1":
             host.do("sh", "-ec", GATEWAY)
     site["h1"].do("sh", "-ec", NETWORK, "sh", chassis_name("h2"), chassis_name("h3"))
+
+
+def adopt(site: Site) -> None:
+    site.follow(PAGE, "Steps")
+    site.follow(PAGE, "Verification")
+
+
+def roll_back(site: Site) -> None:
+    """Follow the manual, and wait until the restored OVN has realised a new switch."""
+    site.follow(PAGE, "Rollback")
+    change = ("ovn-nbctl", "--no-leader-only", "--timeout=10", "--wait=hv", "--may-exist", "ls-add", "later")
+    eventually_sync(lambda: site["h1"].run(*change).ok, within_s=60, every_s=1)
+
+
+@pytest.mark.before("installed")
+def test_ovn_built_by_hand_is_refused_without_the_option(site: Site, wires: Wires) -> None:
     with pinging(wires, "installation", FLOATING) as (pings,):
         site.install(*CENTRAL)
         refused = site["h1"].run("ovenbird", "init", timeout_s=120)
@@ -130,11 +161,12 @@ def test_ovn_built_by_hand_is_refused_without_the_option(site: Site, wires: Wire
     assert pings.outage_s <= MAX_OUTAGE_S
 
 
+@pytest.mark.before("adopted")
+@pytest.mark.usefixtures("installed")
 def test_adoption_keeps_traffic_rows_and_names(site: Site, wires: Wires) -> None:
     rows, pids = site["h1"].do("ovn-nbctl", "--no-leader-only", "show"), switch_pids(site)
     with pinging(wires, "adoption", FLOATING) as (pings,):
-        site.follow(PAGE, "Steps")
-        site.follow(PAGE, "Verification")
+        adopt(site)
     assert pings.outage_s <= MAX_OUTAGE_S
     assert switch_pids(site) == pids
     assert sorted(site["h1"].do("ovenbird", "db", "exec", "ovn-nbctl", "show").split()) == sorted(rows.split())
@@ -143,17 +175,16 @@ def test_adoption_keeps_traffic_rows_and_names(site: Site, wires: Wires) -> None
     assert spec["uplinks"] == {"physnet_1": "eth1"}
 
 
-def test_rollback_returns_to_a_working_ovn(site: Site, wires: Wires) -> None:
+@pytest.mark.destructive
+@pytest.mark.usefixtures("adopted")
+def test_rollback_returns_to_a_working_ovn_and_a_second_adoption_fails_over_and_survives_a_reboot(
+    site: Site, wires: Wires
+) -> None:
     with pinging(wires, "rollback", FLOATING):
-        site.follow(PAGE, "Rollback")
-        change = ("ovn-nbctl", "--no-leader-only", "--timeout=10", "--wait=hv", "--may-exist", "ls-add", "later")
-        eventually_sync(lambda: site["h1"].run(*change).ok, within_s=60, every_s=1)
+        roll_back(site)
     assert not site["h1"].run("systemctl", "is-active", "ovenbird").ok
 
-
-def test_second_adoption_fails_over_and_survives_a_reboot(site: Site, wires: Wires) -> None:
-    site.follow(PAGE, "Steps")
-    site.follow(PAGE, "Verification")
+    adopt(site)
     assert "(later)" in site["h1"].do("ovenbird", "db", "exec", "ovn-nbctl", "show")
     with pinging(wires, "power loss", FLOATING):
         site["h2"].pull_the_plug()

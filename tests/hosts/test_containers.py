@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from tests.hosts.debs import Packages
-from tests.hosts.images import CHECKOUT, root_with
+from tests.hosts.images import CHECKOUT, root_with_all
 from tests.hosts.machine import Machine
 from tests.hosts.wires import OUTSIDE, Wires
 from tests.waiting import eventually_sync
@@ -74,7 +74,7 @@ DOCUMENT = (CHECKOUT / "docs/how-to/workloads.md").read_text(encoding="utf-8")
 def host(packages: Packages, disks: Path, wires: Wires) -> Iterator[Machine]:
     """A single-host cluster with Incus, LXC, the image and the ports. Its uplink NIC is in a Linux bridge."""
     package = packages("trixie")
-    made = Machine("h1", 1, root_with("trixie", "incus-base", "lxc", "busybox-static"), disks / "incus", wires)
+    made = Machine("h1", 1, root_with_all("trixie", "incus-base", "lxc", "busybox-static"), disks / "incus", wires)
     try:
         made.place("/root/ovenbird.deb").write_bytes(package.read_bytes())
         made.boot()

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from tests.hosts.debs import Packages
-from tests.hosts.images import required_packages
+from tests.hosts.images import root_with_all
 from tests.hosts.machine import Machine
 from tests.hosts.trio import PACKAGE, Trio
 from tests.hosts.wires import Wires
@@ -24,7 +24,7 @@ FILES = "/var/lib/ovn/*.db /var/lib/ovenbird/*.db"
 def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
     """Three machines as one healthy cluster with workloads."""
     package = packages("bookworm")
-    made = Trio("bookworm", package, disks, wires, required_packages())
+    made = Trio("bookworm", package, disks, wires, root=root_with_all("bookworm"))
     try:
         start(made, made.all)
         made.create_cluster()

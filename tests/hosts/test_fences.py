@@ -57,7 +57,6 @@ def balancer(wires: Wires, disks: Path) -> Iterator[subprocess.Popen[bytes]]:
     yield running
     running.terminate()
     running.wait(timeout=20)
-    wires.remove_underlay_address(ADDRESS)  # later tests use it as their virtual IP
 
 
 @pytest.fixture(scope="module")
@@ -77,6 +76,7 @@ def cards(site: Trio, disks: Path, wires: Wires) -> Iterator[Mapping[str, Bmc]]:
         yield made
 
 
+@pytest.mark.before("cards")
 def test_only_the_active_host_listens(site: Trio) -> None:
     here, there = active_and_standby(site)
     for database in Database:
@@ -85,6 +85,7 @@ def test_only_the_active_host_listens(site: Trio) -> None:
     assert not any(ADDRESS in machine.local_addresses() for machine in site.all)
 
 
+@pytest.mark.before("cards")
 def test_writes_resume_through_the_load_balancer_after_a_failover(site: Trio) -> None:
     here, there = active_and_standby(site)
     client = Balanced(there)
@@ -105,6 +106,7 @@ def test_writes_resume_through_the_load_balancer_after_a_failover(site: Trio) ->
     assert not here.listens(Database.NB.client_port)
 
 
+@pytest.mark.before("cards")
 def test_writes_resume_through_the_load_balancer_after_a_switchover(site: Trio) -> None:
     here, there = active_and_standby(site)
     with monitor_writes([Balanced(site.all[2])], ADDRESS) as balanced:

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from tests.hosts import test_guests as guests
 from tests.hosts.debs import Packages
-from tests.hosts.images import CHECKOUT, root_with, root_with_all, root_with_ifupdown
+from tests.hosts.images import CHECKOUT, root_with_all, root_with_ifupdown
 from tests.hosts.machine import Machine, reboot
 from tests.hosts.trio import EXAMPLE, PACKAGE
 from tests.hosts.wires import UNDERLAY, Wires
@@ -189,7 +189,7 @@ def test_a_host_with_one_interface_is_reachable_if_the_agent_does_not_start(
 def test_an_autostart_guest_runs_and_has_its_network_after_a_reboot(new_host: Callable[..., Machine]) -> None:
     # A first boot enables every unit, and libvirtd does not start with that socket and no certificate.
     files = {"/etc/libvirt/qemu.conf": guests.SETTINGS, "/etc/systemd/system/libvirtd-tls.socket": ""}
-    host = new_host("trixie", root_with("trixie", *guests.PACKAGES), files)
+    host = new_host("trixie", root_with_all("trixie", *guests.PACKAGES), files)
     host.do("ovenbird", "init", "--uplink", "ext=eth1", timeout_s=120)
     host.do("ovenbird", "apply", "-f", EXAMPLE, "--wait", timeout_s=120)
     host.do("sh", "-c", f'echo "{guests.PORT.replace("HOSTS", "")}" | ovenbird apply --wait -f -', timeout_s=120)

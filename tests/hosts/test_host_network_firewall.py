@@ -97,8 +97,8 @@ def test_a_cluster_works_behind_both_firewalls_and_no_host_is_locked_out(boot: B
     init = ("ovenbird", "init", "--uplink", "ext=eth0")
     assert str(SSH_PORT) in refusal(first, *init, "--ignore-firewall")[0]
     problems = follow_advice(first, *init)
-    required = set(re.findall(r"\b6\d{3}\b", problems)) - {"6665"}
-    assert required == {"6644", "6645", "6660", "6661", "6663", "6664", "6081"}
+    required = set(re.findall(r"\b6\d{3}\b", problems))
+    assert required == {"6644", "6645", "6660", "6661", "6663", "6664", "6665", "6081"}
 
     second.do("firewall-cmd", "--zone=work", "--add-rich-rule=rule family=ipv4 port port=6644 protocol=tcp reject")
     assert "br-phy" in follow_advice(second, *join_command(first, "h2"), "--uplink", "ext=eth1")

@@ -1,4 +1,4 @@
-"""Machines that were cloned, reverted or removed while they were off. The tests share one cluster and run in order."""
+"""Machines that were cloned, reverted or removed while they were off."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 from tests.hosts.debs import Packages
-from tests.hosts.images import required_packages, root_with
+from tests.hosts.images import root_with_all
 from tests.hosts.machine import Machine
 from tests.hosts.trio import EXAMPLE, PACKAGE
 from tests.hosts.wires import Wires
@@ -68,6 +68,12 @@ class Site:
 
         return eventually_sync(installations, within_s=WAIT_S, every_s=3)
 
+    def purge_spare(self) -> None:
+        """Make h4 leave the cluster, and power it off."""
+        self.h4.do("dpkg", "--purge", "ovenbird", timeout_s=SLOW_S)
+        self.h4.pull_the_plug()
+        self.await_healthy("h1", "h2", "h3")
+
     def subjects(self, kind: str) -> list[str]:
         events = result(self.h1, "events", "--last", "1000").get("events", [])
         return sorted(each["subject"] for each in events if each["kind"] == kind)
@@ -96,7 +102,7 @@ def await_left(machines: Sequence[Machine]) -> None:
 
 @pytest.fixture(scope="module")
 def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Site]:
-    root = root_with("bookworm", *required_packages())
+    root = root_with_all("bookworm")
     machines = [Machine(f"h{n}", n, root, disks / f"identity-h{n}", wires) for n in (1, 2, 3, 4)]
     made = Site(machines[0], machines[1], machines[2], machines[3], wires, disks / "identity-installed")
     try:
@@ -146,13 +152,13 @@ def test_clone_neither_joins_as_the_original_nor_removes_it(site: Site, tmp_path
     assert not result(clone, "host", "reset")["changed"]
     site.join(clone, "--roles", "compute")
     assert site.await_healthy("h1", "h2", "h3", "h4").items() > before.items()
+    site.purge_spare()
 
 
 def test_removed_and_reverted_hosts_join_again_after_a_ca_rotation(site: Site, tmp_path: Path) -> None:
-    if site.h4.is_off:  # the previous test did not run
-        site.h4.replace_disk(site.installed)
-        boot(site.h4)
-        site.join(site.h4, "--roles", "compute")
+    site.h4.replace_disk(site.installed)
+    boot(site.h4)
+    site.join(site.h4, "--roles", "compute")
     before, removed, reverted = site.await_healthy("h1", "h2", "h3", "h4"), site.h4, site.h3
     snapshot = reverted.snapshot(tmp_path / "h3")
     removed.pull_the_plug()
@@ -171,11 +177,10 @@ def test_removed_and_reverted_hosts_join_again_after_a_ca_rotation(site: Site, t
     after = site.await_healthy("h1", "h2", "h3", "h4")
     assert {host for host in after if after[host] != before[host]} == {"h3", "h4"}
     assert site.subjects("host.returned") == ["h4"]
-    removed.do("dpkg", "--purge", "ovenbird", timeout_s=SLOW_S)
-    removed.pull_the_plug()
-    site.await_healthy("h1", "h2", "h3")
+    site.purge_spare()
 
 
+@pytest.mark.destructive
 def test_replaced_hosts_that_return_together_stop(site: Site, tmp_path: Path) -> None:
     lost, uuid = (site.h2, site.h3), result(site.h1, "status")["cluster_uuid"]
     for machine in lost:

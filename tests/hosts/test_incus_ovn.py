@@ -1,4 +1,4 @@
-"""Debian's Incus runs OVN networks on Ovenbird, set up as the manual says. The tests run in order on one cluster."""
+"""Debian's Incus runs OVN networks on Ovenbird, set up as the manual says."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.hosts.manual import Site
 from tests.hosts.wires import Wires
 from tests.waiting import eventually_sync
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600), pytest.mark.usefixtures("network")]
 
 PAGE = "how-to/incus.md"
 FORWARD = "172.16.0.60"
@@ -60,7 +60,9 @@ def incus(site: Site, command: str, host: str = "h3") -> str:
     return site[host].do("sh", "-c", f"incus --quiet {command} < /dev/null", timeout_s=180)
 
 
-def test_two_hosts_form_an_incus_cluster(site: Site) -> None:
+@pytest.fixture(scope="module")
+def members(site: Site) -> None:
+    """h2 and h3 are an Incus cluster."""
     foreign_routers.create_cluster(site)
     site["h3"].do("sh", "-c", IMAGE, timeout_s=180)
     incus(site, f"config set core.https_address={site['h3'].address}:8443")
@@ -68,10 +70,15 @@ def test_two_hosts_form_an_incus_cluster(site: Site) -> None:
     token = incus(site, "cluster add h2").split()[-1]
     preseed = f"cluster: {{enabled: true, server_address: '{site['h2'].address}:8443', cluster_token: '{token}'}}"
     site["h2"].do("sh", "-c", 'echo "$1" | incus admin init --preseed', "sh", preseed, timeout_s=180)
+
+
+def test_two_hosts_form_an_incus_cluster(site: Site) -> None:
     assert incus(site, "cluster list --format=csv").count("ONLINE") == 2
 
 
-def test_manual_creates_a_network_whose_container_is_reachable(site: Site, wires: Wires) -> None:
+@pytest.fixture(scope="module")
+def network(site: Site, wires: Wires, members: None) -> None:
+    """The manual's network, with a container that the upstream host reaches."""
     site.follow(PAGE, "Steps", only_on="h1")
     site.copy("h1", "h2", "/etc/ovn/clients/incus", "/etc/ovn/incus-ovn.sh")
     site.follow(PAGE, "Steps", only_on="h2")
@@ -81,19 +88,29 @@ def test_manual_creates_a_network_whose_container_is_reachable(site: Site, wires
     incus(site, f"network set UPLINK ipv4.routes={FORWARD}/32")
     incus(site, f"network forward create inner {FORWARD} target_address=192.168.60.2")
     eventually_sync(lambda: wires.outside("ping", "-c1", "-W1", FORWARD).returncode == 0, within_s=30)
+
+
+@pytest.fixture(scope="module")
+def third_chassis(site: Site, network: None) -> None:
+    foreign_routers.make_h1_a_chassis(site)
+    site["h1"].do("sh", "-ec", THIRD_MEMBER)
+
+
+def test_manual_creates_a_network_whose_container_is_reachable(site: Site) -> None:
     assert "arrives" in site["h1"].do("ovenbird", "trace", "172.16.0.254", FORWARD, "-o", "json")
 
 
+@pytest.mark.before("third_chassis")
 def test_power_loss_with_only_two_gateways(site: Site, wires: Wires) -> None:
     foreign_routers.lose_power(site, wires, FORWARD)
 
 
+@pytest.mark.usefixtures("third_chassis")
 def test_uplink_cut(site: Site, wires: Wires) -> None:
-    foreign_routers.make_h1_a_chassis(site)
-    site["h1"].do("sh", "-ec", THIRD_MEMBER)
     foreign_routers.cut_uplink(site, wires, FORWARD)
 
 
+@pytest.mark.usefixtures("third_chassis")
 def test_restart_of_incus_does_not_undo_a_drain(site: Site, wires: Wires) -> None:
     with foreign_routers.drained(site, wires, FORWARD):
         for host in ("h2", "h3"):
@@ -105,6 +122,7 @@ def restart_incus(site: Site, host: str) -> None:
     site[host].do("incus", "admin", "waitready", "--timeout=120", timeout_s=180)
 
 
+@pytest.mark.usefixtures("third_chassis")
 def test_reboot(site: Site, wires: Wires) -> None:
     foreign_routers.reboot(site, wires, FORWARD)
 

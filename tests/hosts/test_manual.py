@@ -1,6 +1,6 @@
 """Runs the commands of the installation tutorial and of the disaster recovery page, as written, on Debian machines.
 
-The tests provide each procedure's prerequisites and inject its failure. They run in order on one cluster.
+The tests provide each procedure's prerequisites and inject its failure.
 """
 
 from __future__ import annotations
@@ -75,11 +75,12 @@ def test_every_section_with_commands_has_a_test() -> None:
             assert "```sh" not in section or f'follow({name}, "{heading}")' in source, heading
 
 
+@pytest.mark.before("installed")
 @pytest.mark.pacemaker
 def test_stale_standby_is_promoted_after_the_active_host_is_lost(
     packages: Packages, tmp_path: Path, wires: Wires
 ) -> None:
-    """Uses a cluster of its own, so it runs before the tutorial's machines take the same addresses."""
+    """Its own cluster has the addresses of the tutorial's machines."""
     site = Site(packages(RELEASE), tmp_path, wires)
     with create_cluster(RELEASE, packages, tmp_path, wires) as trio:
         site.machines = trio.machines
@@ -210,6 +211,7 @@ def test_cluster_is_restored_from_a_backup_after_all_central_hosts_are_lost(with
     assert "(manual)" in site["h1"].do("ovenbird", "db", "exec", "ovn-nbctl", "ls-list")
 
 
+@pytest.mark.destructive
 def test_lost_central_host_is_replaced_under_another_name(site: Site) -> None:
     objects = site.objects()
     site.lose("h3")

@@ -1,4 +1,4 @@
-"""Debian's Neutron runs on Ovenbird, set up as the manual says. The tests run in order on one cluster."""
+"""Debian's Neutron runs on Ovenbird, set up as the manual says."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.hosts.neutron import Neutron
 from tests.hosts.wires import OUTSIDE, Wires
 from tests.waiting import eventually_sync
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600), pytest.mark.usefixtures("port")]
 
 PAGE = "how-to/neutron.md"
 FLOATING, DISTRIBUTED = "172.16.0.21", "172.16.0.22"
@@ -59,7 +59,9 @@ def nbctl(site: Site, *words: str, host: str = "h1") -> str:
     return site[host].do("ovenbird", "db", "exec", "ovn-nbctl", *words)
 
 
-def test_manual_connects_a_server_outside_the_cluster(site: Site) -> None:
+@pytest.fixture(scope="module")
+def server(site: Site) -> None:
+    """The cluster, and Neutron on a machine outside it."""
     foreign_routers.create_cluster(site)
     others = ("haproxy", "bird", "openvswitch-switch", "ovn-central", "ovn-host", "incus-startup")
     site.boot_new("ctl", root=foreign_routers.root(), masked=others)
@@ -70,11 +72,16 @@ def test_manual_connects_a_server_outside_the_cluster(site: Site) -> None:
     site.follow(PAGE, "Steps", only_on="ctl")
     foreign_routers.manage_routers(site)
     neutron.restart()
-    agents = neutron.call("GET", "agents")["agents"]
+
+
+def test_manual_connects_a_server_outside_the_cluster(site: Site) -> None:
+    agents = Neutron(site["ctl"]).call("GET", "agents")["agents"]
     assert {one["host"] for one in agents if one["alive"] and "Gateway" in one["agent_type"]} == {"h2", "h3"}
 
 
-def test_floating_ip_reaches_an_instance(site: Site, wires: Wires) -> None:
+@pytest.fixture(scope="module")
+def port(site: Site, wires: Wires, server: None) -> str:
+    """The port of an instance on h3, which the upstream host reaches through a floating IP."""
     neutron = Neutron(site["ctl"])
     provider = {"provider__network_type": "flat", "provider__physical_network": "UPLINK"}
     outer = neutron.create("network", name="outer", router__external=True, **provider)["id"]
@@ -89,6 +96,16 @@ def test_floating_ip_reaches_an_instance(site: Site, wires: Wires) -> None:
     port = neutron.start_instance("web", "inner", site["h3"])["id"]
     neutron.create("floatingip", floating_network_id=outer, floating_ip_address=FLOATING, port_id=port)
     await_reply(wires, FLOATING)
+    return port
+
+
+@pytest.fixture(scope="module")
+def third_chassis(site: Site, port: str) -> None:
+    foreign_routers.make_h1_a_chassis(site)
+    Neutron(site["ctl"]).start_instance("third", "inner", site["h1"])
+
+
+def test_floating_ip_reaches_an_instance(site: Site, port: str) -> None:
     site["h3"].do("ip", "netns", "exec", "web", "ping", "-c1", "-w5", OUTSIDE)
     site.follow(PAGE, "Verification")
     assert json.loads(site["h1"].do("ovenbird", "describe", "port", port, "-o", "json"))["host"] == "h3"
@@ -96,21 +113,23 @@ def test_floating_ip_reaches_an_instance(site: Site, wires: Wires) -> None:
     assert 'mac_binding_age_threshold="0"' not in nbctl(site, "get", "Logical_Router", "r1", "options")
 
 
+@pytest.mark.before("third_chassis")
 def test_power_loss_with_only_two_gateways(site: Site, wires: Wires) -> None:
     foreign_routers.lose_power(site, wires, FLOATING)
 
 
+@pytest.mark.usefixtures("third_chassis")
 def test_uplink_cut(site: Site, wires: Wires) -> None:
-    foreign_routers.make_h1_a_chassis(site)
-    Neutron(site["ctl"]).start_instance("third", "inner", site["h1"])
     foreign_routers.cut_uplink(site, wires, FLOATING)
 
 
+@pytest.mark.usefixtures("third_chassis")
 def test_repair_by_neutron_does_not_undo_a_drain(site: Site, wires: Wires) -> None:
     with foreign_routers.drained(site, wires, FLOATING):
         site.follow(PAGE, "Backup and recovery")
 
 
+@pytest.mark.usefixtures("third_chassis")
 def test_reboot(site: Site, wires: Wires) -> None:
     foreign_routers.reboot(site, wires, FLOATING)
 
@@ -149,6 +168,7 @@ def test_metadata_agent_identifies_an_instance(site: Site) -> None:
     site.await_verdict("healthy")
 
 
+@pytest.mark.usefixtures("third_chassis")
 def test_vlan_provider_network_connects_hosts_through_their_uplinks(site: Site) -> None:
     neutron = Neutron(site["ctl"])
     provider = {"provider__network_type": "vlan", "provider__physical_network": "UPLINK"}
@@ -162,6 +182,8 @@ def test_vlan_provider_network_connects_hosts_through_their_uplinks(site: Site) 
     site.await_verdict("healthy")
 
 
+@pytest.mark.destructive
+@pytest.mark.usefixtures("third_chassis")
 def test_distributed_floating_ip_survives_the_loss_of_both_gateway_uplinks(site: Site, wires: Wires) -> None:
     neutron = Neutron(site["ctl"])
     site["ctl"].do("sh", "-c", "echo 'enable_distributed_floating_ip = true' >> /etc/neutron/plugins/ml2/ml2_conf.ini")

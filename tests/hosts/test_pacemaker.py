@@ -57,6 +57,7 @@ def test_after_a_power_failure_a_host_waits_for_the_other_one(pair: Pair) -> Non
     assert seen.most_active == 1
 
 
+@pytest.mark.destructive
 def test_two_clusters_of_the_same_name_both_fail_over_with_one_witness(pair: Pair, disks: Path, wires: Wires) -> None:
     namesake = Pair("bookworm", disks / "namesake", wires, pair.machines["witness"])
     try:

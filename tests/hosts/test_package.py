@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import random
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -104,6 +105,7 @@ def test_each_daemon_is_a_unit_with_its_log_in_the_journal(trio: Trio) -> None:
 def test_killed_or_stopped_daemon_is_restarted(trio: Trio) -> None:
     trio.await_healthy()
     machine = trio.all[0]
+    began = f"--since=@{time.time():.0f}"
     machine.do("systemctl", "daemon-reload")  # as every package installation does
     for name, *words in (
         ("ovn-northd", "kill", "--signal=KILL"),
@@ -119,7 +121,7 @@ def test_killed_or_stopped_daemon_is_restarted(trio: Trio) -> None:
 
         eventually_sync(is_back, within_s=30)
     for name in ("ovnsb_db", "ovn-controller"):
-        assert "SIGKILL" not in machine.do("journalctl", "--unit", f"ovenbird-{name}", "--output", "cat")
+        assert "SIGKILL" not in machine.do("journalctl", began, "--unit", f"ovenbird-{name}", "--output", "cat")
     trio.await_healthy()
 
 
@@ -143,6 +145,9 @@ def test_daemons_started_by_an_older_agent_are_adopted(trio: Trio) -> None:
     machine.do("sh", "-c", f"rm {drop_in}; systemctl daemon-reload; systemctl restart ovenbird")
     trio.await_healthy()
     assert trio.daemons(machine) == before
+    reboot([machine])
+    trio.await_healthy()
+    assert "ovenbird.service" not in {unit_of(machine, pid) for pid in trio.daemons(machine)}
 
 
 def test_hung_agent_is_restarted_without_packet_loss(trio: Trio) -> None:
@@ -251,6 +256,7 @@ def test_a_purged_host_has_left_its_cluster_and_may_join_again(trio: Trio) -> No
     trio.await_healthy()
 
 
+@pytest.mark.destructive
 def test_without_the_package_packets_flow_and_debians_units_serve_the_data_after_a_reboot(trio: Trio) -> None:
     trio.await_healthy()
     machine = trio.all[0]

@@ -1,7 +1,4 @@
-"""Upgrades a cluster from an earlier Ovenbird to this checkout's package, host by host, under traffic.
-
-The tests run in order on one cluster.
-"""
+"""Upgrades a cluster from an earlier Ovenbird to this checkout's package, host by host, under traffic."""
 
 from __future__ import annotations
 
@@ -72,6 +69,7 @@ def upgrade(trio: Trio, machine: Machine, expected: dict[str, tuple[str, bool]])
     eventually_sync(lambda: all(each.run("ovenbird", "status").ok for each in trio.all), within_s=120, every_s=1)
 
 
+@pytest.mark.before("upgraded")
 def test_hosts_are_upgraded_one_by_one_without_a_restart_or_a_lost_packet(
     trio: Trio, packages: Packages, pytestconfig: pytest.Config
 ) -> None:
@@ -95,7 +93,7 @@ def test_hosts_are_upgraded_one_by_one_without_a_restart_or_a_lost_packet(
 
 @pytest.fixture(scope="module")
 def upgraded(trio: Trio) -> Trio:
-    """The cluster after the upgrade, even if the first test was not selected."""
+    """The cluster after the upgrade."""
     trio.each(trio.install)
     trio.await_healthy()
     return trio
@@ -117,6 +115,7 @@ def test_daemons_of_the_earlier_package_are_restarted_before_any_reboot(upgraded
         upgraded.await_healthy(f"{action} {unit}")
 
 
+@pytest.mark.destructive
 def test_after_a_reboot_the_packages_units_start_the_switch_before_the_network(upgraded: Trio) -> None:
     reboot(upgraded.all)
     upgraded.await_healthy()

@@ -1,6 +1,6 @@
 """Two hosts whose witness is not a chassis, so that each gateway is the other's only BFD peer.
 
-The tests print their outages (`-rP`), and run in order on one cluster.
+The tests print their outages (`-rP`).
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.pacemaker, pytest.mark.timeout(3600)]
 FLOATING_IPS = {"vm1": "172.16.0.101", "vm2": "172.16.0.110"}
 SECOND_FLOATING_IP = "kind: FloatingIP\\nname: vm2\\nspec: {network: public, address: 172.16.0.110, port: vm2}"
 FAST_S = 4.0
-"""Generous for a busy machine, but less than a failover of the databases."""
+"""Less than a failover of the databases."""
 REGISTER = """
 import sys
 from ovenbird.model.errors import OvenbirdError
@@ -138,6 +138,7 @@ def test_only_one_gateway_answers_while_the_underlay_is_cut(site: Trio, wires: W
     here.plug_in()
 
 
+@pytest.mark.destructive
 def test_controller_decides_if_the_external_network_drops_the_probes(site: Trio, wires: Wires) -> None:
     here, there = prepare(site)
     for number in (1, 2):

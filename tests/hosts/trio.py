@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.hosts.images import root_of, root_with
+from tests.hosts.images import root_of, root_with_all
 from tests.hosts.machine import Machine
 from tests.hosts.wires import OUTSIDE, Wires
 from tests.waiting import eventually_sync
@@ -37,8 +37,8 @@ class Trio:
         further: Sequence[str] = (),
         root: Path | None = None,
     ) -> None:
-        """Copy the package to the disks. `further` Debian packages are preinstalled; `root` selects another system."""
-        root = root or (root_with(release, *further) if further else root_of(release))
+        """Copy the package to the disks. With `further` Debian packages, its dependencies are preinstalled too."""
+        root = root or (root_with_all(release, *further) if further else root_of(release))
         self.machines = {
             name: Machine(name, number, root, disks / f"{release}-{name}", wires)
             for number, name in enumerate(HOSTS, 1)

@@ -84,7 +84,7 @@ class Wires:
     def add_underlay_address(self, address: str) -> None:
         """Give the upstream host an additional address on the underlay, so that it can act as a remote client."""
         ip("-n", self._name, "address", "replace", f"{address}/24", "dev", "under")
-        # Earlier tests have left addresses there, and the first one would remain the source address.
+        # The first address there would remain the source address.
         ip("-n", self._name, "route", "replace", f"{address.rpartition('.')[0]}.0/24", "dev", "under", "src", address)
 
     def remove_underlay_address(self, address: str) -> None:

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 from tests.interfaces.joining import joinable
 from tests.interfaces.test_leaving import write_keys
+from tests.waiting import eventually
 
 from ovenbird.agent import cluster_config
 from ovenbird.api.hosts.join_endpoint import make_join_app
@@ -45,7 +46,10 @@ async def test_request_is_repeated_when_the_endpoint_closes_the_connection(tmp_p
         await asyncio.gather(serving, return_exceptions=True)
 
 
-def test_agent_restarts_once_for_hosts_that_join_together(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("role", ["gateway", "compute"])
+def test_agent_restarts_once_for_gateways_that_join_together_and_never_for_compute_hosts(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, role: str
+) -> None:
     monkeypatch.setattr(cluster_config, "JOIN_QUIET_S", 2.0)
     layout = Layout(tmp_path / "watcher")
     with joinable(tmp_path) as site:
@@ -58,10 +62,18 @@ def test_agent_restarts_once_for_hosts_that_join_together(tmp_path: Path, monkey
         async def watch_joins() -> None:
             async with Client(Database.OVENBIRD.value, [remote]) as client, asyncio.timeout(30):
                 await client.wait_connected(timeout_s=10)
-                restart = asyncio.create_task(cluster_config.ConfigWatcher(known, "c1", client, layout).run())
+                followed: list[Cluster] = []
+                watcher = cluster_config.ConfigWatcher(known, "c1", client, layout, followed.append)
+                restart = asyncio.create_task(watcher.run())
                 for host in others:
-                    await asyncio.to_thread(host.join, tokens[host], "gateway")
-                await restart
+                    await asyncio.to_thread(host.join, tokens[host], role)
+                if role == "gateway":
+                    await restart
+                    return
+                await eventually(lambda: followed and followed[-1].host(others[-1].name), within_s=5)
+                assert not restart.done()
+                restart.cancel()
+                await asyncio.gather(restart, return_exceptions=True)
 
         asyncio.run(watch_joins())
     saved = cluster_config.read_cluster_config(layout).cluster

@@ -14,6 +14,7 @@ import socket
 from pathlib import Path
 from typing import Any
 
+import pytest
 import schemathesis
 from hypothesis import HealthCheck, given, seed, settings
 from requests import Request
@@ -23,6 +24,8 @@ from tests.interfaces.central import Central
 
 from ovenbird.client.client import Client
 from ovenbird.model.schema import json_schema
+
+pytestmark = [pytest.mark.long]
 
 EXAMPLES = int(os.environ.get("OVENBIRD_FUZZ", "8"))
 """Number of valid requests per endpoint, and of invalid ones."""

@@ -59,6 +59,7 @@ def leave_open(databases: Central, **fields) -> str:
     return asyncio.run(start())
 
 
+@pytest.mark.long
 def test_operation_without_its_executor_is_reported_then_taken_over_and_can_be_aborted(databases: Central) -> None:
     id_ = leave_open(databases)
     socket = databases.start_api()

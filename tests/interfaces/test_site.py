@@ -12,7 +12,10 @@ from tests.documentation import ROOT
 from tests.interfaces.browser import CHROMIUM, DRIVER, browser
 from tests.waiting import eventually_sync
 
-pytestmark = pytest.mark.skipif(not (CHROMIUM and DRIVER), reason="needs chromium and chromium-driver")
+pytestmark = [
+    pytest.mark.skipif(not (CHROMIUM and DRIVER), reason="needs chromium and chromium-driver"),
+    pytest.mark.long,
+]
 FIRST_RESULT = {
     "split brain": "how-to/two-hosts",
     "quorum": "explanation/database-ha",

@@ -189,6 +189,7 @@ def test_name_conflicts_are_reported_together_and_nothing_is_imported(tier: Cent
     assert rows(tier, "Logical_Switch", "name") == before
 
 
+@pytest.mark.long
 def test_ten_thousand_ports_are_imported_in_one_transaction(tier: Central, tmp_path: Path) -> None:
     file = written(tmp_path)
     ports = {str(uuid.uuid4()): {"name": f"many{number}"} for number in range(10_000)}

@@ -108,6 +108,7 @@ def test_proxy_serves_only_the_web_ui_itself(address: str) -> None:
     assert asked(address, data, "POST")[0] == 501, "the proxy is read-only"
 
 
+@pytest.mark.long
 @pytest.mark.skipif(DRIVER is None, reason="no Chromium here: `scripts/setup chromium chromium-driver`")
 def test_browser_updates_live_and_flags_stale_data(planted: None, address: str, tier: Central, api: Client) -> None:
     with browser() as window:

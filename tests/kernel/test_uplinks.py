@@ -5,22 +5,23 @@ eth1 of h1 is in bond0. In the VLAN case, bond0.7 is the uplink, and the upstrea
 
 from __future__ import annotations
 
-import os
-from collections.abc import Iterator
-
 import pytest
 from tests.lab.cluster.site import Site, ping, quiet
+from tests.lab.labs import Topology
 from tests.lab.test_joining import enter
 from tests.lab.test_one_card import DECLARED, FLOATING, OUTSIDE
 from tests.waiting import eventually_sync
 
-from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node
-from ovenbird_lab.lab.spec import from_yaml
-
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
 LAB_FILE = "nodes: [{name: h1, roles: [central, gateway]}]"
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.timeout(600),
+    pytest.mark.destructive,
+    pytest.mark.topology(Topology.of(LAB_FILE, agents=False)),
+]
 BOND = """
 link add bond0 type bond mode active-backup miimon 100
 link set eth1 down
@@ -35,20 +36,16 @@ def batch(node: Node, lines: str) -> None:
 
 
 @pytest.fixture(params=["bond0", "bond0.7"])
-def site(request: pytest.FixtureRequest) -> Iterator[Site]:
+def site(request: pytest.FixtureRequest, lab: Lab) -> Site:
     """A single host with all roles, whose uplink is the given interface."""
-    name = f"uplinks-{os.getpid()}"
-    try:
-        site = Site(Lab.create(from_yaml(LAB_FILE, name=name), agents=False))
-        host = site.lab.node("h1")
-        batch(host, BOND)
-        if request.param == "bond0.7":
-            batch(host, VLAN.format("bond0"))
-            batch(site.outside, f"{VLAN.format('eth0')}addr flush dev eth0\naddr add {OUTSIDE}/24 dev eth0.7\n")
-        enter(host, "init", "--address", "10.99.0.1", "--uplink", f"ext={request.param}")
-        yield site
-    finally:
-        remove(name)
+    site = Site(lab)
+    host = site.lab.node("h1")
+    batch(host, BOND)
+    if request.param == "bond0.7":
+        batch(host, VLAN.format("bond0"))
+        batch(site.outside, f"{VLAN.format('eth0')}addr flush dev eth0\naddr add {OUTSIDE}/24 dev eth0.7\n")
+    enter(host, "init", "--address", "10.99.0.1", "--uplink", f"ext={request.param}")
+    return site
 
 
 def test_workloads_and_the_upstream_host_reach_each_other(site: Site) -> None:

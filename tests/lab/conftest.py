@@ -1,9 +1,7 @@
-"""Fixtures for small labs without agents, with names that are unique to this test run."""
+"""Helpers for the tests of labs themselves. The shared labs are in tests/lab/labs.py."""
 
 from __future__ import annotations
 
-import itertools
-import os
 import shlex
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,18 +9,11 @@ from pathlib import Path
 import pytest
 from tests.waiting import eventually_sync
 
-from ovenbird_lab.lab.faults import heal
-from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.lab import remove
 from ovenbird_lab.lab.node import Node
 from ovenbird_lab.lab.process import Process
 from ovenbird_lab.lab.spec import sized
 from ovenbird_lab.lab.topology import LabSpec
-
-_numbers = itertools.count(1)
-
-
-def unique_name() -> str:
-    return f"test-{os.getpid()}-{next(_numbers)}"
 
 
 def small(name: str) -> LabSpec:
@@ -43,28 +34,9 @@ def hold_pid_file(node: Node, name: str) -> Process:
     return found
 
 
-@pytest.fixture(scope="module")
-def shared_lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    """A lab without agents that the tests of a module share."""
-    name = unique_name()
-    root = tmp_path_factory.mktemp("labs")
-    try:
-        yield Lab.create(small(name), agents=False, root=root)
-    finally:
-        remove(name, root=root)
-
-
-@pytest.fixture
-def lab(shared_lab: Lab) -> Iterator[Lab]:
-    """The shared lab, which is healed after each test."""
-    yield shared_lab
-    heal(shared_lab)
-    shared_lab.up()
-
-
 @pytest.fixture
 def root(tmp_path: Path) -> Iterator[Path]:
-    """A directory for labs that a test creates itself. They are always removed afterwards."""
+    """A directory for the tests of creating and removing labs. Its labs are always removed afterwards."""
     place = tmp_path / "labs"
     yield place
     for path in sorted(place.glob("*")):

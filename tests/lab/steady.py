@@ -1,26 +1,21 @@
-"""Checks that a lab without faults stays HEALTHY under CPU load. scripts/test-steady runs this module."""
+"""Checks that a lab without faults stays HEALTHY under CPU load."""
 
 from __future__ import annotations
 
 import itertools
 import os
 import signal
-import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-import click
 from tests.interfaces.command import ovenbird
 
 from ovenbird.client.client import Client
 from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.lab.faults.cpu_load import LONGEST_S, CpuLoad
-from ovenbird_lab.lab.lab import Lab, remove
-from ovenbird_lab.lab.readiness import wait_ready
-from ovenbird_lab.lab.spec import sized
+from ovenbird_lab.lab.lab import Lab
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 PORT_HOSTS = {"vm1": "n1", "vm2": "n2", "vm3": "n2"}
@@ -71,41 +66,21 @@ def busy(lab: Lab) -> Iterator[None]:
         yield
 
 
-def prepare(lab: Lab) -> None:
+@contextmanager
+def workloads(lab: Lab) -> Iterator[None]:
+    """Run the quickstart and the load balancers of the examples. The workloads' servers end with the block."""
+
     def cli(*words: str) -> None:
         done = ovenbird(*words, env={"OVENBIRD_LAB": lab.name}, timeout_s=120)
         assert done.status == 0, done
 
-    wait_ready(lab, timeout_s=120, progress=lambda _line: None)
     cli("apply", "-f", str(EXAMPLES / "quickstart.yaml"), "--wait")
-    for port, node in PORT_HOSTS.items():
-        cli("port", "attach", port, "--node", node, "--wait")
-        # The server exits when its node is removed.
-        lab.node(node).workload(port).popen(["python3", "-c", SERVER], stdin=subprocess.DEVNULL)
-    cli("apply", "-f", str(EXAMPLES / "load-balancer.yaml"), "--wait")
-    cli("wait", "--for", "healthy", "--timeout", "60")
-
-
-@click.command()
-@click.argument("seconds", type=click.IntRange(1), default=900)
-def main(seconds: int) -> None:
-    """Sample the status of a fault-free lab under CPU load for SECONDS. Exit with 1 unless it is always HEALTHY."""
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    name, count, alarms = f"steady-{os.getpid()}", 0, 0
-    try:
-        lab = Lab.create(sized(name))
-        prepare(lab)
-        click.echo(f"lab {name} is HEALTHY; sampling its status for {seconds} s under CPU load")
-        began_s = time.monotonic()
-        for found in samples(lab, seconds):
-            count, alarms = count + 1, alarms + bool(found)
-            if found:
-                click.echo(f"{time.monotonic() - began_s:6.0f} s  " + "\n          ".join(found))
-    finally:
-        remove(name)
-    click.echo(f"{count - alarms} of {count} samples were HEALTHY")
-    sys.exit(1 if alarms else 0)
-
-
-if __name__ == "__main__":
-    main()
+    with ExitStack() as stack:
+        for port, node in PORT_HOSTS.items():
+            cli("port", "attach", port, "--node", node, "--wait")
+            server = lab.node(node).workload(port).popen(["python3", "-c", SERVER], start_new_session=True)
+            stack.enter_context(server)
+            stack.callback(os.killpg, server.pid, signal.SIGKILL)
+        cli("apply", "-f", str(EXAMPLES / "load-balancer.yaml"), "--wait")
+        cli("wait", "--for", "healthy", "--timeout", "60")
+        yield

@@ -5,20 +5,20 @@ from __future__ import annotations
 import json
 import os
 import signal
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.waiting import complete_lines, eventually, eventually_sync
+from tests.lab.labs import Topology
+from tests.waiting import complete_lines, eventually
 
 from ovenbird.ovsdb import Client, DuplicateUuid, Replica, Transaction
 from ovenbird.plan.declared.rows import row_uuid
-from ovenbird_lab.lab.lab import Lab, remove
-from ovenbird_lab.lab.spec import sized
+from ovenbird_lab.lab.lab import Lab
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(Topology.sized(central=1, gateways=1, computes=2))]
 READY_S = 30
 NETWORK = {"cidr": "192.168.1.0/24", "router": "r1"}
 PORTS = {f"vm{i}": {"address": f"192.168.1.1{i}", "mac": f"02:00:00:00:00:1{i}"} for i in (1, 2, 3)}
@@ -35,34 +35,19 @@ NB_DHCP = (
 
 
 @pytest.fixture(scope="module")
-def lab() -> Iterator[Lab]:
-    """One central, one gateway and two compute hosts with agents. The network and ports are in NB and are declared."""
-    name = f"agent-{os.getpid()}"
-    try:
-        made = Lab.create(sized(name, central=1, gateways=1, computes=2))
-        eventually_sync(lambda: nbctl(made, "--timeout=2", "show", check=False) == 0, within_s=READY_S)
-        eventually_sync(lambda: len(chassis(made)) == 3, within_s=READY_S)
-        nbctl(made, *NB_NETWORK.split())
-        dhcp = made.node("c1").run(["ovn-nbctl", *NB_DHCP]).checked(subject="c1").stdout.strip()
-        for port, assigned in PORTS.items():
-            addresses = f"{assigned['mac']} {assigned['address']}"
-            nbctl(made, "lsp-add", "blue", port, "--", "lsp-set-addresses", port, addresses)
-            nbctl(made, "lsp-set-dhcpv4-options", port, dhcp)
-        yield made
-    finally:
-        remove(name)
+def lab(shared_lab: Lab) -> Lab:
+    """The lab, with the network and its ports in NB."""
+    nbctl(shared_lab, *NB_NETWORK.split())
+    dhcp = shared_lab.node("c1").run(["ovn-nbctl", *NB_DHCP]).checked(subject="c1").stdout.strip()
+    for port, assigned in PORTS.items():
+        addresses = f"{assigned['mac']} {assigned['address']}"
+        nbctl(shared_lab, "lsp-add", "blue", port, "--", "lsp-set-addresses", port, addresses)
+        nbctl(shared_lab, "lsp-set-dhcpv4-options", port, dhcp)
+    return shared_lab
 
 
-def nbctl(lab: Lab, *words: str, check: bool = True) -> int:
-    done = lab.node("c1").run(["ovn-nbctl", *words])
-    if check:
-        done.checked(subject="c1")
-    return int(done.status)
-
-
-def chassis(lab: Lab) -> list[str]:
-    words = ["ovn-sbctl", "--timeout=5", "--bare", "--columns=name", "list", "Chassis"]
-    return lab.node("c1").run(words).stdout.split()
+def nbctl(lab: Lab, *words: str) -> None:
+    lab.node("c1").run(["ovn-nbctl", *words]).checked(subject="c1")
 
 
 @asynccontextmanager
@@ -77,7 +62,7 @@ async def store(lab: Lab) -> AsyncIterator[Client]:
         for kind, name, spec, assigned in declared:
             row = {"kind": kind, "name": name, "spec": json.dumps(spec), "assigned": json.dumps(assigned)}
             txn.insert("Object", row, uuid=row_uuid("Object", f"{kind}/{name}"))
-        with suppress(DuplicateUuid):  # an earlier test has inserted them
+        with suppress(DuplicateUuid):  # they stay for the whole module
             await client.transact(txn)
         try:
             yield client
@@ -324,7 +309,7 @@ async def test_recreated_database_does_not_detach_workloads(lab: Lab):
         txn.delete("Attachment", where=[("port", "==", "vm1")])
         await client.transact(txn)
         lab.up()
-        refusal = "no attachments for these workloads on this host: vm1"  # earlier tests make other tasks fail
+        refusal = "no attachments for these workloads on this host: vm1"
         await eventually(lambda: any(refusal in one["error"] for one in events(lab, "n1", "part.failed")), within_s=10)
         await eventually(lambda: ping(lab, "n1", "vm1", "192.168.1.1"), within_s=10)
         record.write_text(json.dumps(known))
@@ -342,10 +327,12 @@ async def test_a_foreign_namespace_of_the_ports_name_is_not_touched(lab: Lab):
                 return (await status(client, "vm1")).get("state") == "failed"
 
             await eventually(refused, within_s=10)
+            before = len(events(lab, "n1", "attachment.detached"))
             txn = Transaction()
             txn.delete("Attachment", where=[])
             await client.transact(txn)
-            await eventually(lambda: events(lab, "n1", "attachment.detached")[-1]["port"] == "vm1", within_s=5)
+            (detached,) = await eventually(lambda: events(lab, "n1", "attachment.detached")[before:], within_s=5)
+            assert detached["port"] == "vm1"
             assert "vm1" in node.run(["ip", "netns"]).stdout
             node.run(["ip", "netns", "delete", "vm1"])
     finally:

@@ -18,6 +18,7 @@ from threading import Event
 
 import pytest
 from tests.api_contract import Contract
+from tests.lab.labs import Topology
 from tests.lab.operations import ended, kill_agent, killed, newest, refusal
 from tests.lab.test_joining import (
     FAKETIME,
@@ -39,12 +40,15 @@ from ovenbird.pki.key_files import read_ca, read_cas, write_host
 from ovenbird.pki.token import read_token
 from ovenbird.plan.health.certificates import DAY_S
 from ovenbird.process.schemas import SCHEMAS
-from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, start_agent
 from ovenbird_lab.lab.process import Process
-from ovenbird_lab.lab.spec import sized
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.timeout(300),
+    pytest.mark.topology(Topology.sized(central=1, gateways=0, computes=1, agents=False)),
+]
 
 KEYS = "/etc/ovenbird/tls"
 AUTHORITY = f"{KEYS}/ca-key.pem"
@@ -52,18 +56,14 @@ ADDRESS = {"c1": "10.99.0.1", "n1": "10.99.0.2"}
 
 
 @pytest.fixture(scope="module")
-def pair() -> Iterator[Lab]:
+def pair(shared_lab: Lab) -> Lab:
     """A central host and a compute host, set up with `init` and `join`."""
-    name = f"ct-{os.getpid()}"
-    try:
-        lab = Lab.create(sized(name, central=1, gateways=0, computes=1), agents=False)
-        enter(lab.node("c1"), "init", "--cluster", "blue", "--address", ADDRESS["c1"])
-        eventually_sync(lambda: is_healthy(lab, 1), within_s=60, every_s=0.5)
-        enter(lab.node("n1"), "join", token(lab, "n1"), "--roles", "compute")
-        eventually_sync(lambda: is_healthy(lab, 2), within_s=60, every_s=0.5)
-        yield lab
-    finally:
-        remove(name)
+    lab = shared_lab
+    enter(lab.node("c1"), "init", "--cluster", "blue", "--address", ADDRESS["c1"])
+    eventually_sync(lambda: is_healthy(lab, 1), within_s=60, every_s=0.5)
+    enter(lab.node("n1"), "join", token(lab, "n1"), "--roles", "compute")
+    eventually_sync(lambda: is_healthy(lab, 2), within_s=60, every_s=0.5)
+    return lab
 
 
 def authority(lab: Lab) -> CertificateAuthority:
@@ -192,6 +192,7 @@ def reported(node: Node) -> set[str]:
     return {row["name"] for row in json.loads(node.run(words).checked(subject="select").stdout)[0]["rows"]}
 
 
+@pytest.mark.ci
 def test_a_host_writes_only_its_own_rows(pair: Lab) -> None:
     first, compute = pair.node("c1"), pair.node("n1")
     for port, database, table, column in (
@@ -230,6 +231,7 @@ def test_expiring_certificates_are_renewed_automatically(pair: Lab) -> None:
     assert daemons(pair) == before, "no daemon was restarted"
 
 
+@pytest.mark.ci
 def test_certificates_can_be_listed_and_renewed(pair: Lab) -> None:
     output = asked(pair.node("c1"), "cert", "list")["certificates"]
     assert {one["host"]: one["signs"] for one in output} == {"c1": True, "n1": False}
@@ -263,6 +265,7 @@ def make_older(lab: Lab) -> None:
     cut_all_connections(lab)
 
 
+@pytest.mark.destructive
 def test_cluster_of_an_older_version_enables_rbac_automatically(pair: Lab) -> None:
     first, compute = pair.node("c1"), pair.node("n1")
     make_older(pair)
@@ -330,7 +333,8 @@ def declare(lab: Lab, roles: str) -> None:
     lab.node("c1").run([OVENBIRD, "apply", "-f", "-"], stdin=declared).checked(subject="apply")
 
 
-def test_host_that_becomes_central_can_issue_join_tokens(pair: Lab) -> None:
+@pytest.mark.destructive
+def test_host_has_the_ca_key_and_issues_join_tokens_only_while_it_is_central(pair: Lab) -> None:
     second = pair.node("n1")
     key = second.path(AUTHORITY)
     assert not key.exists()
@@ -342,8 +346,14 @@ def test_host_that_becomes_central_can_issue_join_tokens(pair: Lab) -> None:
     eventually_sync(lambda: len(members(pair).get("ovenbird", ())) == 2, within_s=60, every_s=0.5)
     certify(pair, second, -5)  # a central host renews its own, so a cluster recovers from a long shutdown
     eventually_sync(lambda: present(second)[1] > 360, within_s=20)
+    eventually_sync(lambda: is_healthy(pair, 2), within_s=60, every_s=0.5)
+
+    declare(pair, "compute")
+    eventually_sync(lambda: not key.exists(), within_s=60)
+    assert authority(pair)
 
 
+@pytest.mark.destructive
 def test_ca_rotation_is_aborted_and_survives_a_killed_command_and_agent(pair: Lab) -> None:
     first, second, old = pair.node("c1"), pair.node("n1"), authority(pair)
     declare(pair, "central, compute")
@@ -401,12 +411,7 @@ def test_ca_rotation_is_aborted_and_survives_a_killed_command_and_agent(pair: La
     eventually_sync(lambda: is_healthy(pair, 2), within_s=30, every_s=0.5)
 
 
-def test_host_that_is_no_longer_central_deletes_the_ca_key(pair: Lab) -> None:
-    declare(pair, "compute")
-    eventually_sync(lambda: not pair.node("n1").path(AUTHORITY).exists(), within_s=60)
-    assert authority(pair)
-
-
+@pytest.mark.destructive
 def test_ca_is_replaced_by_a_site_ca_without_interruption(pair: Lab) -> None:
     first = pair.node("c1")
     certificate, key = own_authority_of(first)[1::2]

@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 
 import pytest
-from tests.lab.conftest import unique_name
+from tests.lab.labs import unique_name
 
 from ovenbird.model.errors import Refused
 from ovenbird_lab.lab.lab import Lab

@@ -5,35 +5,42 @@ from __future__ import annotations
 import contextlib
 import json
 import shlex
-import subprocess
 import sys
 from collections.abc import Iterator
 from functools import partial
 
 import pytest
-from tests.lab.conftest import unique_name
+from tests.lab.labs import Topology
 from tests.lab.test_joining import ovenbird
 from tests.waiting import eventually_sync
 
 from ovenbird.model.cluster import REPLICATION_PORT
 from ovenbird.model.layout import Layout
 from ovenbird_lab.drill.connections.run import DRAIN, FAILBACK, run_event
-from ovenbird_lab.drill.connections.site import COMPUTE, ROUTER, UPSTREAM, Site, open_cases, running_site, wait_until
+from ovenbird_lab.drill.connections.site import (
+    COMPUTE,
+    LAB_FILE,
+    ROUTER,
+    UPSTREAM,
+    Site,
+    open_cases,
+    prepared_site,
+    wait_until,
+)
 from ovenbird_lab.drill.connections.traffic import Endpoint, survivors
 from ovenbird_lab.drill.load.testbed import document
 from ovenbird_lab.lab.faults import Kill, LinkDown, Stop, heal
-from ovenbird_lab.lab.node import ovenbird_command
+from ovenbird_lab.lab.lab import Lab
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(300), pytest.mark.topology(Topology.of(LAB_FILE))]
 
 COUNT = 30
 BLOCK = f"add table ip block; add chain ip block in {{ type filter hook input priority 0; }}; add rule ip block in tcp dport {REPLICATION_PORT} drop"  # noqa: E501
 
 
 @pytest.fixture(scope="module")
-def running() -> Iterator[Site]:
-    with running_site(unique_name()) as site:
-        yield site
+def running(shared_lab: Lab) -> Site:
+    return prepared_site(shared_lab)
 
 
 @pytest.fixture
@@ -44,6 +51,8 @@ def site(running: Site) -> Iterator[Site]:
     for name in ("g1", "g2"):
         wait_until(f"{name} is undrained", partial(running.api.post, "/v1/gateways/undrain", {"node": name}))
     running.wait_healthy()
+    for name in ("g1", "g2"):  # all tests use the same ports, and a former active gateway keeps its closed connections
+        running.lab.node(name).run(["ovs-appctl", "dpctl/flush-conntrack"]).checked()
 
 
 def lost(endpoints) -> dict[str, int]:
@@ -80,6 +89,7 @@ def await_traffic(site: Site) -> None:
     site.lab.node(COMPUTE).workload("vm1").run(ping, timeout_s=40).checked(subject="ping")
 
 
+@pytest.mark.ci
 def test_connections_survive_a_drain_and_the_way_back_but_not_without_replication(site: Site) -> None:
     outcomes = [
         each for mode in ("planned", "off") for each in run_event(site, DRAIN, mode, connections=COUNT, idle_s=0)
@@ -172,7 +182,6 @@ def test_connections_opened_without_central_hosts_survive_a_power_loss(site: Sit
         assert lost(endpoints) == {}
 
 
-@pytest.mark.long
 def test_replicas_return_after_the_standby_has_hung_and_lost_its_table(site: Site) -> None:
     site.set_replication("continuous")
     active, standby = site.active(), site.standby()
@@ -194,7 +203,6 @@ def test_replicas_return_after_the_standby_has_hung_and_lost_its_table(site: Sit
         assert lost(endpoints) == {}
 
 
-@pytest.mark.long
 def test_connections_survive_an_uplink_failure_and_the_way_back(site: Site) -> None:
     site.set_replication("continuous")
     active, standby = site.active(), site.standby()
@@ -212,7 +220,6 @@ def test_connections_survive_an_uplink_failure_and_the_way_back(site: Site) -> N
         assert lost(endpoints) == {}
 
 
-@pytest.mark.long
 def test_drain_whose_old_gateway_never_answers_is_not_taken_for_a_failover(site: Site) -> None:
     site.set_replication("planned")
     source, target = site.active(), site.standby()
@@ -237,7 +244,6 @@ asyncio.run(fill())
 """
 
 
-@pytest.mark.long
 def test_overfull_table_suspends_replication_and_keeps_the_replicas(site: Site) -> None:
     site.set_replication("continuous")
     active = site.active()
@@ -279,6 +285,7 @@ ip netns exec {name} ping -c1 -w20 -i0.2 172.16.0.254
 """
 
 
+@pytest.mark.destructive
 def test_connections_of_neutron_and_incus_routers_survive_a_drain(site: Site) -> None:
     (cluster,) = site.api.get("/v1/objects", query={"kind": "Cluster"})["objects"]
     settings = {"manage_foreign_routers": True, "connection_replication": "planned"}
@@ -298,12 +305,3 @@ def test_connections_of_neutron_and_incus_routers_survive_a_drain(site: Site) ->
         assert {"neutron", "incus"} <= {each["router"] for each in moves}
         site.wait_handed_over()
         assert lost(endpoints) == {}
-
-
-@pytest.mark.long
-@pytest.mark.timeout(1500)
-def test_drill_passes_with_connections_that_were_idle_for_five_minutes() -> None:
-    words = ["drill", "connections", "--idle", "300", "-o", "json"]
-    done = subprocess.run([*ovenbird_command(), *words], capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert len(json.loads(done.stdout)["runs"]) == 5

@@ -12,42 +12,39 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
 import pytest
-from tests.lab.conftest import unique_name
+from tests.lab.labs import Topology
 from tests.lab.operations import ended, kill_agent, killed, newest, refusal, warnings, write_mark
 from tests.lab.test_joining import OVENBIRD, asked, ovenbird
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
 from ovenbird.model.errors import Timeout, Unavailable
-from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, start_agent
-from ovenbird_lab.lab.readiness import wait_ready
 from ovenbird_lab.lab.spec import parse
 
-pytestmark = [
-    pytest.mark.lab,
-    pytest.mark.long,
-    pytest.mark.timeout(900),
-    pytest.mark.skipif(shutil.which("pacemakerd") is None, reason="Pacemaker is not installed"),
-]
 HOSTS = ["c1", "c2", "c3"]
+NODES = [{"name": host, "roles": ["central", "compute"]} for host in HOSTS]
 ADDRESS = "10.99.0.200"
 NETWORK = "{kind: Network, name: blue, spec: {cidr: 192.168.1.0/24}}"
 
 
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.timeout(900),
+    pytest.mark.skipif(shutil.which("pacemakerd") is None, reason="Pacemaker is not installed"),
+    pytest.mark.topology(Topology(parse({"name": "unnamed", "nodes": NODES}))),
+]
+
+
 @pytest.fixture(scope="module")
-def lab() -> Iterator[Lab]:
-    name, nodes = unique_name(), [{"name": host, "roles": ["central", "compute"]} for host in HOSTS]
-    try:
-        made = Lab.create(parse({"name": name, "nodes": nodes}))
-        wait_ready(made, timeout_s=240, progress=lambda _line: None)
-        # The conversion asks dpkg whether Pacemaker is installed, and a node has a /var/lib of its own.
-        made.node("c1").path("/var/lib/dpkg").mkdir()
-        shutil.copyfile("/var/lib/dpkg/status", made.node("c1").path("/var/lib/dpkg/status"))
-        made.node("c1").run([OVENBIRD, "apply", "-f", "-"], stdin=NETWORK).checked(subject="apply")
-        yield made
-    finally:
-        remove(name)
+def lab(shared_lab: Lab) -> Lab:
+    first = shared_lab.node("c1")
+    # The conversion asks dpkg whether Pacemaker is installed, and a node has a /var/lib of its own.
+    first.path("/var/lib/dpkg").mkdir()
+    shutil.copyfile("/var/lib/dpkg/status", first.path("/var/lib/dpkg/status"))
+    first.run([OVENBIRD, "apply", "-f", "-"], stdin=NETWORK).checked(subject="apply")
+    return shared_lab
 
 
 def assert_whole(node: Node, model: str) -> None:

@@ -15,7 +15,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.lab.conftest import hold_pid_file, small, unique_name
+from tests.lab.conftest import hold_pid_file, small
+from tests.lab.labs import BARE, unique_name
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import OvenbirdError, Refused, Timeout, UserError
@@ -28,7 +29,7 @@ from ovenbird_lab.lab.probe import socket_of
 from ovenbird_lab.lab.process import Process
 from ovenbird_lab.lab.relay import relay
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(BARE)]
 
 _ports = itertools.count(30000)
 _SO_RCVBUFFORCE = 33

@@ -4,41 +4,29 @@ from __future__ import annotations
 
 import json
 import signal
-from collections.abc import Iterator
 from datetime import datetime
 
 import pytest
-from tests.lab.conftest import unique_name
+from tests.lab.labs import CENTRALS_ONLY
 from tests.waiting import complete_lines, eventually_sync
 
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.raft_status import RaftStatus
-from ovenbird.process.supervisor import DAEMON_DIED, DAEMON_START_FAILED
+from ovenbird.process.supervisor import DAEMON_RETURNED
 from ovenbird_lab.drill.run.fault import Fault, make_fault
-from ovenbird_lab.lab.faults import active, clock, heal
+from ovenbird_lab.lab.faults import active, clock
 from ovenbird_lab.lab.faults.database_file import raft_status
-from ovenbird_lab.lab.lab import Lab, remove
-from ovenbird_lab.lab.spec import sized
+from ovenbird_lab.lab.lab import Lab
 
-pytestmark = pytest.mark.lab
-
-
-@pytest.fixture(scope="module")
-def central(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    name, root = unique_name(), tmp_path_factory.mktemp("labs")
-    try:
-        yield Lab.create(sized(name, central=3, gateways=0, computes=0), root=root)
-    finally:
-        remove(name, root=root)
+pytestmark = [pytest.mark.lab, pytest.mark.topology(CENTRALS_ONLY)]
 
 
 @pytest.fixture
-def healthy(central: Lab) -> Iterator[Lab]:
+def healthy(lab: Lab) -> Lab:
     """The lab with every NB member serving, and with NB and SB leaders."""
-    eventually_sync(lambda: all(serves(central, node) for node in central.nodes), within_s=120)
-    eventually_sync(lambda: leader(central) and leader(central, "sb"), within_s=60)
-    yield central
-    heal(central)
+    eventually_sync(lambda: all(serves(lab, node) for node in lab.nodes), within_s=120)
+    eventually_sync(lambda: leader(lab) and leader(lab, "sb"), within_s=60)
+    return lab
 
 
 def status(lab: Lab, node: str, daemon: str = "nb") -> RaftStatus | None:
@@ -167,14 +155,22 @@ def test_stopped_member_resumes_at_the_time_limit(healthy: Lab) -> None:
 
 
 def test_crash_loop_kills_each_process_that_the_agent_restarts(healthy: Lab) -> None:
-    log = healthy.node("c1").logs()["agent"]
+    node = healthy.node("c1")
+
+    def deaths() -> int:
+        """Ask the daemon's monitor. The agent logs only the first of several starts that fail in the same way."""
+        return node.path("/var/log/ovn/ovn-northd.log").read_text().count("died, killed (Killed)")
+
+    def is_running() -> bool:
+        last = [json.loads(line) for line in complete_lines(node.logs()["agent"]) if '"ovn-northd"' in line][-1]
+        return last["event"] == DAEMON_RETURNED and "ovn-northd" in node.pids()
+
+    eventually_sync(lambda: "ovn-northd" in node.pids(), within_s=40)
+    before = deaths()
     fault = inject(make_fault(healthy, "crash-loop", ["c1"], daemon="northd", times=3))
     eventually_sync(lambda: not fault.is_active, within_s=80)
-    eventually_sync(lambda: "ovn-northd" in healthy.node("c1").pids(), within_s=80)
-    events = [json.loads(line) for line in complete_lines(log) if '"ovn-northd"' in line]
-    # A process that is killed during startup is logged as a failed start, not as a death. Either event may occur.
-    ends = [one for one in events if one["event"] in (DAEMON_DIED, DAEMON_START_FAILED)]
-    assert 2 <= len(ends) <= 3
+    eventually_sync(lambda: is_running() and deaths() - before >= 3, within_s=40)
+    assert deaths() - before == 3
 
 
 def agent_clock_offset_s(lab: Lab, node: str) -> float | None:

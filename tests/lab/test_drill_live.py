@@ -6,23 +6,20 @@ import json
 import os
 import signal
 import subprocess
-from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
 import pytest
 from tests.interfaces.command import PROGRAM
-from tests.lab.conftest import unique_name
+from tests.lab.labs import Topology
+from tests.lab.verdicts import require_pass
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
-from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.drill.report.runs import open_record
+from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node
 from ovenbird_lab.lab.process import by_inner_pid
-from ovenbird_lab.lab.readiness import wait_ready
-from ovenbird_lab.lab.spec import from_yaml
-
-pytestmark = [pytest.mark.lab, pytest.mark.quiet]
 
 LAB_FILE = """
 outside: [{address: 172.16.0.254/24}]
@@ -30,6 +27,7 @@ nodes:
   - {name: a1, roles: [central, gateway, compute]}
   - {name: a2, roles: [gateway, compute]}
 """
+pytestmark = [pytest.mark.lab, pytest.mark.quiet, pytest.mark.topology(Topology.of(LAB_FILE))]
 DECLARED = """
 kind: ExternalNetwork
 name: public
@@ -52,8 +50,6 @@ name: vm2
 spec: {network: blue, address: 192.168.1.12}
 """
 REPORTS = "/tmp/reports"
-TRIES = 3
-"""On a very busy machine a run can be invalid or exceed its limits, so it is retried."""
 
 
 @dataclass
@@ -68,17 +64,12 @@ class Live:
         return done.status, json.loads(done.stdout or "{}"), done.stderr
 
     def measured(self, *words: str) -> dict[str, Any]:
-        """Run a drill until it passes, and return its result."""
-        return self.run(*words, until=(0,))
-
-    def run(self, *words: str, until: tuple[int, ...]) -> dict[str, Any]:
-        """Run a drill on a healthy cluster until it exits with one of these statuses, and return its result."""
-        for _attempt in range(TRIES):
-            eventually_sync(lambda: self.api.get("/v1/status")["verdict"] == "healthy", within_s=120)
-            status, data, stderr = self.drill("run", *words, "--live", "--reports", REPORTS, "-o", "json")
-            if status in until:
-                return data
-        raise AssertionError((status, data, stderr))
+        """Run a drill once, and return its result if it has passed."""
+        status, found, stderr = self.drill("run", *words, "--live", "--reports", REPORTS, "-o", "json")
+        assert "outcome" in found, (found, stderr)
+        require_pass(found["outcome"], found["reasons"], open_record(self.host.path(found["report"])))
+        assert status == 0, stderr
+        return found
 
     def declared(self) -> Any:
         """Return all declared objects and attachments."""
@@ -89,32 +80,37 @@ class Live:
 
 
 @pytest.fixture(scope="module")
-def live() -> Iterator[Live]:
-    name = unique_name()
-    try:
-        lab = Lab.create(from_yaml(LAB_FILE, name=name))
-        wait_ready(lab, timeout_s=180, progress=lambda _line: None)
-        api = Client(lab.central_sockets())
-        api.post("/v1/apply", {"documents": [{"file": "test", "text": DECLARED}], "dry_run": False})
-        for port, node in (("vm1", "a1"), ("vm2", "a2")):
-            spec = {"type": "namespace", "address": "static"}
-            api.post("/v1/attachments", {"port": port, "node": node, "spec": spec})
+def running(shared_lab: Lab) -> Live:
+    lab = shared_lab
+    api = Client(lab.central_sockets())
+    api.post("/v1/apply", {"documents": [{"file": "test", "text": DECLARED}], "dry_run": False})
+    for port, node in (("vm1", "a1"), ("vm2", "a2")):
+        spec = {"type": "namespace", "address": "static"}
+        api.post("/v1/attachments", {"port": port, "node": node, "spec": spec})
 
-        def attached() -> bool:
-            attachments = api.get("/v1/attachments")["attachments"]
-            return [(one["status"] or {}).get("state") for one in attachments] == ["attached", "attached"]
+    def attached() -> bool:
+        attachments = api.get("/v1/attachments")["attachments"]
+        return [(one["status"] or {}).get("state") for one in attachments] == ["attached", "attached"]
 
-        eventually_sync(attached, within_s=120)
-        eventually_sync(lambda: api.get("/v1/status")["verdict"] == "healthy", within_s=120)
-        eventually_sync(lambda: api.get("/v1/gateways")["routers"][0]["active"], within_s=120)
-        yield Live(lab, lab.node("a1"), api)
-    finally:
-        remove(name)
+    eventually_sync(attached, within_s=120)
+    return Live(lab, lab.node("a1"), api)
+
+
+@pytest.fixture
+def live(running: Live) -> Live:
+    """The cluster, healthy, with the router on its preferred gateway."""
+
+    def is_settled() -> bool:
+        (router,) = running.api.get("/v1/gateways")["routers"]
+        return router["active"] == router["home"] and running.api.get("/v1/status")["verdict"] == "healthy"
+
+    eventually_sync(is_settled, within_s=120, every_s=0.2)
+    return running
 
 
 def test_noop_measures_the_local_workloads_and_changes_nothing(live: Live) -> None:
     before = live.declared()
-    found = live.run("noop", until=(0, 1))  # a busy machine may exceed the limits
+    found = live.measured("noop")
     assert found["streams"].keys() == {"vm1-outside", "vm1-vm2"}
     assert all(one["sent"] > 500 for one in found["streams"].values())
     assert found["outage_ms"] > 0
@@ -131,7 +127,7 @@ def test_ovn_controller_restart_causes_no_outage(live: Live) -> None:
 
 def test_drained_gateway_gets_its_router_back(live: Live) -> None:
     active_gateway = live.api.get("/v1/gateways")["routers"][0]["active"]
-    found = live.run("gateway-drain", until=(0, 1))
+    found = live.measured("gateway-drain")
     moved = [moment["what"] for moment in found["timeline"] if moment["kind"] == "gateway.claimed"]
     assert moved[0] == moved[-1] == f"r1 is active on {active_gateway}"
     assert len(set(moved)) > 1
@@ -158,7 +154,6 @@ def test_gateway_is_undrained_when_the_drill_is_killed(live: Live) -> None:
 
 
 def test_unsafe_drills_are_refused_with_a_reason(live: Live) -> None:
-    eventually_sync(lambda: live.api.get("/v1/status")["verdict"] == "healthy", within_s=120)
     status, found, _stderr = live.drill("run", "gateway-crash", "--live", "-o", "json")
     assert (status, found["error"]["code"]) == (3, "not_safe_live")
     assert "kill -9" in found["error"]["message"]

@@ -7,11 +7,10 @@ import os
 import re
 import signal
 import time
-from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 import pytest
-from tests.lab.conftest import unique_name
+from tests.lab.labs import DEFAULT, await_healthy
 from tests.waiting import eventually, eventually_sync
 
 from ovenbird.client.client import Client
@@ -35,18 +34,14 @@ from ovenbird_lab.drill.run import switch_queues
 from ovenbird_lab.drill.run.final import collect_final, residue
 from ovenbird_lab.drill.watch import queue_drops
 from ovenbird_lab.drill.watch.observers import Observers
-from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node
-from ovenbird_lab.lab.readiness import wait_ready
-from ovenbird_lab.lab.spec import sized
 
-pytestmark = [pytest.mark.lab, pytest.mark.quiet]
+pytestmark = [pytest.mark.lab, pytest.mark.quiet, pytest.mark.topology(DEFAULT)]
 
 STREAMS = ("east-west", "east-west-udp", "east-west-routed-tcp", "snat", "snat-tcp", "distributed-from-outside")
 ALONE_NS = 2_000_000_000
 ANNOUNCED = ("ovsdb-server-nb: ", "ovs-vswitchd: ", *PEER_LOST)
-OVERLAP_MS = 6000.0
-"""How long two gateways may answer ARP on a machine that is several times slower. Real drills use a lower limit."""
 
 
 @dataclass
@@ -56,17 +51,13 @@ class Setup:
     testbed: Testbed
 
 
-@pytest.fixture(scope="module")
-def setup(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Setup]:
-    """Three central, two gateway and two compute nodes, with a prepared testbed."""
-    name, root = unique_name(), tmp_path_factory.mktemp("labs")
-    try:
-        lab = Lab.create(sized(name, central=3, gateways=2, computes=2), root=root)
-        wait_ready(lab, timeout_s=180, progress=lambda _: None)
-        api = Client(lab.central_sockets())
-        yield Setup(lab, api, testbeds.prepare(api, ["n1", "n2"], outside="172.16.0.254", physnet="ext"))
-    finally:
-        remove(name, root=root)
+@pytest.fixture
+def setup(lab: Lab) -> Setup:
+    """The healthy lab, with a testbed that has no writes of other tests."""
+    await_healthy(lab)
+    api = Client(lab.central_sockets())
+    testbeds.delete_written_ports(api)
+    return Setup(lab, api, testbeds.prepare(api, ["n1", "n2"], outside="172.16.0.254", physnet="ext"))
 
 
 def of_kind(events: list[Event], kind: str, subject: str = "") -> list[Event]:
@@ -130,7 +121,6 @@ async def run_failures(setup: Setup) -> RunRecord:
         ended_ns=ended_ns,
         windows=[window],
         announced=ANNOUNCED,
-        overlap_ms=OVERLAP_MS,
     )
     return RunRecord(meta=meta, timeline=events, streams=records, writes=writes, final=final)
 

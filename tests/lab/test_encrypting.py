@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 import json
-import os
 import signal
 import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from dataclasses import replace
 from threading import Event
 
 import pytest
+from tests.lab.labs import Topology
 from tests.lab.operations import ended, kill_agent, killed, newest, refusal, remove_dead, write_mark
 from tests.lab.test_certificates import pinging
 from tests.lab.test_joining import asked, ovenbird
@@ -21,30 +20,22 @@ from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
 from ovenbird.model.errors import Timeout, Unavailable
-from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import start_agent
-from ovenbird_lab.lab.readiness import wait_ready
-from ovenbird_lab.lab.spec import parse
-
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 LONGEST_S = 15.0
 """How long a write may be delayed while a database member or an API server restarts."""
 
 
-@pytest.fixture
-def plain() -> Iterator[Lab]:
-    """Three central hosts, two of them with workloads, and one compute host. The databases use plain TCP."""
-    name = f"plain-{os.getpid()}"
-    both = ["central", "compute"]
-    roles = {"c1": both, "c2": both, "c3": ["central"], "n1": ["compute"]}
-    nodes = [{"name": node, "roles": each} for node, each in roles.items()]
-    try:
-        lab = Lab.create(replace(parse({"name": name, "nodes": nodes}), encrypted=False))
-        wait_ready(lab, timeout_s=60, progress=lambda _line: None)
-        yield lab
-    finally:
-        remove(name)
+PLAIN = Topology.of("""
+encrypted: false
+nodes:
+  - {name: c1, roles: [central, compute]}
+  - {name: c2, roles: [central, compute]}
+  - {name: c3, roles: [central]}
+  - {name: n1, roles: [compute]}
+""")
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(300), pytest.mark.destructive, pytest.mark.topology(PLAIN)]
 
 
 @contextmanager
@@ -89,27 +80,26 @@ def protocols(lab: Lab, observer: str = "c1") -> dict[str, set[str]]:
     return {name: {one["address"].split(":")[0] for one in each["members"]} for name, each in databases.items()}
 
 
-@pytest.mark.long
-def test_plain_tcp_cluster_is_encrypted_while_running(plain: Lab) -> None:
-    first, compute = plain.node("c1"), plain.node("n1")
+def test_plain_tcp_cluster_is_encrypted_while_running(lab: Lab) -> None:
+    first, compute = lab.node("c1"), lab.node("n1")
     output = ovenbird(first, "cert", "encrypt", "--dry-run").stderr
     assert "4 hosts would get certificates, and 3 central hosts" in output
-    with pinging(plain, "c2"), changing(plain):
+    with pinging(lab, "c2"), changing(lab):
         with killed(first, "cert", "encrypt"):
             eventually_sync(lambda: any("restarted" in step for step in newest(first)["steps"]), within_s=90)
         kill_agent(first)
-        assert protocols(plain, "c2") == {name: {"tcp"} for name in ("nb", "sb", "ovenbird")}
-        assert refusal(plain.node("c2"), "operation", "abort", newest(plain.node("c2"))["id"]) == "too_late"
-        plain.power_off("n1")
+        assert protocols(lab, "c2") == {name: {"tcp"} for name in ("nb", "sb", "ovenbird")}
+        assert refusal(lab.node("c2"), "operation", "abort", newest(lab.node("c2"))["id"]) == "too_late"
+        lab.power_off("n1")
         start_agent(first)
         assert ended(first)["state"] == "done"
-    assert protocols(plain) == {name: {"ssl"} for name in ("nb", "sb", "ovenbird")}
+    assert protocols(lab) == {name: {"ssl"} for name in ("nb", "sb", "ovenbird")}
     assert not first.run(["ovsdb-client", "--timeout=5", "list-dbs", "tcp:10.99.0.2:6642"]).ok
 
     # A host that was down during the conversion finds the databases, even if a cluster file has been put back.
-    plain.power_on("n1")
+    lab.power_on("n1")
     signed = {"c1": True, "c2": True, "c3": True, "n1": False}
-    eventually_sync(lambda: is_signed(plain, signed), within_s=30, every_s=0.5)
+    eventually_sync(lambda: is_signed(lab, signed), within_s=30, every_s=0.5)
     assert compute.path("/etc/ovenbird/cluster.yaml").exists()
 
 
@@ -123,21 +113,20 @@ def is_signed(lab: Lab, signs: dict[str, bool]) -> bool:
     return {one["host"]: one["signs"] for one in found} == signs
 
 
-@pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("lost", ["c1", "c3"], ids=["executor", "other-central"])
-def test_migration_finishes_after_a_central_host_is_lost_and_removed(plain: Lab, lost: str) -> None:
-    first, second, late = plain.node("c1"), plain.node("c2"), plain.node("n1").daemon("agent")
+def test_migration_finishes_after_a_central_host_is_lost_and_removed(lab: Lab, lost: str) -> None:
+    first, second, late = lab.node("c1"), lab.node("c2"), lab.node("n1").daemon("agent")
     late.signal(signal.SIGSTOP)  # n1 keeps its cluster file, which lists the lost host
     with killed(first, "cert", "encrypt"):
         eventually_sync(lambda: newest(first)["waiting"].startswith("issuing certificates to n1"), within_s=90)
-    plain.power_off(lost)
+    lab.power_off(lost)
     remove_dead(second, lost)
     late.signal(signal.SIGCONT)
     operation = ended(second)
     assert (operation["state"], operation["executor"] == "c1") == ("done", lost != "c1"), operation
-    assert protocols(plain, "c2") == {name: {"ssl"} for name in ("nb", "sb", "ovenbird")}
-    assert not asked(second, "get", "cluster", plain.name)["spec"].get("unencrypted")
+    assert protocols(lab, "c2") == {name: {"ssl"} for name in ("nb", "sb", "ovenbird")}
+    assert not asked(second, "get", "cluster", lab.name)["spec"].get("unencrypted")
 
 
 BEGIN_WITHOUT_RECORD = """
@@ -151,10 +140,9 @@ print(fingerprint((Layout().keys / "ca.pem").read_text()), end="")
 """
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("has_mark", [False, True])
-def test_migration_that_an_older_version_began_is_finished(plain: Lab, has_mark: bool) -> None:
-    first = plain.node("c1")
+def test_migration_that_an_older_version_began_is_finished(lab: Lab, has_mark: bool) -> None:
+    first = lab.node("c1")
     kill_agent(first)
     authority = first.run([sys.executable, "-c", BEGIN_WITHOUT_RECORD]).checked(subject="begin").stdout
     if has_mark:
@@ -162,4 +150,4 @@ def test_migration_that_an_older_version_began_is_finished(plain: Lab, has_mark:
     start_agent(first)
     operation = ended(first)
     assert (operation["kind"], operation["state"]) == ("encrypt", "done")
-    assert protocols(plain) == {name: {"ssl"} for name in ("nb", "sb", "ovenbird")}
+    assert protocols(lab) == {name: {"ssl"} for name in ("nb", "sb", "ovenbird")}

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 from tests.lab.conftest import hold_pid_file
+from tests.lab.labs import BARE
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import Refused, UserError
@@ -21,7 +22,7 @@ from ovenbird_lab.lab.node import Node
 from ovenbird_lab.lab.probe import socket_of
 from ovenbird_lab.lab.process import Process
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(BARE)]
 
 _ports = itertools.count(20000)
 
@@ -174,6 +175,7 @@ def test_established_connections_are_cut_too(warm: Lab) -> None:
         socket_of(c1.require_init(), socket.SOCK_STREAM) as server,
         socket_of(g1.require_init(), socket.SOCK_STREAM) as client,
     ):
+        server.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # other tests use this port too
         server.bind((c1.spec.address, 6642))
         server.listen()
         client.settimeout(10)

@@ -1,40 +1,38 @@
-"""The very first packet after `port attach --wait` arrives, as scripts/demo requires. This needs a fresh lab."""
+"""The very first packet after `port attach --wait` arrives, as scripts/demo requires."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from tests.lab.cluster.site import Site, ping
-from tests.lab.conftest import unique_name
+from tests.lab.labs import GATEWAY_PAIR, Topology
 from tests.waiting import eventually_sync
 
-from ovenbird_lab.lab.lab import Lab, remove
-from ovenbird_lab.lab.readiness import wait_ready
-from ovenbird_lab.lab.spec import sized
+from ovenbird_lab.lab.lab import Lab
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(GATEWAY_PAIR)]
 
 QUICKSTART = Path(__file__).parents[2] / "examples/quickstart.yaml"
 VM1, VM3, UPSTREAM, FLOATING = "192.168.1.11", "192.168.2.13", "172.16.0.254", "172.16.0.101"
 
 
-@pytest.fixture(scope="module")
-def site() -> Iterator[Site]:
-    name = unique_name()
-    try:
-        made = Site(Lab.create(sized(name, central=1, gateways=1, computes=2)))
-        wait_ready(made.lab, timeout_s=60, progress=lambda _line: None)
-        assert made.cli("apply", "-f", str(QUICKSTART), "--wait").status == 0
-        yield made
-    finally:
-        remove(name)
-
-
-def test_no_first_ping_is_lost(site: Site) -> None:
+def quickstart(lab: Lab) -> Site:
+    site = Site(lab)
+    assert site.cli("apply", "-f", str(QUICKSTART), "--wait").status == 0
     assert site.cli("port", "attach", "vm1", "--node", "n1", "--wait").status == 0
     assert site.cli("port", "attach", "vm2", "vm3", "--node", "n2", "--static", "--wait").status == 0
+    return site
+
+
+@pytest.fixture(scope="module")
+def site(shared_lab: Lab) -> Site:
+    return quickstart(shared_lab)
+
+
+@pytest.mark.topology(Topology.sized(central=1, gateways=1, computes=2))  # no packet has passed its tunnels
+def test_no_first_ping_is_lost(lab: Lab) -> None:
+    site = quickstart(lab)
     vm1, vm2 = site.lab.node("n1").workload("vm1"), site.lab.node("n2").workload("vm2")
     paths = ((vm2, VM1), (vm1, VM3), (vm2, UPSTREAM), (vm1, UPSTREAM), (site.outside, FLOATING))
     assert [ping(place, target) for place, target in paths] == [True] * len(paths)

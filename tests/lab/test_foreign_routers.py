@@ -1,27 +1,31 @@
 """Routers with the rows of Neutron (Gateway_Chassis) and of Incus (HA_Chassis) fail over like declared ones.
 
 They are written through a client's certificate, from a host that is not central. The gateways' chassis names differ
-from their host names. The tests run in order on one lab. tests/hosts has the same with the real Neutron and Incus.
+from their host names. tests/hosts has the same with the real Neutron and Incus.
 """
 
 from __future__ import annotations
 
 import json
-import os
 import shlex
+import shutil
 from collections.abc import Iterator
 
 import pytest
+from tests.lab.labs import Topology
 from tests.lab.test_joining import OVENBIRD, asked, enter, ovenbird, token
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.command import Completed
 from ovenbird_lab.lab.faults import LinkDown, PowerOff
-from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import start_agent
-from ovenbird_lab.lab.spec import sized
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.timeout(300),
+    pytest.mark.topology(Topology.sized(central=1, gateways=2, computes=0, agents=False)),
+]
 
 CHASSIS = {"g1": "6f1c7a52-8d0e-4c57-9a3b-2e5d41f0c9b1", "g2": "0b9e33d4-17aa-4e08-b6c2-7c88d2a6f3e5"}
 ADDRESSES = {"neutron-1234": "172.16.0.71", "incus-net1-lr": "172.16.0.72"}
@@ -47,19 +51,34 @@ ls-add outside -- lsp-add outside uplink -- lsp-set-type uplink localnet -- lsp-
 
 
 @pytest.fixture(scope="module")
-def lab() -> Iterator[Lab]:
-    name = f"foreign-{os.getpid()}"
-    try:
-        lab = Lab.create(sized(name, central=1, gateways=2, computes=0), agents=False)
-        enter(lab.node("c1"), "init", "--roles", "central")
-        eventually_sync(lambda: ovenbird(lab.node("c1"), "get", "hosts").ok, within_s=30)
-        for host, chassis in CHASSIS.items():
-            options = ("--roles", "gateway,compute", "--uplink", "UPLINK=eth1", "--chassis", chassis)
-            enter(lab.node(host), "join", token(lab, host), *options)
-        await_healthy(lab)
-        yield lab
-    finally:
-        remove(name)
+def lab(shared_lab: Lab) -> Lab:
+    """The cluster with a client, whose files are on both gateways, and with that client's routers."""
+    lab = shared_lab
+    enter(lab.node("c1"), "init", "--roles", "central")
+    eventually_sync(lambda: ovenbird(lab.node("c1"), "get", "hosts").ok, within_s=30)
+    for host, chassis in CHASSIS.items():
+        options = ("--roles", "gateway,compute", "--uplink", "UPLINK=eth1", "--chassis", chassis)
+        enter(lab.node(host), "join", token(lab, host), *options)
+    await_healthy(lab)
+    run(lab, "client", "add", "cms", "--from", lab.node("g2").address, "--directory", KEYS)
+    for host in CHASSIS:
+        shutil.copytree(lab.node("c1").path(KEYS), lab.node(host).path(KEYS))
+    as_client(lab, "g2", *shlex.split(ROWS)).checked(subject="the client")
+    await_active(lab, "g1")
+    return lab
+
+
+@pytest.fixture
+def managing(lab: Lab) -> Iterator[None]:
+    """Ovenbird manages the routers during the test. Afterwards, their rows are the owners' again."""
+    manage(lab, is_on=True)
+    await_healthy(lab)
+    yield
+    manage(lab, is_on=False)
+    set_priority_of_g1(lab, OWNERS[CHASSIS["g1"]])
+    await_active(lab, "g1", within_s=60)
+    eventually_sync(lambda: are_as_the_owners_wrote_them(lab), within_s=10)
+    await_healthy(lab)
 
 
 def run(lab: Lab, *words: str) -> Completed:
@@ -76,7 +95,7 @@ def await_healthy(lab: Lab) -> None:
 
 
 def as_client(lab: Lab, host: str, *words: str, database: str = "nb") -> Completed:
-    """Run ovn-nbctl or ovn-sbctl with the client's files, which `test_client…` has copied to both gateways."""
+    """Run ovn-nbctl or ovn-sbctl with the client's files."""
     remote = f"--db=ssl:{lab.node('c1').address}:{6651 if database == 'nb' else 6652}"
     keys = ("-p", f"{KEYS}/key.pem", "-c", f"{KEYS}/cert.pem", "-C", f"{KEYS}/ca.pem")
     return lab.node(host).run([f"ovn-{database}ctl", "--timeout=3", remote, *keys, *words], timeout_s=10)
@@ -117,6 +136,22 @@ def apply(lab: Lab, kind: str, name: str, spec: dict) -> Completed:
 def manage(lab: Lab, *, is_on: bool) -> None:
     cluster = asked(lab.node("c1"), "get", "cluster")["objects"][0]
     apply(lab, "Cluster", cluster["name"], cluster["spec"] | {"manage_foreign_routers": is_on}).checked(subject="apply")
+    eventually_sync(lambda: managed(lab) == (sorted(ADDRESSES) if is_on else []), within_s=60, every_s=0.5)
+
+
+def set_priority_of_g1(lab: Lab, priority: int) -> None:
+    """Rewrite both lists, as their owners do."""
+    ends = (CHASSIS["g1"], str(priority))
+    words = (
+        "lrp-set-gateway-chassis",
+        "neutron-1234-gw",
+        *ends,
+        "--",
+        "ha-chassis-group-add-chassis",
+        "incus-net1",
+        *ends,
+    )
+    eventually_sync(lambda: as_client(lab, "g2", *words).ok, within_s=10)  # the agents may be restarting
 
 
 def managed(lab: Lab) -> list[str]:
@@ -124,14 +159,9 @@ def managed(lab: Lab) -> list[str]:
     return sorted(one["name"] for one in answer.get("routers", ()))
 
 
+@pytest.mark.ci
 def test_client_writes_to_nb_only_from_its_addresses(lab: Lab) -> None:
-    run(lab, "client", "add", "cms", "--from", lab.node("g2").address, "--directory", KEYS)
-    for host in CHASSIS:
-        lab.node(host).path(KEYS).mkdir()
-        for file in lab.node("c1").path(KEYS).iterdir():
-            (lab.node(host).path(KEYS) / file.name).write_bytes(file.read_bytes())
-    as_client(lab, "g2", *shlex.split(ROWS)).checked(subject="the client")
-    await_active(lab, "g1")
+    assert as_client(lab, "g2", "show").ok
     assert not as_client(lab, "g1", "show").ok
     assert not as_client(lab, "g2", "show", database="sb").ok
 
@@ -181,10 +211,9 @@ def test_host_fields_reach_the_chassis_and_its_name_cannot_be_changed(lab: Lab) 
     await_healthy(lab)
 
 
+@pytest.mark.ci
+@pytest.mark.usefixtures("managing")
 def test_routers_leave_a_gateway_whose_uplink_is_cut_and_wait_before_they_return(lab: Lab) -> None:
-    manage(lab, is_on=True)
-    eventually_sync(lambda: managed(lab) == sorted(ADDRESSES), within_s=60, every_s=0.5)
-    await_healthy(lab)
     assert are_as_the_owners_wrote_them(lab)
     fault = LinkDown(lab=lab, node="g1", interface="eth1")
     fault.inject()
@@ -203,26 +232,22 @@ def test_routers_leave_a_gateway_whose_uplink_is_cut_and_wait_before_they_return
     eventually_sync(lambda: are_as_the_owners_wrote_them(lab), within_s=10)
 
 
+@pytest.mark.usefixtures("managing")
 def test_drain_outlasts_a_write_by_the_owner_whose_new_values_are_restored_afterwards(lab: Lab) -> None:
     assert "still active" not in run(lab, "gateway", "drain", "g1", "--wait").stderr
     await_active(lab, "g2", within_s=1)
-    first = CHASSIS["g1"]
-    rewrite = ("lrp-set-gateway-chassis", "neutron-1234-gw", first, "90")
-    as_client(lab, "g2", *rewrite, "--", "ha-chassis-group-add-chassis", "incus-net1", first, "90").checked()
+    set_priority_of_g1(lab, 90)
     eventually_sync(lambda: all(ids for _, _, ids in rows(lab)), within_s=10)
     await_active(lab, "g2")
 
     manage(lab, is_on=False)
-    eventually_sync(lambda: managed(lab) == [], within_s=60, every_s=0.5)
     await_active(lab, "g1", within_s=60)
-    eventually_sync(lambda: are_as_the_owners_wrote_them(lab, {**OWNERS, first: 90}), within_s=10)
+    eventually_sync(lambda: are_as_the_owners_wrote_them(lab, {**OWNERS, CHASSIS["g1"]: 90}), within_s=10)
     run(lab, "gateway", "undrain", "g1")
 
 
+@pytest.mark.usefixtures("managing")
 def test_survivor_of_two_gateways_takes_over_and_the_other_returns_as_standby(lab: Lab) -> None:
-    manage(lab, is_on=True)
-    eventually_sync(lambda: managed(lab) == sorted(ADDRESSES), within_s=60, every_s=0.5)
-    await_healthy(lab)
     fault = PowerOff(lab=lab, node="g1")
     fault.inject()
     await_active(lab, "g2")
@@ -239,6 +264,7 @@ def test_survivor_of_two_gateways_takes_over_and_the_other_returns_as_standby(la
     await_active(lab, "g2", within_s=1)
 
 
+@pytest.mark.destructive
 def test_removed_client_is_shut_out(lab: Lab) -> None:
     run(lab, "client", "remove", "cms")
     eventually_sync(lambda: not as_client(lab, "g2", "show").ok, within_s=20)

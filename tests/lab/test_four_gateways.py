@@ -16,17 +16,14 @@ from pathlib import Path
 import pytest
 from tests.lab.cluster.site import Site, ping, quiet
 from tests.lab.cluster.test_switch_restart import serving
+from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
 from ovenbird.model.cluster import Timers
 from ovenbird_lab.lab import wiring
 from ovenbird_lab.lab.faults import Kill, LinkDown, LinkFlap, Partition, PowerOff, heal
-from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node
-from ovenbird_lab.lab.readiness import wait_ready
-from ovenbird_lab.lab.spec import from_yaml
-
-pytestmark = pytest.mark.lab
 
 LOST_AFTER_S, HOLD_DOWN_S, FLAPS = 15, 2, 5
 LAB_FILE = f"""
@@ -39,6 +36,7 @@ nodes:
   - {{name: g4, roles: [gateway], zone: b}}
   - {{name: n1, roles: [compute]}}
 """
+pytestmark = [pytest.mark.lab, pytest.mark.topology(Topology.of(LAB_FILE))]
 ZONES = {"g1": "a", "g2": "a", "g3": "b", "g4": "b"}
 WEIGHTS = {"g1": 1, "g2": 1, "g3": 2, "g4": 1}
 ADDRESSES = {f"r{number:02}": f"172.16.0.{number + 1}" for number in range(20)}
@@ -116,33 +114,26 @@ class Four(Site):
 
 
 @pytest.fixture(scope="module")
-def shared_site() -> Iterator[Four]:
-    name = f"four-{os.getpid()}"
-    try:
-        site = Four(Lab.create(from_yaml(LAB_FILE, name=name)))
-        wait_ready(site.lab, timeout_s=90, progress=lambda _line: None)
-        site.apply(DECLARED)
-        spec = {"type": "namespace", "address": "static"}
-        site.api.post("/v1/attachments", {"port": "vm1", "node": "n1", "spec": spec})
-        # While the first BFD sessions come up one by one, the gateways claim the router in turn.
-        eventually_sync(lambda: ping(site.outside, FIRST), within_s=30)
-        eventually_sync(lambda: all(one["good"] for one in site.api.get("/v1/gateways")["gateways"]), within_s=40)
-        site.apply(ROUTERS)
-        eventually_sync(lambda: len(site.orders()) == len(ADDRESSES), within_s=20)
-        site.declared = site.orders()
-        eventually_sync(lambda: not site.unreached(), within_s=30)
-        yield site
-    finally:
-        remove(name)
+def shared_site(shared_lab: Lab) -> Four:
+    site = Four(shared_lab)
+    site.apply(DECLARED)
+    spec = {"type": "namespace", "address": "static"}
+    site.api.post("/v1/attachments", {"port": "vm1", "node": "n1", "spec": spec})
+    # While the first BFD sessions come up one by one, the gateways claim the router in turn.
+    eventually_sync(lambda: ping(site.outside, FIRST), within_s=30)
+    eventually_sync(lambda: all(one["good"] for one in site.api.get("/v1/gateways")["gateways"]), within_s=40)
+    site.apply(ROUTERS)
+    eventually_sync(lambda: len(site.orders()) == len(ADDRESSES), within_s=20)
+    site.declared = site.orders()
+    eventually_sync(lambda: not site.unreached(), within_s=30)
+    return site
 
 
 @pytest.fixture
-def site(shared_site: Four) -> Iterator[Four]:
+def site(shared_site: Four, lab: Lab) -> Four:
     """The lab, rebalanced before the test and healed after it."""
     shared_site.rebalance()
-    yield shared_site
-    heal(shared_site.lab)
-    shared_site.lab.up()
+    return shared_site
 
 
 def test_routers_are_spread_by_weight_with_standbys_in_the_other_zone(site: Four) -> None:
@@ -316,7 +307,6 @@ def test_no_failback_to_a_gateway_whose_switch_is_still_held(site: Four) -> None
     eventually_sync(lambda: not site.unreached(), within_s=20)
 
 
-@pytest.mark.long
 def test_gateway_removed_from_the_cluster_leaves_all_groups_and_returns_with_last_priority(site: Four) -> None:
     before = site.orders()
     done = site.cli("host", "remove", "g4")
@@ -336,7 +326,6 @@ def test_gateway_removed_from_the_cluster_leaves_all_groups_and_returns_with_las
     eventually_sync(lambda: not site.unreached(), within_s=20)
 
 
-@pytest.mark.long
 def test_hold_down_of_a_flapping_gateway_grows(site: Four) -> None:
     router = router_preferring(site, "g2")
     spec = f"{{external: {{network: public, address: {ADDRESSES[router]}}}, gateways: {{failback: %s}}}}"

@@ -6,6 +6,7 @@ import json
 import os
 import signal
 import subprocess
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -13,18 +14,25 @@ from typing import Any
 
 import pytest
 from tests.lab.cluster.test_operations import kill_agent
+from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
 from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.lab.joining import is_member
-from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, start_agent
-from ovenbird_lab.lab.spec import parse
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 GATEWAYS = ("c2", "c3", "c4")
 ROLES = ["central", "gateway"]
+LAB_FILE = """
+nodes:
+  - {name: c1, roles: [central]}
+  - {name: c2, roles: [central, gateway]}
+  - {name: c3, roles: [central, gateway]}
+  - {name: c4, roles: [gateway]}  # a lab cannot start with four central hosts
+"""
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(400), pytest.mark.topology(Topology.of(LAB_FILE))]
 ROUTER = """
 {kind: ExternalNetwork, name: public, spec: {physnet: ext, cidr: 172.16.0.0/24, gateway: 172.16.0.254}}
 ---
@@ -114,6 +122,12 @@ class Site:
         token = self.ask("/v1/hosts/invite", {"host": node.name, "roles": ROLES})["token"]
         self.join(node, f"ovenbird join {token} --uplink ext=eth1")
 
+    def complete(self) -> list[str]:
+        """Add the spare machine if there is one, and return the three gateways."""
+        if len(self.settle()) < len(GATEWAYS):
+            self.add(self.spare())
+        return eventually_sync(lambda: len(found := self.settle()) == len(GATEWAYS) and found, within_s=60)
+
     @contextmanager
     def started(self, *words: str, on: str = "c1") -> Iterator[tuple[str, subprocess.Popen[str]]]:
         """Run a command in the background, yield its operation's ID, and kill the command."""
@@ -127,33 +141,30 @@ class Site:
 
 
 @contextmanager
-def suspended(*nodes: Node, daemon: str) -> Iterator[None]:
-    processes = [node.daemon(daemon) for node in nodes]
+def moves_held(site: Site) -> Iterator[None]:
+    """Keep routers where they are. An agent would restart a suspended daemon at once, but not a paused ovn-northd."""
+    nodes = [site.lab.node(name) for name in site.hosts()]
+    control = ["ovs-appctl", "-T", "5", "-t", "/run/ovn/ovn-northd.ctl"]
     try:
-        for each in processes:
-            each.signal(signal.SIGSTOP)
+        for node in nodes:
+            node.run([*control, "pause"]).checked(subject=node.name)
         yield
     finally:
-        for each in processes:
-            each.signal(signal.SIGCONT)
+        for node in nodes:
+            node.run([*control, "resume"]).checked(subject=node.name)
 
 
 @pytest.fixture(scope="module")
-def site() -> Iterator[Site]:
-    name = f"members-{os.getpid()}"
-    roles = {"c1": ["central"], "c2": ROLES, "c3": ROLES, "c4": ["gateway"]}  # a lab cannot start with four centrals
-    nodes = [{"name": node, "roles": each} for node, each in roles.items()]
-    try:
-        made = Site(Lab.create(parse({"name": name, "nodes": nodes})))
-        made.ask("/v1/apply", {"documents": [{"text": ROUTER}]})
-        eventually_sync(lambda: "error" not in made.declare("c4", roles=ROLES), within_s=30, every_s=1)
-        yield made
-    finally:
-        remove(name)
+def site(shared_lab: Lab) -> Site:
+    """Every test starts and ends with two or three gateways."""
+    made = Site(shared_lab)
+    made.ask("/v1/apply", {"documents": [{"text": ROUTER}]})
+    eventually_sync(lambda: "error" not in made.declare("c4", roles=ROLES), within_s=30, every_s=1)
+    return made
 
 
 def test_removal_ends_with_the_last_member_although_its_command_and_its_agent_are_killed(site: Site) -> None:
-    staying = ["c1", *site.settle()]
+    staying = ["c1", *site.complete()]
     target = site.lab.node(site.active())
     staying.remove(target.name)
     with site.started("host", "remove", target.name) as (id_, _):
@@ -186,18 +197,15 @@ def test_replacement_waits_without_its_command_excludes_other_changes_and_passes
     assert {key: site.hosts()[new.name][key] for key in ("zone", "weight")} == {"zone": "east", "weight": 7}
 
 
-@pytest.mark.long
 def test_aborted_removal_undrains_its_host(site: Site) -> None:
     gateways, target = site.settle(), site.active()
-    standbys = [site.lab.node(name) for name in gateways if name != target]
-    with suspended(*standbys, daemon="ovn-controller"), site.started("host", "remove", target) as (id_, _):
+    with moves_held(site), site.started("host", "remove", target) as (id_, _):
         eventually_sync(lambda: site.drained() == [target], within_s=30)
         assert site.refusal("gateway", "undrain", target) == "busy"
         assert site.run("operation", "abort", id_)["operation"]["state"] == "aborted"
     assert (site.drained(), site.settle()) == ([], gateways)
 
 
-@pytest.mark.long
 def test_upgrade_excludes_the_removal_of_a_host_whose_agent_alone_is_down(site: Site) -> None:
     upgraded, other = site.settle()[:2]
     assert "error" not in site.run("upgrade", "host", upgraded, "--again")
@@ -212,7 +220,6 @@ def test_upgrade_excludes_the_removal_of_a_host_whose_agent_alone_is_down(site: 
         site.run("operation", "abort", id_)
 
 
-@pytest.mark.long
 def test_of_two_crossed_removals_one_completes_and_nothing_stays_drained(site: Site) -> None:
     spare = site.spare()
     pair = site.settle()
@@ -223,12 +230,10 @@ def test_of_two_crossed_removals_one_completes_and_nothing_stays_drained(site: S
     site.add(spare)
 
 
-@pytest.mark.long
 def test_another_host_finishes_a_removal_whose_agent_stays_down(site: Site) -> None:
-    site.add(site.spare())
-    gateways, target = site.settle(), site.active()
-    executor, _ = others = [site.lab.node(name) for name in gateways if name != target]
-    with suspended(*others, daemon="ovn-controller"), site.started("host", "remove", target, on=executor.name) as run:
+    gateways, target = site.complete(), site.active()
+    executor = next(site.lab.node(name) for name in gateways if name != target)
+    with moves_held(site), site.started("host", "remove", target, on=executor.name) as run:
         kill_agent(executor)
     try:
         ended = site.ended(run[0])
@@ -237,13 +242,14 @@ def test_another_host_finishes_a_removal_whose_agent_stays_down(site: Site) -> N
     assert (ended["state"], ended["executor"] in (executor.name, target)) == ("done", False), ended
 
 
-@pytest.mark.long
+@pytest.mark.destructive
 def test_dead_host_is_replaced_during_a_pause_and_the_wait_for_its_successor_blocks_nothing(site: Site) -> None:
     new = site.spare()
     old, other = site.settle()
     site.declare(old, weight=9)
     site.settle()
     site.ask("/v1/pause", {"reason": "a test", "for_s": 600})
+    began_ms = 1000 * time.time()
     site.lab.power_off(old)
     join = eventually_sync(lambda: site.run("host", "replace", old, new.name).get("join"), within_s=60, every_s=1)
     id_ = site.newest()["id"]
@@ -254,5 +260,6 @@ def test_dead_host_is_replaced_during_a_pause_and_the_wait_for_its_successor_blo
     start_agent(site.first)
     site.join(new, join)
     assert (site.ended(id_)["state"], site.hosts()[new.name]["weight"]) == ("done", 9)
-    about_old = [one["kind"] for one in site.run("events")["events"] if one["subject"] == old]
-    assert about_old.count("host.back") < about_old.count("host.lost") or "host.lost" not in about_old, about_old
+    events = site.run("events")["events"]
+    about_old = [one["kind"] for one in events if one["subject"] == old and one["at_ms"] >= began_ms]
+    assert "host.back" not in about_old

@@ -2,21 +2,16 @@
 
 from __future__ import annotations
 
-import os
-from collections.abc import Iterator
 from contextlib import AbstractContextManager
 
 import pytest
 from tests.gateway_monitor import Traffic, monitor_traffic, shell
+from tests.lab.labs import Topology, await_healthy
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
 from ovenbird_lab.lab.faults import Partition, PowerOff
-from ovenbird_lab.lab.lab import Lab, remove
-from ovenbird_lab.lab.readiness import wait_ready
-from ovenbird_lab.lab.spec import from_yaml
-
-pytestmark = pytest.mark.lab
+from ovenbird_lab.lab.lab import Lab
 
 LAB_FILE = """
 nodes:
@@ -24,6 +19,7 @@ nodes:
   - {name: g1, roles: [gateway, compute]}
   - {name: g2, roles: [gateway, compute]}
 """
+pytestmark = [pytest.mark.lab, pytest.mark.topology(Topology.of(LAB_FILE))]
 ADDRESS = "172.16.0.1"
 OUTSIDE = "172.16.0.254"
 DECLARED = f"""
@@ -49,24 +45,31 @@ name: vm
 spec: {network: public, address: 172.16.0.101, port: vm}
 """
 OUTAGE_LIMIT_S = 4.0
-"""Generous for a busy machine, but less than the controller needs to find a gateway dead."""
+"""Less than the controller needs to find a gateway dead."""
 
 
-@pytest.fixture(scope="module")
-def lab() -> Iterator[Lab]:
-    name = f"idle-{os.getpid()}"
-    try:
-        lab = Lab.create(from_yaml(LAB_FILE, name=name))
-        wait_ready(lab, timeout_s=60, progress=lambda _line: None)
-        yield lab
-    finally:
-        remove(name)
-
-
-def test_survivor_becomes_active_and_the_failed_gateway_returns_as_standby(lab: Lab) -> None:
+@pytest.fixture
+def api(lab: Lab) -> Client:
+    """The API of a healthy cluster whose router has both gateways."""
+    await_healthy(lab)
     api = Client(lab.central_sockets())
     api.post("/v1/apply", {"documents": [{"file": "test", "text": DECLARED}], "dry_run": False})
-    eventually_sync(lambda: active(api) and answered(lab), within_s=20)
+    eventually_sync(lambda: len(order(api)) == 2 and active(api) == order(api)[0] and answered(lab), within_s=60)
+    return api
+
+
+@pytest.fixture
+def workload(lab: Lab, api: Client) -> None:
+    """A workload on the active gateway."""
+    first = active(api)
+    api.post("/v1/apply", {"documents": [{"file": "test", "text": DECLARED + BEHIND}], "dry_run": False})
+    api.post("/v1/attachments", {"port": "vm", "node": first, "spec": {"type": "namespace"}})
+    eventually_sync(lambda: reaches_outside(lab, first), within_s=20)
+    await_healthy(lab)
+
+
+@pytest.mark.before("workload")
+def test_survivor_becomes_active_and_the_failed_gateway_returns_as_standby(lab: Lab, api: Client) -> None:
     dead = active(api)
     fault = PowerOff(lab=lab, node=dead)
     fault.inject()
@@ -80,13 +83,9 @@ def test_survivor_becomes_active_and_the_failed_gateway_returns_as_standby(lab: 
     assert causes[0] == "unpaired"
 
 
-def test_active_gateway_keeps_serving_its_own_workloads_when_the_standby_fails(lab: Lab) -> None:
-    api = Client(lab.central_sockets())
-    api.post("/v1/apply", {"documents": [{"file": "test", "text": DECLARED + BEHIND}], "dry_run": False})
-    eventually_sync(lambda: len(order(api)) == 2 and active(api) == order(api)[0], within_s=60)
+@pytest.mark.usefixtures("workload")
+def test_active_gateway_keeps_serving_its_own_workloads_when_the_standby_fails(lab: Lab, api: Client) -> None:
     first, standby = order(api)
-    api.post("/v1/attachments", {"port": "vm", "node": first, "spec": {"type": "namespace"}})
-    eventually_sync(lambda: reaches_outside(lab, first), within_s=20)
     fault = PowerOff(lab=lab, node=standby)
     with monitor(lab, first) as traffic:
         fault.inject()
@@ -100,10 +99,9 @@ def test_active_gateway_keeps_serving_its_own_workloads_when_the_standby_fails(l
         assert not traffic.duplicates()
 
 
-def test_only_one_gateway_answers_while_the_underlay_of_the_other_is_cut(lab: Lab) -> None:
-    api = Client(lab.central_sockets())
-    first, standby = eventually_sync(lambda: len(found := order(api)) == 2 and found, within_s=60)
-    wait_ready(lab, timeout_s=60, progress=lambda _line: None)
+@pytest.mark.usefixtures("workload")
+def test_only_one_gateway_answers_while_the_underlay_of_the_other_is_cut(lab: Lab, api: Client) -> None:
+    first, standby = order(api)
     fault = Partition(lab=lab, nodes=(standby,))
     with monitor(lab, first) as traffic:
         fault.inject()

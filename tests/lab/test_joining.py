@@ -3,41 +3,59 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 import signal
 import sys
 import time
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from tests.core.pki.test_external_ca import RSA_KEY, pem, site
+from tests.lab.labs import Topology
 from tests.waiting import complete_lines, eventually_sync
 
 from ovenbird.client.client import Client
 from ovenbird.pki.ca import CertificateAuthority, new_key, request
 from ovenbird.pki.key_files import write_host
 from ovenbird_lab.lab.command import Completed
-from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, restart_agent, start_agent
 from ovenbird_lab.lab.readiness import get_status
-from ovenbird_lab.lab.spec import sized
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
+HOSTS = Topology.sized(central=3, gateways=1, computes=0, agents=False)
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(300), pytest.mark.topology(HOSTS)]
 
 FAKETIME = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1"
 OVENBIRD = str(Path(sys.prefix) / "bin" / "ovenbird")
 
 
+@pytest.fixture
+def bare(shared_lab: Lab) -> Lab:
+    """Four hosts with only the packages installed, for a test that is marked `before("joined")` and `destructive`."""
+    return shared_lab
+
+
 @pytest.fixture(scope="module")
-def bare() -> Iterator[Lab]:
-    """Four hosts with only the packages installed."""
-    name = f"joining-{os.getpid()}"
-    try:
-        yield Lab.create(sized(name, central=3, gateways=1, computes=0), agents=False)
-    finally:
-        remove(name)
+def joined(shared_lab: Lab) -> Lab:
+    """Three central hosts, and the gateway g1."""
+    create_cluster(shared_lab)
+    enter(shared_lab.node("g1"), "join", token(shared_lab, "g1"), "--uplink", "ext=eth1")
+    return shared_lab
+
+
+@pytest.fixture
+def cluster(joined: Lab) -> Lab:
+    """That cluster, healthy."""
+    eventually_sync(lambda: is_healthy(joined, 4), within_s=60, every_s=0.5)
+    return joined
+
+
+def create_cluster(lab: Lab) -> None:
+    """Make c1, c2 and c3 a cluster."""
+    for count, name in enumerate(("c1", "c2", "c3"), start=1):
+        words = ("init", "--cluster", "blue", "--address", "10.99.0.1") if count == 1 else ("join", token(lab, name))
+        enter(lab.node(name), *words)
+        eventually_sync(lambda count=count: is_healthy(lab, count), within_s=60, every_s=0.5)
 
 
 def ovenbird(node: Node, *words: str) -> Completed:
@@ -76,6 +94,8 @@ def status(lab: Lab) -> dict:
     return json.loads(ovenbird(lab.node("c1"), "status", "-o", "json").stdout or "{}")
 
 
+@pytest.mark.before("joined")
+@pytest.mark.destructive
 def test_three_hosts_become_one_encrypted_cluster(bare: Lab) -> None:
     first, second, third = (bare.node(name) for name in ("c1", "c2", "c3"))
     assert "'e-x t' is not a valid name" in str(why_not(bare.node("g1"), "init", "--uplink", "e-x t=eth1")["problems"])
@@ -118,7 +138,10 @@ def why_not(node: Node, *words: str) -> dict:
     return json.loads(done.stdout)["error"]
 
 
+@pytest.mark.before("joined")
+@pytest.mark.destructive
 def test_a_token_is_for_one_host_and_one_use(bare: Lab) -> None:
+    create_cluster(bare)
     gateway, superseded, good = bare.node("g1"), token(bare, "g1"), token(bare, "g1")
     assert why_not(gateway, "join", superseded)["code"] == "token_unknown"
     assert why_not(gateway, "join", good[:-9])["code"] == "bad_token"
@@ -140,13 +163,13 @@ def test_a_token_is_for_one_host_and_one_use(bare: Lab) -> None:
     assert "already" in again.stderr
 
 
-def test_used_or_expired_token_is_rejected(bare: Lab) -> None:
+def test_used_or_expired_token_is_rejected(cluster: Lab) -> None:
     """A reinstalled host has a different key and needs a new token."""
-    first, gateway = bare.node("c1"), bare.node("g1")
+    first, gateway = cluster.node("c1"), cluster.node("g1")
     agent = gateway.pids()["agent"]
     agent.signal(signal.SIGTERM)
     agent.wait_gone(timeout_s=10)
-    used = token(bare, "g1")
+    used = token(cluster, "g1")
     reinstall = "rm -r /etc/ovenbird/* /var/lib/ovenbird/cluster.yaml"
     gateway.run(["sh", "-c", reinstall]).checked(subject="reinstalled")
     enter(gateway, "join", used, "--uplink", "ext=eth1")
@@ -160,54 +183,53 @@ def test_used_or_expired_token_is_rejected(bare: Lab) -> None:
     short = api.post("/v1/hosts/invite", {"host": "g1", "valid_s": 1})
     eventually_sync(lambda: time.time() > short["expires_s"] + 1, within_s=5)
     assert refused(gateway, short["token"]) == "token_expired"
-    enter(gateway, "join", token(bare, "g1"), "--uplink", "ext=eth1")
-    eventually_sync(lambda: is_healthy(bare, 4), within_s=60, every_s=0.5)
+    enter(gateway, "join", token(cluster, "g1"), "--uplink", "ext=eth1")
+    eventually_sync(lambda: is_healthy(cluster, 4), within_s=60, every_s=0.5)
 
 
 def refused(node: Node, word: str) -> str:
     return json.loads(ovenbird(node, "join", word, "-o", "json").stdout)["error"]["code"]
 
 
-def test_host_settings_reach_all_hosts_with_one_apply(bare: Lab) -> None:
-    first = bare.node("c1")
+def test_host_settings_reach_all_hosts_with_one_apply(cluster: Lab) -> None:
+    first = cluster.node("c1")
     spec = "{address: 10.99.0.4, roles: [gateway, compute], uplinks: {ext: eth1}, weight: 7}"
     declared = f"{{kind: Host, name: g1, spec: {spec}}}"
     first.run([OVENBIRD, "apply", "-f", "-"], stdin=declared).checked(subject="apply")
-    files = [node.path("/var/lib/ovenbird/cluster.yaml") for node in bare.nodes.values()]
+    files = [node.path("/var/lib/ovenbird/cluster.yaml") for node in cluster.nodes.values()]
     eventually_sync(lambda: all("weight: 7" in file.read_text() for file in files), within_s=30)
     assert {file.stat().st_mode & 0o777 for file in files} == {0o600}, "the file may contain BGP passwords"
-    eventually_sync(lambda: is_healthy(bare, 4), within_s=60, every_s=0.5)
+    eventually_sync(lambda: is_healthy(cluster, 4), within_s=60, every_s=0.5)
     moved = first.run([OVENBIRD, "apply", "-f", "-", "-o", "json"], stdin=declared.replace("0.4", "0.44"))
     assert "the address of a host that is not central cannot be changed" in moved.stdout
     deleted = ovenbird(first, "delete", "host", "g1", "-o", "json")
     assert "ovenbird host remove g1" in deleted.stdout
 
 
-def test_an_uplink_that_the_host_does_not_have_is_refused(bare: Lab) -> None:
-    first = bare.node("c1")
+def test_an_uplink_that_the_host_does_not_have_is_refused(cluster: Lab) -> None:
+    first = cluster.node("c1")
     declared = ovenbird(first, "get", "host", "g1", "-o", "yaml").checked(subject="get").stdout
     done = first.run([OVENBIRD, "apply", "-f", "-"], stdin=declared.replace("eth1", "eht1"))
     assert (done.ok, "eht1" in done.stderr, "did you mean 'eth1'" in done.stderr) == (False, True, True), done.stderr
     assert ovenbird(first, "get", "host", "g1", "-o", "yaml").stdout == declared
 
 
-@pytest.mark.long
-def test_hosts_with_certificates_of_another_ca_are_not_reported_as_powered_off(bare: Lab) -> None:
+def test_hosts_with_certificates_of_another_ca_are_not_reported_as_powered_off(cluster: Lab) -> None:
     """Simulate restoring a snapshot from before `cert rotate-ca` on a central and a non-central host."""
     former, names = CertificateAuthority.new("blue"), ("c2", "g1")
     for name in names:
-        node, key = bare.node(name), new_key()
+        node, key = cluster.node(name), new_key()
         certificate = former.sign(request(key, name), name, node.address)
         write_host(node.path("/etc/ovenbird/tls"), key=key, certificate=certificate, trusted=former.certificate)
-        bare.power_off(name)
+        cluster.power_off(name)
 
     def titles() -> set[str]:
-        return {one["title"].partition(" (")[0] for one in status(bare).get("matters", ())}
+        return {one["title"].partition(" (")[0] for one in status(cluster).get("matters", ())}
 
     eventually_sync(lambda: titles() >= {f"{name} is down or unreachable" for name in names}, within_s=30, every_s=0.5)
     for name in names:
-        bare.power_on(name)
-        start_agent(bare.node(name))
+        cluster.power_on(name)
+        start_agent(cluster.node(name))
     rejected = {f"{name} is reachable, but its certificate is rejected" for name in names}
 
     def are_rejected() -> bool:
@@ -215,18 +237,18 @@ def test_hosts_with_certificates_of_another_ca_are_not_reported_as_powered_off(b
         return True
 
     eventually_sync(are_rejected, within_s=30, every_s=0.5)
-    listed = asked(bare.node("c1"), "cert", "list")["certificates"]
+    listed = asked(cluster.node("c1"), "cert", "list")["certificates"]
     assert {one["host"] for one in listed if not one["current"]} == set(names)
 
     for name in names:  # follow the hints of `status` and `join`
-        node, word = bare.node(name), token(bare, name)
+        node, word = cluster.node(name), token(cluster, name)
         assert "--replace-ca" in ovenbird(node, "join", word).stderr
         ovenbird(node, "join", word, "--replace-ca").checked(subject="join")
-    eventually_sync(lambda: is_healthy(bare, 4), within_s=60, every_s=0.5)
+    eventually_sync(lambda: is_healthy(cluster, 4), within_s=60, every_s=0.5)
 
 
-def test_host_with_stale_database_addresses_fetches_the_configuration_from_central_hosts(bare: Lab) -> None:
-    gateway = bare.node("g1")
+def test_host_with_stale_database_addresses_fetches_the_configuration_from_central_hosts(cluster: Lab) -> None:
+    gateway = cluster.node("g1")
     file = gateway.path("/var/lib/ovenbird/cluster.yaml")
     right = file.read_text()
     file.write_text(right.replace("tls:", "databases: active-backup\naddress: 10.99.0.77\ntls:", 1))
@@ -240,14 +262,14 @@ def database_client(command: str) -> str:
     return f"ovsdb-client --timeout=60 {keys} {command} ssl:10.99.0.1:6642 OVN_Southbound"
 
 
-def test_non_central_host_is_removed_completely(bare: Lab) -> None:
-    first, gateway = bare.node("c1"), bare.node("g1")
+def test_non_central_host_is_removed_completely(cluster: Lab) -> None:
+    first, gateway = cluster.node("c1"), cluster.node("g1")
     assert "would leave" in ovenbird(first, "host", "remove", "g1", "--dry-run").stdout
     gateway.run(["cp", "-rL", "/etc/ovenbird/tls", "/run/old"]).checked(subject="keys")
     pid = gateway.run(["sh", "-c", f"{database_client('monitor')} SB_Global > /run/seen 2>&1 & echo $!"]).stdout.strip()
     eventually_sync(lambda: gateway.path("/run/seen").read_text(), within_s=30)
     assert ovenbird(first, "host", "remove", "g1").checked(subject="remove").stdout == "g1 has left the cluster\n"
-    eventually_sync(lambda: is_healthy(bare, 3), within_s=30, every_s=0.5)
+    eventually_sync(lambda: is_healthy(cluster, 3), within_s=30, every_s=0.5)
     eventually_sync(lambda: "agent" not in gateway.pids() and "ovn-controller" not in gateway.pids(), within_s=30)
     chassis = first.run(["ovn-sbctl", "--no-leader-only", "--bare", "--columns=name", "list", "Chassis"]).stdout.split()
     assert sorted(chassis) == ["c1", "c2", "c3"]
@@ -256,8 +278,8 @@ def test_non_central_host_is_removed_completely(bare: Lab) -> None:
     assert not gateway.run(["sh", "-c", database_client("list-columns")]).ok, (
         "the address is blocked although the certificate is still valid"
     )
-    enter(gateway, "join", token(bare, "g1"), "--uplink", "ext=eth1")
-    eventually_sync(lambda: is_healthy(bare, 4), within_s=60, every_s=0.5)
+    enter(gateway, "join", token(cluster, "g1"), "--uplink", "ext=eth1")
+    eventually_sync(lambda: is_healthy(cluster, 4), within_s=60, every_s=0.5)
 
 
 def members(lab: Lab) -> dict[str, list[str]]:
@@ -280,44 +302,45 @@ def declare_roles(lab: Lab, roles: str) -> None:
     )
 
 
-def test_databases_grow_and_shrink_with_the_role_central(bare: Lab) -> None:
-    declare_roles(bare, "central, gateway, compute")
-    eventually_sync(lambda: members(bare) == on_all("c1", "c2", "c3", "g1"), within_s=60, every_s=0.5)
-    log = bare.node("c1").logs()["agent"]
+def test_databases_grow_and_shrink_with_the_role_central(cluster: Lab) -> None:
+    declare_roles(cluster, "central, gateway, compute")
+    eventually_sync(lambda: members(cluster) == on_all("c1", "c2", "c3", "g1"), within_s=60, every_s=0.5)
+    log = cluster.node("c1").logs()["agent"]
     lines_before = len(complete_lines(log))
-    declare_roles(bare, "gateway, compute")
-    eventually_sync(lambda: members(bare) == on_all("c1", "c2", "c3"), within_s=60, every_s=0.5)
+    declare_roles(cluster, "gateway, compute")
+    eventually_sync(lambda: members(cluster) == on_all("c1", "c2", "c3"), within_s=60, every_s=0.5)
     restarted = next(line for line in complete_lines(log)[lines_before:] if "central_ports.closed" in line)
     assert "10.99.0.4" in json.loads(restarted)["to_all_but"], "a member was shut out while it still counted"
-    gateway = bare.node("g1")
+    gateway = cluster.node("g1")
     files = ["var/lib/ovn/ovnnb_db.db", "var/lib/ovn/ovnsb_db.db", "var/lib/ovenbird/ovenbird.db"]
     database_files = [gateway.path(f"/{file}") for file in files]
     eventually_sync(lambda: not any(file.exists() for file in database_files), within_s=30)
     assert all(list(file.parent.glob(f"{file.name}.removed-*")) for file in database_files), "nothing is deleted"
     eventually_sync(lambda: not {"ovn-northd", "ovnnb_db"} & gateway.pids().keys(), within_s=10)
-    eventually_sync(lambda: is_healthy(bare, 4), within_s=60, every_s=0.5)
+    eventually_sync(lambda: is_healthy(cluster, 4), within_s=60, every_s=0.5)
 
 
-def test_running_and_failed_central_hosts_can_be_removed(bare: Lab) -> None:
-    first, third = bare.node("c1"), bare.node("c3")
+@pytest.mark.destructive
+def test_running_and_failed_central_hosts_can_be_removed(cluster: Lab) -> None:
+    first, third = cluster.node("c1"), cluster.node("c3")
     # Retry, because an election in progress would be reported first.
     eventually_sync(lambda: "cannot remove itself" in ovenbird(first, "host", "remove", "c1").stderr, within_s=30)
     done = ovenbird(first, "host", "remove", "c3").checked(subject="remove").stdout
     assert "3 of 3 members are up, quorum is 2; after this step 2 of 2, quorum is 2" in done
     assert done.endswith("c3 has left the cluster\n")
-    assert members(bare) == on_all("c1", "c2")
+    assert members(cluster) == on_all("c1", "c2")
     eventually_sync(lambda: not third.pids().keys() - {"ovs-vswitchd", "ovsdb-server"}, within_s=30)
     assert not third.path("/etc/ovenbird/tls/ca-key.pem").exists()
-    enter(third, "join", token(bare, "c3"))
-    eventually_sync(lambda: members(bare) == on_all("c1", "c2", "c3"), within_s=60, every_s=0.5)
-    eventually_sync(lambda: is_healthy(bare, 4), within_s=60, every_s=0.5)
+    enter(third, "join", token(cluster, "c3"))
+    eventually_sync(lambda: members(cluster) == on_all("c1", "c2", "c3"), within_s=60, every_s=0.5)
+    eventually_sync(lambda: is_healthy(cluster, 4), within_s=60, every_s=0.5)
 
-    bare.power_off("c3")
+    cluster.power_off("c3")
     eventually_sync(lambda: ovenbird(first, "host", "remove", "c3").ok, within_s=30)
-    assert members(bare) == on_all("c1", "c2")
+    assert members(cluster) == on_all("c1", "c2")
     chassis = ["ovn-sbctl", "--no-leader-only", "--bare", "--columns=name", "list", "Chassis"]
     eventually_sync(lambda: sorted(first.run(chassis).stdout.split()) == ["c1", "c2", "g1"], within_s=60, every_s=0.5)
-    eventually_sync(lambda: is_healthy(bare, 3), within_s=60, every_s=0.5)
+    eventually_sync(lambda: is_healthy(cluster, 3), within_s=60, every_s=0.5)
 
 
 def await_left(node: Node) -> None:
@@ -326,28 +349,31 @@ def await_left(node: Node) -> None:
     eventually_sync(lambda: not node.pids().keys() - {"ovs-vswitchd", "ovsdb-server"}, within_s=10)
 
 
-@pytest.mark.long
-def test_last_central_host_recovers_and_the_abandoned_hosts_leave_automatically(bare: Lab) -> None:
-    """c3 was removed while it was off. Later, c2 and c3 return together with a Raft majority between themselves."""
-    first, lost = bare.node("c1"), (bare.node("c2"), bare.node("c3"))
-    bare.power_on("c3")
+@pytest.mark.destructive
+def test_last_central_host_recovers_and_the_abandoned_hosts_leave_automatically(cluster: Lab) -> None:
+    """c3 is removed while it is off. Later, c2 and c3 return together with a Raft majority between themselves."""
+    first, lost = cluster.node("c1"), (cluster.node("c2"), cluster.node("c3"))
+    cluster.power_off("c3")
+    eventually_sync(lambda: ovenbird(first, "host", "remove", "c3").ok, within_s=30, every_s=0.5)
+    eventually_sync(lambda: is_healthy(cluster, 3), within_s=60, every_s=0.5)
+    cluster.power_on("c3")
     start_agent(lost[1])
     await_left(lost[1])
     assert json.loads(ovenbird(first, "host", "reset", "-o", "json").stdout)["error"]["code"] == "is_member"
     assert "/etc/ovenbird/tls" in asked(lost[1], "host", "reset")["files"]
-    enter(lost[1], "join", token(bare, "c3"))
-    eventually_sync(lambda: members(bare) == on_all("c1", "c2", "c3"), within_s=60, every_s=0.5)
-    eventually_sync(lambda: is_healthy(bare, 4), within_s=60, every_s=1)
-    uuid = status(bare)["cluster_uuid"]
+    enter(lost[1], "join", token(cluster, "c3"))
+    eventually_sync(lambda: members(cluster) == on_all("c1", "c2", "c3"), within_s=60, every_s=0.5)
+    eventually_sync(lambda: is_healthy(cluster, 4), within_s=60, every_s=1)
+    uuid = status(cluster)["cluster_uuid"]
     for node in lost:
-        bare.power_off(node.name)
+        cluster.power_off(node.name)
 
     def recovered() -> list[str]:
         done = ovenbird(first, "recover", "--without", "c2", "--without", "c3", "-o", "json")
         return json.loads(done.stdout).get("recovered", [])
 
     assert eventually_sync(recovered, within_s=60, every_s=0.5) == ["nb", "sb", "ovenbird"]
-    assert members(bare) == on_all("c1")
+    assert members(cluster) == on_all("c1")
     for node in lost:
         eventually_sync(lambda: ovenbird(first, "host", "remove", node.name).ok, within_s=60, every_s=0.5)  # noqa: B023
 
@@ -356,20 +382,20 @@ def test_last_central_host_recovers_and_the_abandoned_hosts_leave_automatically(
         return any("reset" in rule and all(node.address in rule for node in lost) for rule in rules)
 
     def rules() -> set[str]:
-        return {one["rule"] for one in status(bare).get("reasons", ())}
+        return {one["rule"] for one in status(cluster).get("reasons", ())}
 
     eventually_sync(are_shut_out, within_s=30, every_s=0.5)
     chain = "chain input { type filter hook input priority 0; tcp dport 6660 reject with tcp reset; }"
     first.run(["nft", f"table inet no_answers {{ {chain}; }}"]).checked(subject="nft")
     for node in lost:
-        bare.power_on(node.name)
+        cluster.power_on(node.name)
         start_agent(node)
     eventually_sync(lambda: "host.second_cluster" in rules(), within_s=40, every_s=1)
     assert all(node.path("/etc/ovenbird/tls/ca-key.pem").exists() for node in lost), "a refusal is not an answer"
     first.run(["nft", "delete", "table", "inet", "no_answers"]).checked(subject="nft")
     for node in lost:
         await_left(node)
-    eventually_sync(lambda: is_healthy(bare, 2), within_s=60, every_s=1)
-    assert status(bare)["cluster_uuid"] == uuid
+    eventually_sync(lambda: is_healthy(cluster, 2), within_s=60, every_s=1)
+    assert status(cluster)["cluster_uuid"] == uuid
     events = {(one["kind"], one["subject"]) for one in asked(first, "events", "--last", "200")["events"]}
     assert events >= {("host.returned", "c2"), ("host.returned", "c3")}

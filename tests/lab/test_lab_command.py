@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.lab.conftest import unique_name
+from tests.lab.labs import unique_name
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.lab import Lab, remove

@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.lab.conftest import unique_name
+from tests.lab.labs import unique_name
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client

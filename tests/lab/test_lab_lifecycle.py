@@ -11,7 +11,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.lab.conftest import small, unique_name
+from tests.lab.conftest import small
+from tests.lab.labs import machine, unique_name
 from tests.waiting import eventually_sync
 
 import ovenbird
@@ -24,19 +25,6 @@ from ovenbird_lab.lab.spec import sized
 from ovenbird_lab.lab.state import StateFile, names
 
 pytestmark = pytest.mark.lab
-
-
-def machine() -> dict[str, list[str]]:
-    """Return the host's links, named namespaces and mounts. Labs do not use `ip netns`, but other programs may."""
-    links = subprocess.run(["ip", "-o", "link"], capture_output=True, text=True, check=True, timeout=10).stdout
-    spaces = subprocess.run(["ip", "netns", "list"], capture_output=True, text=True, check=True, timeout=10).stdout
-    return {
-        "links": sorted(line.split()[1] for line in links.splitlines()),
-        "netns": sorted(spaces.splitlines()),
-        "mounts": sorted(
-            line for line in Path("/proc/self/mounts").read_text().splitlines() if " /run/netns" not in line
-        ),
-    }
 
 
 def processes_of(root: Path) -> list[str]:

@@ -13,17 +13,15 @@ from functools import partial
 
 import pytest
 from tests.interfaces.command import Done, ovenbird
-from tests.lab.conftest import unique_name
+from tests.lab.labs import GATEWAY_PAIR
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
 from ovenbird_lab.lab.faults import Kill
-from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, Workload
-from ovenbird_lab.lab.readiness import wait_ready
-from ovenbird_lab.lab.spec import sized
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(GATEWAY_PAIR)]
 
 VIP = "172.16.0.150"
 PLACES = {"vm1": "n1", "vm2": "n2", "vm3": "n1"}
@@ -120,18 +118,14 @@ def workload(lab: Lab, name: str) -> Workload:
 
 
 @pytest.fixture(scope="module")
-def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
+def lab(shared_lab: Lab) -> Iterator[Lab]:
     """A cluster with three workloads that answer with their names."""
-    name, root = unique_name(), tmp_path_factory.mktemp("labs")
+    cli(shared_lab, "apply", "-f", "-", "--wait", given=NETWORKS)
     with ExitStack() as stack:
-        stack.callback(remove, name, root=root)
-        made = Lab.create(sized(name, central=1, gateways=2, computes=2), root=root)
-        wait_ready(made, timeout_s=60, progress=lambda _: None)
-        cli(made, "apply", "-f", "-", "--wait", given=NETWORKS)
         for port, node in PLACES.items():
-            cli(made, "port", "attach", port, "--node", node, "--wait")
-            stack.enter_context(server(made, port))
-        yield made
+            cli(shared_lab, "port", "attach", port, "--node", node, "--wait")
+            stack.enter_context(server(shared_lab, port))
+        yield shared_lab
 
 
 def server(lab: Lab, name: str) -> ExitStack:
@@ -146,6 +140,7 @@ def server(lab: Lab, name: str) -> ExitStack:
     return stack
 
 
+@pytest.mark.ci
 def test_connections_from_outside_are_spread_over_all_targets(lab: Lab):
     apply(lab, "web", 80, "vm1", "vm2")
     eventually_sync(lambda: served_by(lab.outside, 80, "vm1", "vm2"), within_s=20)
@@ -228,6 +223,7 @@ def test_a_target_gets_connections_only_while_its_guest_runs(lab: Lab):
     cli(lab, "delete", "lb", "pair")
 
 
+@pytest.mark.destructive
 def test_new_connections_survive_the_active_gateway(lab: Lab):
     apply(lab, "web", 80, "vm1", "vm2")
     eventually_sync(lambda: served_by(lab.outside, 80, "vm1", "vm2"), within_s=20)
@@ -245,6 +241,7 @@ def test_new_connections_survive_the_active_gateway(lab: Lab):
     assert lab.node(active()).is_up
 
 
+@pytest.mark.destructive
 def test_unresponsive_targets_get_no_connections(lab: Lab):
     targets = [{"port": "vm1"}, {"port": "vm2"}, {"port": "vm3", "target_port": 8081}]  # nothing listens on that port
     spec = {"network": "public", "address": VIP, "ports": [{"port": 8080, "targets": targets}], "health_check": {}}

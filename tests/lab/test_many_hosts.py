@@ -8,39 +8,34 @@ from collections.abc import Iterator
 
 import pytest
 from bench.hosts import SIMULATOR, agent_starts, prepare_simulator, simulating, wait_healthy
-from tests.lab.conftest import unique_name
+from tests.lab.labs import Topology
 from tests.lab.test_joining import ovenbird
 from tests.waiting import eventually_sync
 
 from ovenbird.model.heartbeat_locks import LARGE_CLUSTER
 from ovenbird_lab.drill.run.lab_api import LabApi
 from ovenbird_lab.lab.faults import Stop
-from ovenbird_lab.lab.lab import Lab, remove
-from ovenbird_lab.lab.spec import sized
+from ovenbird_lab.lab.lab import Lab
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(400), pytest.mark.topology(Topology.sized(agents=False))]
 
 
 @pytest.fixture(scope="module")
-def cluster() -> Iterator[tuple[Lab, int]]:
+def cluster(shared_lab: Lab) -> Iterator[tuple[Lab, int]]:
     """The lab, and how often its agents had started before the simulated hosts were added."""
-    name = unique_name()
-    try:
-        lab = Lab.create(sized(name), agents=False)
-        lab.start_cluster(without={SIMULATOR})
-        wait_healthy(LabApi(lab))
-        prepare_simulator(lab)
-        starts = agent_starts(lab)
-        with simulating(lab, LARGE_CLUSTER + 6):
-            yield lab, starts
-    finally:
-        remove(name)
+    shared_lab.start_cluster(without={SIMULATOR})
+    wait_healthy(LabApi(shared_lab))
+    prepare_simulator(shared_lab)
+    starts = agent_starts(shared_lab)
+    with simulating(shared_lab, LARGE_CLUSTER + 6):
+        yield shared_lab, starts
 
 
 def written_age_s(lab: Lab) -> float:
     """Return how much older a simulated host's row is than that of a host that writes heartbeats."""
     query = ["Ovenbird", {"op": "select", "table": "Node", "where": [], "columns": ["name", "heartbeat_s"]}]
-    done = lab.node("c1").run(["ovsdb-client", "query", "unix:/run/ovenbird/db.sock", json.dumps(query)]).checked()
+    done = lab.node("c1").run(["ovsdb-client", "query", "unix:/run/ovenbird/db.sock", json.dumps(query)])
+    assert done.ok, done.stderr  # the server may be restarting
     written = {row["name"]: row["heartbeat_s"] for row in json.loads(done.stdout)[0]["rows"]}
     return written["g1"] - written["s0"]
 
@@ -79,9 +74,9 @@ def test_hosts_stay_up_without_writing_and_a_hung_agent_is_reported_everywhere(c
     wait_healthy(LabApi(lab))
 
 
-@pytest.mark.long
 def test_locks_are_taken_again_on_a_new_leader(cluster) -> None:
     lab, _ = cluster
+    eventually_sync(lambda: written_age_s(lab) > 10, within_s=60, every_s=1)
     leader = LabApi(lab).get("/v1/status")["databases"]["ovenbird"]["leader"]
     lab.node(leader).pids()["db"].signal(signal.SIGKILL)
     eventually_sync(lambda: lab.node(leader).pids().get("db") and written_age_s(lab) < 5, within_s=30, every_s=0.5)

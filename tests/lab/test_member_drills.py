@@ -3,35 +3,27 @@
 from __future__ import annotations
 
 import signal
-from collections.abc import Iterator
 
 import pytest
 from tests.interfaces.command import PROGRAM, Done, ovenbird
-from tests.lab.conftest import unique_name
+from tests.lab.labs import CENTRALS_ONLY, await_healthy
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.drill.run.fault import make_fault
 from ovenbird_lab.lab.faults import heal
-from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import start_agent
-from ovenbird_lab.lab.readiness import wait_ready
-from ovenbird_lab.lab.spec import sized
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(400), pytest.mark.topology(CENTRALS_ONLY)]
 NETWORK = "kind: Network\nname: net{number}\nspec: {{cidr: 10.{number}.0.0/24}}\n"
 FILE = "/var/lib/ovenbird/ovenbird.db"
 
 
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    """Three central nodes, ready."""
-    name, root = unique_name(), tmp_path_factory.mktemp("labs")
-    try:
-        made = Lab.create(sized(name, central=3, gateways=0, computes=0), root=root)
-        wait_ready(made, timeout_s=60, progress=lambda _: None)
-        yield made
-    finally:
-        remove(name, root=root)
+@pytest.fixture
+def cluster(lab: Lab) -> Lab:
+    """Three central nodes, healthy."""
+    await_healthy(lab)
+    return lab
 
 
 def ask(lab: Lab, host: str, *words: str, given: str = "") -> Done:
@@ -53,6 +45,7 @@ def is_healthy(lab: Lab) -> bool:
     return {one["counted"] for one in seen["databases"].values()} == {3}
 
 
+@pytest.mark.ci
 def test_with_one_disk_replaced_another_host_may_fail(cluster: Lab) -> None:
     declare(cluster, "c1", 1)
     fault = make_fault(cluster, "disk-replaced", ["c2"])
@@ -67,7 +60,6 @@ def test_with_one_disk_replaced_another_host_may_fail(cluster: Lab) -> None:
     eventually_sync(lambda: is_healthy(cluster), within_s=60)
 
 
-@pytest.mark.long
 def test_with_one_host_at_a_new_address_another_one_may_fail(cluster: Lab) -> None:
     node = cluster.node("c2")
     old = node.address
@@ -99,7 +91,6 @@ def test_command_waits_for_a_starting_agent_and_reports_a_stopped_one(cluster: L
     assert "systemctl status ovenbird" in without.stderr
 
 
-@pytest.mark.long
 def test_cluster_is_recovered_from_the_last_host(cluster: Lab) -> None:
     declare(cluster, "c3", 3)
     make_fault(cluster, "disk-replaced", ["c2", "c3"]).inject()

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from tests.lab.conftest import hold_pid_file
+from tests.lab.labs import BARE
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import OvenbirdError, Refused, Timeout, UserError
@@ -16,7 +17,7 @@ from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node
 from ovenbird_lab.lab.process import Process, lock_owner, members
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(BARE)]
 
 
 def pings(node: Node, address: str) -> bool:

@@ -8,18 +8,13 @@ blocked the host's traffic through it.
 
 from __future__ import annotations
 
-import os
-from collections.abc import Iterator
-
 import pytest
 from tests.lab.cluster.site import Site, ping, quiet
+from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
-from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node
-from ovenbird_lab.lab.spec import from_yaml
-
-pytestmark = pytest.mark.lab
 
 LAB_FILE = """
 one_card: true
@@ -28,6 +23,7 @@ nodes:
   - {name: h2, roles: [gateway, compute]}
   - {name: h3, roles: [gateway, compute]}
 """
+pytestmark = [pytest.mark.lab, pytest.mark.topology(Topology.of(LAB_FILE, agents=False))]
 OUTSIDE, FLOATING = "172.16.0.254", "172.16.0.102"
 DECLARED = f"""
 kind: ExternalNetwork
@@ -65,18 +61,14 @@ def address_interfaces(node: Node) -> list[str]:
 
 
 @pytest.fixture(scope="module")
-def site() -> Iterator[Site]:
-    name = f"onecard-{os.getpid()}"
-    try:
-        site = Site(Lab.create(from_yaml(LAB_FILE, name=name), agents=False))
-        site.lab.node("h3").run(["nft", DROP_BRIDGE_INPUT]).checked()
-        site.lab.start_cluster()
-        eventually_sync(lambda: quiet(lambda: site.apply(DECLARED)), within_s=60, every_s=1)
-        for port in ("vm1", "vm2"):
-            assert site.cli("port", "attach", port, "--node", "h2", "--wait").status == 0
-        yield site
-    finally:
-        remove(name)
+def site(shared_lab: Lab) -> Site:
+    site = Site(shared_lab)
+    site.lab.node("h3").run(["nft", DROP_BRIDGE_INPUT]).checked()
+    site.lab.start_cluster()
+    eventually_sync(lambda: quiet(lambda: site.apply(DECLARED)), within_s=60, every_s=1)
+    for port in ("vm1", "vm2"):
+        assert site.cli("port", "attach", port, "--node", "h2", "--wait").status == 0
+    return site
 
 
 def test_workloads_hosts_and_upstream_reach_each_other_over_a_single_nic(site: Site) -> None:
@@ -97,7 +89,6 @@ def test_address_returns_to_the_bridge_after_host_networking_is_reapplied(site: 
     eventually_sync(lambda: ping(h2.workload("vm1"), OUTSIDE), within_s=20)
 
 
-@pytest.mark.long
 def test_host_that_loses_connectivity_rolls_back_its_uplink(site: Site) -> None:
     h3 = site.lab.node("h3")
     eventually_sync(lambda: ping(h3, site.lab.spec.nodes[0].address), within_s=150, every_s=1)

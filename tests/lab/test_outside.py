@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from tests.lab.conftest import unique_name
+from tests.lab.labs import unique_name
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.lab import Lab

@@ -8,8 +8,7 @@ from __future__ import annotations
 import os
 import shutil
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
@@ -18,22 +17,22 @@ from typing import Any
 import pytest
 from tests.gateway_monitor import monitor_traffic, shell
 from tests.hosts.write_monitor import monitor_writes
-from tests.lab.conftest import unique_name
+from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
 from ovenbird.host.chassis.chassis import SWITCH_READY
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird_lab.lab.faults import DiskFull, Fault, Kill, MoveLeader, Partition, PowerOff, StandStill, Stop
-from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, start_agent
-from ovenbird_lab.lab.readiness import get_status, wait_ready
-from ovenbird_lab.lab.spec import from_yaml
+from ovenbird_lab.lab.readiness import get_status
 
 pytestmark = [
     pytest.mark.lab,
     pytest.mark.timeout(3600),
     pytest.mark.skipif(shutil.which("pacemakerd") is None, reason="Pacemaker is not installed"),
+    pytest.mark.destructive,
 ]
 
 FAILOVERS = int(os.environ.get("OVENBIRD_FAILOVERS", "5"))
@@ -101,48 +100,27 @@ class Host:
         return {above.split()[-1] for above, line in pairwise(lines) if "host LOCAL" in line}
 
 
-@contextmanager
-def running(lab_file: str) -> Iterator[Lab]:
-    name = unique_name()
-    try:
-        made = Lab.create(from_yaml(lab_file, name=name))
-        wait_ready(made, timeout_s=180, progress=lambda _line: None)
-        yield made
-    finally:
-        remove(name)
-
-
-@pytest.fixture
-def pair() -> Iterator[Lab]:
-    with running(TWO_HOSTS) as made:
-        yield made
-
-
-@pytest.fixture
-def lab() -> Iterator[Lab]:
-    with running(THREE_HOSTS) as made:
-        yield made
-
-
-def test_survivor_of_two_hosts_takes_over_the_router_first_and_then_the_databases(pair: Lab) -> None:
-    lost = eventually_sync(lambda: active(pair), within_s=60, every_s=1)
-    (survivor,) = (node for name, node in pair.nodes.items() if name != lost)
-    api = Client(pair.central_sockets())
+@pytest.mark.ci
+@pytest.mark.topology(Topology.of(TWO_HOSTS))
+def test_survivor_of_two_hosts_takes_over_the_router_first_and_then_the_databases(lab: Lab) -> None:
+    lost = eventually_sync(lambda: active(lab), within_s=60, every_s=1)
+    (survivor,) = (node for name, node in lab.nodes.items() if name != lost)
+    api = Client(lab.central_sockets())
     api.post("/v1/apply", {"documents": [{"file": "test", "text": DECLARED}]})
     api.post("/v1/attachments", {"port": "vm", "node": survivor.name, "spec": {"type": "namespace"}})
-    eventually_sync(lambda: gateway(api) and active(pair), within_s=60, every_s=1)
+    eventually_sync(lambda: gateway(api) and active(lab), within_s=60, every_s=1)
     if gateway(api) != lost:
         api.post("/v1/gateways/move", {"router": "r1", "to": lost})
-    eventually_sync(lambda: gateway(api) == lost == active(pair), within_s=60, every_s=1)
-    places = (shell(survivor), "vm", OUTSIDE, shell(pair.outside), "eth0", FLOATING_IP)
+    eventually_sync(lambda: gateway(api) == lost == active(lab), within_s=60, every_s=1)
+    places = (shell(survivor), "vm", OUTSIDE, shell(lab.outside), "eth0", FLOATING_IP)
     with (
         monitor_traffic(*places) as traffic,
-        monitor_writes([Host(node) for node in pair.nodes.values()], pair.spec.address) as seen,
+        monitor_writes([Host(node) for node in lab.nodes.values()], lab.spec.address) as seen,
     ):
         eventually_sync(lambda: seen.taken, within_s=20)
-        PowerOff(lab=pair, node=lost, limit_s=120).inject()
+        PowerOff(lab=lab, node=lost, limit_s=120).inject()
         eventually_sync(lambda: seen.write_periods()[-1][0] == survivor.name, within_s=60)
-        api = Client(pair.central_sockets())
+        api = Client(lab.central_sockets())
         change = eventually_sync(lambda: failover(api, lost), within_s=60, every_s=1)
         eventually_sync(lambda: "ovnsb_copy" not in survivor.pids() and traffic.flows(), within_s=30)
         print(f"traffic outage {traffic.outage_s():.2f} s, write outage {seen.longest_wait_s():.1f} s, {change}")  # noqa: T201
@@ -152,16 +130,16 @@ def test_survivor_of_two_hosts_takes_over_the_router_first_and_then_the_database
     assert not seen.vip_without_databases
 
 
-@pytest.mark.long
-def test_virtual_ip_that_moved_to_the_bridge_at_boot_does_not_stay_on_the_standby(pair: Lab) -> None:
-    first = eventually_sync(lambda: active(pair), within_s=60, every_s=1)
-    (standby,) = (node for name, node in pair.nodes.items() if name != first)
-    virtual_ip = pair.current.cluster().address
-    pair.power_off(standby.name)
-    pair.power_on(standby.name, agent=False)
+@pytest.mark.topology(Topology.of(TWO_HOSTS))
+def test_virtual_ip_that_moved_to_the_bridge_at_boot_does_not_stay_on_the_standby(lab: Lab) -> None:
+    first = eventually_sync(lambda: active(lab), within_s=60, every_s=1)
+    (standby,) = (node for name, node in lab.nodes.items() if name != first)
+    virtual_ip = lab.current.cluster().address
+    lab.power_off(standby.name)
+    lab.power_on(standby.name, agent=False)
     # The test takes Pacemaker's part, so that the address is added before the move and deleted after it.
     eventually_sync(lambda: "corosync" in standby.pids(), within_s=10)
-    Stop(lab=pair, node=standby.name, daemon="corosync").inject()
+    Stop(lab=lab, node=standby.name, daemon="corosync").inject()
     assert standby.run(["ip", "address", "add", f"{virtual_ip}/24", "dev", "eth0"]).ok
 
     def switch_setups() -> int:
@@ -171,15 +149,15 @@ def test_virtual_ip_that_moved_to_the_bridge_at_boot_does_not_stay_on_the_standb
     start_agent(standby)
     eventually_sync(lambda: switch_setups() > before, within_s=30, every_s=0.2)
     assert standby.run(["ip", "address", "delete", f"{virtual_ip}/24", "dev", "br-phy"]).ok
-    Kill(lab=pair, node=standby.name, daemon="vswitchd").inject()  # the agent then restores the bridge's addresses
+    Kill(lab=lab, node=standby.name, daemon="vswitchd").inject()  # the agent then restores the bridge's addresses
     eventually_sync(lambda: switch_setups() > before + 1, within_s=30, every_s=0.2)
     assert Host(standby).local_addresses() & {standby.address, virtual_ip} == {standby.address}
 
 
-@pytest.mark.long
-def test_change_is_refused_with_the_reason_while_the_active_hosts_disk_is_full(pair: Lab) -> None:
-    DiskFull(lab=pair, node=eventually_sync(lambda: active(pair), within_s=60, every_s=1)).inject()
-    api = Client(pair.central_sockets()[:1])
+@pytest.mark.topology(Topology.of(TWO_HOSTS))
+def test_change_is_refused_with_the_reason_while_the_active_hosts_disk_is_full(lab: Lab) -> None:
+    DiskFull(lab=lab, node=eventually_sync(lambda: active(lab), within_s=60, every_s=1)).inject()
+    api = Client(lab.central_sockets()[:1])
     with pytest.raises(Unavailable) as caught:
         for number in range(100):  # the file's last block still has some room
             text = f"kind: Network\nname: n{number}\nspec: {{cidr: 10.7.{number}.0/24}}"
@@ -210,7 +188,7 @@ EVENTS: dict[str, tuple[Callable[[Lab, str], Fault], float]] = {
 """The faults to inject into the active host, and their durations."""
 
 
-@pytest.mark.long
+@pytest.mark.topology(Topology.of(THREE_HOSTS))
 def test_no_split_brain_and_the_vip_follows_the_active_databases(lab: Lab) -> None:
     hosts = [Host(node) for node in lab.nodes.values()]
     for number in range(FAILOVERS):

@@ -5,34 +5,25 @@ from __future__ import annotations
 import json
 import re
 import sys
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 from tests.interfaces.command import Done, ovenbird
-from tests.lab.conftest import unique_name
+from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
-from ovenbird_lab.lab.lab import Lab, remove
-from ovenbird_lab.lab.readiness import wait_ready
-from ovenbird_lab.lab.spec import sized
+from ovenbird_lab.lab.lab import Lab
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.timeout(300),
+    pytest.mark.destructive,
+    pytest.mark.topology(Topology.sized(central=3, gateways=0, computes=2)),
+]
 OVENBIRD = str(Path(sys.prefix) / "bin" / "ovenbird")
 PORT = "kind: Port\nname: {0}\nspec: {{network: blue, address: 10.1.0.{1}}}\n"
 PINGS = 600
-
-
-@pytest.fixture
-def lab(tmp_path: Path) -> Iterator[Lab]:
-    name = unique_name()
-    try:
-        made = Lab.create(sized(name, central=3, gateways=0, computes=2), root=tmp_path)
-        wait_ready(made, timeout_s=60, progress=lambda _: None)
-        yield made
-    finally:
-        remove(name, root=tmp_path)
 
 
 def test_traffic_continues_and_the_network_can_be_changed_again(lab: Lab) -> None:

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import signal
-from collections.abc import Iterator
 
 import pytest
-from tests.lab.conftest import unique_name
+from tests.lab.labs import Topology
 from tests.lab.operations import ended, kill_agent, killed, newest, refusal, remove_dead, warnings, write_mark
 from tests.lab.test_certificates import KEYS
 from tests.lab.test_joining import asked
@@ -15,23 +14,14 @@ from tests.waiting import eventually_sync
 from ovenbird.pki.ca import CertificateAuthority, pem_blocks
 from ovenbird.pki.key_files import read_cas, write_cas
 from ovenbird.pki.renewal import short_fingerprint
-from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, start_agent
-from ovenbird_lab.lab.readiness import wait_ready
-from ovenbird_lab.lab.spec import sized
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(600)]
-
-
-@pytest.fixture(scope="module")
-def lab() -> Iterator[Lab]:
-    name = unique_name()
-    try:
-        made = Lab.create(sized(name, central=3, gateways=0, computes=1))
-        wait_ready(made, timeout_s=180, progress=lambda _line: None)
-        yield made
-    finally:
-        remove(name)
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.timeout(600),
+    pytest.mark.topology(Topology.sized(central=3, gateways=0, computes=1)),
+]
 
 
 def trusted(node: Node) -> tuple[str, ...]:
@@ -70,6 +60,7 @@ def test_rotation_that_was_ended_by_force_is_reported_and_resumed(lab: Lab) -> N
     assert {tuple(one["trusted"]) for one in asked(first, "cert", "rotate-ca")["certificates"]} == {(new,)}
 
 
+@pytest.mark.destructive
 def test_another_central_host_finishes_after_the_executor_is_lost_and_removed(lab: Lab) -> None:
     first, second = lab.node("c1"), lab.node("c2")
     old = trusted(second)

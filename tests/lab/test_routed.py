@@ -10,7 +10,6 @@ The tests check packets and the kernel routes of the upstream host.
 
 from __future__ import annotations
 
-import os
 import re
 import time
 from collections.abc import Iterator
@@ -20,25 +19,20 @@ from pathlib import Path
 import pytest
 from tests.lab.cluster.site import SPACING_MS, Site, ping, quiet
 from tests.lab.cluster.test_failover import outages_ms
+from tests.lab.labs import Topology
 from tests.lab.listening import is_served, serving
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.drill.load.load import Load, Stream
-from ovenbird_lab.lab.faults import Fault, Kill, LinkDown, PowerOff, Stop, heal
-from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.faults import Fault, Kill, LinkDown, PowerOff, Stop
+from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, Workload
-from ovenbird_lab.lab.readiness import wait_ready
-from ovenbird_lab.lab.spec import from_yaml
-
-pytestmark = pytest.mark.lab
 
 GATEWAYS = ("g1", "g2")
 FAR, NEXT_HOP = "192.0.2.1", "172.20.0.254"
 R1, R2, FLOATING, OTHER_FLOATING = "172.20.0.1", "172.20.0.2", "172.20.0.101", "172.20.0.102"
 OF_R1 = (R1, FLOATING)
 PORT_HOSTS = {"vm1": "n1", "vm2": "n1", "vm3": "n1"}
-OUTAGE_LIMIT_MS = 5000
-"""Far longer than a failover takes, and far shorter than an outage without failover."""
 LAB_FILE = f"""
 gateways: {{hold_down_s: 1}}
 routed: true
@@ -49,6 +43,7 @@ nodes:
   - {{name: g2, roles: [gateway], uplink: false}}
   - {{name: n1, roles: [compute], uplink: false}}
 """
+pytestmark = [pytest.mark.lab, pytest.mark.topology(Topology.of(LAB_FILE))]
 DECLARED = f"""
 kind: ExternalNetwork
 name: net
@@ -153,25 +148,18 @@ class Routed(Site):
 
 
 @pytest.fixture(scope="module")
-def running() -> Iterator[Routed]:
-    name = f"routed-{os.getpid()}"
-    try:
-        site = Routed(Lab.create(from_yaml(LAB_FILE, name=name)))
-        wait_ready(site.lab, timeout_s=90, progress=lambda _line: None)
-        site.apply(DECLARED)
-        for port, node in PORT_HOSTS.items():
-            spec = {"type": "namespace", "address": "dhcp"}
-            site.api.post("/v1/attachments", {"port": port, "node": node, "spec": spec})
-        yield site
-    finally:
-        remove(name)
+def running(shared_lab: Lab) -> Routed:
+    site = Routed(shared_lab)
+    site.apply(DECLARED)
+    for port, node in PORT_HOSTS.items():
+        spec = {"type": "namespace", "address": "dhcp"}
+        site.api.post("/v1/attachments", {"port": port, "node": node, "spec": spec})
+    return site
 
 
 @pytest.fixture
-def site(running: Routed) -> Routed:
-    """The healthy cluster, with the faults of the previous test healed."""
-    heal(running.lab)
-    running.lab.up()
+def site(running: Routed, lab: Lab) -> Routed:
+    """The cluster, healthy before the test and healed after it."""
     eventually_sync(lambda: quiet(running.is_healthy), within_s=60, every_s=0.2)
     return running
 
@@ -180,6 +168,7 @@ def other(gateway: str) -> str:
     return next(name for name in GATEWAYS if name != gateway)
 
 
+@pytest.mark.ci
 def test_workloads_and_upstream_reach_each_other_across_subnets(site: Routed) -> None:
     active = site.active("r1")
     with site.capture("outside", f"r-{active}", "icmp") as seen:
@@ -241,7 +230,7 @@ def test_a_drain_moves_the_route(site: Routed) -> None:
         outages = outages_ms(load.stop()[0], start_ns, time.time_ns())
     assert site.cli("gateway", "undrain", active).status == 0
     print("outages_ms", outages)  # noqa: T201 - `pytest -rP` shows it
-    assert all(outage < OUTAGE_LIMIT_MS for outage in outages.values()), outages
+    assert all(outage < site.outage_limit_ms() for outage in outages.values()), outages
 
 
 @pytest.mark.parametrize("kind", ["vswitchd", "uplink", "bird hangs", "power"])
@@ -253,6 +242,7 @@ def test_route_moves_to_the_standby_when_the_active_gateway_fails(site: Routed, 
         "bird hangs": lambda: Stop(lab=site.lab, node=active, daemon="bird"),
         "power": lambda: PowerOff(lab=site.lab, node=active),
     }[kind]()
+    limit_ms = site.outage_limit_ms()
     with site.traffic() as load:
         start_ns = time.time_ns()
         fault.inject()
@@ -262,7 +252,7 @@ def test_route_moves_to_the_standby_when_the_active_gateway_fails(site: Routed, 
             eventually_sync(lambda: active in site.cli("status").out, within_s=10)
         outages = outages_ms(load.stop()[0], start_ns, time.time_ns())
     print(kind, "outages_ms", outages)  # noqa: T201 - `pytest -rP` shows it
-    assert all(0 < outage < OUTAGE_LIMIT_MS for outage in outages.values()), outages
+    assert all(0 < outage < limit_ms for outage in outages.values()), outages
 
 
 def test_killed_bird_is_restarted_and_routes_return(site: Routed) -> None:

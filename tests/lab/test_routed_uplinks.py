@@ -2,18 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 import pytest
-from tests.lab.conftest import unique_name
+from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.faults import Kill, LinkDown
-from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node
-from ovenbird_lab.lab.spec import from_yaml
-
-pytestmark = pytest.mark.lab
 
 LAB_FILE = """
 routed: true
@@ -23,6 +18,7 @@ nodes:
   - {name: g1, roles: [gateway], uplink: false}
   - {name: g-2, roles: [gateway]}
 """
+pytestmark = [pytest.mark.lab, pytest.mark.topology(Topology.of(LAB_FILE, agents=False))]
 ADVERTISED = "203.0.113.7"
 GATEWAY = f"""
 protocol device {{ }}
@@ -34,15 +30,6 @@ protocol bgp up {{
   ipv4 {{ import all; export where source = RTS_STATIC; }};
 }}
 """
-
-
-@pytest.fixture(scope="module")
-def routed() -> Iterator[Lab]:
-    name = unique_name()
-    try:
-        yield Lab.create(from_yaml(LAB_FILE, name=name), agents=False)
-    finally:
-        remove(name)
 
 
 def start_bird(node: Node) -> None:
@@ -57,16 +44,16 @@ def route(node: Node, to: str) -> str:
     return words[words.index("dev") + 1] if "dev" in words else ""
 
 
-def test_routes_are_learned_by_bgp_and_withdrawn_when_the_remote_link_goes_down(routed: Lab) -> None:
-    outside, gateway = routed.outside, routed.node("g-2")
+def test_routes_are_learned_by_bgp_and_withdrawn_when_the_remote_link_goes_down(lab: Lab) -> None:
+    outside, gateway = lab.outside, lab.node("g-2")
     assert gateway.run(["ping", "-c1", "-W5", "10.98.2.1"], timeout_s=10).ok
-    assert routed.node("g1").run(["ping", "-c1", "-W5", "10.98.1.1"], timeout_s=10).ok
+    assert lab.node("g1").run(["ping", "-c1", "-W5", "10.98.1.1"], timeout_s=10).ok
     assert route(outside, ADVERTISED) == ""
     start_bird(gateway)
     eventually_sync(lambda: route(outside, ADVERTISED) == "r-g-2", within_s=20)
     eventually_sync(lambda: route(gateway, "198.51.100.1") == "eth2", within_s=20)
 
-    fault = LinkDown(lab=routed, node="g-2", interface="eth2")
+    fault = LinkDown(lab=lab, node="g-2", interface="eth2")
     fault.inject()
     fault.verify_injected()
     eventually_sync(lambda: route(outside, ADVERTISED) == "", within_s=20)
@@ -76,12 +63,12 @@ def test_routes_are_learned_by_bgp_and_withdrawn_when_the_remote_link_goes_down(
     eventually_sync(lambda: route(outside, ADVERTISED) == "r-g-2", within_s=30)
 
 
-def test_upstream_bird_can_be_killed_and_lab_up_restarts_it(routed: Lab) -> None:
-    fault = Kill(lab=routed, node="outside", daemon="bird")
+def test_upstream_bird_can_be_killed_and_lab_up_restarts_it(lab: Lab) -> None:
+    fault = Kill(lab=lab, node="outside", daemon="bird")
     fault.inject()
     fault.verify_injected()
-    assert "bird" not in routed.outside.pids()
-    routed.up()
-    assert routed.outside.daemon("bird").command == "bird"
-    answer = routed.outside.run(["birdc", "show", "protocols"], timeout_s=10).checked().stdout
+    assert "bird" not in lab.outside.pids()
+    lab.up()
+    assert lab.outside.daemon("bird").command == "bird"
+    answer = lab.outside.run(["birdc", "show", "protocols"], timeout_s=10).checked().stdout
     assert {"g1", "g-2"} <= {line.split()[0] for line in answer.splitlines() if line}

@@ -4,7 +4,7 @@ import json
 import subprocess
 
 import pytest
-from tests.lab.conftest import unique_name
+from tests.lab.labs import unique_name
 
 from ovenbird_lab.lab.node import ovenbird_command
 from ovenbird_lab.lab.state import names

@@ -4,14 +4,10 @@ from __future__ import annotations
 
 import pytest
 from tests.interfaces.command import Done, ovenbird
-from tests.lab.conftest import unique_name
+from tests.lab.labs import GATEWAY_PAIR
 from tests.waiting import eventually_sync
 
-from ovenbird_lab.lab.lab import Lab, remove
-from ovenbird_lab.lab.readiness import wait_ready
-from ovenbird_lab.lab.spec import sized
-
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(GATEWAY_PAIR)]
 
 NETWORKS = """\
 kind: ExternalNetwork
@@ -30,18 +26,6 @@ kind: Port
 name: vm1
 spec: {network: blue}
 """
-
-
-@pytest.fixture
-def lab(tmp_path):
-    """One central node, two gateways, one compute node, ready."""
-    name = unique_name()
-    try:
-        made = Lab.create(sized(name, central=1, gateways=2, computes=1), root=tmp_path)
-        wait_ready(made, timeout_s=60, progress=lambda _: None)
-        yield made
-    finally:
-        remove(name, root=tmp_path)
 
 
 def test_lost_gateway_is_reported_until_it_returns(lab):

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 from tests.interfaces.command import PROGRAM
 from tests.lab.cluster.site import Site, ping
-from tests.lab.conftest import unique_name
+from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import OvenbirdError
@@ -17,9 +15,9 @@ from ovenbird.model.layout import Layout
 from ovenbird_lab.drill.run.fault import make_fault
 from ovenbird_lab.lab.faults import heal
 from ovenbird_lab.lab.faults.restored import BACKUP_FILE, Restore
-from ovenbird_lab.lab.lab import Lab, remove
-from ovenbird_lab.lab.readiness import wait_ready
-from ovenbird_lab.lab.spec import sized
+from ovenbird_lab.lab.lab import Lab
+
+pytestmark = [pytest.mark.lab, pytest.mark.destructive]
 
 DECLARED = """
 kind: Network
@@ -38,25 +36,19 @@ PORT_HOSTS = {"vm1": "n1", "vm2": "n2"}
 
 
 @pytest.fixture
-def site(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Site]:
-    name = unique_name()
-    try:
-        spec = sized(name, central=1, gateways=0, computes=2, cluster_file=getattr(request, "param", False))
-        made = Site(Lab.create(spec, root=tmp_path))
-        wait_ready(made.lab, timeout_s=60, progress=lambda _line: None)
-        # A new ovn-northd would allocate the keys that the deleted network had.
-        made.apply("{kind: Network, name: gone, spec: {cidr: 192.168.9.0/24}}")
-        eventually_sync(lambda: made.sb("Datapath_Binding", "tunnel_key"), within_s=30)
-        made.apply(DECLARED)
-        eventually_sync(lambda: len(made.sb("Datapath_Binding", "tunnel_key")) == 2, within_s=30)
-        made.delete(("Network", "gone"))
-        for port, node in PORT_HOSTS.items():
-            made.api.post("/v1/attachments", {"port": port, "node": node, "spec": {"type": "namespace"}})
-        eventually_sync(lambda: ping(made.lab.node("n1").workload("vm1"), "192.168.1.12"), within_s=30)
-        eventually_sync(lambda: len(made.sb("Datapath_Binding", "tunnel_key")) == 1, within_s=30)
-        yield made
-    finally:
-        remove(name, root=tmp_path)
+def site(lab: Lab) -> Site:
+    made = Site(lab)
+    # A new ovn-northd would allocate the keys that the deleted network had.
+    made.apply("{kind: Network, name: gone, spec: {cidr: 192.168.9.0/24}}")
+    eventually_sync(lambda: made.sb("Datapath_Binding", "tunnel_key"), within_s=30)
+    made.apply(DECLARED)
+    eventually_sync(lambda: len(made.sb("Datapath_Binding", "tunnel_key")) == 2, within_s=30)
+    made.delete(("Network", "gone"))
+    for port, node in PORT_HOSTS.items():
+        made.api.post("/v1/attachments", {"port": port, "node": node, "spec": {"type": "namespace"}})
+    eventually_sync(lambda: ping(made.lab.node("n1").workload("vm1"), "192.168.1.12"), within_s=30)
+    eventually_sync(lambda: len(made.sb("Datapath_Binding", "tunnel_key")) == 1, within_s=30)
+    return made
 
 
 def tunnel_keys(site: Site) -> tuple[list, dict]:
@@ -94,7 +86,7 @@ def has_new_southbound(site: Site) -> bool:
         return False
 
 
-@pytest.mark.long
+@pytest.mark.topology(Topology.sized(central=1, gateways=0, computes=2))
 def test_host_in_the_new_cluster_reaches_a_host_that_has_not_moved_yet(site: Site) -> None:
     keys, central = tunnel_keys(site), site.lab.node("c1")
     lose_central_host(site)
@@ -111,7 +103,7 @@ def test_host_in_the_new_cluster_reaches_a_host_that_has_not_moved_yet(site: Sit
     assert {each["port"]: each["node"] for each in attached} == PORT_HOSTS
 
 
-@pytest.mark.parametrize("site", [True], ids=["cluster file"], indirect=True)
+@pytest.mark.topology(Topology.sized(central=1, gateways=0, computes=2, cluster_file=True))
 def test_workloads_reach_each_other_before_and_after_the_backup_is_restored(site: Site) -> None:
     keys = tunnel_keys(site)
     lose_central_host(site)

@@ -1,4 +1,4 @@
-"""The full cluster that the tests in this folder use, with its declared networks and workloads.
+"""The clusters that the tests in this folder use, with their declared networks and workloads.
 
     outside 172.16.0.254 (untagged), 10.101.0.1 (VLAN 101)
        |
@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.interfaces.command import Done, ovenbird
+from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
@@ -34,7 +35,7 @@ from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, Workload
 
 FEW_HOSTS = bool(os.environ.get("OVENBIRD_FEW_HOSTS"))
-"""Whether the cluster has only the hosts on the packet path, for a slow machine (tests/kernel)."""
+"""Whether even `FULL` has only the hosts on the packet path, for a slow machine (tests/kernel)."""
 LAB_FILE = """
 gateways: {hold_down_s: 3}
 outside: [{address: 172.16.0.254/24}, {address: "2001:db8::fe/64"}, {address: 10.101.0.1/24, vlan: 101}]
@@ -51,7 +52,6 @@ nodes:
 CENTRALS, GATEWAYS, COMPUTES = ("c1", "c2", "c3"), ("g1", "g2"), ("n1", "n2")
 CHASSIS = (*GATEWAYS, "g3", *COMPUTES)
 if FEW_HOSTS:
-    LAB_FILE = re.sub(r"  - {name: (c2|c3|g3),.*\n", "", LAB_FILE)
     CENTRALS, CHASSIS = ("c1",), (*GATEWAYS, *COMPUTES)
 
 OUTSIDE, OUTSIDE_VLAN, VLAN = "172.16.0.254", "10.101.0.1", 101
@@ -126,6 +126,8 @@ spec: {{network: public, port: vm3, address: {DISTRIBUTED}, distributed: true}}
 DUAL_PUBLIC = DECLARED.partition("---")[0].replace("pool:", f'cidr6: "2001:db8::/64", gateway6: "{OUTSIDE6}", pool:')
 """The network `public` with dual stack."""
 
+OUTAGE_DETECTIONS = 4
+"""The longest outage of a failover, in BFD detection times."""
 SPACING_MS = 25.0
 """The packet interval of streams in tests that share the machine with another lab.
 
@@ -137,10 +139,6 @@ class Site:
     """The running cluster, with helpers for the tests."""
 
     def __init__(self, lab: Lab) -> None:
-        self.begin_with(lab)
-
-    def begin_with(self, lab: Lab) -> None:
-        """Switch to another lab."""
         self.lab = lab
         self.outside = lab.outside
 
@@ -185,7 +183,20 @@ class Site:
 
     def central(self) -> Node:
         """Return a central host that is powered on."""
-        return next(node for name in CENTRALS if (node := self.lab.node(name)).is_up)
+        return next(node for node in self.centrals if node.is_up)
+
+    @property
+    def centrals(self) -> list[Node]:
+        """The central hosts."""
+        return [self.lab.node(host.name) for host in self.lab.spec.cluster().centrals]
+
+    def southbound_remotes(self) -> list[str]:
+        """Return the local socket of each SB member."""
+        return [f"unix:{node.path('/run/ovn/ovnsb_db.sock')}" for node in self.centrals]
+
+    def outage_limit_ms(self) -> float:
+        """Return the bound for a failover by BFD. Agents slow BFD down on a busy host, so ask before the fault."""
+        return OUTAGE_DETECTIONS * float(self.status()["bfd_detect_ms"] or self.lab.spec.cluster().bfd.detect_ms)
 
     def sb(self, table: str, *columns: str, where: Sequence[str] = ()) -> list[dict[str, Any]]:
         """Return rows of SB by `ovn-sbctl find`."""
@@ -309,6 +320,20 @@ class Site:
             eventually_sync(lambda check=check: quiet(check), within_s=within_s)
         for vm, target in (("vm1", OUTSIDE), ("vm4", OUTSIDE_VLAN), ("vm2", OUTSIDE), ("vm3", OUTSIDE)):
             eventually_sync(lambda vm=vm, target=target: ping(self.workload(vm), target), within_s=20)
+
+
+def _prepare(lab: Lab) -> None:
+    site = Site(lab)
+    site.apply(DECLARED)
+    for port, node in HOME.items():
+        site.api.post("/v1/attachments", {"port": port, "node": node, "spec": {"type": "namespace", "address": "dhcp"}})
+    site.settled()
+
+
+SMALL = Topology.of(re.sub(r"  - {name: (c2|c3|g3),.*\n", "", LAB_FILE), prepare=_prepare)
+"""Only the hosts on the packet path. This is the topology of a module that names none."""
+FULL = SMALL if FEW_HOSTS else Topology.of(LAB_FILE, prepare=_prepare)
+"""Also `CENTRALS` with a quorum, and a gateway without an uplink."""
 
 
 def quiet(check: Any) -> Any:

@@ -78,7 +78,6 @@ def test_conflict_is_reported_for_every_kind_of_address(breakable: Site) -> None
         site.apply(DECLARED)
 
 
-@pytest.mark.long
 def test_gateway_that_still_answers_for_a_moved_router_is_detected(breakable: Site) -> None:
     """The router has no NAT, so that OVN does not answer a plain ARP probe for it."""
     site = breakable
@@ -106,6 +105,7 @@ def test_gateway_that_still_answers_for_a_moved_router_is_detected(breakable: Si
         site.delete(("Router", "twice"))
 
 
+@pytest.mark.ci
 def test_address_of_another_machine_is_not_allocated_unless_declared_explicitly(site: Site) -> None:
     declared = """
 {kind: ExternalNetwork, name: shared, spec: {physnet: ext, vlan: 77, cidr: 172.18.0.0/24}}

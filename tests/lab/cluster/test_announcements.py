@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from tests.lab.cluster.gateway_watch import GatewayWatch
-from tests.lab.cluster.site import CENTRALS, FLOATING, OUTSIDE, OUTSIDE_VLAN, R1, Site, seconds_of
+from tests.lab.cluster.site import FLOATING, OUTSIDE, OUTSIDE_VLAN, R1, Site, seconds_of
 from tests.waiting import eventually
 
 from ovenbird.plan.host.announcing import OFFSETS_S
@@ -46,11 +46,12 @@ def balanced(site: Site) -> Iterator[Site]:
     site.delete(("LoadBalancer", "announced"))
 
 
+@pytest.mark.ci
 async def test_each_address_is_announced_immediately_and_repeatedly(balanced: Site) -> None:
     site = balanced
     mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]
     before, after = site.active("r1"), site.standby("r1")
-    sockets = [f"unix:{site.lab.node(name).path('/run/ovn/ovnsb_db.sock')}" for name in CENTRALS]
+    sockets = site.southbound_remotes()
     async with GatewayWatch(sockets, "cr-r1_public") as watch:
         with site.capture("outside", "eth0", "arp") as seen:
             assert site.cli("gateway", "move", "r1", "--to", after, "--wait").status == 0
@@ -103,8 +104,10 @@ async def test_upstream_router_is_probed_until_its_reply_reaches_the_new_gateway
     assert 0 <= report["answered_ms"] < 5000
     await eventually(lambda: claim(site, before, mac) == {}, within_s=10)
     in_vlan = site.api.get("/v1/objects/Router/tenant")["assigned"]["mac"]
-    await eventually(lambda: claim(site, site.active("tenant"), in_vlan).get("state") == "answered", within_s=30)
-    assert claim(site, site.active("tenant"), in_vlan)["next_hop"] == OUTSIDE_VLAN
+    for gateway in (site.standby("tenant"), site.active("tenant")):  # only a recent claim is reported
+        assert site.cli("gateway", "move", "tenant", "--to", gateway, "--wait").status == 0
+    await eventually(lambda: claim(site, gateway, in_vlan).get("state") == "answered", within_s=30)
+    assert claim(site, gateway, in_vlan)["next_hop"] == OUTSIDE_VLAN
     with site.upstream_drops(f"ether type arp arp saddr ether {mac}"):
         assert site.cli("gateway", "move", "r1", "--to", before, "--wait").status == 0
 

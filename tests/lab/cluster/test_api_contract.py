@@ -5,12 +5,15 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Any
 
+import pytest
 from tests.api_contract import IN_LAB, Contract
-from tests.lab.cluster.site import OUTSIDE, Site
+from tests.lab.cluster.site import FULL, OUTSIDE, Site
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
 from ovenbird.model.errors import Refused
+
+pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 DECLARED = """
 {kind: SecurityGroup, name: contract, spec: {in: [{protocol: icmp}]}}
@@ -76,6 +79,7 @@ def use_operations(site: Site, api: Client) -> None:
         api.delete("/v1/upgrade/hosts/g3")
 
 
+@pytest.mark.ci
 def test_responses_match_their_schemas(breakable: Site) -> None:
     api = CheckedClient(breakable)
     breakable.apply(DECLARED)

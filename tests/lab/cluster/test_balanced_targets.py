@@ -197,6 +197,7 @@ def apps(whole: Site) -> Iterator[Mapping[str, Workload]]:
         yield found
 
 
+@pytest.mark.ci
 def test_target_reaches_itself_if_its_rules_allow_its_own_address(apps: Mapping[str, Workload]) -> None:
     own_address6(apps["app1"])
     expected = {

@@ -6,11 +6,12 @@ import tarfile
 from pathlib import Path
 
 import pytest
-from tests.lab.cluster.site import CENTRALS, CHASSIS, Site
+from tests.lab.cluster.site import CENTRALS, CHASSIS, FULL, Site
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 
+@pytest.mark.ci
 def test_bundle_has_the_logs_of_every_host(site: Site, tmp_path: Path) -> None:
     node = site.lab.node("c1")
     node.run(["ovenbird", "bundle", "/run/bundle.tar.gz"], timeout_s=100).checked(subject="bundle")

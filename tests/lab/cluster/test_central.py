@@ -8,20 +8,17 @@ import signal
 from typing import Any
 
 import pytest
-from tests.lab.cluster.site import CENTRALS, Site
-from tests.lab.conftest import unique_name
-from tests.lab.test_lab_lifecycle import machine
+from tests.lab.cluster.site import CENTRALS, FULL, Site
+from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.lab.faults import Kill, Stop
 from ovenbird_lab.lab.faults.database_file import raft_status
 from ovenbird_lab.lab.faults.disk_full import DiskFull
-from ovenbird_lab.lab.lab import Lab, remove
-from ovenbird_lab.lab.readiness import wait_ready
-from ovenbird_lab.lab.spec import sized
+from ovenbird_lab.lab.lab import Lab
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 DATABASES = {
     "/run/ovn/ovnnb_db.ctl": "OVN_Northbound",
@@ -46,25 +43,26 @@ def raft(lab: Lab, node: str, control: str, database: str) -> dict[str, Any]:
     }
 
 
-@pytest.mark.parametrize("turn", [0, *(pytest.param(turn, marks=pytest.mark.long) for turn in (1, 2, 3))])
-def test_members_started_together_form_one_cluster_and_leave_nothing_behind(turn: int) -> None:
-    """Both ways race: concurrent joins, and hosts with a cluster file of which one may create the databases."""
-    name, before = unique_name(), machine()
-    try:
-        lab = Lab.create(sized(name, central=3, gateways=0, computes=0, cluster_file=turn % 2 == 1))
-        wait_ready(lab, timeout_s=60, progress=lambda _line: None)
-        for control, database in DATABASES.items():
-            seen = [raft(lab, node, control, database) for node in CENTRALS]
-            assert len({one["cid"] for one in seen}) == 1, (turn, database, seen)
-            assert sorted(one["role"] for one in seen) == ["follower", "follower", "leader"]
-            assert {one["servers"] for one in seen} == {3}
-        processes = [process for node in (*lab.nodes.values(), lab.outside, lab.fabric) for process in node.processes()]
-        assert len(processes) > 3 * 4
-    finally:
-        remove(name)
-    assert not [process for process in processes if process.is_alive]
-    assert not lab.file.directory.exists()
-    assert machine() == before
+@pytest.mark.parametrize(
+    "turn",
+    [
+        pytest.param(
+            turn, marks=pytest.mark.topology(Topology.sized(gateways=0, computes=0, cluster_file=turn % 2 == 1))
+        )
+        for turn in range(4)
+    ],
+)
+def test_members_started_together_form_one_cluster_and_leave_nothing_behind(lab: Lab, turn: int) -> None:
+    """Both ways race: concurrent joins, and hosts with a cluster file of which one may create the databases.
+
+    The removal of every lab checks that nothing is left.
+    """
+    for control, database in DATABASES.items():
+        seen = [raft(lab, node, control, database) for node in lab.nodes]
+        assert len({one["cid"] for one in seen}) == 1, (turn, database, seen)
+        assert sorted(one["role"] for one in seen) == ["follower", "follower", "leader"]
+        assert {one["servers"] for one in seen} == {3}
+    assert sum(len(node.processes()) for node in lab.nodes.values()) > 3 * 4
 
 
 def sb_connection(site: Site, node: str) -> str:
@@ -74,6 +72,7 @@ def sb_connection(site: Site, node: str) -> str:
     return lines[0].split()[3].partition(":")[0] if lines else ""
 
 
+@pytest.mark.ci
 def test_chassis_reconnects_to_another_member_when_its_member_dies(breakable: Site) -> None:
     site = breakable
     address = eventually_sync(lambda: sb_connection(site, "n1"), within_s=10)
@@ -104,6 +103,7 @@ def northd_states(site: Site) -> dict[str, str]:
     }
 
 
+@pytest.mark.ci
 def test_standby_northd_takes_over_and_the_killed_one_is_restarted(breakable: Site) -> None:
     site = breakable
     eventually_sync(lambda: sorted(northd_states(site).values()) == ["active", "standby", "standby"], within_s=30)

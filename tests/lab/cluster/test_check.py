@@ -6,7 +6,7 @@ import json
 import time
 
 import pytest
-from tests.lab.cluster.site import SPACING_MS, VLAN, Site, ping
+from tests.lab.cluster.site import FULL, SPACING_MS, VLAN, Site, ping
 from tests.waiting import eventually_sync
 
 from ovenbird.model.cluster import Database
@@ -15,7 +15,7 @@ from ovenbird.process.keys import command_options
 from ovenbird_lab.drill.load.load import Load, Stream
 from ovenbird_lab.drill.record.outage import largest
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 OUTAGE_LIMIT_MS = 1000
 """Well above a busy machine's noise, and above the cost of a gateway list change that causes no move."""
@@ -60,6 +60,7 @@ def nbctl(site: Site, words: str) -> None:
     site.central().run(argv, timeout_s=15).checked(subject="ovn-nbctl")
 
 
+@pytest.mark.ci
 def test_intact_cluster_has_no_findings(site: Site) -> None:
     done = site.cli("check", "-o", "json")
     assert (done.status, done.json["findings"], done.json["unknown"]) == (0, [], [])

@@ -22,6 +22,7 @@ def check(site: Site, *ports: str) -> dict[tuple[str, str], dict[str, Any]]:
     return {(ping["from"], ping["to"]): ping for ping in answer["pings"]}
 
 
+@pytest.mark.ci
 def test_every_workload_pings_its_networks_and_the_upstream_router_at_full_size(site: Site) -> None:
     planned = site.cli("check", "connectivity", "--list", "-o", "json").json["pings"]
     done = site.cli("check", "connectivity", "-o", "json")

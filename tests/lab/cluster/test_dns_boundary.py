@@ -95,6 +95,7 @@ def expect(site: Site, cases: Mapping[str, Mapping[Datagram, str]]) -> None:
         eventually_sync(lambda: all(list(pool.map(holds, cases))), within_s=15)
 
 
+@pytest.mark.ci
 def test_other_networks_reach_a_dns_server_but_get_no_internal_names(zone: Site) -> None:
     def asking(server: tuple[str, int], shut: str) -> dict[Datagram, str]:
         names = (INTERNAL, query(NS, PTR), query("ns.zone.example", AAAA))

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from tests.interfaces.command import PROGRAM
-from tests.lab.cluster.site import Site
+from tests.lab.cluster.site import FULL, Site
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.drill.catalogue.all import BY_NAME
@@ -19,6 +19,8 @@ from ovenbird_lab.drill.judge.judge import Outcome, judge
 from ovenbird_lab.drill.run import fault, runner
 from ovenbird_lab.lab import faults
 from ovenbird_lab.lab.faults.daemons import Kill
+
+pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 
 def drill_objects(site: Site) -> list[str]:

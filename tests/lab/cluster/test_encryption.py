@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import pytest
-from tests.lab.cluster.site import Site
+from tests.lab.cluster.site import FULL, Site
 
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.pki.ca import CertificateAuthority, new_key, request
 from ovenbird.pki.key_files import write_host
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 KEYS = ("--private-key={0}/host-key.pem", "--certificate={0}/host.pem", "--ca-cert={0}/ca.pem")
 
@@ -20,6 +20,7 @@ def databases_at(site: Site, remote: str, keys: str = "", node: str = "c1") -> s
     return site.lab.node(node).run(["ovsdb-client", "--timeout=5", *options, "list-dbs", remote]).stdout
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("database", Database)
 def test_database_accepts_only_cluster_hosts(site: Site, database: Database) -> None:
     cluster: Cluster = site.lab.spec.cluster()
@@ -36,6 +37,7 @@ def test_database_accepts_only_cluster_hosts(site: Site, database: Database) -> 
     assert databases_at(site, remote, "/etc/stranger") == ""
 
 
+@pytest.mark.ci
 def test_gateway_reaches_only_the_ports_with_rbac(site: Site) -> None:
     cluster = site.lab.spec.cluster()
     central = cluster.centrals[1]

@@ -153,6 +153,7 @@ def test_a_stream_from_a_load_balancer_to_its_own_target_follows_the_rules(site:
     expect(flowing, a)
 
 
+@pytest.mark.ci
 def test_flows_follow_a_floating_ip(site: Site, start: Start):
     def floating(name: str) -> str:
         return f"{{kind: FloatingIP, name: est, spec: {{network: public, port: {name}, address: {FLOATING}}}}}"

@@ -8,14 +8,14 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
-from tests.lab.cluster.site import COMPUTES, DISTRIBUTED, FLOATING, GATEWAYS, OUTSIDE, Site, ping
+from tests.lab.cluster.site import COMPUTES, DISTRIBUTED, FLOATING, FULL, GATEWAYS, OUTSIDE, Site, ping
 from tests.lab.cluster.test_failover import PORTS
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.faults import Kill, LinkDown, NextHopCut, Stop
 from ovenbird_lab.lab.node import Node, restart_agent, start_agent
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 NAMED_WITHIN_S = 30
 UNCABLED = """
@@ -92,7 +92,6 @@ def test_compute_host_with_a_dead_or_disconnected_uplink_is_reported(breakable: 
     expect(site, "host.uplink", "n1", "eth1 has no carrier")
 
 
-@pytest.mark.long
 def test_missing_evidence_and_failed_tasks_are_reported_and_move_nothing(breakable: Site) -> None:
     """Four independent faults at once, because each takes the grace period to show."""
     site = breakable

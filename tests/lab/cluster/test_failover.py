@@ -9,7 +9,6 @@ from contextlib import contextmanager
 import pytest
 from tests.lab.cluster.gateway_watch import GatewayWatch
 from tests.lab.cluster.site import (
-    CENTRALS,
     FLOATING,
     OUTSIDE,
     OUTSIDE_VLAN,
@@ -28,8 +27,6 @@ from ovenbird_lab.lab.faults import Fault, Kill, LinkDown, PowerOff
 
 pytestmark = pytest.mark.lab
 
-OUTAGE_LIMIT_MS = 5000
-"""Far above the failover time (about 0.7 s with BFD at 200 ms x 3), and far below an outage without failover."""
 ANNOUNCED_WITHIN_S = 5.0
 """ovn-controller announces 1 s after it claims a port, and BFD detection comes before that."""
 STREAMS = {
@@ -88,10 +85,10 @@ def since(moment_ns: int, seen: Capture, *words: str) -> list[str]:
 
 
 async def test_failover_when_vswitchd_is_killed(breakable: Site) -> None:
-    site = breakable
+    site, limit_ms = breakable, breakable.outage_limit_ms()
     active, standby = site.active("r1"), site.standby("r1")
     victim = site.lab.node(active).daemon("vswitchd")
-    sockets = [f"unix:{site.lab.node(name).path('/run/ovn/ovnsb_db.sock')}" for name in CENTRALS]
+    sockets = site.southbound_remotes()
     # The daemon is back within a second. Polling could miss the failover, but the watch cannot.
     async with GatewayWatch(sockets, PORTS["r1"]) as watch:
         with traffic(site) as load:
@@ -106,11 +103,12 @@ async def test_failover_when_vswitchd_is_killed(breakable: Site) -> None:
             outages = outages_ms(load.stop()[0], fault_ns, end_ns)
     assert site.lab.node(active).daemon("vswitchd") != victim
     print("outages_ms", outages)  # noqa: T201 - `pytest -rP` shows it
-    assert all(0 < outage < OUTAGE_LIMIT_MS for outage in outages.values()), outages
+    assert all(0 < outage < limit_ms for outage in outages.values()), (outages, limit_ms)
 
 
+@pytest.mark.ci
 def test_failover_when_the_tunnel_network_is_lost(breakable: Site) -> None:
-    site = breakable
+    site, limit_ms = breakable, breakable.outage_limit_ms()
     active, standby = site.active("r1"), site.standby("r1")
     with traffic(site) as load:
         fault_ns = fail(site, LinkDown(lab=site.lab, node=active, interface="eth0"), active=active, standby=standby)
@@ -118,12 +116,12 @@ def test_failover_when_the_tunnel_network_is_lost(breakable: Site) -> None:
         end_ns = time.time_ns()
         outages = outages_ms(load.stop()[0], fault_ns, end_ns)
     print("outages_ms", outages)  # noqa: T201 - `pytest -rP` shows it
-    assert all(0 < outage < OUTAGE_LIMIT_MS for outage in outages.values()), outages
+    assert all(0 < outage < limit_ms for outage in outages.values()), (outages, limit_ms)
 
 
 @pytest.mark.parametrize(("router", "tag"), [("r1", ""), ("tenant", f"vlan {VLAN},")])
 def test_standby_takes_over_and_announces_after_a_power_loss(breakable: Site, router: str, tag: str) -> None:
-    site = breakable
+    site, limit_ms = breakable, breakable.outage_limit_ms()
     active, standby = site.active(router), site.standby(router)
     assigned = site.api.get(f"/v1/objects/Router/{router}")["assigned"]
     mac = assigned["mac"]
@@ -146,5 +144,5 @@ def test_standby_takes_over_and_announces_after_a_power_loss(breakable: Site, ro
     print("first_announcement_s", delays_s)  # noqa: T201 - `pytest -rP` shows it
     print("outages_ms", outages)  # noqa: T201 - `pytest -rP` shows it
     assert all(0 < delay < ANNOUNCED_WITHIN_S for delay in delays_s.values()), delays_s
-    assert all(0 < outage < OUTAGE_LIMIT_MS for outage in outages.values()), outages
+    assert all(0 < outage < limit_ms for outage in outages.values()), (outages, limit_ms)
     assert mac in site.outside.run(["ip", "neighbour", "show", addresses[0]]).stdout

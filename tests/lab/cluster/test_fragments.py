@@ -50,6 +50,7 @@ def narrow(whole: Site) -> Iterator[Site]:
         yield whole
 
 
+@pytest.mark.ci
 def test_fragments_pass_a_rule_without_ports(narrow: Site) -> None:
     trusted = narrow.lab.node("n2").workload("trusted")
     eventually_sync(

@@ -76,6 +76,7 @@ def own(site: Site) -> list[str]:
     return [assigned["address"], *assigned.get("others", ())]
 
 
+@pytest.mark.ci
 def test_second_external_network_is_added_and_removed_without_affecting_the_first(two_ways: Site) -> None:
     site = two_ways
     vm8, vm9 = (site.lab.node(node).workload(port) for port, node in PLACES.items())

@@ -9,14 +9,14 @@ from typing import Any
 
 import pytest
 from tests.lab.cluster.gateway_watch import GatewayWatch
-from tests.lab.cluster.site import CENTRALS, GATEWAYS, OUTSIDE, R1, Site, ping
+from tests.lab.cluster.site import FULL, GATEWAYS, OUTSIDE, R1, Site, ping
 from tests.lab.cluster.test_failover import PORTS, flows, outages_ms, traffic
 from tests.lab.cluster.test_failover import STREAMS as THROUGH
 from tests.waiting import complete_lines, eventually, eventually_sync
 
 from ovenbird_lab.lab.faults import ClockJump, Fault, Kill, LinkDown, NextHopCut, Stop
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 MOVED_WITHIN_MS = 3000
 REPAIRED_WITHIN_S = 3.0
@@ -64,7 +64,6 @@ def test_killed_ovn_controller_is_restarted_and_nothing_moves(breakable: Site) -
     assert site.bound_to(PORTS["r1"]) == active
 
 
-@pytest.mark.long
 def test_hung_ovn_controller_is_restarted_and_a_second_hang_causes_a_failover(breakable: Site) -> None:
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
@@ -98,6 +97,7 @@ def test_hung_ovn_controller_is_restarted_and_a_second_hang_causes_a_failover(br
     assert 1 < received <= sent, "exactly one gateway must answer"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("kind", "what"), [("uplink", "eth1 has no carrier"), ("next hop", "does not answer ARP")])
 async def test_gateway_without_upstream_connectivity_loses_its_routers_and_fails_back_once(
     breakable: Site, kind: str, what: str
@@ -110,7 +110,7 @@ async def test_gateway_without_upstream_connectivity_loses_its_routers_and_fails
         if kind == "uplink"
         else NextHopCut(lab=site.lab, node=active)
     )
-    sockets = [f"unix:{site.lab.node(name).path('/run/ovn/ovnsb_db.sock')}" for name in CENTRALS]
+    sockets = site.southbound_remotes()
     async with GatewayWatch(sockets, PORTS["r1"]) as watch:
         await eventually(lambda: watch.chassis == active, within_s=10)
         with traffic(site) as load:
@@ -136,7 +136,6 @@ async def test_gateway_without_upstream_connectivity_loses_its_routers_and_fails
     assert [one for at, one in enumerate(claims) if at == 0 or one != claims[at - 1]] == [standby, active]
 
 
-@pytest.mark.long
 def test_dead_uplink_is_detected_on_a_gateway_whose_clock_is_behind(breakable: Site) -> None:
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
@@ -202,8 +201,8 @@ def test_stalled_switch_is_not_mistaken_for_a_dead_next_hop(breakable: Site) -> 
     assert "bad" not in changed("next hop"), "the probes and their replies pass through the stalled switch"
 
 
+@pytest.mark.destructive  # it increases the agent's restart backoff
 def test_stale_flows_are_muted_when_ovn_controller_cannot_be_restarted(breakable: Site) -> None:
-    """This test runs last, because it increases the agent's restart backoff."""
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
     mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]

@@ -34,11 +34,8 @@ FLOWS, FLOWS6 = 24, 12
 FAR = tuple(f"203.0.113.{number}" for number in range(1, 13))
 """Addresses behind the upstream host. OVN chooses a flow's gateway by its addresses."""
 FAR6 = tuple(f"2001:db8:f::{number}" for number in range(1, 13))
-MOVED_MS = 10_000.0
-"""BFD detects a gateway failure in 600 ms here, and the controller moves its routers within another 500 ms.
-
-The drills check the tight limit.
-"""
+MOVE_MS = 500.0
+"""The controller moves the routers this long after BFD has detected the failure."""
 
 MODES = f"""
 {DUAL_PUBLIC}
@@ -174,6 +171,7 @@ def chassis_of(site: Site, gateway_router: str) -> str:
     return str(row["options"].get("chassis", ""))
 
 
+@pytest.mark.ci
 def test_packets_through_a_gateway_router(modes: Site) -> None:
     inside, served = vm(modes, "pinned-vm"), vm(modes, "pinned-served")
     reached(inside, TRANSIT)  # the gateway router, from a network behind it
@@ -223,6 +221,7 @@ def test_load_balancers_of_a_gateway_router(modes: Site) -> None:
         process.wait(timeout=10)
 
 
+@pytest.mark.ci
 def test_inbound_traffic_of_an_active_active_router_returns_through_the_same_gateway(modes: Site) -> None:
     reached(modes.outside, WIDE_FLOATING)
     reached(modes.outside, WIDE_FLOATING6)
@@ -254,6 +253,7 @@ def test_modes_are_shown(modes: Site) -> None:
 
 def test_gateway_failure_in_every_mode(site: Site) -> None:
     """Shared routers fail over together, the controller moves gateway routers, and other flows are unaffected."""
+    limit_ms = site.outage_limit_ms() + MOVE_MS
     wait_for_failback(site)
     lost = active_gateways(site)[PINNED]
     done = site.cli("gateway", "move", SHARED[0], "--to", lost, "--wait")
@@ -295,7 +295,7 @@ def test_gateway_failure_in_every_mode(site: Site) -> None:
         assert by_address[on_lost] and by_address[other], "flows are spread over both"
         hit = [flow.gap_ms for flow in (*by_address[on_lost], *through_pinned, *through_pinned6)]
         assert max(flow.gap_ms for flow in by_address[other]) < max(hit)
-        assert max(hit) < MOVED_MS
+        assert max(hit) < limit_ms
     eventually_sync(lambda: failover_of(site, lost, survivor), within_s=10)
     assert failover_of(site, lost, survivor)["decided_by"] == "controller"
     eventually_sync(lambda: failover_of(site, lost, survivor)["outside"] == "answered", within_s=30)
@@ -340,8 +340,8 @@ def assigned(site: Site, router: str) -> tuple[list[str], list[str]]:
 def test_changing_the_mode_leaves_no_routers_of_the_old_mode(modes: Site) -> None:
     for mode in ("active-active", "active-standby", "gateway-router"):
         modes.apply(
-            f"kind: Router\nname: pinned\nspec: {{external: {{network: public, address: {PINNED_ADDRESS}}}, "
-            f"gateways: {{mode: {mode}, failback_delay_s: 5}}}}\n"
+            f"kind: Router\nname: pinned\nspec: {{external: {{network: public, address: {PINNED_ADDRESS}, "
+            f"address6: '{PINNED6}'}}, gateways: {{mode: {mode}, failback_delay_s: 5}}}}\n"
         )
         eventually_sync(lambda: ping(vm(modes, "pinned-vm"), OUTSIDE), within_s=20)
         for address in (FLOATING, FLOATING6):

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 
 import pytest
 from tests.lab.cluster.gateway_watch import GatewayWatch
-from tests.lab.cluster.site import CENTRALS, COMPUTES, GATEWAYS, OUTSIDE, R1, SPACING_MS, Site, ping, ping_output
+from tests.lab.cluster.site import COMPUTES, GATEWAYS, OUTSIDE, R1, SPACING_MS, Site, ping, ping_output
 from tests.waiting import eventually, eventually_sync
 
 from ovenbird_lab.drill.load.load import Load, Stream
@@ -51,6 +51,7 @@ def members(site: Site, router: str) -> list[str]:
     return [one["chassis"] for one in site.router(router)["gateways"]]
 
 
+@pytest.mark.ci
 def test_compute_hosts_select_the_gateway_with_an_active_backup_bundle_in_priority_order(site: Site) -> None:
     for compute in COMPUTES:
         tunnels = {
@@ -66,6 +67,7 @@ def test_compute_hosts_select_the_gateway_with_an_active_backup_bundle_in_priori
         assert bundles == {tuple(members(site, router)) for router in ("r1", "r2", "r3", "tenant")}
 
 
+@pytest.mark.ci
 def test_only_the_active_gateway_answers_arp_for_its_router(site: Site) -> None:
     active, standby = site.active("r1"), site.standby("r1")
     mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]
@@ -103,7 +105,7 @@ def test_previous_gateway_stops_answering_arp_after_a_move(breakable: Site) -> N
 async def test_cleanly_stopped_ovn_controller_hands_over_immediately(breakable: Site) -> None:
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
-    sockets = [f"unix:{site.lab.node(name).path('/run/ovn/ovnsb_db.sock')}" for name in CENTRALS]
+    sockets = site.southbound_remotes()
     async with GatewayWatch(sockets, PORT) as watch:
         stream = Stream(name="snat", node="n1", workload="vm1", target=OUTSIDE)
         with Load(site.lab, [stream], interval_ms=SPACING_MS) as load:
@@ -132,6 +134,7 @@ def test_router_sends_fragmentation_needed_for_an_oversized_packet(site: Site) -
         vm1.run(["ip", "route", "flush", "cache"])
 
 
+@pytest.mark.ci
 def test_port_forwards_on_the_routers_address_coexist_with_snat(site: Site) -> None:
     vms = ((2222, "vm1"), (2223, "vm2"))
     ports = [{"port": port, "targets": [{"port": vm, "target_port": 8080}]} for port, vm in vms]
@@ -175,6 +178,7 @@ def tracked(site: Site, address: str) -> list[str]:
     return [line for text in dumps for line in text.splitlines() if address in line]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("stateless", "address"), [(True, "172.16.0.150"), (False, "172.16.0.151")])
 def test_stateless_floating_ip_creates_no_conntrack_entries(site: Site, stateless: bool, address: str) -> None:
     spec = {"network": "public", "port": "vm1", "address": address, "stateless": stateless}

@@ -14,8 +14,9 @@ from dataclasses import dataclass
 from typing import Any
 
 import pytest
-from tests.lab.cluster.site import CENTRALS, R1, Capture, Site, seconds_of
+from tests.lab.cluster.site import CENTRALS, FULL, R1, Capture, Site, seconds_of
 from tests.lab.cluster.test_failover import outages_ms, passed, traffic
+from tests.measuring import not_measured
 from tests.waiting import eventually, eventually_sync
 
 from ovenbird.host.gateway.announcer import SUPPRESS_S
@@ -26,14 +27,12 @@ from ovenbird.plan.declared.rows import row_uuid
 from ovenbird_lab.lab.faults import Kill, PowerOff
 from ovenbird_lab.lab.node import Node, start_agent
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 PLANNED_LIMIT_MS = 250.0
 """A planned move takes about 20 ms, or up to 100 ms on a busy machine. A failover by BFD takes at least 600 ms."""
 FLOWS_S = 0.3
 """New flows take effect within this time, even on a slow machine and for packets with cached datapath flows."""
-TRIES = 3
-"""On a busy machine, an occasional move takes half a second. One of this many attempts must stay within the limit."""
 
 
 @pytest.fixture
@@ -86,33 +85,31 @@ def gap_of(site: Site, *words: str) -> tuple[float, float]:
     return noise, max(outages_ms(records, start_ns, end_ns).values())
 
 
+@pytest.mark.quiet
 def test_drain_and_move_back_cause_no_outage_beyond_the_noise(site: Site) -> None:
     wait_healthy(site, "g1", "g2")
     declared_with(site, "r1", "failback: manual")
-    for _attempt in range(TRIES):
-        node = site.active("r1")
-        other = site.standby("r1")
-        expected = {
-            one["router"]: one["to"]
-            for one in site.cli("gateway", "drain", node, "--dry-run", "-o", "json").json["moves"]
-        }
-        assert expected.items() >= {"r1": other}.items()
-        assert active_on(site, node), "a dry run moves nothing"
-        noise_ms, gap_ms = gap_of(site, "gateway", "drain", node, "--wait")
-        assert active_on(site, node) == []
-        assert {name: site.active(name) for name in expected} == expected
-        refused = site.cli("gateway", "drain", other)
-        assert (refused.status, f"{other} cannot be drained" in refused.err) == (3, True)
-        assert site.cli("gateway", "undrain", node).status == 0
-        back_noise_ms, back_ms = gap_of(site, "gateway", "move", "r1", "--to", node, "--wait")
-        print("drain", noise_ms, gap_ms, "move", back_noise_ms, back_ms)  # noqa: T201 - `pytest -rP` shows it
-        # Subtract the gaps that the machine itself causes.
-        outage_ms = max(gap_ms - noise_ms, back_ms - back_noise_ms)
-        if outage_ms < PLANNED_LIMIT_MS:
-            break
-    assert outage_ms < PLANNED_LIMIT_MS
+    node = site.active("r1")
+    other = site.standby("r1")
+    expected = {
+        one["router"]: one["to"] for one in site.cli("gateway", "drain", node, "--dry-run", "-o", "json").json["moves"]
+    }
+    assert expected.items() >= {"r1": other}.items()
+    assert active_on(site, node), "a dry run moves nothing"
+    noise_ms, gap_ms = gap_of(site, "gateway", "drain", node, "--wait")
+    assert active_on(site, node) == []
+    assert {name: site.active(name) for name in expected} == expected
+    refused = site.cli("gateway", "drain", other)
+    assert (refused.status, f"{other} cannot be drained" in refused.err) == (3, True)
+    assert site.cli("gateway", "undrain", node).status == 0
+    back_noise_ms, back_ms = gap_of(site, "gateway", "move", "r1", "--to", node, "--wait")
+    print("drain", noise_ms, gap_ms, "move", back_noise_ms, back_ms)  # noqa: T201 - `pytest -rP` shows it
+    # Subtract the gaps that the machine itself causes.
+    assert max(gap_ms - noise_ms, back_ms - back_noise_ms) < PLANNED_LIMIT_MS
     causes = [one["cause"] for one in site.cli("gateway", "history", "--router", "r1", "-o", "json").json["changes"]]
     assert causes[:2] == ["move", "drain"]
+    if max(noise_ms, back_noise_ms) > PLANNED_LIMIT_MS:
+        not_measured(f"packets were delayed by {max(noise_ms, back_noise_ms):.0f} ms without a move")
 
 
 def test_undrain_with_manual_failback_moves_nothing_until_a_rebalance(site: Site) -> None:
@@ -139,26 +136,24 @@ def test_undrain_with_manual_failback_moves_nothing_until_a_rebalance(site: Site
             declared_with(site, router, "failback_delay_s: 5")
 
 
+@pytest.mark.quiet
 def test_killed_gateway_does_not_preempt_and_its_failback_causes_no_outage(site: Site) -> None:
     wait_healthy(site, "g1", "g2")
-    for _attempt in range(TRIES):
-        active, standby = site.active("r1"), site.standby("r1")
-        with traffic(site) as load:
-            assert load.wait_flowing(timeout_s=60) == ()
-            Kill(lab=site.lab, node=active, daemon="vswitchd").inject()
-            eventually_sync(lambda: site.active("r1") == standby, within_s=15)  # noqa: B023
-            moved_s = time.monotonic()
-            eventually_sync(lambda: site.active("r1") == active, within_s=60)  # noqa: B023
-            away_s = time.monotonic() - moved_s
-            passed(load, time.time_ns())
-            end_ns = time.time_ns()
-            records, _ = load.stop()
-        back = next(one for one in history(site) if (one["to"], one["cause"]) == (active, "failback"))
-        gap_ms = max(outages_ms(records, back["at_ms"] * 1_000_000 - 3_000_000_000, end_ns).values())
-        print("away_s", away_s, "return", gap_ms)  # noqa: T201
-        assert away_s >= 4.0, "the failback delay is 5 s"
-        if gap_ms < PLANNED_LIMIT_MS:
-            break
+    active, standby = site.active("r1"), site.standby("r1")
+    with traffic(site) as load:
+        assert load.wait_flowing(timeout_s=60) == ()
+        Kill(lab=site.lab, node=active, daemon="vswitchd").inject()
+        eventually_sync(lambda: site.active("r1") == standby, within_s=15)
+        moved_s = time.monotonic()
+        eventually_sync(lambda: site.active("r1") == active, within_s=60)
+        away_s = time.monotonic() - moved_s
+        passed(load, time.time_ns())
+        end_ns = time.time_ns()
+        records, _ = load.stop()
+    back = next(one for one in history(site) if (one["to"], one["cause"]) == (active, "failback"))
+    gap_ms = max(outages_ms(records, back["at_ms"] * 1_000_000 - 3_000_000_000, end_ns).values())
+    print("away_s", away_s, "return", gap_ms)  # noqa: T201
+    assert away_s >= 4.0, "the failback delay is 5 s"
     assert gap_ms < PLANNED_LIMIT_MS
     eventually_sync(lambda: all(one["outside"] == "answered" for one in history(site)[:2]), within_s=30)
     planned, lost = history(site)[:2]
@@ -173,7 +168,6 @@ def test_killed_gateway_does_not_preempt_and_its_failback_causes_no_outage(site:
     assert f"~{lost['outage_ms']} ms" in shown and "responded after" in shown
 
 
-@pytest.mark.long
 def test_each_router_fails_back_according_to_its_own_policy(site: Site) -> None:
     wait_healthy(site, "g1", "g2")
     preferred, other = site.active("r1"), site.standby("r1")
@@ -308,21 +302,21 @@ def steered_for_s(site: Site, mac: str) -> float:
 def test_steering_stops_when_the_router_is_deleted(site: Site) -> None:
     """A new router with the same name gets the same MAC address, but its network may get a different patch port."""
     wait_healthy(site, "g1", "g2")
-    for _ in range(TRIES):
-        site.apply("{kind: Router, name: brief, spec: {external: {network: public}}}")
-        eventually_sync(lambda: site.active("brief"), within_s=30)
-        mac = site.api.get("/v1/objects/Router/brief")["assigned"]["mac"]
-        moved = site.cli("gateway", "move", "brief", "--to", site.standby("brief"), "--wait")
-        assert moved.status == 0, moved.err
-        longest_s = before_s = steered_for_s(site, mac)
-        site.delete(("Router", "brief"))
-        deadline_s = time.monotonic() + 30
-        while steered_s := steered_for_s(site, mac):
-            longest_s = steered_s
-            assert time.monotonic() < deadline_s
-        if before_s and longest_s < LIFETIME_S - 1:  # on a busy machine, the flows may have simply expired
-            return
-    pytest.fail(f"traffic was steered for {longest_s} s")
+    site.apply("{kind: Router, name: brief, spec: {external: {network: public}}}")
+    eventually_sync(lambda: site.active("brief"), within_s=30)
+    mac = site.api.get("/v1/objects/Router/brief")["assigned"]["mac"]
+    moved = site.cli("gateway", "move", "brief", "--to", site.standby("brief"), "--wait")
+    assert moved.status == 0, moved.err
+    longest_s = before_s = steered_for_s(site, mac)
+    site.delete(("Router", "brief"))
+    deadline_s = time.monotonic() + 30
+    while steered_s := steered_for_s(site, mac):
+        longest_s = steered_s
+        assert time.monotonic() < deadline_s
+    if before_s > LIFETIME_S / 2:
+        not_measured(f"the flows were already {before_s} s old, so they may simply have expired")
+    assert before_s > 0
+    assert longest_s < LIFETIME_S - 1
 
 
 @contextlib.contextmanager
@@ -355,16 +349,15 @@ async def test_suppressed_gateway_attracts_no_traffic_and_announces_again_if_it_
         )
 
     with upstream_traffic(site), site.capture(node.name, "eth1", *out) as seen:
-        for _ in range(TRIES):
-            async with paused(site, node) as request:
-                until_s = time.time() + 0.75 * SUPPRESS_S
-                await request.suppress(mac)
-                suppressed_s = time.time() + FLOWS_S
-            await wait_resumed(node)
-            # It keeps the router, so it overrides whatever another gateway may have announced in the meantime.
-            await is_announced(seen, until_s)
-            if until_s - suppressed_s > 0.25 * SUPPRESS_S:
-                break
+        async with paused(site, node) as request:
+            until_s = time.time() + 0.75 * SUPPRESS_S
+            await request.suppress(mac)
+            suppressed_s = time.time() + FLOWS_S
+        await wait_resumed(node)
+        # It keeps the router, so it overrides whatever another gateway may have announced in the meantime.
+        await is_announced(seen, until_s)
+        if until_s - suppressed_s < 0.25 * SUPPRESS_S:
+            not_measured("the suppression was almost over when the host confirmed it")
         during = [line for line in seen.lines if suppressed_s < seconds_of(line) < until_s]
     assert any("ICMP echo reply" in line for line in during), "it forwards"
     assert [line for line in during if mac in line.split(", ethertype")[0] or "ARP" in line] == []
@@ -382,6 +375,7 @@ async def test_paused_host_resumes_even_if_its_agent_is_killed(site: Site) -> No
             start_agent(node)
 
 
+@pytest.mark.ci
 async def test_hosts_resume_and_the_next_controller_finishes_the_move_when_the_controller_dies(
     site: Site,
 ) -> None:
@@ -409,10 +403,11 @@ async def test_hosts_resume_and_the_next_controller_finishes_the_move_when_the_c
             start_agent(controller)
     with upstream_traffic(site), site.capture(after, "eth1", "-Q", "out", f"icmp and ether src {mac}") as answers:
         await eventually(lambda: answers.lines, within_s=30)
-        for _ in range(TRIES):  # the old gateway's flows are removed some time after it resumes
+
+        async def is_silent() -> bool:
             with site.capture(before, "eth1", "-Q", "out", f"ether src {mac}") as more:
                 so_far = len(answers.lines)
-                await eventually(lambda: len(answers.lines) > so_far + 50, within_s=30)  # noqa: B023
-            if not more.lines:
-                break
-    assert more.lines == []
+                await eventually(lambda: len(answers.lines) > so_far + 50, within_s=30)
+            return not more.lines
+
+        await eventually(is_silent, within_s=1)  # the old gateway's flows are removed some time after it resumes

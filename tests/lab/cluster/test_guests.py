@@ -79,6 +79,7 @@ def unplug(site: Site, host: str) -> None:
     site.lab.node(host).run(["sh", "-c", UNPLUG, INTERFACE[host]], timeout_s=20)
 
 
+@pytest.mark.ci
 def test_guest_gets_its_port_and_rules_on_any_host_and_keeps_them_when_it_migrates(site_with_guest: Site) -> None:
     site = site_with_guest
     plug(site, "n1")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 
+import pytest
 from tests.lab.cluster.site import Site, ping
 from tests.lab.listening import is_served, serving
 from tests.waiting import eventually_sync
@@ -26,6 +27,7 @@ def closed(node: Node) -> set[str]:
     return {words[1].strip('"') for words in lines if words and words[0] in ("chain", "iifname")}
 
 
+@pytest.mark.ci
 def test_physical_network_reaches_no_service_until_the_bridge_has_an_address(site: Site) -> None:
     host, outside = site.lab.node("n1"), site.outside
     scoped = f"{link_local(host, BRIDGE)}%br-trunk"

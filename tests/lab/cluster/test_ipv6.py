@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 from tests.lab.cluster.gateway_watch import GatewayWatch
-from tests.lab.cluster.site import CENTRALS, DECLARED, GATEWAYS, OUTSIDE6, VLAN, Site, own_address6, ping, seconds_of
+from tests.lab.cluster.site import DECLARED, GATEWAYS, OUTSIDE6, VLAN, Site, own_address6, ping, seconds_of
 from tests.waiting import eventually, eventually_sync
 
 from ovenbird.model.cluster import Database
@@ -186,6 +186,7 @@ def reaches(place: Node | Workload, target: str, *, size: int | None = None) -> 
     eventually_sync(lambda: ping(place, target, options=options), within_s=10)
 
 
+@pytest.mark.ci
 def test_workloads_get_their_addresses_by_slaac(dual: Site) -> None:
     for name in WHERE.keys() - {"vm66"}:
         (row,) = dual.nb("Logical_Switch_Port", "addresses", where=[f"name={name}"])
@@ -195,6 +196,7 @@ def test_workloads_get_their_addresses_by_slaac(dual: Site) -> None:
     assert dual.api.get("/v1/objects/Router/tenant")["addresses6"] == ["2001:db8:101::9"]
 
 
+@pytest.mark.ci
 def test_routed_floating_and_snat_traffic_passes(dual: Site) -> None:
     inside = address6(dual, "vm61")
     reaches(workload(dual, "vm61"), OUTSIDE6)
@@ -254,6 +256,7 @@ def test_reply_from_another_address_does_not_count(dual: Site) -> None:
     assert (done.status, "replies from its internal address" in done.out) == (Degraded.exit_status, True), done
 
 
+@pytest.mark.ci
 def test_dhcpv6_provides_addresses_and_dns_servers(dual: Site) -> None:
     response = ask_dhcpv6(dual, "vm63", INFORMATION)
     assert (response["dns"], response["addresses"]) == (DNS6, [])
@@ -283,6 +286,7 @@ def test_static_route_reaches_an_address_behind_a_workload(dual: Site) -> None:
     reaches(dual.outside, BEHIND)
 
 
+@pytest.mark.ci
 def test_load_balancer_reaches_workloads_over_ipv6(dual: Site) -> None:
     with contextlib.ExitStack() as stack:
         for name in ("vm61", "vm62"):
@@ -339,7 +343,7 @@ async def test_each_address_is_announced_immediately_and_repeatedly(restored: Si
     site, addresses = restored, (router6(restored, "r1"), FLOATING6)
     mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]
     before, after = site.active("r1"), site.standby("r1")
-    sockets = [f"unix:{site.lab.node(name).path('/run/ovn/ovnsb_db.sock')}" for name in CENTRALS]
+    sockets = site.southbound_remotes()
     out = ("-Q", "out", "icmp6", "and", "ip6[40]==136", "and", "ether", "src", mac, "and", "ether", "dst")
     async with GatewayWatch(sockets, "cr-r1_public") as watch:
         with (

@@ -10,14 +10,14 @@ from pathlib import Path
 
 import pytest
 from tests.interfaces.test_api import ask
-from tests.lab.cluster.site import CENTRALS, GATEWAYS, Site
+from tests.lab.cluster.site import CENTRALS, FULL, GATEWAYS, Site
 from tests.lab.prometheus import EXAMPLES, configure, firing, prometheus, query_labels, scrape_errors
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.faults import Partition
 from ovenbird_lab.lab.node import Node
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 EMPTY_WHEN_HEALTHY = {
     "max without (instance) (ovenbird_reasons)",
     "count by (peer) (max without (instance) (ovenbird_bfd_up) == 0)",
@@ -39,7 +39,6 @@ def dashboard_queries() -> Iterator[str]:
         yield from (target["expr"] for target in panel["targets"])
 
 
-@pytest.mark.long
 def test_faults_raise_their_alerts_and_no_others(breakable: Site, tmp_path: Path) -> None:
     site, watcher = breakable, breakable.lab.node("n2")
     site.lab.node("c1").run(["ovenbird", "backup", "create"], timeout_s=60).checked(subject="backup")

@@ -73,11 +73,13 @@ def found(site: Site, name: str, *words: str) -> set[str]:
     return set(site.workload(name).run(argv, timeout_s=40).stdout.split())
 
 
+@pytest.mark.ci
 def test_dhcp_provides_the_domain_and_the_dns_servers(named: Site) -> None:
     wanted = f"search blue.example\nnameserver {OUTSIDE}\n"
     eventually_sync(lambda: dhcp_settings(named, "vm1") == wanted, within_s=10)
 
 
+@pytest.mark.ci
 def test_workloads_resolve_each_other_themselves_and_external_names(named: Site) -> None:
     for name, other in product(("vm1", "vm3"), repeat=2):
         both = {ADDRESS[other], f"{other}.blue.example"}

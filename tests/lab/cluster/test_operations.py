@@ -12,14 +12,14 @@ from contextlib import contextmanager
 from typing import Any
 
 import pytest
-from tests.lab.cluster.site import CENTRALS, Site, quiet
+from tests.lab.cluster.site import CENTRALS, FULL, Site, quiet
 from tests.lab.cluster.test_upgrading import has_rebooted, set_mark
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
 from ovenbird_lab.lab.node import Node, start_agent
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 COMMANDS = {"restart": ("db", "restart"), "move-leader": ("db", "move-leader"), "upgrade": ("upgrade", "host")}
 IN_CI = (("restart", "command"), ("move-leader", "target"), ("upgrade", "executor"))
 
@@ -93,7 +93,6 @@ def test_operation_completes_after_a_kill(breakable: Site, kind: str, victim: st
     assert {server.is_alive for server in servers.values()} == {kind != "restart"}
 
 
-@pytest.mark.long
 def test_aborted_restart_restarts_nothing(breakable: Site) -> None:
     target, executor, observer = roles(breakable)
     server = target.daemon("sb")
@@ -105,7 +104,6 @@ def test_aborted_restart_restarts_nothing(breakable: Site) -> None:
     assert server.is_alive
 
 
-@pytest.mark.long
 def test_restart_that_an_older_version_requested_is_recorded_and_finished(breakable: Site) -> None:
     target, _, observer = roles(breakable)
     server = target.daemon("nb")

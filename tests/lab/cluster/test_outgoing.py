@@ -26,6 +26,7 @@ while True:
 CLIENT = f"import socket; print(socket.create_connection(('{OUTSIDE}', 9100), timeout=2).recv(99).decode())"
 
 
+@pytest.mark.ci
 def test_networks_and_ports_use_their_chosen_snat_address(site: Site) -> None:
     def seen_as(name: str, node: str) -> str:
         return site.lab.node(node).workload(name).run(["python3", "-c", CLIENT], timeout_s=10).stdout.strip()

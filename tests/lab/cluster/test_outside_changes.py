@@ -6,13 +6,13 @@ import json
 from collections.abc import Iterator
 
 import pytest
-from tests.lab.cluster.site import DECLARED, OUTSIDE, OUTSIDE6, VLAN, Site, own_address6, ping
+from tests.lab.cluster.site import DECLARED, FULL, OUTSIDE, OUTSIDE6, VLAN, Site, own_address6, ping
 from tests.lab.cluster.test_failover import PORTS
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.faults import LinkDown
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 MACHINES = {"m1": "172.16.0.50", "m2": "172.16.0.51"}
 """Each is a network namespace on the upstream host's switch. Both are next hops for FAR."""
@@ -141,7 +141,6 @@ def test_ecmp_route_with_a_dead_next_hop_is_withdrawn_and_restored(changing: Sit
     eventually_sync(lambda: hops() == set(MACHINES.values()), within_s=30)
 
 
-@pytest.mark.long
 def test_dead_next_hop_of_another_network_does_not_keep_a_router_on_a_gateway_without_carrier(
     breakable: Site,
 ) -> None:

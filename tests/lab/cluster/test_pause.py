@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import pytest
-from tests.lab.cluster.site import CENTRALS, OUTSIDE, Site, ping
+from tests.lab.cluster.site import CENTRALS, FULL, OUTSIDE, Site, ping
 from tests.lab.cluster.test_check import nbctl
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import Degraded, Refused, UserError
 from ovenbird_lab.lab.faults import Kill, PowerOff, Stop
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 LATE = "kind: Network\nname: late\nspec: {cidr: 192.168.78.0/24}\n"
 
@@ -69,6 +69,7 @@ def test_paused_host_restarts_the_switch_that_carries_its_address(breakable: Sit
         assert site.cli("resume").status == 0
 
 
+@pytest.mark.ci
 def test_pause_expires_automatically(site: Site) -> None:
     assert site.cli("pause", "--for", "3s", "--reason", "a look").status == 0
     site.apply(LATE)

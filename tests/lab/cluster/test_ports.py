@@ -101,6 +101,7 @@ def reaches(site: Site, port: str, address: str) -> None:
     eventually_sync(lambda: ping(workload(site, port), address), within_s=5)
 
 
+@pytest.mark.ci
 def test_workload_has_its_declared_settings_after_apply_wait(site: Site) -> None:
     do(site, "near", "ip", "address", "add", "192.168.40.99/24", "dev", "eth0")
     before = {port: interface(site, port) for port in ("near", "other")}
@@ -256,6 +257,7 @@ def test_without_port_security_other_addresses_behind_a_port_are_reachable_and_m
         site.delete(("Port", "watcher"))
 
 
+@pytest.mark.ci
 def test_route_through_a_workload_allows_only_the_routed_prefixes(site: Site) -> None:
     behind, behind6, unrouted = "10.20.0.5", "fd99::5", "10.30.0.5"
     for address in (f"{behind}/32", f"{behind6}/128", f"{unrouted}/32"):
@@ -286,7 +288,6 @@ def revive(site: Site, port: str) -> None:
     do(site, port, "ip", "route", "replace", "default", "via", gateway)
 
 
-@pytest.mark.long
 def test_dead_workload_is_withdrawn_from_ecmp_routes_until_it_responds(site: Site) -> None:
     behind, hops = "10.60.0.0/16", {"near": "192.168.40.11", "far": "192.168.40.12"}
     behind6, hops6 = "fd60::/48", {port: own_address6(workload(site, port)) for port in ("near", "other")}

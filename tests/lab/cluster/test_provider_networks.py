@@ -8,6 +8,7 @@ from tests.lab.cluster.site import (
     CHASSIS,
     DISTRIBUTED,
     FLOATING,
+    FULL,
     HOME,
     OUTSIDE,
     OUTSIDE_VLAN,
@@ -19,12 +20,13 @@ from tests.lab.cluster.site import (
 )
 from tests.waiting import eventually_sync
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 PATCH = "patch-public_localnet-to-br-int"
 WORKLOAD_MTU = 1442
 """An underlay MTU of 1500, minus 20 for IPv4, 8 for UDP, 16 for Geneve with its option and 14 for Ethernet."""
 
 
+@pytest.mark.ci
 def test_chassis_with_an_uplink_have_the_mapping_and_the_patch_pair(site: Site) -> None:
     mappings = {
         row["name"]: row["other_config"].get("ovn-bridge-mappings", "")
@@ -61,6 +63,7 @@ def test_deleted_patch_port_of_the_active_gateway_is_restored(breakable: Site) -
     eventually_sync(lambda: ping(site.workload("vm1"), OUTSIDE), within_s=10)
 
 
+@pytest.mark.ci
 def test_frames_of_a_vlan_network_are_tagged_on_the_wire_and_others_are_not(site: Site) -> None:
     with site.capture("outside", "eth0", "icmp or (vlan and icmp)") as seen:
         eventually_sync(lambda: ping(site.workload("vm4"), OUTSIDE_VLAN), within_s=10)

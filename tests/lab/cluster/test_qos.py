@@ -57,6 +57,7 @@ def arrived(source: Node | Workload, sink: Node | Workload, address: str) -> tup
     return count * KBIT, marks
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("declared", "workload", "is_outward"),
     [(VM1, "vm1", True), (VM2, "vm2", False), (ON_GATEWAY, "vm2", False), (ROUTER, "vm1", True)],

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import pytest
-from tests.lab.cluster.site import CENTRALS, GATEWAYS, OUTSIDE, R1, ROUTERS, Site, ping, quiet
+from tests.lab.cluster.site import CENTRALS, FULL, GATEWAYS, OUTSIDE, R1, ROUTERS, Site, ping, quiet
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.faults import Fault, PowerOff
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 
 def power_off(site: Site, *nodes: str) -> list[Fault]:
@@ -24,7 +24,6 @@ def on_copy(site: Site, gateway: str) -> bool:
     return str(row["external_ids"].get("ovn-remote", "")).startswith("unix:")
 
 
-@pytest.mark.long
 def test_failover_and_preemption_work_without_the_central_hosts(
     breakable: Site,
 ) -> None:

@@ -100,6 +100,7 @@ def seen_as(site: Site, port: str, source: str, target: str = OUTSIDE) -> str:
     return eventually_sync(lambda: hop(site, port).run(argv, timeout_s=10).stdout, within_s=20).strip()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("mode", ["active-standby", "shared", "gateway-router", "active-active"])
 def test_routed_prefixes_reach_the_external_network(vpn: Site, mode: str) -> None:
     addresses = declare(vpn, mode, EXTERNAL)

@@ -11,6 +11,7 @@ from tests.lab.cluster.site import (
     COMPUTES,
     DISTRIBUTED,
     FLOATING,
+    FULL,
     GATEWAYS,
     OUTSIDE,
     R1,
@@ -25,7 +26,7 @@ from ovenbird.model.cluster import Timers
 from ovenbird_lab.drill.load.load import Load, Stream
 from ovenbird_lab.lab.faults import PowerOff
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 TIMERS, NORMAL = ("min-rx", "min-tx", "mult"), Timers.NORMAL.bfd
 
 TUNNELS_WITH_BFD = {frozenset(GATEWAYS)} | {frozenset((gateway, host)) for gateway in GATEWAYS for host in COMPUTES}
@@ -55,11 +56,13 @@ def bindings(site: Site) -> dict[str, str]:
     }
 
 
+@pytest.mark.ci
 def test_gateway_port_is_bound_to_its_highest_priority_chassis(site: Site) -> None:
     found = groups(site)
     assert bindings(site) == {name: found[name][0][0] for name in ROUTERS}
 
 
+@pytest.mark.ci
 def test_routers_are_spread_over_all_eligible_gateways_and_no_other_host(site: Site) -> None:
     found = groups(site)
     assert all({chassis for chassis, _ in found[name]} == set(GATEWAYS) for name in ROUTERS)
@@ -84,6 +87,7 @@ def test_new_routers_get_all_gateways_and_balance_the_load(site: Site) -> None:
     eventually_sync(lambda: set(bindings(site)) == set(ROUTERS), within_s=10)
 
 
+@pytest.mark.ci
 def test_bfd_runs_on_the_tunnels_that_gateways_need_and_on_no_other(site: Site) -> None:
     def sessions() -> bool:
         states, (options,) = {}, site.nb("NB_Global", "options")
@@ -103,6 +107,7 @@ def test_bfd_runs_on_the_tunnels_that_gateways_need_and_on_no_other(site: Site) 
     eventually_sync(sessions, within_s=10)
 
 
+@pytest.mark.ci
 def test_snat_hides_the_workloads_address(site: Site) -> None:
     with site.capture("outside", "eth0", "icmp") as seen:
         eventually_sync(lambda: ping(site.workload("vm1"), OUTSIDE), within_s=5)
@@ -111,6 +116,7 @@ def test_snat_hides_the_workloads_address(site: Site) -> None:
     assert not seen.matching(r"192\.168\.")
 
 
+@pytest.mark.ci
 def test_a_floating_ip_translates_both_ways(site: Site) -> None:
     for address, vm in ((FLOATING, "vm2"), (DISTRIBUTED, "vm3")):
         inside = site.lab.node("n2").workload(vm)
@@ -126,6 +132,7 @@ def test_a_floating_ip_translates_both_ways(site: Site) -> None:
         assert not seen.matching(r"192\.168\.")
 
 
+@pytest.mark.ci
 def test_a_distributed_floating_ip_leaves_on_its_workloads_own_host(site: Site) -> None:
     assigned = site.api.get("/v1/objects/FloatingIP/on-host")["assigned"]
     with site.capture("n2", "eth1", "icmp", "and", "host", DISTRIBUTED) as seen:
@@ -135,7 +142,6 @@ def test_a_distributed_floating_ip_leaves_on_its_workloads_own_host(site: Site) 
     assert site.fdb(assigned["mac"]) == "x-n2"
 
 
-@pytest.mark.long
 def test_east_west_traffic_and_distributed_floating_ips_work_without_any_gateway(breakable: Site) -> None:
     site = breakable
     streams = [

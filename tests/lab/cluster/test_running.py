@@ -7,13 +7,13 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 
 import pytest
-from tests.lab.cluster.site import Site, ping
+from tests.lab.cluster.site import FULL, Site, ping
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import UserError
 from ovenbird_lab.lab.faults import LinkDown
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 PLUG = """
 ip netns add $0

@@ -255,6 +255,7 @@ def talking(place: Node | Workload, address: str, port: int) -> Iterator[Callabl
         process.stdin.close()
 
 
+@pytest.mark.ci
 def test_only_allowed_traffic_passes_before_and_after_a_restart(guarded: Guarded) -> None:
     site = guarded.site
     eventually_sync(lambda: as_declared(guarded), within_s=10)
@@ -336,7 +337,6 @@ def test_rules_follow_workloads_that_move(guarded: Guarded) -> None:
     eventually_sync(lambda: as_declared(guarded), within_s=20)
 
 
-@pytest.mark.long
 def test_rules_still_apply_after_a_gateway_failover(guarded: Guarded, breakable: Site) -> None:
     standby = breakable.standby("r1")
     PowerOff(lab=breakable.lab, node=breakable.active("r1")).inject()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 
 import pytest
-from tests.lab.cluster.site import CENTRALS, OUTSIDE, R1, Site, ping
+from tests.lab.cluster.site import CENTRALS, FULL, OUTSIDE, R1, Site, ping
 from tests.lab.cluster.test_failover import PORTS, outages_ms, traffic
 from tests.lab.cluster.test_gateway_health import HOLD_DOWN_S, answers
 from tests.waiting import eventually_sync
@@ -13,7 +13,7 @@ from tests.waiting import eventually_sync
 from ovenbird.model.cluster import GatewayTimes
 from ovenbird_lab.lab.faults import Partition, PowerOff, Stop
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 OUTAGE_LIMIT_MS = 3000
 """Several times the measured outage (docs/explanation/failover.md), to allow for a slow and busy machine."""

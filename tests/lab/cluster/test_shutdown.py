@@ -6,7 +6,7 @@ import json
 import time
 
 import pytest
-from tests.lab.cluster.site import CENTRALS, FLOATING, OUTSIDE, ROUTERS, Site
+from tests.lab.cluster.site import CENTRALS, FLOATING, FULL, OUTSIDE, ROUTERS, Site
 from tests.waiting import eventually_sync
 
 from ovenbird.model.layout import Layout
@@ -14,7 +14,7 @@ from ovenbird_lab.drill.load.load import Load, Stream
 from ovenbird_lab.drill.record.outage import largest
 from ovenbird_lab.lab.faults import PowerOff
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 LAYOUT = Layout()
 STREAMS = [

@@ -7,7 +7,18 @@ import time
 
 import pytest
 from tests.interfaces.command import Done
-from tests.lab.cluster.site import ADDRESS, CENTRALS, CHASSIS, DECLARED, DISTRIBUTED, LAB_FILE, OUTSIDE, Site, ping
+from tests.lab.cluster.site import (
+    ADDRESS,
+    CENTRALS,
+    CHASSIS,
+    DECLARED,
+    DISTRIBUTED,
+    FULL,
+    LAB_FILE,
+    OUTSIDE,
+    Site,
+    ping,
+)
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
@@ -18,7 +29,7 @@ from ovenbird_lab.drill.record.outage import largest
 from ovenbird_lab.lab.command import Completed
 from ovenbird_lab.lab.faults import Kill, Stop
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 HEALTHY, DEGRADED, DOWN, UNAVAILABLE, NOT_DONE = 0, 4, 5, 69, 75
 
 
@@ -40,6 +51,7 @@ def test_lab_up_again_changes_nothing(site: Site, tmp_path) -> None:
     assert everything(site) == before
 
 
+@pytest.mark.ci
 def test_apply_again_changes_nothing(site: Site) -> None:
     def dump(database: str, socket: str) -> str:
         argv = ["ovsdb-client", "--timeout=5", "dump", f"unix:{socket}", database]
@@ -133,6 +145,7 @@ def test_wait_succeeds_or_names_the_lagging_chassis(breakable: Site) -> None:
     assert site.cli("wait", "--timeout", "20").status == 0
 
 
+@pytest.mark.ci
 def test_wait_reports_a_powered_off_host_as_dead_and_does_not_hang(breakable: Site) -> None:
     site = breakable
     site.lab.power_off("n1")
@@ -205,7 +218,6 @@ def test_status_while_central_hosts_lose_power_one_by_one(breakable: Site) -> No
     assert "never" not in {one["name"] for one in site.api.get("/v1/objects")["objects"]}
 
 
-@pytest.mark.long
 def test_packets_flow_and_gateways_fail_over_without_any_agent(breakable: Site) -> None:
     site = breakable
     observer, active, standby = "c1", site.active("r1"), site.standby("r1")

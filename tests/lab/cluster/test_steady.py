@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from tests.lab.cluster.site import Site
+from tests.lab.cluster.site import FULL, Site
 from tests.lab.steady import samples
+
+pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 
 @pytest.mark.quiet  # its load would disturb a test that runs beside it

@@ -7,7 +7,7 @@ import time
 
 import pytest
 from tests.lab.cluster.site import GATEWAYS, Site
-from tests.lab.cluster.test_failover import OUTAGE_LIMIT_MS, STREAMS, flows, outages_ms, traffic
+from tests.lab.cluster.test_failover import STREAMS, flows, outages_ms, traffic
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.faults import Kill, Partition
@@ -23,7 +23,7 @@ def serving(site: Site, node: str) -> tuple[str, bool]:
 
 
 def test_vswitchd_restarted_by_its_monitor_is_held_and_released(breakable: Site) -> None:
-    site = breakable
+    site, limit_ms = breakable, breakable.outage_limit_ms()
     active = site.active("r1")
     victim = site.lab.node(active).daemon("vswitchd")
     assert serving(site, active) == (str(victim.inner_pid), True)
@@ -40,7 +40,7 @@ def test_vswitchd_restarted_by_its_monitor_is_held_and_released(breakable: Site)
         assert "min v4 frag size: 400" in node.run(["ovs-appctl", "dpctl/ipf-get-status"]).stdout
         eventually_sync(lambda: " MARK " in node.run(["ovs-appctl", "ovs/route/show"]).stdout, within_s=10)
     print("outages_ms", outages)  # noqa: T201 - `pytest -rP` shows it
-    assert all(outage < OUTAGE_LIMIT_MS for outage in outages.values()), outages
+    assert all(outage < limit_ms for outage in outages.values()), outages
 
 
 def controller(site: Site, node: str) -> str:

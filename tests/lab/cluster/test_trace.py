@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
-from tests.lab.cluster.site import ADDRESS, CENTRALS, DISTRIBUTED, FLOATING, OUTSIDE, R1, Site, ping
+from tests.lab.cluster.site import ADDRESS, DISTRIBUTED, FLOATING, OUTSIDE, R1, Site, ping
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import Down, UserError
@@ -50,6 +50,7 @@ def guarded(whole: Site) -> Iterator[Site]:
     whole.delete(("Port", "solo"), ("Port", "nowhere"), ("Network", "alone"), ("SecurityGroup", "pings-from-green"))
 
 
+@pytest.mark.ci
 def test_outbound_trace_names_the_gateway_and_the_nat(guarded: Site) -> None:
     gateway = guarded.active("r1")
     answer = traced(guarded, "vm1", "8.8.8.8", 443)
@@ -61,6 +62,7 @@ def test_outbound_trace_names_the_gateway_and_the_nat(guarded: Site) -> None:
     assert f"sender becomes {DISTRIBUTED}" in distributed["hops"][2]["notes"]
 
 
+@pytest.mark.ci
 def test_trace_agrees_with_ping_for_each_pair(guarded: Site) -> None:
     pairs = [("vm1", "vm2"), ("vm1", "vm3"), ("vm2", "vm3"), ("vm4", "vm2"), ("vm3", "vm1")]
     for source, target in pairs:
@@ -107,7 +109,7 @@ def test_dead_host_on_the_path_is_the_reason_for_a_drop(breakable: Site) -> None
 
 
 def test_read_only_user_runs_concurrent_traces_remotely(site: Site) -> None:
-    desk, first = site.lab.node("n2"), site.lab.node(CENTRALS[0])
+    desk, first = site.lab.node("n2"), site.central()
 
     def run(*words: str, given: str = "") -> Completed:
         own = ["env", "-u", "OVENBIRD_LAB", "XDG_CONFIG_HOME=/tmp/rita", "ovenbird"]

@@ -7,14 +7,14 @@ from contextlib import contextmanager
 from typing import Any
 
 import pytest
-from tests.lab.cluster.site import FEW_HOSTS, Site
+from tests.lab.cluster.site import FEW_HOSTS, FULL, Site
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.faults import Exit, Partition
 from ovenbird_lab.lab.process import Process
 from ovenbird_lab.lab.wiring import in_network_of, underlay_ports
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 
 def reasons(site: Site) -> dict[tuple[str, str], str]:

@@ -5,13 +5,13 @@ from __future__ import annotations
 import json
 
 import pytest
-from tests.lab.cluster.site import GATEWAYS, Site
+from tests.lab.cluster.site import FULL, GATEWAYS, Site
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import Refused
 from ovenbird.model.upgrading import MARK
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 
 def has_rebooted(site: Site) -> None:
@@ -32,6 +32,7 @@ def drained(site: Site) -> list[str]:
     return [one["name"] for one in site.api.get("/v1/gateways")["gateways"] if one["drained"]]
 
 
+@pytest.mark.ci
 def test_gateway_is_drained_and_returns_to_service_after_its_reboot(breakable: Site) -> None:
     site, name = breakable, breakable.active("r1")
     other = next(gateway for gateway in GATEWAYS if gateway != name)

@@ -7,15 +7,16 @@ from pathlib import Path
 
 import pytest
 from tests.interfaces.command import ovenbird
-from tests.lab.cluster.site import CENTRALS, Site
+from tests.lab.cluster.site import CENTRALS, FULL, Site
 
 from ovenbird_lab.lab.command import Completed
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 NETWORK = "kind: Network\nname: desk\nspec: {cidr: 192.168.77.0/24}\n"
 
 
+@pytest.mark.ci
 def test_user_works_from_their_own_machine_until_access_is_revoked(site: Site) -> None:
     desk, (first, *_, last) = site.lab.node("n2"), CENTRALS
 

@@ -76,6 +76,7 @@ def with_vips(breakable: Site) -> Iterator[Site]:
     assert done.status == 0, done
 
 
+@pytest.mark.ci
 def test_virtual_ip_is_reachable_from_neighbors_other_networks_and_upstream_after_it_moves(with_vips: Site) -> None:
     site = with_vips
 

@@ -11,14 +11,14 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.lab.cluster.site import CENTRALS, OUTSIDE, Site, ping, ping_output
+from tests.lab.cluster.site import CENTRALS, FULL, OUTSIDE, Site, ping, ping_output
 from tests.waiting import eventually_sync
 
 from ovenbird.plan.host.controller_settings import chassis_mac
 from ovenbird_lab.lab.faults import Kill, Partition
 from ovenbird_lab.lab.node import Workload
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 EXAMPLE = Path(__file__).parents[3] / "examples/vlan-networks.yaml"
 PLACES = {"rack-web1": "n1", "rack-web2": "n2", "rack-db1": "n2"}
@@ -56,6 +56,7 @@ def vm(site: Site, port: str) -> Workload:
     return site.lab.node(PLACES[port]).workload(port)
 
 
+@pytest.mark.ci
 def test_the_first_vlan_network_works_when_apply_returns(whole: Site) -> None:
     """Runs before `racks` declares the others."""
     network = "{kind: Network, name: first, spec: {cidr: 192.168.20.0/24%s}}"
@@ -79,6 +80,7 @@ def test_the_first_vlan_network_works_when_apply_returns(whole: Site) -> None:
         whole.delete(*(("Port", port) for port in places), ("Network", "first"))
 
 
+@pytest.mark.ci
 def test_full_size_frames_pass_everywhere_without_a_tunnel(racks: Site) -> None:
     web1 = vm(racks, "rack-web1")
     paths = {"same network": WEB2, "other network": DB1, "outside": OUTSIDE}

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import pytest
-from tests.lab.cluster.site import ADDRESS, DISTRIBUTED, OUTSIDE, Site, ping
+from tests.lab.cluster.site import ADDRESS, DISTRIBUTED, FULL, OUTSIDE, Site, ping
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.faults import PowerOff
 
-pytestmark = [pytest.mark.lab, pytest.mark.daemons]
+pytestmark = [pytest.mark.lab, pytest.mark.daemons, pytest.mark.topology(FULL)]
 
 
+@pytest.mark.ci
 def test_command_runs_in_a_workload_on_any_host(site: Site) -> None:
     for port in ("vm1", "Port/vm3"):
         done = site.cli("port", "exec", port, "--", "ip", "-4", "-br", "address", "show", "eth0")
@@ -26,6 +27,7 @@ def test_port_list_shows_each_workloads_host_and_addresses(site: Site) -> None:
     assert rows["vm3"][1:6] == ["n2", "namespace", "attached", ADDRESS["vm3"], DISTRIBUTED]
 
 
+@pytest.mark.ci
 def test_rollback_reconnects_a_deleted_port_with_its_addresses(site: Site) -> None:
     port = "{kind: Port, name: undone, spec: {network: blue}}"
     start = site.apply(f"{port}\n---\n{{kind: FloatingIP, name: undone, spec: {{network: public, port: undone}}}}")

@@ -9,30 +9,27 @@ from __future__ import annotations
 import contextlib
 import os
 import random
-from collections.abc import Iterator
 from typing import Any
 from urllib.parse import urlencode
 
 import pytest
-from tests.lab.conftest import unique_name
 from tests.lab.differential.bench import Bench
 from tests.lab.differential.probes import generate, most_varied, situations
 from tests.lab.differential.reference import OUTSIDE, Outcome, Packet, Reference, within
 from tests.lab.differential.regressions import REGRESSIONS
 from tests.lab.differential.sites import EXTERNAL_PREFIXES, LAB_FILE, PINNED, SPOOFED, Site
 from tests.lab.differential.wire import Seen, Wire
+from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import OvenbirdError
-from ovenbird_lab.lab.lab import Lab, remove
-from ovenbird_lab.lab.readiness import wait_ready
-from ovenbird_lab.lab.spec import from_yaml
+from ovenbird_lab.lab.lab import Lab
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.topology(Topology.of(LAB_FILE))]
 
 SEED = int(os.environ.get("OVENBIRD_SEED", "1"))
 SITES = int(os.environ.get("OVENBIRD_SITES", "0"))
-CI_SITES, CI_CANDIDATES = 6, 100
+VARIED_SITES, CANDIDATES = 12, 100
 PACKETS_PER_SITUATION, TRACES_PER_SITE = 3, 30
 COPIES = 3
 """Connections per packet and round, because load balancers and ECMP choose for each connection."""
@@ -43,23 +40,20 @@ AGREEING_ROUNDS = 2
 
 
 @pytest.fixture(scope="module")
-def bench() -> Iterator[Bench]:
-    name = unique_name()
-    try:
-        found = Bench(Lab.create(from_yaml(LAB_FILE, name=name)))
-        wait_ready(found.lab, timeout_s=120, progress=lambda _line: None)
-        found.prepare()
-        yield found
-    finally:
-        remove(name)
+def bench(shared_lab: Lab) -> Bench:
+    found = Bench(shared_lab)
+    found.prepare()
+    return found
 
 
 @pytest.fixture(scope="module")
 def sites() -> list[Site]:
-    return generate(SITES, SEED) if SITES else most_varied(generate(CI_CANDIDATES, SEED), CI_SITES)
+    return generate(SITES, SEED) if SITES else most_varied(generate(CANDIDATES, SEED), VARIED_SITES)
 
 
-@pytest.mark.parametrize("number", range(SITES or CI_SITES))
+@pytest.mark.parametrize(
+    "number", [pytest.param(number, marks=[pytest.mark.ci] * (number == 0)) for number in range(SITES or VARIED_SITES)]
+)
 def test_site(bench: Bench, sites: list[Site], number: int) -> None:
     if bench.declared != sites[number - 1].objects:
         bench.declare_at_once(sites[number - 1])

@@ -178,20 +178,26 @@ def _succeeds(workload: Workload, argv: list[str]) -> bool:
     return workload.run(argv).ok
 
 
+def prepared_site(lab: Lab) -> Site:
+    """Declare the networks and attach the workloads in a healthy lab of `LAB_FILE`."""
+    site = Site(lab)
+    site.apply(*_documents())
+    for port in WORKLOADS:
+        attach(site.api, port, COMPUTE)
+    wait_attached(site.api, WORKLOADS, READY_S)
+    site.wait_healthy()
+    ping = ["ping", "-c1", "-W1", UPSTREAM6]
+    for workload in map(lab.node(COMPUTE).workload, WORKLOADS):
+        wait_until(f"{workload.name} has its IPv6 address", partial(_succeeds, workload, ping))
+    return site
+
+
 @contextlib.contextmanager
 def running_site(name: str) -> Iterator[Site]:
     """Create the lab with its networks and workloads, and remove it afterwards."""
     try:
-        site = Site(Lab.create(from_yaml(LAB_FILE, name=name)))
-        wait_ready(site.lab, timeout_s=READY_S, progress=lambda _line: None)
-        site.apply(*_documents())
-        for port in WORKLOADS:
-            attach(site.api, port, COMPUTE)
-        wait_attached(site.api, WORKLOADS, READY_S)
-        site.wait_healthy()
-        workloads, ping = map(site.lab.node(COMPUTE).workload, WORKLOADS), ["ping", "-c1", "-W1", UPSTREAM6]
-        for workload in workloads:
-            wait_until(f"{workload.name} has its IPv6 address", partial(_succeeds, workload, ping))
-        yield site
+        lab = Lab.create(from_yaml(LAB_FILE, name=name))
+        wait_ready(lab, timeout_s=READY_S, progress=lambda _line: None)
+        yield prepared_site(lab)
     finally:
         remove(name)

@@ -1,0 +1,114 @@
+"""Every test is in exactly one shard, and the runner reports what happened to it."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import click
+import pytest
+from tests import run_shards, shards
+from tests.run_shards import ROOT, Job, Run
+
+SAMPLE = """
+import pytest
+from tests.measuring import not_measured
+
+def test_good(): pass
+def test_disturbed(): not_measured("the machine stalled")
+def test_flaky():
+    with open("runs", "a") as runs:
+        runs.write("x")
+    assert open("runs").read() != "x"
+"""
+SHARING = """
+import itertools, pytest
+numbers = itertools.count(1)
+
+@pytest.fixture(scope="module")
+def cluster(): return next(numbers)
+@pytest.fixture(scope="module")
+def upgraded(cluster): pass
+
+@pytest.mark.before("upgraded")
+def test_first(cluster): assert cluster == 1
+def test_shares(cluster, upgraded): assert cluster == 1
+@pytest.mark.before("upgraded")
+def test_too_late(cluster): assert cluster == 2
+@pytest.mark.destructive
+def test_destroys(cluster): assert cluster == 2
+def test_fails(cluster): assert cluster != 3
+def test_after_the_failure(cluster): assert cluster == 4
+"""
+
+
+def test_every_test_is_in_exactly_one_shard() -> None:
+    command = [
+        sys.executable,
+        "-m",
+        "pytest",
+        "--collect-only",
+        "--assert=plain",
+        "-q",
+        "--shard",
+        "unassigned",
+        "tests",
+    ]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=300, check=False)
+    assert done.returncode == pytest.ExitCode.NO_TESTS_COLLECTED, f"see tests/shards.py:\n{done.stdout[-3000:]}"
+    assert [path for shard in shards.BY_NAME.values() for path in shard.paths if not (ROOT / path).exists()] == []
+
+
+@pytest.mark.parametrize(
+    ("test", "marks", "expected"),
+    [
+        ("tests/lab/test_new.py::test", (), []),
+        ("tests/hosts/test_package.py::test[forky]", (), []),
+        ("tests/lab/test_routed.py::test", ("quiet",), []),
+        ("tests/lab/test_routed.py::test", (), ["lab-gateways"]),
+        ("tests/lab/test_routed.py::test", ("ci",), ["ci-labs"]),
+        ("tests/daemons/test_new.py::test", (), ["ci-daemons"]),
+        ("tests/daemons/test_new.py::test", ("long",), ["long"]),
+    ],
+)
+def test_file_and_marks_select_the_shard(test: str, marks: tuple[str, ...], expected: list[str]) -> None:
+    assert shards.containing(test, set(marks)) == expected
+
+
+def test_all_unknown_shards_are_named_with_a_suggestion() -> None:
+    with pytest.raises(click.UsageError, match=r"(?s)'alert'; did you mean alerts\?.*'x-\*'"):
+        run_shards.select(["alert", "long", "x-*"])
+
+
+def sample(folder: Path, monkeypatch: pytest.MonkeyPatch, text: str) -> Job:
+    monkeypatch.chdir(folder)
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
+    (folder / "test_sample.py").write_text(text)
+    plugins = ("-p", "tests.lifetime", "-p", "no:schemathesis")
+    return Job("sample", [sys.executable, "-m", "pytest", *plugins, "--junitxml=reports/tests/sample.xml"])
+
+
+def test_flaky_test_fails_and_a_disturbed_one_does_not_pass(tmp_path: Path, monkeypatch, capsys) -> None:
+    run = Run(parallel=1)
+    run.run([sample(tmp_path, monkeypatch, SAMPLE)])
+    assert (run.has_failed, run.counts) == (True, {"passed": 1, "failed": 1, "not measured": 1})
+    (line,) = capsys.readouterr().out.splitlines()
+    assert line.startswith("sample: FAILED at ")
+    assert (tmp_path / "runs").read_text() == "x"
+
+
+def test_module_fixtures_are_made_again_only_when_a_test_cannot_use_them(tmp_path: Path, monkeypatch) -> None:
+    job = sample(tmp_path, monkeypatch, SHARING)
+    Run(parallel=1).run([job])
+    found = {name.partition("::")[2]: outcome for outcome, name, _ in run_shards.outcomes(job.junit)}
+    assert found.pop("test_fails") == "failed"
+    assert list(found.values()) == ["passed"] * 5
+
+
+def test_failure_without_a_test_ends_the_run_of_scripts_test(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    run = Run(parallel=2, stops_early=True)
+    run.run([Job("slow", ["sleep", "600"]), Job("broken", ["false"]), Job("later", ["touch", "ran"], is_alone=True)])
+    assert run.has_failed
+    assert not (tmp_path / "ran").exists()

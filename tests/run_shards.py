@@ -1,0 +1,234 @@
+"""Runs shards (tests/shards.py) for scripts/test and scripts/test-all, and prints one line for each.
+
+Nothing is retried. Each shard's log and JUnit file are in reports/tests.
+"""
+
+from __future__ import annotations
+
+import difflib
+import fnmatch
+import os
+import random
+import signal
+import subprocess
+import sys
+import time
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from xml.etree import ElementTree
+
+import click
+from tests.measuring import NOT_MEASURED
+from tests.shards import BY_NAME, CI, CI_PACKAGES, HOST_PACKAGES, OTHERS, Shard
+
+ROOT = Path(__file__).parents[1]
+REPORTS = Path("reports/tests")
+LIMIT_S = 25 * 60
+SHOWN_LINES = 150
+FAILED, UNMEASURED, INTERRUPTED = 1, 6, 130
+_POLL_S = 0.2
+
+
+@dataclass(frozen=True)
+class Job:
+    """A command with a log. Only a shard has a JUnit file."""
+
+    name: str
+    command: Sequence[str]
+    is_alone: bool = False
+
+    @property
+    def log(self) -> Path:
+        return REPORTS / f"{self.name}.log"
+
+    @property
+    def junit(self) -> Path:
+        return REPORTS / f"{self.name}.xml"
+
+
+CHECKS = Job("checks", ("sh", "-c", "scripts/check && scripts/docs"))
+
+
+def job_of(shard: Shard, options: Sequence[str]) -> Job:
+    """Return the command of a shard."""
+    pytest = (
+        [sys.executable, "-m", "tests.kernel.guest", "pytest"]
+        if shard.is_emulated
+        else [sys.executable, "-m", "pytest"]
+    )
+    report = [
+        f"--junitxml={REPORTS}/{shard.name}.xml",
+        "-o",
+        "junit_logging=system-out",
+        "--durations=10",
+        "--tb=short",
+    ]
+    selection = ["-v", "-p", "no:cacheprovider", "--shard", shard.name, *shard.paths]
+    return Job(shard.name, [*pytest, *report, *selection, *options], shard.is_quiet)
+
+
+def outcomes(junit: Path) -> list[tuple[str, str, str]]:
+    """Return the outcome, name and message of each test. A test that also fails in its teardown counts once."""
+    found = {}
+    for case in ElementTree.parse(junit).iter("testcase") if junit.exists() else ():
+        if not (name := case.get("name")):  # the test that was interrupted
+            continue
+        detail = next((each for each in case if each.tag in ("failure", "error", "skipped")), None)
+        message = "" if detail is None else detail.get("message", "").partition("\n")[0]
+        if detail is None:
+            outcome = "passed"
+        elif detail.tag != "skipped":
+            outcome = "failed"
+        else:
+            outcome = "not measured" if message.startswith(NOT_MEASURED) else "skipped"
+        found[f"{case.get('classname')}::{name}"] = outcome, message.removeprefix(NOT_MEASURED)
+    return [(outcome, name, message) for name, (outcome, message) in found.items()]
+
+
+def commit() -> str:
+    done = subprocess.run(["git", "describe", "--always", "--dirty"], capture_output=True, text=True, check=False)
+    return done.stdout.strip() or "no commit"
+
+
+def minutes(seconds: float) -> str:
+    return f"{round(seconds) // 60}:{round(seconds) % 60:02}"
+
+
+class Run:
+    """Jobs that run side by side, and their results."""
+
+    def __init__(self, *, parallel: int, stops_early: bool = False) -> None:
+        self.counts = Counter[str]()
+        self.has_failed = False
+        self._parallel = parallel
+        self._stops_early = stops_early
+        self._commit = commit()
+        self._running: dict[subprocess.Popen[bytes], tuple[Job, float]] = {}
+
+    def run(self, jobs: Sequence[Job]) -> None:
+        """Run the jobs in order. Those that must be alone come last."""
+        waiting = sorted(jobs, key=lambda job: job.is_alone)
+        try:
+            while (waiting or self._running) and not (self.has_failed and self._stops_early):
+                if waiting and len(self._running) < (1 if waiting[0].is_alone else self._parallel):
+                    self._start(waiting.pop(0))
+                    continue
+                time.sleep(_POLL_S)
+                for process in [each for each in self._running if each.poll() is not None]:
+                    self._report(process.returncode, *self._running.pop(process))
+        finally:
+            self._interrupt()
+
+    def _start(self, job: Job) -> None:
+        REPORTS.mkdir(parents=True, exist_ok=True)
+        job.junit.unlink(missing_ok=True)
+        with job.log.open("wb") as log:
+            streams = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}
+            self._running[subprocess.Popen(job.command, start_new_session=True, **streams)] = job, time.monotonic()
+
+    def _interrupt(self) -> None:
+        """Let pytest remove its labs and machines."""
+        for process in self._running:
+            os.killpg(process.pid, signal.SIGINT)
+        for process, (job, _) in self._running.items():
+            process.wait()
+            click.echo(f"{job.name}: INTERRUPTED")
+
+    def _report(self, status: int, job: Job, began_s: float) -> None:
+        took_s, tests = time.monotonic() - began_s, outcomes(job.junit)
+        counts = Counter(outcome for outcome, _, _ in tests)
+        self.counts += counts
+        self.has_failed |= status != 0
+        verdict = "FAILED" if status else "NOT MEASURED" if counts["not measured"] else "ok"
+        counted = (
+            [f"{counts[each]} {each}" for each in ("passed", "failed", "not measured", "skipped")] if tests else []
+        )
+        too_long = [f"over the limit of {minutes(LIMIT_S)}"] if took_s > LIMIT_S else []
+        click.echo(f"{job.name}: {verdict} at {self._commit}: {', '.join([*counted, minutes(took_s), *too_long])}")
+        for outcome, name, message in tests:
+            if outcome != "passed":
+                click.echo(f"  {outcome}: {name}: {message[:300]}", err=True)
+        if status:
+            lines = job.log.read_text(errors="replace").splitlines()
+            details = lines[-SHOWN_LINES:] if self._stops_early or not counts["failed"] else []
+            click.echo("\n".join([*details, f"  log: {job.log}"]), err=True)
+
+
+def install(packages: Sequence[str]) -> None:
+    done = subprocess.run(["scripts/setup", *sorted(set(packages))], capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise click.ClickException(f"scripts/setup failed:\n{done.stdout}{done.stderr}")
+
+
+def order_options(seed: str) -> list[str]:
+    """Return pytest's options for `OVENBIRD_ORDER`, which is a seed, "random" or empty."""
+    if seed == "random":
+        seed = str(random.randrange(1_000_000))
+        click.echo(f"OVENBIRD_ORDER={seed}", err=True)
+    return [f"--random-order-seed={seed}"] if seed else []
+
+
+def select(patterns: Sequence[str]) -> list[Shard]:
+    """Return the shards with these names or wildcards; by default, all that scripts/test does not run."""
+    unknown = []
+    for pattern in patterns:
+        if not fnmatch.filter(BY_NAME, pattern):
+            near = difflib.get_close_matches(pattern, BY_NAME, n=1)
+            unknown.append(f"there is no shard {pattern!r}" + (f"; did you mean {near[0]}?" if near else ""))
+    if unknown:
+        raise click.UsageError("\n".join([*unknown, "`scripts/test-all --list` prints the names"]))
+    names = dict.fromkeys(name for pattern in patterns for name in fnmatch.filter(BY_NAME, pattern))
+    return [BY_NAME[name] for name in names] or list(OTHERS)
+
+
+@click.command(context_settings={"ignore_unknown_options": True, "help_option_names": []})
+@click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
+def test(arguments: tuple[str, ...]) -> None:
+    """Run the checks and the shards of CI until one fails, or run pytest with the arguments."""
+    began_s, order = time.monotonic(), order_options(os.environ.get("OVENBIRD_ORDER", ""))
+    install(CI_PACKAGES + HOST_PACKAGES * any("tests/hosts" in each for each in arguments))
+    if arguments:
+        os.execv(sys.executable, [sys.executable, "-m", "pytest", *order, *arguments])
+    run = Run(parallel=2, stops_early=True)
+    run.run([CHECKS, *(job_of(shard, ["--maxfail=3", *order]) for shard in CI)])
+    unmeasured = f"; {run.counts['not measured']} NOT MEASURED" if run.counts["not measured"] else ""
+    click.echo(
+        f"scripts/test {'FAILED' if run.has_failed else 'took'} {minutes(time.monotonic() - began_s)}{unmeasured}"
+    )
+    click.echo(f"{run.counts['passed']} passed, {run.counts['failed']} failed, {run.counts['skipped']} skipped")
+    sys.exit(FAILED if run.has_failed else 0)
+
+
+@click.command(
+    context_settings={"help_option_names": ["-h", "--help"]},
+    epilog="Exit status: 0 if all tests passed, 1 if one failed, 6 if one was not measured.",
+)
+@click.argument("shards", metavar="[SHARD]...", nargs=-1)
+@click.option("--list", "lists", is_flag=True, help="Print the names of the shards.")
+@click.option("--jobs", type=click.IntRange(1), default=2, show_default=True, help="Shards that run side by side.")
+def test_all(shards: tuple[str, ...], lists: bool, jobs: int) -> None:
+    """Run the tests that scripts/test leaves out, or the given shards. A name may have wildcards: 'hosts-*'."""
+    chosen = select(shards)
+    if lists:
+        click.echo("\n".join(shard.name for shard in chosen))
+        return
+    install([package for shard in chosen for package in shard.packages])
+    run, order = Run(parallel=jobs), order_options(os.environ.get("OVENBIRD_ORDER", ""))
+    run.run([job_of(shard, order) for shard in chosen])
+    sys.exit(FAILED if run.has_failed else UNMEASURED if run.counts["not measured"] else 0)
+
+
+def _exit(_number: int, _frame: object) -> None:
+    sys.exit(INTERRUPTED)
+
+
+if __name__ == "__main__":
+    os.chdir(ROOT)
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # or each shard would compile the tests again
+    # A shell starts background jobs with SIGINT ignored. With a handler, the tests' commands get the default again.
+    for each in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(each, _exit)
+    script, *words = sys.argv[1:]
+    {"test": test, "test-all": test_all}[script](words, prog_name=f"scripts/{script}")

@@ -1,0 +1,130 @@
+"""Divides the tests into shards. scripts/test runs those of `CI`, and scripts/test-all those of `OTHERS`.
+
+Every test is in exactly one shard, which tests/core/test_shards.py checks. Three things select it: its file, whether it
+is a test of scripts/test, and whether it is marked `quiet`. A shard must take less than 25 minutes on two cores.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Set
+from dataclasses import dataclass
+
+_PACEMAKER = ("corosync", "pacemaker", "pacemaker-cli-utils", "resource-agents")
+CI_PACKAGES = ("prometheus", "chromium", "chromium-driver", *_PACEMAKER)
+_MACHINES = ("debootstrap", "systemd-container")
+HOST_PACKAGES = (*_MACHINES, "openipmi", "haproxy", "lintian", "dnsmasq-base")
+_CHEAP = ("tests/core/", "tests/ovsdb/", "tests/interfaces/", "tests/daemons/")
+"""Their tests are in scripts/test unless they are marked `long`. All others need the mark `ci`."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Shard:
+    """Tests that one process runs."""
+
+    name: str
+    paths: tuple[str, ...]
+    """Files, and folders with a final slash."""
+    cases: tuple[str, ...] = ("",)
+    """If given, a test's ID must contain one of these."""
+    is_ci: bool = False
+    is_quiet: bool = False
+    """Whether it has the tests marked `quiet`, and therefore runs alone."""
+    packages: tuple[str, ...] = CI_PACKAGES
+    is_emulated: bool = False
+    """Whether it runs in the emulated machine of tests/kernel."""
+
+    def contains(self, test_id: str, marks: Set[str]) -> bool:
+        is_selected = test_id.startswith(self.paths) and any(case in test_id for case in self.cases)
+        is_ci = "long" not in marks if test_id.startswith(_CHEAP) else "ci" in marks
+        return is_selected and (is_ci, "quiet" in marks) == (self.is_ci, self.is_quiet)
+
+
+def _files(folder: str, names: str) -> tuple[str, ...]:
+    return tuple(f"tests/{folder}/test_{name}.py" for name in names.split())
+
+
+def _hosts(name: str, files: str, *cases: str) -> Shard:
+    return Shard(name=f"hosts-{name}", paths=_files("hosts", files), cases=cases or ("",), packages=HOST_PACKAGES)
+
+
+_FEATURES = _files(
+    "lab/cluster",
+    "address_conflicts announcements balanced_targets connectivity dns_boundary established failover fragments"
+    " further gateway_modes gateway_traffic guests host_filter ipv6 names outgoing ports qos routed_prefixes"
+    " rule_protocols security_groups switch_restart trace virtual_ip",
+)
+_CLUSTER = _files(
+    "lab/cluster",
+    "api_contract bundle central check encryption monitoring operations pause provider_networks routers running"
+    " shutdown status tunnels upgrading users vlan_networks workloads",
+)
+_FAILOVER = _files("lab/cluster", "drills evidence gateway_health gateways outside_changes return separation")
+_GATEWAYS = _files(
+    "lab", "connection_replication first_packet foreign_routers four_gateways idle_pair load_balancer routed status"
+)
+_MEMBERSHIP = _files("lab", "joining many_hosts total_central_loss")
+_RECOVERY = _files("lab", "host_operations member_drills recovered")
+_CERTIFICATES = _files("lab", "certificates encrypting rotating")
+_DATABASES = _files("lab", "clients converting pacemaker")
+_LABS = _files(
+    "lab",
+    "agent cluster_file drill_faults drill_faults_daemons faults lab_command lab_joining lab_lifecycle nodes one_card"
+    " outside probe routed_uplinks soak uplink_listener volume",
+)
+_DIFFERENTIAL = ("tests/lab/differential/",)
+_DRILLS = _files("lab", "drill_catalogue")
+_QUIET = ("tests/lab/cluster/", *_files("lab", "drills drill_live drill_observed"))
+
+CI = (
+    Shard(name="ci-core", paths=("tests/core/",), is_ci=True),
+    Shard(name="ci-cluster", paths=_CLUSTER + _FAILOVER, is_ci=True),
+    Shard(name="ci-interfaces", paths=("tests/interfaces/",), is_ci=True),
+    Shard(name="ci-features", paths=_FEATURES + _DIFFERENTIAL, is_ci=True),
+    Shard(name="ci-labs", paths=_GATEWAYS + _MEMBERSHIP + _RECOVERY + _CERTIFICATES + _DATABASES + _LABS, is_ci=True),
+    Shard(name="ci-daemons", paths=("tests/daemons/", "tests/ovsdb/"), is_ci=True),
+    Shard(name="ci-drill", paths=_QUIET, is_ci=True, is_quiet=True),
+)
+OTHERS = (
+    Shard(name="long", paths=_CHEAP),
+    Shard(name="lab-features", paths=_FEATURES),
+    Shard(name="lab-cluster", paths=_CLUSTER),
+    Shard(name="lab-failover", paths=_FAILOVER),
+    Shard(name="lab-gateways", paths=_GATEWAYS),
+    Shard(name="lab-membership", paths=_MEMBERSHIP),
+    Shard(name="lab-recovery", paths=_RECOVERY),
+    Shard(name="lab-certificates", paths=_CERTIFICATES),
+    Shard(name="lab-databases", paths=_DATABASES),
+    Shard(name="lab-faults", paths=_LABS),
+    Shard(name="idle-connections", paths=_files("lab", "drill_connections")),
+    Shard(name="differential", paths=_DIFFERENTIAL),
+    Shard(name="alerts", paths=("tests/alerts/",)),
+    _hosts("debian12", "package package_contents", "[bookworm"),
+    _hosts("debian13", "package package_contents", "[trixie"),
+    _hosts("debian13-labs", "debian13"),
+    _hosts("install", "fence_packages other_systems pacemaker_commands package_upgrade take_over wheel"),
+    _hosts("upgrade", "upgrade"),
+    _hosts("manual", "manual"),
+    _hosts("access", "access"),
+    _hosts("recovery", "databases identity"),
+    _hosts("network", "host_network_address host_network_boot host_network_firewall"),
+    _hosts("ifupdown", "host_network_managers", "[ifupdown"),
+    _hosts("network-managers", "host_network_managers", "[networkd", "[netplan", "[nm-"),
+    _hosts("active-backup", "two_hosts"),
+    _hosts("fencing", "database_model fences pacemaker two_hosts_traffic"),
+    _hosts("failover-times", "failover_times"),
+    _hosts("guests", "adopt containers guests"),
+    _hosts("neutron", "neutron"),
+    _hosts("incus", "incus_ovn"),
+    Shard(name="kernel", paths=("tests/kernel/",), packages=(*_MACHINES, "qemu-system-x86"), is_emulated=True),
+    Shard(name="quiet", paths=_QUIET, is_quiet=True),
+    Shard(name="drills-gateways", paths=_DRILLS, cases=("[gateways-",), is_quiet=True),
+    Shard(name="drills-control", paths=_DRILLS, cases=("[control-",), is_quiet=True),
+    Shard(name="drills-members", paths=_DRILLS, cases=("[members-",), is_quiet=True),
+    Shard(name="steady", paths=_files("lab", "steady"), is_quiet=True),
+)
+BY_NAME = {shard.name: shard for shard in (*CI, *OTHERS)}
+
+
+def containing(test_id: str, marks: Set[str]) -> list[str]:
+    """Return the names of the shards that a test is in."""
+    return [shard.name for shard in BY_NAME.values() if shard.contains(test_id, marks)]
