@@ -28,10 +28,11 @@ from ovenbird.model.layout import Layout
 from ovenbird.pki import ca
 from ovenbird.pki.ca import join_id_of, new_key, request
 from ovenbird.pki.join_client import JoinClient
-from ovenbird.pki.key_files import CA_KEY, write_host, write_public
+from ovenbird.pki.key_files import CA_KEY, write_host
 from ovenbird.pki.login_token import read_login
 from ovenbird.pki.renewal import fetch_membership, inspect_certificate, renew, renew_with_token
 from ovenbird.pki.token import Token, hash_secret, new_secret, read_token
+from ovenbird.process.atomic_file import write_atomically
 
 
 @pytest.fixture(scope="module")
@@ -321,6 +322,6 @@ def test_the_agent_restricts_files_that_an_older_version_left_readable(tmp_path:
     names = ("cluster.yaml", "cluster.left", "ovenbird.db.former-3")
     files = [*(Layout(tmp_path).state_dir / name for name in names), Layout(tmp_path).former_cluster_file]
     for file in files:
-        write_public(file, "not a valid configuration, so the agent exits at once")
+        write_atomically(file, "not a valid configuration, so the agent exits at once")
     assert ovenbird("agent", "--root", tmp_path).status == 2
     assert {file.stat().st_mode & 0o777 for file in files} == {0o600}

@@ -16,10 +16,11 @@ from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.layout import Layout
 from ovenbird.model.membership import Answer
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
-from ovenbird.pki.key_files import delete_ca_key, write_public
+from ovenbird.pki.key_files import delete_ca_key
 from ovenbird.pki.membership import ANSWER_TIMEOUT_S, ask_membership
 from ovenbird.plan.declared.rows import row_uuid
 from ovenbird.plan.host.membership import are_released
+from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.cluster_uuid import read_cluster_uuid
 from ovenbird.process.keys import tls_of
 
@@ -52,7 +53,7 @@ async def leave(cluster: Cluster, host: Host, layout: Layout, *, deletes_rows: b
     With `deletes_rows`, the host deletes its chassis and its report. That is wrong if another machine has its name.
     """
     with suppress(OSError):  # a full disk must not keep the host in service
-        write_public(layout.leaving_flag, "")
+        write_atomically(layout.leaving_flag, "")
     if delete_ca_key(layout.keys):  # first: the rest may take long
         _log.warning(CA_KEY_DELETED)
     await revert_pending_moves(layout)

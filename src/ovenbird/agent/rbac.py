@@ -14,8 +14,8 @@ from ovenbird.model.cluster import Access, Cluster, Database, Host
 from ovenbird.model.facts import AccessReport
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError, probe_server
-from ovenbird.pki.key_files import write_public
 from ovenbird.plan.operations.rbac import access_stage, later_stage
+from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.keys import tls_of
 
 ACCESS_FOLLOWED = "access.followed"
@@ -61,7 +61,7 @@ class AccessMigration:
             if known is not Access.BY_ROLE:
                 stage = later_stage(known, access_stage(self._marks))
                 if stage is not known:
-                    write_public(self._layout.access_file, f"{stage.value}\n")
+                    write_atomically(self._layout.access_file, f"{stage.value}\n")
                     _log.info(ACCESS_FOLLOWED, extra={"was": known.value, "now": stage.value})
                     if self._host.is_central:
                         return

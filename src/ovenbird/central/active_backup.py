@@ -31,9 +31,9 @@ from ovenbird.model.facts import MEMBER, MemberReport
 from ovenbird.model.layout import Layout
 from ovenbird.model.raft_status import RaftStatus
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.pki.key_files import write_public
 from ovenbird.plan.pacemaker.promotion import Term, read_term
 from ovenbird.process import cpu_priority, daemon
+from ovenbird.process.atomic_file import move_into_place, write_atomically
 from ovenbird.process.command import run
 from ovenbird.process.daemon import DaemonSpec
 from ovenbird.process.keys import tls_options
@@ -279,7 +279,7 @@ class ActiveBackupTier:
         for database, server in self.members.items():
             server.client_probe_ms = probe_ms(database, self.port_filter.clients)
         lines = [f"{server.spec.control} {' '.join(server.remotes)}\n" for server in self.members.values()]
-        write_public(self._layout.databases_listen, "".join(lines))
+        write_atomically(self._layout.databases_listen, "".join(lines))
 
     async def _serve_clients(self) -> None:
         while True:
@@ -301,8 +301,8 @@ class ActiveBackupTier:
         if permission.exists():
             if not record.exists():
                 first = Term(number=1, active=self._name, successors=frozenset({self._name}))
-                write_public(record, f"{first}\n")
-            permission.rename(permission.with_name("bootstrap.done"))
+                write_atomically(record, f"{first}\n")
+            move_into_place(permission, permission.with_name("bootstrap.done"))
             _log.info(PERMISSION_USED, extra={"file": str(permission)})
 
     async def _watch_ready(self) -> None:

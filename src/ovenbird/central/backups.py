@@ -31,6 +31,7 @@ from ovenbird.ovsdb import NotConnected, OvsdbError, probe_server
 from ovenbird.plan.operations.backup_retention import expired_backups, is_backup_due
 from ovenbird.plan.transfer.sb_seed import SEEDED_COLUMNS
 from ovenbird.process.archive import MIB, BadArchive, Member, members
+from ovenbird.process.atomic_file import make_directory, move_into_place
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.snapshot import write_snapshot
 
@@ -130,7 +131,7 @@ class Backups:
         made_s = int(time.time())
         name = f"{self._cluster}_{self._host}_{datetime.fromtimestamp(made_s, UTC).strftime(_NAME_TIME)}{SUFFIX}"
         file = to or self._layout.backups / name
-        file.parent.mkdir(parents=True, exist_ok=True)
+        make_directory(file.parent)
         self._check_disk_space(file.parent)
         with tempfile.TemporaryDirectory(dir=file.parent, prefix=".making-") as directory:
             for database in Database:  # desired state first, because NB and SB derive from it
@@ -142,7 +143,7 @@ class Backups:
             await asyncio.to_thread(_pack, Path(directory), archive)
             # The size limit must never stop a cluster from backing itself up.
             await verify(archive, limit_mib=sum(Path(directory, name).stat().st_size for name in _CONTENT) // MIB + 2)
-            archive.replace(file)
+            await asyncio.to_thread(move_into_place, archive, file)
         _log.info(BACKUP_MADE, extra={"file": str(file), "revision": metadata.revision, "bytes": file.stat().st_size})
         if to is None:
             times = self.times()

@@ -20,6 +20,7 @@ from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.raft.consistency import INCONSISTENT, may_rejoin
 from ovenbird.plan.raft.peer_reports import FRESH_S, Reports
 from ovenbird.process import daemon
+from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.daemon import DaemonSpec
 from ovenbird.process.repair_pause import repair_pause
 
@@ -81,6 +82,6 @@ class ConsistencyWatch:
                 return True
             output = await daemon.appctl(self.server, "ovsdb-server/get-db-storage-status", self.database.value)
             if INCONSISTENT in output:
-                mark.write_text(f"{(await self.status()).sid}\n", encoding="ascii")
+                write_atomically(mark, f"{(await self.status()).sid}\n")
                 return True
         return False

@@ -24,10 +24,10 @@ from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError, probe_server
 from ovenbird.pacemaker import host as pacemaker
 from ovenbird.pacemaker.cib import clear
-from ovenbird.pki.key_files import write_public
 from ovenbird.plan.operations.conversion import RAFT, with_model
 from ovenbird.plan.pacemaker.promotion import Term
 from ovenbird.process import daemon
+from ovenbird.process.atomic_file import move_into_place, write_atomically
 from ovenbird.process.command import run
 from ovenbird.process.keys import tls_of
 from ovenbird.process.schemas import SCHEMAS
@@ -88,7 +88,7 @@ def _is_clustered(file: Path) -> bool:
 
 async def _to_active_backup(cluster: Cluster, host: Host, unconverted: Collection[Database], layout: Layout) -> None:
     if not layout.term_file.exists():  # write it first: without it, the databases could never be promoted
-        write_public(layout.term_file, f"{Term(number=1, active=host.name, successors=frozenset({host.name}))}\n")
+        write_atomically(layout.term_file, f"{Term(number=1, active=host.name, successors=frozenset({host.name}))}\n")
     raft = with_model(cluster, RAFT)
 
     async def leave_raft(database: Database) -> None:
@@ -102,7 +102,7 @@ async def _to_active_backup(cluster: Cluster, host: Host, unconverted: Collectio
         # Raft persists ephemeral columns. A replica whose schema differs in this respect does not replicate.
         await run("ovsdb-tool", "convert", str(copy), str(SCHEMAS[database]), timeout_s=COPY_S)
         _archive_path(file, "raft").hardlink_to(file)
-        copy.replace(file)
+        await asyncio.to_thread(move_into_place, copy, file)
         _log.warning(MODEL_CHANGED, extra={"database": database.value, "to": cluster.databases})
 
     await asyncio.gather(*map(leave_raft, unconverted))

@@ -23,7 +23,6 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.pki.key_files import write_public
 from ovenbird.plan.pacemaker.promotion import (
     PromotionDecision,
     PromotionState,
@@ -34,6 +33,7 @@ from ovenbird.plan.pacemaker.promotion import (
     read_replica_status,
     read_term,
 )
+from ovenbird.process.atomic_file import move_into_place, write_atomically
 from ovenbird.process.command import CommandFailed, run
 
 FORMER_KEPT = "databases.former_copy_kept"
@@ -265,7 +265,7 @@ class Promotion:
                 temporary.unlink(missing_ok=True)
                 temporary.touch(mode=0o600)  # the Ovenbird database contains BGP passwords
                 await asyncio.to_thread(shutil.copyfile, server.file, temporary)
-                temporary.rename(archive)
+                await asyncio.to_thread(move_into_place, temporary, archive)
             for older in sorted(server.file.parent.glob(f"{server.file.name}.former-*"), key=_age_s)[MAX_ARCHIVES:]:
                 older.unlink()
         began_with = await self._peers.taken_over(number)
@@ -277,7 +277,7 @@ class Promotion:
     async def _publish(self, step: PromotionDecision) -> None:
         last, self._step = self._step, step
         if last is None or last.why != step.why:
-            self._layout.databases_held.write_text(step.why, encoding="utf-8")
+            write_atomically(self._layout.databases_held, step.why)
         try:
             if last is None or last.status != step.status:
                 await self._peers.publish(step.status)
@@ -334,5 +334,5 @@ def _write_term_if_unchanged(file: Path, before: str, term: Term) -> bool:
         if _read(file) != before:
             return False
         if str(term) != before.strip():
-            write_public(file, f"{term}\n")
+            write_atomically(file, f"{term}\n")
         return True

@@ -25,6 +25,7 @@ from ovenbird.plan.raft.bootstrap import PeerResponse
 from ovenbird.plan.raft.consistency import INCONSISTENT
 from ovenbird.plan.raft.recovery import DatabaseCopies, MemberCopy
 from ovenbird.process import daemon
+from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.command import run
 from ovenbird.process.daemon import DaemonSpec
 from ovenbird.process.keys import tls_of
@@ -106,10 +107,7 @@ def request_recovery(layout: Layout, copies: DatabaseCopies, host: str) -> None:
 
     If the old cluster still has quorum, the request contains the server ID of this host's member.
     """
-    file = layout.recovery_request(copies.database)
-    half = file.with_suffix(".new")
-    half.write_text("" if copies.is_lost else copies.member_on(host).sid, encoding="ascii")
-    half.rename(file)
+    write_atomically(layout.recovery_request(copies.database), "" if copies.is_lost else copies.member_on(host).sid)
 
 
 class Recovery:
@@ -139,7 +137,7 @@ class Recovery:
 
     def record_replaced(self, cid: str) -> None:
         """Record that this host replaces cluster `cid` with a new one."""
-        self._replaced.write_text("".join(f"{each}\n" for each in {*self.replaced, cid}), encoding="ascii")
+        write_atomically(self._replaced, "".join(f"{each}\n" for each in {*self.replaced, cid}))
 
     async def is_file_replaced(self, file: Path, server: DaemonSpec) -> bool:
         """Whether a server that is not running yet would serve a cluster that another host has replaced.

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 from ovenbird.central.listening import REMOTES, listeners, listening_file
 from ovenbird.model.cluster import Access, Cluster, Database, Host
 from ovenbird.model.layout import Layout
 from ovenbird.process import allocator, daemon
+from ovenbird.process.atomic_file import make_directory, move_into_place
 from ovenbird.process.command import run
 from ovenbird.process.daemon import DaemonSpec
 from ovenbird.process.keys import tls_options
@@ -45,11 +47,11 @@ async def make_file(file: Path, *words: str) -> None:
 
     `{file}` in `words` is replaced with the temporary name.
     """
-    file.parent.mkdir(parents=True, exist_ok=True)
+    make_directory(file.parent)
     temporary = file.with_suffix(".new")
     temporary.unlink(missing_ok=True)
     await run("ovsdb-tool", *(word.format(file=temporary) for word in words))
-    temporary.rename(file)
+    await asyncio.to_thread(move_into_place, temporary, file)
     temporary.with_name(f".{temporary.name}.~lock~").unlink(missing_ok=True)
 
 

@@ -21,6 +21,7 @@ from ovenbird.model.raft_status import RaftStatus
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.raft.election_timer import client_inactivity_ms
 from ovenbird.process import daemon
+from ovenbird.process.atomic_file import move_into_place, write_atomically
 from ovenbird.process.supervisor import DaemonSupervisor
 
 PERMISSION_USED = "bootstrap_permission.used"
@@ -120,7 +121,7 @@ class CentralTier:
         while True:
             permission = self._layout.bootstrap_flag
             if permission.exists() and all(self._layout.database_file(database).exists() for database in Database):
-                permission.rename(permission.with_name("bootstrap.done"))
+                move_into_place(permission, permission.with_name("bootstrap.done"))
                 _log.info(PERMISSION_USED, extra={"file": str(permission)})
             await self._maintain_clients()
             begins = permission.exists() or not all(member.ready.is_set() for member in self.members.values())
@@ -161,4 +162,4 @@ class CentralTier:
         if known:
             await daemon.appctl(self.northd.spec, f"{database.short}-cluster-state-reset")
             _log.warning(NORTHD_RESET, extra={"database": database.value, "was": known, "cid": cid})
-        file.write_text(f"{cid}\n", encoding="ascii")
+        write_atomically(file, f"{cid}\n")

@@ -31,6 +31,7 @@ from ovenbird.ovsdb import (
 from ovenbird.ovsdb.transaction import read_answers
 from ovenbird.plan.transfer.nb_import import Content, ImportPlan
 from ovenbird.process.archive import is_archive
+from ovenbird.process.atomic_file import move_into_place
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.keys import tls_of
 from ovenbird.process.snapshot import write_snapshot
@@ -124,7 +125,7 @@ async def export(layout: Layout, directory: Path) -> dict[Database, Path]:
             remote = f"unix:{layout.database_run(database)}.sock"
             await write_snapshot(remote, database.value, Path(making, file.name), timeout_s=TOOL_S)
         for file in files.values():
-            Path(making, file.name).rename(file)
+            await asyncio.to_thread(move_into_place, Path(making, file.name), file)
     return files
 
 

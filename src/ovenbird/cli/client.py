@@ -20,6 +20,7 @@ from ovenbird.cli.servers import Servers
 from ovenbird.cli.words import WORD
 from ovenbird.client.client import path_to
 from ovenbird.model.errors import UserError
+from ovenbird.process.atomic_file import write_atomically
 
 DAY_S = 24 * 3600
 PORTS_OPEN_S, POLL_S = 30.0, 0.2
@@ -247,12 +248,12 @@ def _not_writable(directory: Path, error: OSError, then: str) -> UserError:
 
 def _write_files(directory: Path, texts: Mapping[str, str]) -> None:
     """Replace the files, and keep their owner, because the client may read them in place."""
-    from ovenbird.pki.key_files import write_public, write_secret
+    from ovenbird.pki.key_files import write_secret
 
     for name, text in texts.items():
         file = directory / name
         before = file.stat() if file.exists() else None
-        (write_secret if name == FILES[-1] else write_public)(file, text)
+        (write_secret if name == FILES[-1] else write_atomically)(file, text)
         if before is not None:
             with suppress(PermissionError):
                 os.chown(file, before.st_uid, before.st_gid)

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import json
 import os
-import tempfile
 import time
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
@@ -20,6 +19,7 @@ from ovenbird.cli.output import say
 from ovenbird.client.client import Server
 from ovenbird.client.remote import CONTEXT_HEADER, RemoteServer
 from ovenbird.model.errors import OvenbirdError, UserError
+from ovenbird.process.atomic_file import PRIVATE, write_atomically
 
 EXPIRY_WARNING_S = 7 * 24 * 3600
 
@@ -151,7 +151,4 @@ def _chosen_file() -> Path:
 def _write(path: Path, text: str) -> None:
     """Write a file atomically, readable only by this user."""
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    descriptor, temporary = tempfile.mkstemp(dir=path.parent)  # created with mode 0600
-    with os.fdopen(descriptor, "w", encoding="utf-8") as file:
-        file.write(text)
-    Path(temporary).replace(path)
+    write_atomically(path, text, mode=PRIVATE)

@@ -26,10 +26,10 @@ from ovenbird.pki.key_files import (
     CA_KEY,
     delete_ca_key,
     write_host,
-    write_public,
     write_secret,
 )
 from ovenbird.pki.renewal import create_first_keys
+from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.cluster_uuid import read_cluster_uuid, store_cluster_uuid
 
 _HEADERS_BYTES = 28
@@ -82,12 +82,12 @@ def create_cluster(cluster: Cluster, layout: Layout, authority: CertificateAutho
     """Make this host the first of its cluster. Without an external CA, a new one is generated."""
     (own,) = cluster.hosts
     create_first_keys(cluster.name, own, layout.keys, authority)
-    write_public(layout.node_file, f"{own.name}\n")
-    write_public(layout.bootstrap_flag, "")
+    write_atomically(layout.node_file, f"{own.name}\n")
+    write_atomically(layout.bootstrap_flag, "")
     layout.leaving_flag.unlink(missing_ok=True)
     store_cluster_uuid(layout, str(uuid4()))
     if not cluster.is_active_backup:
-        write_public(layout.access_file, f"{Access.BY_ROLE.value}\n")
+        write_atomically(layout.access_file, f"{Access.BY_ROLE.value}\n")
     write_secret(layout.cached_cluster_file, render_cluster(cluster))
 
 
@@ -132,9 +132,9 @@ def join_cluster(
         keep(answer["corosync"])
     chassis = answer.get("chassis_certificate", "")
     write_host(layout.keys, key=key, certificate=answer["certificate"], trusted=answer["trusted"], chassis=chassis)
-    write_public(layout.node_file, f"{host.name}\n")
+    write_atomically(layout.node_file, f"{host.name}\n")
     cluster = parse_cluster(answer["description"]).cluster
-    write_public(layout.access_file, f"{answer.get('access', Access.SHARED.value)}\n")
+    write_atomically(layout.access_file, f"{answer.get('access', Access.SHARED.value)}\n")
     layout.leaving_flag.unlink(missing_ok=True)
     store_cluster_uuid(layout, as_uuid(answer.get("cluster_uuid", "")))
     write_secret(layout.cached_cluster_file, answer["description"])

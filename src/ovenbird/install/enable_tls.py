@@ -14,10 +14,11 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.preflight import preflight_error
 from ovenbird.pki.ca import new_key, request
 from ovenbird.pki.join_client import JoinClient, clock_problem
-from ovenbird.pki.key_files import write_public, write_secret
+from ovenbird.pki.key_files import write_secret
 from ovenbird.pki.renewal import create_first_keys, install_certificate
 from ovenbird.pki.token import Token
 from ovenbird.plan.operations.encryption import TlsMigration, is_same_config
+from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.local_secrets import restrict_old_files
 
 
@@ -63,7 +64,7 @@ def follow(cluster: Cluster, host: Host, layout: Layout, offer: TlsMigration) ->
 
 
 def _switch_over(cluster: Cluster, host: Host, layout: Layout) -> None:
-    write_public(layout.node_file, f"{host.name}\n")
+    write_atomically(layout.node_file, f"{host.name}\n")
     write_secret(layout.cached_cluster_file, render_cluster(cluster))
     layout.cluster_file.rename(layout.former_cluster_file)
     restrict_old_files(layout)

@@ -22,7 +22,7 @@ from ovenbird.install.distribution import installs_packages
 from ovenbird.model.errors import Problem, Refused, Unavailable
 from ovenbird.model.preflight import preflight_error
 from ovenbird.model.problems import first_few
-from ovenbird.pki.key_files import write_program, write_public
+from ovenbird.process.atomic_file import EXECUTABLE, PUBLIC, write_atomically
 from ovenbird.process.unit import unit_of
 
 PACKAGED = Path(__file__).parents[1] / "packaging"
@@ -243,7 +243,7 @@ def missing(packages: Sequence[str]) -> Iterator[str]:
 
 def _write(texts: Mapping[Path, str]) -> None:
     for path, text in texts.items():
-        (write_program if is_program(path) else write_public)(path, text)
+        write_atomically(path, text, mode=EXECUTABLE if is_program(path) else PUBLIC)
 
 
 def install(packages: tuple[str, ...]) -> None:

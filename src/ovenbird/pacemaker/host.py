@@ -15,9 +15,9 @@ from ovenbird.model.errors import Refused
 from ovenbird.pacemaker import witness
 from ovenbird.pacemaker.shared import AUTHORITY, KEY, PROOF, WITNESS, SharedSecrets, write_shared
 from ovenbird.pacemaker.witness import DEVICE
-from ovenbird.pki.key_files import write_public
 from ovenbird.plan.pacemaker.corosync import corosync_conf, corosync_name, is_ours, is_unconfigured, name_in
 from ovenbird.plan.pacemaker.site import Site, check
+from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.command import CommandFailed, run
 
 CONF = Path("/etc/corosync/corosync.conf")
@@ -60,8 +60,8 @@ async def configure_host(site: Site, shared: SharedSecrets) -> bool:
         await _stop()
     write_shared(shared)
     if before != wanted:
-        write_public(RELOAD_PENDING, "")
-        write_public(CONF, wanted)  # before installing, so that the packages start the right cluster
+        write_atomically(RELOAD_PENDING, "")
+        write_atomically(CONF, wanted)  # before installing, so that the packages start the right cluster
     if lacking:
         await asyncio.to_thread(install, lacking)
     if site.uses_witness:

@@ -11,8 +11,9 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, fields
 from pathlib import Path
 
-from ovenbird.pki.key_files import write_public, write_secret
+from ovenbird.pki.key_files import write_secret
 from ovenbird.plan.pacemaker.corosync import UNIQUE_NAME
+from ovenbird.process.atomic_file import write_atomically
 
 KEY = Path("/etc/corosync/authkey")
 WITNESS = Path("/etc/corosync/witness")
@@ -60,6 +61,6 @@ def write_shared(shared: SharedSecrets) -> None:
     """Store the secrets on this host."""
     write_secret(KEY, shared.key)
     if shared.proof:
-        write_public(AUTHORITY, shared.authority)
+        write_atomically(AUTHORITY, shared.authority)
         write_secret(PROOF, shared.proof)
-        write_public(WITNESS, shared.witness)
+        write_atomically(WITNESS, shared.witness)

@@ -20,8 +20,8 @@ from pathlib import Path
 from ovenbird.install.system_setup import install, missing
 from ovenbird.model.errors import Down
 from ovenbird.pacemaker.shared import SharedSecrets
-from ovenbird.pki.key_files import write_public
 from ovenbird.plan.pacemaker.corosync import witness_clients
+from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.command import run
 
 PORT = 5403
@@ -73,7 +73,7 @@ async def install_credentials(shared: SharedSecrets) -> None:
     await run("systemctl", "stop", DEVICE, timeout_s=_STEP_S)
     await _trust(shared.authority)
     await _run_with_input(_TOOL, "-m", base64.b64decode(shared.proof))
-    write_public(done, mark)
+    write_atomically(done, mark)
 
 
 async def _install(package: str) -> None:

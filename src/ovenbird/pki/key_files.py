@@ -15,6 +15,7 @@ from pathlib import Path
 
 from ovenbird.model.cluster import CHASSIS_CERTIFICATE, KEY_FILES
 from ovenbird.pki.ca import CertificateAuthority, are_pair, pem_blocks
+from ovenbird.process.atomic_file import EXECUTABLE, PRIVATE, make_directory, sync, write_atomically
 
 CA_KEY = "ca-key.pem"
 """The CA's private key, which exists only on central hosts."""
@@ -22,7 +23,6 @@ _STAGED = "next-ca-{}.pem"
 """The certificate and key of a new CA, from the request for a rotation until its first phase."""
 _CURRENT = "current"
 """Symlink to the directory of the pair in use. It is created at the first renewal."""
-_PUBLIC, _PRIVATE, _EXECUTABLE = 0o644, 0o600, 0o755
 
 
 def read_cas(directory: Path) -> list[CertificateAuthority]:
@@ -45,7 +45,7 @@ def read_ca(directory: Path) -> CertificateAuthority | None:
 def write_cas(directory: Path, *authorities: CertificateAuthority) -> None:
     """Store the trusted CAs, with the signing one first."""
     write_secret(directory / CA_KEY, "".join(each.key for each in authorities))
-    write_public(directory / KEY_FILES[0], "".join(each.certificate for each in authorities))
+    write_atomically(directory / KEY_FILES[0], "".join(each.certificate for each in authorities))
 
 
 def stage_ca(directory: Path, name: str, authority: CertificateAuthority) -> None:
@@ -83,14 +83,14 @@ def write_host(directory: Path, *, key: str, certificate: str, trusted: str, cha
     """Store a host's key, its certificates and the trusted CAs. Running daemons load them immediately."""
     trusted_file, certificate_file, key_file = KEY_FILES
     if not (directory / trusted_file).exists() or (directory / trusted_file).read_text("ascii") != trusted:
-        write_public(directory / trusted_file, trusted)
+        write_atomically(directory / trusted_file, trusted)
     certificates = {**({CHASSIS_CERTIFICATE: chassis} if chassis else {}), certificate_file: certificate}
     if (directory / certificate_file).exists() and (directory / key_file).exists():
         _replace_pair(directory, key, certificates)
         return
     write_secret(directory / key_file, key)
     for name, text in certificates.items():
-        write_public(directory / name, text)
+        write_atomically(directory / name, text)
 
 
 def _replace_pair(directory: Path, key: str, certificates: Mapping[str, str]) -> None:
@@ -101,6 +101,7 @@ def _replace_pair(directory: Path, key: str, certificates: Mapping[str, str]) ->
         first = _new_directory(directory)
         for name in (name for name in names if (directory / name).exists()):
             os.link(directory / name, first / name)  # a hard link keeps the timestamps, so daemons see no change
+        sync(first)
         _replace_symlink(current, first.name)
     for name in names:
         if not (directory / name).is_symlink():
@@ -108,7 +109,7 @@ def _replace_pair(directory: Path, key: str, certificates: Mapping[str, str]) ->
     new = _new_directory(directory)
     write_secret(new / key_file, key)
     for name, text in certificates.items():
-        write_public(new / name, text)
+        write_atomically(new / name, text)
     _replace_symlink(current, new.name)
     for old in directory.glob("pair-*"):
         if old.name != new.name:
@@ -117,8 +118,8 @@ def _replace_pair(directory: Path, key: str, certificates: Mapping[str, str]) ->
 
 def _new_directory(directory: Path) -> Path:
     path = directory / f"pair-{secrets.token_hex(4)}"
-    path.mkdir()
-    path.chmod(_EXECUTABLE)
+    make_directory(path)
+    path.chmod(EXECUTABLE)
     return path
 
 
@@ -127,30 +128,9 @@ def _replace_symlink(link: Path, target: str) -> None:
     temporary.unlink(missing_ok=True)
     temporary.symlink_to(target)
     temporary.rename(link)
+    sync(link.parent)
 
 
 def write_secret(path: Path, text: str) -> None:
     """Atomically write a file that only root can read."""
-    _write(path, text, _PRIVATE)
-
-
-def write_public(path: Path, text: str) -> None:
-    """Atomically write a world-readable file."""
-    _write(path, text, _PUBLIC)
-
-
-def write_program(path: Path, text: str) -> None:
-    """Atomically write an executable file."""
-    _write(path, text, _EXECUTABLE)
-
-
-def _write(path: Path, text: str, mode: int) -> None:
-    path.parent.mkdir(parents=True, exist_ok=True)
-    temporary = path.with_name(f"{path.name}.new")
-    temporary.unlink(missing_ok=True)
-    with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "w", encoding="utf-8") as file:
-        os.fchmod(file.fileno(), mode)  # regardless of the umask
-        file.write(text)
-        file.flush()
-        os.fsync(file.fileno())
-    temporary.rename(path)
+    write_atomically(path, text, mode=PRIVATE)

@@ -1,13 +1,44 @@
-"""Writes files atomically, so that readers never see partial content."""
+"""Writes state files so that readers never see partial content, and so that a finished write survives a power cut."""
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
+PRIVATE, PUBLIC, EXECUTABLE = 0o600, 0o644, 0o755
 
-def write_atomically(file: Path, text: str) -> None:
-    """Replace a file atomically, creating its directory if necessary."""
-    file.parent.mkdir(parents=True, exist_ok=True)
-    temporary = file.with_suffix(".new")
-    temporary.write_text(text, encoding="utf-8")
-    temporary.rename(file)
+
+def write_atomically(file: Path, text: str, *, mode: int = PUBLIC, group: int = -1) -> None:
+    """Replace a file, creating its directory if necessary. Mode and group apply before it has content."""
+    make_directory(file.parent)
+    temporary = file.with_name(f"{file.name}.new")
+    temporary.unlink(missing_ok=True)
+    with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "w", encoding="utf-8") as opened:
+        os.fchmod(opened.fileno(), mode)  # regardless of the umask
+        os.fchown(opened.fileno(), -1, group)
+        opened.write(text)
+    move_into_place(temporary, file)
+
+
+def move_into_place(finished: Path, file: Path) -> None:
+    """Rename a file once its content is on the disk. For a large file, call this in a thread."""
+    sync(finished)
+    finished.replace(file)
+    sync(file.parent)
+
+
+def make_directory(directory: Path) -> None:
+    """Create a directory and its parents, unless they exist."""
+    if not directory.is_dir():
+        make_directory(directory.parent)
+        directory.mkdir(exist_ok=True)
+        sync(directory.parent)
+
+
+def sync(path: Path) -> None:
+    """Flush a file's content, or a directory's entries, to the disk."""
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

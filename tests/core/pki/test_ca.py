@@ -18,8 +18,9 @@ from ovenbird.pki.ca import (
     read_certificate,
     request,
 )
-from ovenbird.pki.key_files import read_ca, read_cas, write_cas, write_host, write_public
+from ovenbird.pki.key_files import read_ca, read_cas, write_cas, write_host
 from ovenbird.pki.renewal import inspect_certificate, short_fingerprint
+from ovenbird.process.atomic_file import write_atomically
 
 
 def test_certificate_names_its_host_and_verifies_only_with_its_ca(tmp_path):
@@ -102,7 +103,7 @@ def test_with_two_cas_the_first_signs_and_both_are_trusted(tmp_path):
     old, new = CertificateAuthority.new("blue"), CertificateAuthority.new("blue", "2026-12-21")
     write_cas(tmp_path, old, new)
     assert read_cas(tmp_path) == [old, new]
-    write_public(tmp_path / "ca.pem", new.certificate + old.certificate)  # the keys are written a moment later
+    write_atomically(tmp_path / "ca.pem", new.certificate + old.certificate)  # the keys are written a moment later
     assert read_ca(tmp_path) == new
     key = new_key()
     certificate = old.sign(request(key, "h1"), "h1", "10.0.0.1")

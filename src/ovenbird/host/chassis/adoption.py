@@ -6,6 +6,7 @@ command is interrupted in between, running it again continues.
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import shlex
@@ -16,9 +17,9 @@ from ovenbird.host.chassis import existing_ovn
 from ovenbird.host.chassis.existing_ovn import OVN_DATABASES
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.layout import Layout
-from ovenbird.pki.key_files import write_program, write_public
 from ovenbird.plan.host.adoption import DIGEST_KEY, ExistingOvn, changed_settings, content_digest
 from ovenbird.plan.host.switch import FLOWS_KEPT_MS, Datapath, wanted_switch
+from ovenbird.process.atomic_file import EXECUTABLE, move_into_place, write_atomically
 from ovenbird.process.command import run
 
 ROLLBACK = "rollback"
@@ -46,11 +47,15 @@ async def back_up(found: ExistingOvn, cluster: Cluster, host: Host, layout: Layo
     if directory.exists() and not is_pending(layout):  # from an adoption that was rolled back
         directory.rename(directory.with_name(f"{directory.name}-{time.strftime('%Y%m%d-%H%M%S')}"))
     directory.mkdir(parents=True, exist_ok=True, mode=0o700)
-    write_public(directory / _PENDING, "")
+    write_atomically(directory / _PENDING, "")
     if found.switch is not None:
         await existing_ovn.save_switch(layout, directory / "conf.db")
     await _save_databases(layout)
-    write_program(directory / ROLLBACK, _rollback(found, cluster, host, layout, await existing_ovn.active_units()))
+    write_atomically(
+        directory / ROLLBACK,
+        _rollback(found, cluster, host, layout, await existing_ovn.active_units()),
+        mode=EXECUTABLE,
+    )
 
 
 def saved_digest(layout: Layout) -> str:
@@ -72,7 +77,7 @@ async def take_over(layout: Layout, *, is_first: bool) -> None:
     if (layout.adoption / "conf.db").exists():
         setting = f"external_ids:{_KEEP_FLOWS}={FLOWS_KEPT_MS}"
         await run("ovs-vsctl", "--timeout=5", "--no-wait", f"--db={layout.ovs_socket}", "set", "Open", ".", setting)
-    write_public(layout.managed_flag, "")  # otherwise the agent's unit would restart Open vSwitch
+    write_atomically(layout.managed_flag, "")  # otherwise the agent's unit would restart Open vSwitch
     (layout.adoption / _PENDING).unlink()
 
 
@@ -96,7 +101,7 @@ async def _seed(layout: Layout, database: Database) -> None:
         mutate = {"op": "mutate", "table": "NB_Global", "where": [], "mutations": mutations}
         timeout_s = existing_ovn.SNAPSHOT_S
         await run("ovsdb-tool", "transact", str(unfinished), json.dumps([database.value, mutate]), timeout_s=timeout_s)
-    unfinished.rename(seed)
+    await asyncio.to_thread(move_into_place, unfinished, seed)
 
 
 def _saved(layout: Layout, database: Database) -> Path:

@@ -16,6 +16,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.host.switch import Datapath
 from ovenbird.process import daemon
+from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.command import run
 
 KEPT = "datapath.kept"
@@ -40,9 +41,7 @@ async def choose_datapath(setting: str, layout: Layout) -> Datapath:
 
 def remember_datapath(datapath: Datapath, layout: Layout) -> None:
     """Record the datapath of this boot. Call it before any packet is switched."""
-    file = _file(layout)
-    file.parent.mkdir(parents=True, exist_ok=True)
-    file.write_text(f"{datapath.value}\n", encoding="ascii")
+    write_atomically(_file(layout), f"{datapath.value}\n")
 
 
 async def accept_small_fragments(vswitchd: daemon.DaemonSpec) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -13,6 +14,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Replica, probe_server
 from ovenbird.plan.host.adoption import ExistingOvn
 from ovenbird.process import daemon
+from ovenbird.process.atomic_file import move_into_place
 from ovenbird.process.command import run
 from ovenbird.process.daemon import DaemonSpec
 from ovenbird.process.snapshot import write_snapshot
@@ -64,7 +66,7 @@ async def save_switch(layout: Layout, file: Path) -> None:
 async def _snapshot(remote: str, database: str, file: Path) -> None:
     unfinished = file.with_suffix(".unfinished")
     await write_snapshot(remote, database, unfinished, timeout_s=SNAPSHOT_S)
-    unfinished.rename(file)
+    await asyncio.to_thread(move_into_place, unfinished, file)
 
 
 async def active_units() -> list[str]:

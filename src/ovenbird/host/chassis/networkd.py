@@ -18,6 +18,7 @@ from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.plan.host.switch import vlan_bridge
 from ovenbird.process import unit
+from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.command import run
 
 NETWORKD_NOT_CONFIGURED = "networkd.not_configured"
@@ -48,9 +49,7 @@ async def keep_off_bridges(host: Host, layout: Layout) -> None:
         if text == (own.read_text(encoding="utf-8") if own.exists() else ""):
             return
         if text:
-            own.parent.mkdir(parents=True, exist_ok=True)
-            own.write_text(text, encoding="utf-8")
-            own.chmod(0o644)  # networkd does not run as root
+            write_atomically(own, text)
         else:
             own.unlink()
     except OSError as error:

@@ -27,6 +27,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
 from ovenbird.plan.host.southbound_path import Path, SouthboundState, Step, next_step, works_alone
 from ovenbird.process import daemon
+from ovenbird.process.atomic_file import move_into_place, write_atomically
 from ovenbird.process.command import run
 from ovenbird.process.daemon import DaemonSpec
 from ovenbird.process.keys import tls_of, tls_options
@@ -274,7 +275,7 @@ class Southbound:
         answer = await run("ovsdb-tool", "query", str(unfinished), SB_GLOBAL_QUERY, timeout_s=COPY_TIMEOUT_S)
         if "nb_cfg" not in answer:
             raise OvenbirdError("the SB relay is empty", code="empty_southbound", evidence=answer[:200])
-        unfinished.rename(file)
+        await asyncio.to_thread(move_into_place, unfinished, file)
         took_ms = round(1000 * (time.monotonic() - began))
         _log.warning(COPY_TAKEN, extra={"bytes": file.stat().st_size, "took_ms": took_ms})
 
@@ -339,6 +340,5 @@ class Southbound:
                 await daemon.kill(self._relay.spec)
             with contextlib.suppress(OvsdbError, OSError):
                 await daemon.appctl(self._controller, "sb-cluster-state-reset")
-        file.parent.mkdir(parents=True, exist_ok=True)
-        file.write_text(f"{cid}\n", encoding="ascii")
+        write_atomically(file, f"{cid}\n")
         return True

@@ -22,6 +22,7 @@ from ovenbird.model.facts import BgpReport, DaemonReport, Finding, State
 from ovenbird.model.layout import Layout
 from ovenbird.plan.host.bird import Session, configuration, read_sessions, uplink_finding
 from ovenbird.process import cpu_priority, daemon, unit
+from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.daemon import DaemonSpec
 from ovenbird.process.supervisor import DaemonSupervisor
 
@@ -77,13 +78,8 @@ class Bird:
             group.create_task(self._watch())
 
     async def _write(self) -> None:
-        self._file.parent.mkdir(parents=True, exist_ok=True)
-        half = self._file.with_suffix(".new")
-        half.unlink(missing_ok=True)
-        half.touch(mode=0o640)
-        half.write_text(self._config, encoding="ascii")
-        _chown_to_bird(half, owner="root")
-        half.replace(self._file)
+        group = grp.getgrnam(USER).gr_gid if _has_user() else -1
+        write_atomically(self._file, self._config, mode=0o640, group=group)
         self._began_s = time.monotonic()
 
     async def _prepare(self) -> None:
@@ -158,9 +154,9 @@ def _has_user() -> bool:
         return False
 
 
-def _chown_to_bird(file: Path, *, owner: str = USER) -> None:
+def _chown_to_bird(file: Path) -> None:
     if _has_user():
-        shutil.chown(file, owner, USER)
+        shutil.chown(file, USER, USER)
 
 
 def _spec(layout: Layout) -> DaemonSpec:

@@ -36,6 +36,7 @@ from ovenbird.plan.host.routed import (
     routed_networks,
 )
 from ovenbird.process import daemon
+from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.ruleset import ManagedTable, RulesetMonitor
 
 ROUTES_SET = "routed.set"
@@ -216,10 +217,7 @@ def _declared(row: Any) -> Declared | None:
 
 def _remember(file: Path, networks: tuple[RoutedNetwork, ...]) -> None:
     with suppress(OSError):
-        file.parent.mkdir(parents=True, exist_ok=True)
-        new = file.with_suffix(".new")
-        new.write_text(json.dumps([asdict(each) for each in networks]), encoding="utf-8")
-        new.replace(file)
+        write_atomically(file, json.dumps([asdict(each) for each in networks]))
 
 
 def _remembered(file: Path) -> tuple[RoutedNetwork, ...]:

@@ -7,7 +7,6 @@ are known to be applied.
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Collection
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -15,6 +14,7 @@ from typing import Any
 
 from ovenbird.model.errors import Refused
 from ovenbird.plan.declared.port_settings import PortSettings
+from ovenbird.process.atomic_file import write_atomically
 
 
 @dataclass(slots=True)
@@ -84,10 +84,5 @@ class Record:
             self._save()
 
     def _save(self) -> None:
-        self.path.parent.mkdir(parents=True, exist_ok=True)
-        half = self.path.with_suffix(".new")
-        with half.open("w", encoding="utf-8") as file:
-            json.dump({"cluster_id": self.cluster_id, "made": self.made}, file, indent=1, sort_keys=True)
-            file.flush()
-            os.fsync(file.fileno())
-        half.rename(self.path)
+        record = {"cluster_id": self.cluster_id, "made": self.made}
+        write_atomically(self.path, json.dumps(record, indent=1, sort_keys=True))

@@ -19,6 +19,7 @@ from ovenbird.model.bridge_names import interface_name
 from ovenbird.model.errors import Refused
 from ovenbird.plan.declared.port_settings import PortSettings
 from ovenbird.plan.host.switch import WantedPort
+from ovenbird.process.atomic_file import EXECUTABLE, write_atomically
 from ovenbird.process.command import CommandFailed, run
 
 NAMESPACES = Path("/run/netns")
@@ -139,13 +140,8 @@ async def _configure(name: str, script: Path, what: str, variables: Mapping[str,
 def _write_script(script: Path) -> None:
     """Write the script if it is missing or outdated."""
     content = Path(__file__).with_name("udhcpc.sh").read_bytes()
-    if script.exists() and script.read_bytes() == content:
-        return
-    script.parent.mkdir(parents=True, exist_ok=True)
-    half = script.with_suffix(".new")
-    half.write_bytes(content)
-    half.chmod(0o755)
-    half.rename(script)
+    if not script.exists() or script.read_bytes() != content:
+        write_atomically(script, content.decode(), mode=EXECUTABLE)
 
 
 async def _run_dhcp(name: str, script: Path, instead_of: str) -> None:
