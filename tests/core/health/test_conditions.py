@@ -19,6 +19,7 @@ from ovenbird.plan.health.load_balancer_view import LoadBalancerView
 from ovenbird.plan.health.observation import Contact, Controller, Reach, Report, Snapshot
 from ovenbird.plan.health.reason import HealthStatus, degraded
 from ovenbird.plan.health.rules.load_balancers import load_balancer_health
+from ovenbird.plan.health.rules.tunnels import tunnel_down
 from ovenbird.plan.workloads.workload_inventory import Fault, Kind, State, Workload, WorkloadInventory
 
 REPORTS = {name: Report(facts=HostFacts(), host_now_s=100.0) for name in ("g1", "g2", "n1", "n2")}
@@ -122,9 +123,15 @@ def test_reason_affects_only_the_hosts_that_it_concerns():
     assert marked(of(measured())) == {}
     assert marked(of(n1_down(measured()))) == {"n1": BAD}
     assert marked(of(nb(L, F, U))) == {"c3": UNKNOWN}
-    tunnel = Health(HealthStatus.DEGRADED, (degraded("tunnel.down", "n1-n2", "down"),))
+    tunnel = Health(HealthStatus.DEGRADED, (tunnel_down("n1", ["n2"]),))
     assert marked(Conditions(measured(), tunnel)) == {"n1": WARNING, "n2": WARNING}
     assert len(marked(of(measured(controller=Controller())))) == 7
+
+
+def test_host_that_a_message_merely_mentions_is_not_affected():
+    reason = degraded("database.member_missing", "nb", "nb: c3 is absent (c1 refused it)").on("c3")
+    conditions = Conditions(measured(), Health(HealthStatus.DEGRADED, (reason,)))
+    assert [conditions.host(name).state for name in ("c1", "c3")] == [HEALTHY, WARNING]
 
 
 def test_router_stops_forwarding_on_a_failing_gateway_but_not_in_hold_down():

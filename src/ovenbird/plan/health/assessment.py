@@ -69,29 +69,36 @@ def northd_rules(snapshot: Snapshot) -> Iterator[Reason]:
         by_state[northd.state].append(northd)
     active, unresponsive = by_state[NorthdState.ACTIVE], by_state[NorthdState.UNKNOWN]
     states = ", ".join(f"{northd.host} {northd.state.value}{_age_suffix(northd.age_s)}" for northd in snapshot.northds)
+    hosts = [northd.host for northd in snapshot.northds]
     if not active and not unresponsive and any(northd.age_s is not None for northd in by_state[NorthdState.STANDBY]):
-        yield degraded("northd.taking_over", "northd", f"no ovn-northd has reported being active yet: {states}")
+        yield degraded("northd.taking_over", "northd", f"no ovn-northd has reported being active yet: {states}").on(
+            *hosts
+        )
     elif not active and not unresponsive:
         hint = "changes do not reach the hosts; existing traffic is not affected"
-        yield down("northd.none_active", "northd", f"no ovn-northd is active: {states}", hint)
+        yield down("northd.none_active", "northd", f"no ovn-northd is active: {states}", hint).on(*hosts)
     elif not active:
-        yield unknown("northd.unknown_active", "northd", f"no ovn-northd is known to be active: {states}")
+        yield unknown("northd.unknown_active", "northd", f"no ovn-northd is known to be active: {states}").on(*hosts)
     if len(active) > 1:
-        yield degraded("northd.two_active", "northd", f"more than one ovn-northd reports being active: {states}")
+        yield degraded("northd.two_active", "northd", f"more than one ovn-northd reports being active: {states}").on(
+            *hosts
+        )
     for northd in snapshot.northds:
         yield from _northd(northd, is_covered=bool(active))
 
 
 def _northd(northd: Northd, *, is_covered: bool) -> Iterator[Reason]:
     if northd.state in (NorthdState.STOPPED, NorthdState.PAUSED):
-        yield degraded("northd.missing", "northd", f"ovn-northd on {northd.host} is {northd.state.value}")
+        yield degraded("northd.missing", "northd", f"ovn-northd on {northd.host} is {northd.state.value}").on(
+            northd.host
+        )
     elif northd.state is NorthdState.UNKNOWN and northd.hangs:
         message = f"ovn-northd on {northd.host} is running but not responding: it is hung or busy with a large change"
         hint = f"if this persists, kill ovn-northd on {northd.host}; the agent restarts it"
-        yield degraded("northd.hangs", "northd", message, hint)
+        yield degraded("northd.hangs", "northd", message, hint).on(northd.host)
     elif northd.state is NorthdState.UNKNOWN and is_covered:
         message = f"the state of ovn-northd on {northd.host} is unknown{because(northd.why)}"
-        yield unknown("northd.unknown", "northd", message)
+        yield unknown("northd.unknown", "northd", message).on(northd.host)
 
 
 def progress_rules(snapshot: Snapshot) -> Iterator[Reason]:
@@ -217,9 +224,11 @@ def bfd_rules(snapshot: Snapshot) -> Iterator[Reason]:
         ends = [reported[pair] for pair in ((first, second), (second, first)) if pair in reported]
         subject = f"{first}-{second}"
         if not ends:
-            yield unknown("bfd.unknown", subject, f"the state of BFD between {first} and {second} is unknown")
+            yield unknown("bfd.unknown", subject, f"the state of BFD between {first} and {second} is unknown").on(
+                first, second
+            )
         elif not all(ends):
-            yield degraded("bfd.down", subject, f"BFD between {first} and {second} is down")
+            yield degraded("bfd.down", subject, f"BFD between {first} and {second} is down").on(first, second)
 
 
 def is_gateway_up(snapshot: Snapshot, name: str) -> bool | None:
@@ -267,8 +276,8 @@ def router_rules(snapshot: Snapshot) -> Iterator[Reason]:
 
 def gateway_rules(snapshot: Snapshot) -> Iterator[Reason]:
     """Check the gateways themselves: their health checks, their SB connections and partitions between them."""
-    yield from (degraded(*found) for found in gateway_findings(snapshot))
-    yield from (unknown(*found) for found in unanswered_next_hops(snapshot))
+    yield from gateway_findings(snapshot)
+    yield from unanswered_next_hops(snapshot)
 
 
 def why_unhealthy(snapshot: Snapshot, router: RouterView, name: str) -> str:

@@ -6,7 +6,6 @@ only if no reason concerns it or its dependencies, and no evidence about it is m
 
 from __future__ import annotations
 
-import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -27,9 +26,7 @@ WORST_FIRST = (BAD, WARNING, UNKNOWN, DRAINED, HEALTHY)
 _BAD_RULES = ("router.no_gateway", "load_balancer.no_target", "problem")
 _NO_GATEWAY = ("router.no_gateway", "router.unknown")
 _CENTRAL_SECTIONS = ("database", "northd")
-"""Sections whose subject is a service, and whose messages name the host."""
-_PAIR_SECTIONS = ("bfd", "tunnel", "gateway")
-"""Sections whose subject may be two hosts, `a-b`."""
+"""Sections whose subject is a service."""
 _NOT_FORWARDING = (*_CENTRAL_SECTIONS, "certificate", "client", "pacemaker", "workload", "foreign_router")
 """Sections that have no bearing on whether a host forwards packets."""
 _SHORT_NOTES = {
@@ -93,15 +90,12 @@ class Conditions:
             self._router_ports[router_of(port.name)].append(port)
 
     def _hosts_of(self, reason: Reason, hosts: set[str]) -> set[str]:
-        subject = reason.subject
-        if subject in hosts:
-            return set() if reason.section == "router" else {subject}
+        named = hosts & reason.hosts
+        if not reason.hosts and reason.section != "router":  # a router may have the name of a host
+            return hosts & {reason.subject}
         if reason.section in _CENTRAL_SECTIONS:
-            return hosts & {word.rstrip(".") for word in re.findall(r"[\w.-]+", reason.message)}
-        for dash in re.finditer("-", subject) if reason.section in _PAIR_SECTIONS else ():
-            if (pair := {subject[: dash.start()], subject[dash.end() :]}) <= hosts:
-                return (pair & self._down) or pair  # if one host is down, blame only that one
-        return set()
+            return named
+        return (named & self._down) or named  # if one host of a pair is down, blame only that one
 
     def host(self, name: str) -> Condition:
         """Return the condition of a host in all its roles."""

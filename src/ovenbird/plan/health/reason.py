@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 
 UNKNOWN_GRACE_S = 15.0
@@ -30,6 +30,12 @@ class Reason:
     hint: str = ""
     is_unknown: bool = False
     """Whether evidence is missing, as opposed to evidence of a fault."""
+    hosts: frozenset[str] = frozenset()
+    """The hosts that it concerns, if the subject is a service or a pair of hosts."""
+
+    def on(self, *hosts: str) -> Reason:
+        """Return the reason with these `hosts`."""
+        return replace(self, hosts=frozenset(hosts))
 
     @property
     def section(self) -> str:

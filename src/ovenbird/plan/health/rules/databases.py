@@ -39,7 +39,7 @@ def _two_members(snapshot: Snapshot) -> Iterator[Reason]:
     if view is not None and not view.is_active_backup and len(view.members) == 2:
         message = f"the databases have two Raft members ({_hosts(view.members)}): if either fails, quorum is lost"
         hint = "Add a third central host with `ovenbird host add NAME`, or run `ovenbird db convert active-backup`"
-        yield degraded("database.two_members", "databases", message, hint)
+        yield degraded("database.two_members", "databases", message, hint).on(*_names(view.members))
 
 
 def _quorum(database: DatabaseView, observer: str) -> Iterator[Reason]:
@@ -50,7 +50,9 @@ def _quorum(database: DatabaseView, observer: str) -> Iterator[Reason]:
     unresponsive = [one for one in voters if one.state is MemberState.UNKNOWN]
     leaders = database.members_in(MemberState.LEADER)
     if not connected and len(voters) - len(lost) < database.quorum:
-        yield down("database.no_quorum", name, f"{name} has no quorum: {_states(lost)}", quorum_hint(database))
+        yield down("database.no_quorum", name, f"{name} has no quorum: {_states(lost)}", quorum_hint(database)).on(
+            *_names(lost)
+        )
     elif not connected and disconnected and unresponsive:
         yield down(
             "database.cut_off",
@@ -58,13 +60,15 @@ def _quorum(database: DatabaseView, observer: str) -> Iterator[Reason]:
             f"{name} has no quorum as seen from {observer}: {_states(disconnected)}; no response from "
             f"{_hosts(unresponsive)}",
             f"{quorum_hint(database)}; if only {observer} is partitioned, check the status on another central host",
-        )
+        ).on(observer, *_names(disconnected), *_names(unresponsive))
     elif connected and not leaders and not unresponsive:
         yield degraded("database.no_leader", name, f"{name} has no leader: an election is in progress")
     if len(leaders) > 1:
         former = min(leaders, key=lambda one: one.term or 0).host
         hint = f"The old leader cannot commit and steps down automatically; if not, run `ovenbird db restart {former}`"
-        yield degraded("database.two_leaders", name, f"{name}: {_hosts(leaders)} each claim to be the leader", hint)
+        yield degraded("database.two_leaders", name, f"{name}: {_hosts(leaders)} each claim to be the leader", hint).on(
+            *_names(leaders)
+        )
     if len({member.cid for member in database.members if member.cid}) > 1:
         ids = ", ".join(f"{member.host} {member.cid[:8]}" for member in database.members if member.cid)
         yield degraded(
@@ -74,7 +78,7 @@ def _quorum(database: DatabaseView, observer: str) -> Iterator[Reason]:
             "On each host of the wrong cluster, run `systemctl stop ovenbird 'ovenbird-*_db'`, move the database "
             f"file and /var/lib/ovenbird/replaced-{name}.cids away, and run `systemctl start ovenbird`; the host then "
             "joins the other cluster",
-        )
+        ).on(*(member.host for member in database.members if member.cid))
 
 
 def quorum_hint(database: DatabaseView) -> str:
@@ -100,14 +104,16 @@ def _members(database: DatabaseView) -> Iterator[Reason]:
         return  # the quorum rule has already reported these members
     name = database.name
     for member in database.members_in(MemberState.DISCONNECTED, MemberState.ABSENT):
-        yield degraded("database.member_missing", name, f"{name}: {_states([member])}", _member_hint(member))
+        yield degraded("database.member_missing", name, f"{name}: {_states([member])}", _member_hint(member)).on(
+            member.host
+        )
     for member in database.members_in(MemberState.UNKNOWN):
         yield unknown(
             "database.member_unknown",
             name,
             f"{name}: no response from {member.host}{because(member.why)}",
             _member_hint(member),
-        )
+        ).on(member.host)
 
 
 def _member_hint(member: Member) -> str:
@@ -138,11 +144,11 @@ def _stale_members(database: DatabaseView) -> Iterator[Reason]:
             hint = (
                 f"With quorum it is removed automatically within seconds; if not, run `ovenbird host remove {one.sid}`"
             )
-            yield degraded("database.member_gone", name, message, hint)
+            yield degraded("database.member_gone", name, message, hint).on(one.host)
         else:
             message = f"{counts}: the member at {one.remote} is not a central host of this cluster ({one.state.value})"
             hint = f"Run `ovenbird host remove {one.host}` to remove that member"
-            yield degraded("database.member_undeclared", name, message, hint)
+            yield degraded("database.member_undeclared", name, message, hint).on(one.host)
 
 
 def _consistency(database: DatabaseView) -> Iterator[Reason]:
@@ -161,11 +167,15 @@ def _consistency(database: DatabaseView) -> Iterator[Reason]:
         hint = f"Too few consistent members remain to replace it: run `ovenbird db recover` on {where}"
     leads = any(one.host in database.inconsistent for one in database.members_in(MemberState.LEADER))
     message = f"{name} on {hosts} is inconsistent: it failed to apply a change and rejects writes"
-    yield (down if leads else degraded)("database.inconsistent", name, message, hint)
+    yield (down if leads else degraded)("database.inconsistent", name, message, hint).on(*database.inconsistent)
+
+
+def _names(members: Iterable[Member]) -> list[str]:
+    return [member.host for member in members]
 
 
 def _hosts(members: Iterable[Member]) -> str:
-    return ", ".join(member.host for member in members)
+    return ", ".join(_names(members))
 
 
 def _states(members: list[Member]) -> str:

@@ -10,12 +10,10 @@ from collections.abc import Iterator
 from ovenbird.model.facts import State
 from ovenbird.plan.gateways.partition import PairFault, parse_partitions
 from ovenbird.plan.health.observation import Report, Snapshot
-from ovenbird.plan.health.reason import UNKNOWN_GRACE_S
-
-GatewayFinding = tuple[str, str, str, str]
+from ovenbird.plan.health.reason import UNKNOWN_GRACE_S, Reason, degraded, unknown
 
 
-def gateway_findings(snapshot: Snapshot) -> Iterator[GatewayFinding]:
+def gateway_findings(snapshot: Snapshot) -> Iterator[Reason]:
     """Yield the gateways' faults."""
     yield from _failed_checks(snapshot)
     yield from _autonomy(snapshot)
@@ -23,14 +21,14 @@ def gateway_findings(snapshot: Snapshot) -> Iterator[GatewayFinding]:
     yield from _unlearned_addresses(snapshot)
 
 
-def unanswered_next_hops(snapshot: Snapshot) -> Iterator[GatewayFinding]:
+def unanswered_next_hops(snapshot: Snapshot) -> Iterator[Reason]:
     """Yield the next hops that routers depend on and whose state has been unknown for the whole grace period."""
     bad = {one.name for one in snapshot.fitness if one.bad}
     for name, report in sorted(snapshot.reports.items()):
         for physnet, what, evidence in _unanswered(snapshot, report) if name not in bad else ():
             message = f"gateway {name} on physical network {physnet}: {what} is unknown: {evidence}"
             hint = "Check the next hop's address and VLAN in `ovenbird get externalnetworks`, and the cabling"
-            yield "gateway.unknown", name, message, hint
+            yield unknown("gateway.unknown", name, message, hint)
 
 
 def _unanswered(snapshot: Snapshot, report: Report) -> Iterator[tuple[str, str, str]]:
@@ -52,22 +50,24 @@ def is_gateway_healthy(snapshot: Snapshot, name: str) -> bool | None:
     return None if any(_unanswered(snapshot, report)) else True
 
 
-def _failed_checks(snapshot: Snapshot) -> Iterator[GatewayFinding]:
+def _failed_checks(snapshot: Snapshot) -> Iterator[Reason]:
     for gateway in snapshot.fitness:
         place = f"{gateway.name} on physical network {gateway.physnet}"
         hint = "declared routers fail over to a healthier gateway, if there is one" if gateway.unfit else ""
         for what in gateway.bad:
-            yield "gateway.bad", gateway.name, f"gateway {place}: {what}", hint
+            yield degraded("gateway.bad", gateway.name, f"gateway {place}: {what}", hint)
         if gateway.unfit and not gateway.bad:
             message = f"gateway {place} has recovered and is in hold-down; the failure was: {gateway.unfit}"
-            yield "gateway.held_down", gateway.name, message, "it becomes eligible for routers again automatically"
+            yield degraded(
+                "gateway.held_down", gateway.name, message, "it becomes eligible for routers again automatically"
+            )
 
 
-def _autonomy(snapshot: Snapshot) -> Iterator[GatewayFinding]:
+def _autonomy(snapshot: Snapshot) -> Iterator[Reason]:
     for one in snapshot.autonomy:
         if one.works_alone is False:
             message = f"gateway {one.name} cannot take over if the central hosts are down: {one.why}"
-            yield (
+            yield degraded(
                 "gateway.needs_central",
                 one.name,
                 message,
@@ -78,10 +78,10 @@ def _autonomy(snapshot: Snapshot) -> Iterator[GatewayFinding]:
                 f"{one.name} is serving the routers from its local replica of SB, because {one.failed_peer} failed"
             )
             hint = "it receives changes again once a controller is active and not in maintenance mode"
-            yield "gateway.on_copy", one.name, message, hint
+            yield degraded("gateway.on_copy", one.name, message, hint)
         elif one.path == "copy":
             message = f"ovn-controller on {one.name} cannot reach any SB member and is using its local replica"
-            yield (
+            yield degraded(
                 "gateway.on_copy",
                 one.name,
                 message,
@@ -89,7 +89,7 @@ def _autonomy(snapshot: Snapshot) -> Iterator[GatewayFinding]:
             )
 
 
-def _separated_pairs(snapshot: Snapshot) -> Iterator[GatewayFinding]:
+def _separated_pairs(snapshot: Snapshot) -> Iterator[Reason]:
     for pair, known in sorted(parse_partitions(snapshot.apart).items(), key=lambda item: sorted(item[0])):
         first, second = sorted(pair)
         subject = f"{first}-{second}"
@@ -101,14 +101,14 @@ def _separated_pairs(snapshot: Snapshot) -> Iterator[GatewayFinding]:
         else:
             message = f"gateway {known.lost} is down, so {first if known.lost == second else second} has no standby"
             hint = f"{known.lost} is added back automatically when it is reachable again"
-        yield "gateway.apart", subject, message, hint
+        yield degraded("gateway.apart", subject, message, hint).on(first, second)
 
 
-def _unlearned_addresses(snapshot: Snapshot) -> Iterator[GatewayFinding]:
+def _unlearned_addresses(snapshot: Snapshot) -> Iterator[Reason]:
     for one in snapshot.unlearned:
         message = (
             f"the upstream network has not learned that {one.address} ({one.mac}) is on gateway {one.gateway}: "
             f"{one.next_hop} replies to other addresses there, but not to this one"
         )
         hint = f"look up {one.mac} in the MAC tables of the switches upstream of {one.gateway}; announcements continue"
-        yield "gateway.not_learnt", one.gateway, message, hint
+        yield degraded("gateway.not_learnt", one.gateway, message, hint)

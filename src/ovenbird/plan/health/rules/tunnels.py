@@ -53,7 +53,7 @@ def tunnel_down(host: str, peers: Sequence[str]) -> Reason:
     message = f"{_tunnels(host, peers)} {'is' if len(peers) == 1 else 'are'} down: probes get no reply"
     place = f"{host}, on {peers[0]} and between them" if len(peers) == 1 else f"{host} and upstream of it"
     hint = f"allow UDP port 6081 in both directions: check the firewalls on {place} (`nft list ruleset`)"
-    return degraded("tunnel.down", _subject(host, peers), message, hint)
+    return degraded("tunnel.down", _subject(host, peers), message, hint).on(*_concerned(host, peers))
 
 
 def tunnel_too_small(host: str, peers: Sequence[str], path_mtu: int, underlay_mtu: int) -> Reason:
@@ -66,7 +66,7 @@ def tunnel_too_small(host: str, peers: Sequence[str], path_mtu: int, underlay_mt
         f"set MTU {underlay_mtu} on every interface and switch port on the path; "
         f"test it on {host} with `ping -M do -s {underlay_mtu - 28}` to {peers[0]}"
     )
-    return degraded("tunnel.mtu", _subject(host, peers), message, hint)
+    return degraded("tunnel.mtu", _subject(host, peers), message, hint).on(*_concerned(host, peers))
 
 
 def _interface_mtu_too_small(host: str, report: TunnelsReport, mtu: int) -> Reason:
@@ -115,6 +115,11 @@ def _by_host(pairs: Collection[Pair]) -> Iterator[tuple[str, list[str]]]:
 
 def _pair(one: str, other: str) -> Pair:
     return min(one, other), max(one, other)
+
+
+def _concerned(host: str, peers: Sequence[str]) -> tuple[str, ...]:
+    """One tunnel can be broken at either end. Several are broken at the host that they share."""
+    return (host, *peers) if len(peers) == 1 else (host,)
 
 
 def _subject(host: str, peers: Sequence[str]) -> str:
