@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import pytest
 from tests.interfaces.command import Done, ovenbird
-from tests.lab.labs import GATEWAY_PAIR
+from tests.lab.labs import GATEWAY_PAIR, await_healthy
 from tests.waiting import eventually_sync
+
+from ovenbird_lab.lab.faults import DiskFull
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(GATEWAY_PAIR)]
 
@@ -79,3 +81,19 @@ def test_lost_gateway_is_reported_until_it_returns(lab):
         "failback follows the router's policy, and the test does not wait for it"
     )
     assert run("wait", "--timeout", "20").status == 0
+
+
+def test_full_disk_is_named_as_the_cause_of_the_lost_quorum(lab):
+    def first_diagnosis() -> dict:
+        status = ovenbird("status", "-o", "json", server=lab.central_sockets()[0]).json
+        assert status["verdict"] == "down"
+        return status["matters"][0]
+
+    fault = DiskFull(lab=lab, node="c1")
+    fault.inject()
+    found = eventually_sync(first_diagnosis, within_s=20, every_s=0.5)
+    assert found["title"].startswith("the disk of c1 is full")
+    (step,) = found["steps"]
+    assert ("/var/lib/ovn" in step, "MiB needed" in step) == (True, True)
+    fault.heal()
+    await_healthy(lab)

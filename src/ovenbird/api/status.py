@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import asdict, replace
+from pathlib import Path
 from typing import Any
 
 from ovenbird.api.hosts.contact import contact_hosts
@@ -20,6 +21,8 @@ from ovenbird.api.render import render_diagnoses, render_status
 from ovenbird.api.southbound import Binding, Southbound, read_southbound
 from ovenbird.api.targets import load_balancer_views
 from ovenbird.central.backups import Backups
+from ovenbird.central.disk_space import PROBE_BYTES, free_bytes
+from ovenbird.central.disks import Disks
 from ovenbird.central.member_probes import (
     CONTROL_TIMEOUT_S,
     local_raft_statuses,
@@ -208,11 +211,7 @@ class StatusReporter:
             sb_cfg=sb_cfg,
             sb_cfg_age_s=sb_cfg_age_s,
             sb_cfg_due=self._northd.due,
-            disks=tuple(
-                BadDisk(host=node.name, directory=directory, trouble=trouble)
-                for node in fresh.values()
-                for directory, trouble in node.facts.disks.items()
-            ),
+            disks=tuple(self._bad_disks(fresh)),
             certificates=reported_certificates(service),
             manual_tls_dir="" if service.cluster.declared else service.cluster.tls,
             chassis=tuple(self._chassis(nodes, seen, why, now_s)),
@@ -245,6 +244,17 @@ class StatusReporter:
         )
         more = (*target_warnings(snapshot), *client_warnings(snapshot.client_needs))
         return replace(snapshot, warnings=(*snapshot.warnings, *more))
+
+    def _bad_disks(self, fresh: Mapping[str, Node]) -> Iterator[BadDisk]:
+        """Yield the reported problems. This host's space is measured here, because a full disk stops the reports."""
+        own = Disks([self.layout.database_file(database) for database in Database]).troubles()
+        for directory, trouble in own.items():
+            is_full = free_bytes(Path(directory)) < PROBE_BYTES
+            yield BadDisk(host=self._service.node, directory=directory, trouble=trouble, is_full=is_full)
+        for node in fresh.values():
+            for directory, trouble in node.facts.disks.items():
+                if node.name != self._service.node or directory not in own:
+                    yield BadDisk(host=node.name, directory=directory, trouble=trouble)
 
     def _joining(self) -> frozenset[str]:
         cluster = self._service.cluster

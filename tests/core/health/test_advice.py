@@ -101,6 +101,13 @@ def test_quorum_loss_is_one_diagnosis_that_names_the_hosts_to_restore():
     assert any("g1" in sign for sign in diagnosis.signs)
 
 
+@pytest.mark.parametrize(("states", "may_recover"), [((D, U, U), True), ((D, A, U), False), ((A, A, A), False)])
+def test_recovery_is_suggested_only_if_the_hosts_that_answer_are_no_quorum(states, may_recover):
+    databases = tuple(database(name, states) for name in ("nb", "sb", "ovenbird"))
+    first = diagnoses(healthy(databases=databases))[0]
+    assert ("db recover" in " ".join(first.steps)) == may_recover
+
+
 def test_drained_standby_suggests_undrain():
     (diagnosis,) = diagnoses(healthy(drained=frozenset({"g2"})))
     assert diagnosis.steps == ("Run `ovenbird gateway undrain g2` when the maintenance is finished",)

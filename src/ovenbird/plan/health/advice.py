@@ -11,8 +11,9 @@ from dataclasses import dataclass
 
 from ovenbird.model.cluster import Database
 from ovenbird.plan.health.assessment import SEVERITY, Health
-from ovenbird.plan.health.observation import MemberState, Reach, Snapshot
+from ovenbird.plan.health.observation import DatabaseView, MemberState, Reach, Snapshot
 from ovenbird.plan.health.reason import HealthStatus, Reason
+from ovenbird.plan.health.rules.databases import RUNNING_STATES
 from ovenbird.plan.health.state_changes import REPORT_TIMEOUT_S
 
 MAX_SIMILAR = 3
@@ -145,16 +146,32 @@ def _quorum_loss(
         or reason.rule == _REJECTED
     ]
     view = next(each for each in snapshot.databases if each.name == names[0])
-    off = [member.host for member in view.members_in(MemberState.UNKNOWN, MemberState.ABSENT)]
-    steps = (
-        f"{lost[0].hint[:1].upper()}{lost[0].hint[1:]}",
-        *(f"Run `ping {addresses.get(host, host)}` to check whether {host} is reachable" for host in off[:2]),
-        f"Only if they are permanently lost: run `ovenbird db recover` on {snapshot.observer}",
-    )
     title = f"{', '.join(names)} {'has' if len(names) == 1 else 'have'} no quorum"
+    steps = tuple(_quorum_steps(view, lost[0].hint, snapshot.observer, addresses))
+    if full := [disk for disk in snapshot.disks if disk.is_full]:
+        directories = " and ".join(disk.directory for disk in full)
+        title = f"the disk of {full[0].host} is full, so its agent has stopped the database servers: {title}"
+        freeing = f"On {full[0].host}, free space in {directories} ({full[0].trouble}); the servers then start again"
+        steps = (freeing, *(steps if len(view.voters) > 1 else ()))
     effects = ("changes are blocked; traffic and gateway failover by BFD are not affected",)
     signs = tuple(_first_messages([reason for reason in reasons if reason not in others], MAX_SYMPTOMS))
     return [Diagnosis(verdict=HealthStatus.DOWN, title=title, steps=steps, effects=effects, signs=signs)], others
+
+
+def _quorum_steps(view: DatabaseView, hint: str, observer: str, addresses: Mapping[str, str]) -> Iterator[str]:
+    """Yield the steps for a lost quorum. A host that refuses connections is up, so it is never given up."""
+    silent = [member.host for member in view.members_in(MemberState.UNKNOWN)]
+    yield f"{hint[:1].upper()}{hint[1:]}"
+    for member in view.members_in(MemberState.ABSENT)[:2]:
+        where = (
+            "`journalctl -u ovenbird`" if member.host == observer else "`ovenbird status` and `journalctl -u ovenbird`"
+        )
+        yield f"{member.host} is up, but its server is not serving: run {where} there to see why"
+    for host in silent[:2]:
+        yield f"Run `ping {addresses.get(host, host)}` to check whether {host} is reachable"
+    answering = view.members_in(MemberState.ABSENT, *RUNNING_STATES)
+    if silent and len(answering) < view.quorum:
+        yield f"Only if they are permanently lost: run `ovenbird db recover` on {observer}"
 
 
 def _host_down(host: str, about: Sequence[Reason], address: str, margin: str) -> Diagnosis:

@@ -222,6 +222,8 @@ class BadDisk:
     host: str
     directory: str
     trouble: str
+    is_full: bool = False
+    """Whether the agent keeps the servers stopped. Known only for the observer: such a host cannot report."""
 
 
 @dataclass(frozen=True, slots=True)
