@@ -216,6 +216,12 @@ def pytest_runtest_makereport(item: pytest.Item):
     return report
 
 
+@pytest.hookimpl(trylast=True)
+def pytest_sessionfinish() -> None:
+    """An interrupted test has no teardown."""
+    LABS.remove()
+
+
 @pytest.fixture(scope="module")
 def shared_lab() -> Lab:
     """The lab of the test's topology, for fixtures that prepare it for a whole module."""

@@ -258,3 +258,24 @@ def test_code_below_a_private_directory_stays_visible(root: Path, tmp_path: Path
     assert str(copy).startswith("/tmp/")
     assert node.run(["ls", str(copy / "ovenbird_lab" / "lab" / "init.sh")]).ok
     assert node.run(["ls", str(copy.parent)]).stdout.split() == ["checkout"]
+
+
+INTERRUPTED = """
+import pathlib, pytest
+from tests.lab.labs import BARE
+
+@pytest.mark.topology(BARE)
+def test_interrupted(lab):
+    pathlib.Path("directory").write_text(str(lab.file.directory))
+    raise KeyboardInterrupt
+"""
+
+
+@pytest.mark.ci
+def test_interrupted_test_run_removes_its_lab(tmp_path: Path) -> None:
+    (tmp_path / "test_sample.py").write_text(INTERRUPTED)
+    command = [sys.executable, "-m", "pytest", "-p", "tests.lab.labs", "-p", "tests.lifetime", "-p", "no:schemathesis"]
+    environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[2])}
+    done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, timeout=120, check=False)
+    assert done.returncode == pytest.ExitCode.INTERRUPTED
+    assert not Path((tmp_path / "directory").read_text()).exists()
