@@ -77,13 +77,14 @@ _QUIET = ("tests/lab/cluster/", *_files("lab", "drills drill_live drill_observed
 
 CI = (
     Shard(name="ci-core", paths=("tests/core/",), is_ci=True),
-    Shard(name="ci-cluster", paths=_CLUSTER + _FAILOVER, is_ci=True),
-    Shard(name="ci-interfaces", paths=("tests/interfaces/",), is_ci=True),
-    Shard(name="ci-features", paths=_FEATURES + _DIFFERENTIAL, is_ci=True),
-    Shard(name="ci-labs", paths=_GATEWAYS + _MEMBERSHIP + _RECOVERY + _CERTIFICATES + _DATABASES + _LABS, is_ci=True),
     Shard(name="ci-daemons", paths=("tests/daemons/", "tests/ovsdb/"), is_ci=True),
+    Shard(name="ci-interfaces", paths=("tests/interfaces/",), is_ci=True),
+    Shard(name="ci-labs", paths=_GATEWAYS + _MEMBERSHIP + _RECOVERY + _CERTIFICATES + _DATABASES + _LABS, is_ci=True),
+    Shard(name="ci-features", paths=_FEATURES + _DIFFERENTIAL, is_ci=True),
+    Shard(name="ci-cluster", paths=_CLUSTER + _FAILOVER, is_ci=True),
     Shard(name="ci-drill", paths=_QUIET, is_ci=True, is_quiet=True),
 )
+"""Long parts start first, so that both processes end together."""
 OTHERS = (
     Shard(name="long", paths=_CHEAP),
     Shard(name="lab-features", paths=_FEATURES),

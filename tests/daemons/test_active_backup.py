@@ -255,6 +255,7 @@ async def test_frozen_host_rejects_writes_until_it_is_promoted_again(hosts: list
     await write(active, "after")
 
 
+@pytest.mark.long
 async def test_replica_keeps_replicating_after_a_schema_upgrade(
     hosts: list[Machine], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
@@ -287,6 +288,7 @@ async def test_replica_keeps_replicating_after_a_schema_upgrade(
     await eventually(first.tier.northd.up.is_set, within_s=20)
 
 
+@pytest.mark.long
 async def test_returning_host_reports_its_unreplicated_changes(
     hosts: list[Machine], caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -319,6 +321,7 @@ async def test_returning_host_reports_its_unreplicated_changes(
     assert event.text.startswith("1 acknowledged change to Network/lost had not been replicated")
 
 
+@pytest.mark.long
 async def test_active_host_that_was_reverted_to_a_snapshot_does_not_resume(hosts: list[Machine]) -> None:
     first, second = hosts
     for host in hosts:
@@ -354,6 +357,7 @@ async def declare(host: Machine, *, revision: int, name: str) -> None:
         await client.transact(txn)
 
 
+@pytest.mark.long
 async def test_state_is_published_again_when_pacemaker_returns(tmp_path: Path):
     layout, room = Layout(tmp_path), Attributes()
     for file in (layout.term_file, layout.databases_held):

@@ -69,6 +69,7 @@ async def test_candidate_becomes_active_when_nb_returns_unchanged(dbs: Databases
         await eventually(lambda: one.leadership.is_leader, within_s=20)
 
 
+@pytest.mark.long
 async def test_leader_with_a_stuck_reconciler_resigns_and_runs_again_after_recovery(
     dbs: Databases,
 ) -> None:
@@ -93,6 +94,7 @@ async def test_leader_with_a_stuck_reconciler_resigns_and_runs_again_after_recov
         await eventually(lambda: hung.leadership.is_leader, within_s=20)
 
 
+@pytest.mark.long
 async def test_leader_resigns_when_nb_hangs(dbs: Databases) -> None:
     async with dbs.candidate("c1") as service:
         await eventually(lambda: service.leadership.is_leader, within_s=30)
@@ -191,6 +193,7 @@ async def test_hung_leader_is_preempted_by_one_candidate_and_resigns_when_it_res
             assert not takeovers_by("old", one, two)
 
 
+@pytest.mark.long
 async def test_suspended_candidate_does_not_preempt_a_healthy_leader(dbs: Databases) -> None:
     """When it resumes, the last heartbeat that it has seen looks stale by its clock."""
     async with dbs.candidate("new") as leader:
@@ -241,6 +244,7 @@ async def test_no_takeover_while_the_database_has_no_leader(dbs: Databases) -> N
         assert not one.events.counts[LEADERSHIP_TAKEN] and not two.events.counts[LEADERSHIP_TAKEN]
 
 
+@pytest.mark.long
 async def test_heartbeat_age_resets_on_reconnect_and_only_early_takeovers_are_counted(
     tmp_path: Path,
 ) -> None:

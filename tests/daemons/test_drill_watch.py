@@ -19,7 +19,7 @@ from ovenbird_lab.drill.record.record import EPOCH_CHANGED, ROLE_CHANGED, Event
 from ovenbird_lab.drill.watch.database_watch import DatabaseWatch
 from ovenbird_lab.drill.watch.member_watch import MemberEndpoint
 
-pytestmark = pytest.mark.daemons
+pytestmark = [pytest.mark.daemons, pytest.mark.long]
 
 
 @contextlib.asynccontextmanager

@@ -22,7 +22,7 @@ from ovenbird.model.raft_status import RaftStatus
 from ovenbird.ovsdb import Client, Transaction, unixctl
 from ovenbird.plan.raft.election_timer import CATCH_UP_S
 
-pytestmark = pytest.mark.daemons
+pytestmark = [pytest.mark.daemons, pytest.mark.long]
 BYTES = 1_500_000
 """The growth of an upstream log caused by 10,000 ports."""
 
@@ -69,7 +69,6 @@ async def test_timer_increases_before_a_large_change_and_decreases_afterwards(
         await asyncio.gather(tending, return_exceptions=True)
 
 
-@pytest.mark.long
 async def test_member_that_joins_or_returns_changes_neither_timer_nor_leader(tmp_path: Path) -> None:
     site = Site(tmp_path, cluster_of(3))
 
@@ -128,7 +127,6 @@ async def test_member_that_joins_or_returns_changes_neither_timer_nor_leader(tmp
         site.power_cut()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("others", [("c1", "c2"), ("c1",)])
 async def test_candidate_with_an_outdated_timer_does_not_prevent_an_election(
     tmp_path: Path, others: tuple[str, ...]

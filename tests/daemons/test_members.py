@@ -132,6 +132,7 @@ async def test_host_removed_while_down_rejoins_and_archives_its_old_files(site: 
         assert len(list(file.parent.glob(f"{file.name}.removed-*"))) == 1
 
 
+@pytest.mark.long
 async def test_dead_member_missing_from_all_cluster_files_is_removed_automatically(site: Site) -> None:
     site.start()
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
@@ -147,6 +148,7 @@ async def test_dead_member_missing_from_all_cluster_files_is_removed_automatical
     await eventually(are_two, within_s=30)
 
 
+@pytest.mark.long
 async def test_host_joins_while_another_is_unresponsive(four: Site) -> None:
     async def count(wanted: int, *names: str) -> bool:
         return [list((await members(four, name)).values()) for name in names] == [[wanted] * 3] * len(names)

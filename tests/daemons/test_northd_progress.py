@@ -68,6 +68,7 @@ def test_northd_with_failing_commits_is_reported_after_the_next_change(site: Sit
     eventually_sync(lambda: rules(site) == set(), within_s=30)
 
 
+@pytest.mark.long
 def test_a_change_that_a_client_waits_for_is_confirmed_only_once(site: Site) -> None:
     declare(site, "blue", "10.1.0.0/24")
     first = api(site).post("/v1/wait", {})["nb_cfg"]

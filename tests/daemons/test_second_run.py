@@ -28,7 +28,7 @@ from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.objects import Key
 from ovenbird.ovsdb import ConnectionLost, NotConnected, Transaction
 
-pytestmark = pytest.mark.daemons
+pytestmark = [pytest.mark.daemons, pytest.mark.long]
 ELECTION_TIMER_MS = 200
 SLOW_S = 0.6
 """The leader reruns an entry after two thirds of this time."""

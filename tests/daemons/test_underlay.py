@@ -135,6 +135,7 @@ async def test_error_rolls_back_immediately_and_the_move_is_not_retried(
         monkeypatch.undo()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("gateway_answers", ["ping", "ARP"])
 async def test_a_restarted_agent_does_not_confirm_a_move_that_cut_the_host_off(
     host: OneNic, gateway_answers: str, monkeypatch: pytest.MonkeyPatch
@@ -151,6 +152,7 @@ async def test_a_restarted_agent_does_not_confirm_a_move_that_cut_the_host_off(
         assert ip_state("br-phy") == before, "tunnels work without the uplink"
 
 
+@pytest.mark.long
 async def test_an_agent_that_stopped_before_it_recorded_its_first_move_completes_it(host: OneNic) -> None:
     sh(PLAIN)
     await (await host.agent()).place_own(lambda: None)
@@ -160,6 +162,7 @@ async def test_an_agent_that_stopped_before_it_recorded_its_first_move_completes
         assert (addresses.ports, on("br-phy"), on("eth0")) == (["eth0"], [ADDRESS], [])
 
 
+@pytest.mark.long
 async def test_configuration_added_later_by_the_network_manager_is_moved_too(host: OneNic) -> None:
     sh(f"{PLAIN}; ip route add 10.5.0.0/16 via {GATEWAY}")
     sh("ip address add 10.0.0.3/24 dev eth0 valid_lft 99 preferred_lft 90")
@@ -178,6 +181,7 @@ async def test_configuration_added_later_by_the_network_manager_is_moved_too(hos
     assert ip_state() == moved, "a recreated bridge gets the whole configuration"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("processed_by", ["kernel", "network manager"])
 async def test_router_advertisements_renew_address_and_route_on_the_bridge(host: OneNic, processed_by: str) -> None:
     slaac = "fd09::ff:fe00:2"
@@ -208,6 +212,7 @@ async def test_router_advertisements_renew_address_and_route_on_the_bridge(host:
         await eventually(lambda: is_renewed("eth0", 1800), within_s=10)
 
 
+@pytest.mark.long
 async def test_an_uplink_with_only_a_slaac_address_is_moved_if_a_connection_uses_that(host: OneNic) -> None:
     sh(f"{PLAIN}; ip address add fd09::2/64 dev eth1 valid_lft 100 preferred_lft 100 nodad")
     assert (await host.agent(ext="eth1")).ports == ["eth1"]
@@ -215,6 +220,7 @@ async def test_an_uplink_with_only_a_slaac_address_is_moved_if_a_connection_uses
         assert "br-ext" in (await host.agent(ext="eth1")).bridges
 
 
+@pytest.mark.long
 async def test_a_route_that_the_bridge_rejects_stays_on_the_interface(host: OneNic) -> None:
     sh(f"""{PLAIN}; ip route add 10.5.0.1 dev eth0; ip route add 10.6.0.0/16 via 10.5.0.1; ip route del 10.5.0.1""")
     before = ip_state()
@@ -224,6 +230,7 @@ async def test_a_route_that_the_bridge_rejects_stays_on_the_interface(host: OneN
     assert ip_state() == before
 
 
+@pytest.mark.long
 async def test_an_uplink_with_other_addresses_keeps_them_and_gets_them_back(host: OneNic) -> None:
     sh(f"{ONLINK}; ip address add 10.0.1.2/24 dev eth1")
     before = ip_state()
@@ -236,6 +243,7 @@ async def test_an_uplink_with_other_addresses_keeps_them_and_gets_them_back(host
         assert answers(GATEWAY)
 
 
+@pytest.mark.long
 async def test_boot_waits_for_the_previous_routes_of_the_interface(host: OneNic) -> None:
     sh(PLAIN)
     before = ip_state()
@@ -255,6 +263,7 @@ async def test_boot_waits_for_the_previous_routes_of_the_interface(host: OneNic)
     assert ip_state("br-ext") == before
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("bridge_has_it", [True, False])
 async def test_move_made_by_an_earlier_version_is_adopted(host: OneNic, bridge_has_it: bool) -> None:
     host.vsctl(f"add-port br-ext eth0 -- set Bridge br-ext other_config:hwaddr={MAC}")
@@ -271,6 +280,7 @@ async def test_move_made_by_an_earlier_version_is_adopted(host: OneNic, bridge_h
         assert answers(GATEWAY)
 
 
+@pytest.mark.long
 async def test_new_address_replaces_the_old_one(host: OneNic) -> None:
     remembered = host.layout.state_dir / "underlay.json"
     sh(f"ip address add {ADDRESS}/24 dev eth0")

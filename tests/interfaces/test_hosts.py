@@ -44,6 +44,7 @@ def replace_file(tier: Central, host: str, database: Database) -> None:
     tier.start(host, database)
 
 
+@pytest.mark.long
 def test_stale_member_is_counted_shown_and_removed(tier):
     replace_file(tier, "c2", Database.NB)
     eventually_sync(lambda: reasons(tier, "database.member_gone"), within_s=20)
@@ -145,6 +146,7 @@ def why_not(tier: Central, *words: str) -> str:
     return f"{error['code']}: {error['message']}; {error['evidence']}; {error['hint']}"
 
 
+@pytest.mark.long
 def test_slow_member_is_waited_for_and_never_reported_as_down(tier):
     follower = next(one["host"] for one in status(tier)["databases"]["nb"]["members"][1:] if one["state"] == "follower")
     other = "c2" if follower == "c3" else "c3"

@@ -106,6 +106,7 @@ def test_without_quorum_a_database_is_down_and_apply_fails(tier, tmp_path):
     assert ovenbird("apply", "-f", file, server=tier.socket()).status == 0
 
 
+@pytest.mark.long
 def test_host_that_reaches_no_peer_reports_a_possible_partition(tier):
     """The other members time out instead of refusing connections. They may be up, so the status names the observer."""
     others = [tier.servers[host, Database.NB] for host in ("c2", "c3")]
