@@ -10,7 +10,7 @@ from typing import Any
 _HEADINGS = {"pass": "PASS", "fail": "FAIL", "invalid": "NOT MEASURED"}
 _FIGURES = {
     "outage_ms": "outage seen by a workload",
-    "detect_limit_ms": "of which detection by BFD",
+    "detect_limit_ms": "BFD detection time",
     "return_outage_ms": "outage on recovery",
     "back_in_service_ms": "back in service after",
 }

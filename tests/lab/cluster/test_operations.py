@@ -21,7 +21,6 @@ from ovenbird_lab.lab.node import Node, start_agent
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 COMMANDS = {"restart": ("db", "restart"), "move-leader": ("db", "move-leader"), "upgrade": ("upgrade", "host")}
-IN_CI = (("restart", "command"), ("move-leader", "target"), ("upgrade", "executor"))
 
 
 def newest(node: Node) -> dict[str, Any]:
@@ -64,11 +63,7 @@ def roles(site: Site) -> tuple[Node, Node, Node]:
 
 @pytest.mark.parametrize(
     ("kind", "victim"),
-    [
-        pytest.param(kind, victim, marks=() if (kind, victim) in IN_CI else pytest.mark.long)
-        for kind in COMMANDS
-        for victim in ("command", "target", "executor", "executor-for-good")
-    ],
+    [(kind, victim) for kind in COMMANDS for victim in ("command", "target", "executor", "executor-for-good")],
 )
 def test_operation_completes_after_a_kill(breakable: Site, kind: str, victim: str) -> None:
     site = breakable
