@@ -14,6 +14,7 @@ from tests.core.pki.test_external_ca import RSA_KEY, pem, site
 from tests.lab.labs import Topology
 from tests.waiting import complete_lines, eventually_sync
 
+from ovenbird.agent.main import AGENT_STARTED
 from ovenbird.client.client import Client
 from ovenbird.pki.ca import CertificateAuthority, new_key, request
 from ovenbird.pki.key_files import write_host
@@ -293,8 +294,8 @@ def on_all(*hosts: str) -> dict[str, list[str]]:
     return {name: list(hosts) for name in ("nb", "sb", "ovenbird")}
 
 
-def declare_roles(lab: Lab, roles: str) -> None:
-    spec = f"{{address: 10.99.0.4, roles: [{roles}], uplinks: {{ext: eth1}}}}"
+def declare_roles(lab: Lab, roles: str, weight: int = 1) -> None:
+    spec = f"{{address: 10.99.0.4, roles: [{roles}], uplinks: {{ext: eth1}}, weight: {weight}}}"
     declared = f"{{kind: Host, name: g1, spec: {spec}}}"
     # This is refused while a member is missing, which happens briefly after each change to the hosts.
     eventually_sync(
@@ -302,8 +303,40 @@ def declare_roles(lab: Lab, roles: str) -> None:
     )
 
 
-def test_databases_grow_and_shrink_with_the_role_central(cluster: Lab) -> None:
+def test_other_agents_take_a_change_of_the_central_hosts_in_place(cluster: Lab) -> None:
+    others = [cluster.node(name) for name in ("c1", "c2", "c3")]
+
+    def starts() -> list[int]:
+        return [node.logs()["agent"].read_text().count(AGENT_STARTED) for node in others]
+
+    def northds_with_g1() -> list[bool]:
+        pids = [node.pids().get("ovn-northd") for node in others]
+        assert all(pids)
+        return ["10.99.0.4:" in Path(f"/proc/{each.pid}/cmdline").read_text() for each in pids]
+
+    before, epoch = starts(), asked(others[0], "status")["controller"]["epoch"]
     declare_roles(cluster, "central, gateway, compute")
+    eventually_sync(lambda: members(cluster) == on_all("c1", "c2", "c3", "g1"), within_s=60, every_s=0.5)
+    eventually_sync(lambda: northds_with_g1() == [True] * 3 and is_healthy(cluster, 4), within_s=60, every_s=0.5)
+    assert asked(others[0], "status")["controller"]["epoch"] == epoch
+
+    def g1_leads_nb() -> bool:
+        leader = asked(others[0], "status")["databases"]["nb"]["leader"]
+        if leader and leader != "g1":  # a leader chooses its successor, so only an election reaches every member
+            cluster.node(leader).pids()["ovnnb_db"].signal(signal.SIGKILL)
+        return leader == "g1"
+
+    eventually_sync(g1_leads_nb, within_s=60, every_s=3)
+    network = "{kind: Network, name: through-g1, spec: {cidr: 192.168.77.0/24}}"
+    others[0].run([OVENBIRD, "apply", "-f", "-", "--wait"], stdin=network, timeout_s=60).checked(subject="c1")
+    declare_roles(cluster, "gateway, compute")
+    eventually_sync(lambda: members(cluster) == on_all("c1", "c2", "c3"), within_s=60, every_s=0.5)
+    eventually_sync(lambda: northds_with_g1() == [False] * 3 and is_healthy(cluster, 4), within_s=60, every_s=0.5)
+    assert starts() == before
+
+
+def test_databases_grow_and_shrink_with_the_role_central(cluster: Lab) -> None:
+    declare_roles(cluster, "central, gateway, compute", weight=2)  # a gateway's weight restarts the other agents
     eventually_sync(lambda: members(cluster) == on_all("c1", "c2", "c3", "g1"), within_s=60, every_s=0.5)
     log = cluster.node("c1").logs()["agent"]
     lines_before = len(complete_lines(log))

@@ -232,3 +232,38 @@ async def test_acknowledged_writes_survive_a_killed_leader_and_retries_make_no_s
         txn.select("Logical_Switch", columns=["name"])
         rows = (await client.transact(txn)).rows(0)
     assert {row.uuid: row["name"] for row in rows} == wanted
+
+
+async def test_new_remotes_keep_the_session_and_lead_to_the_next_leader(cluster):
+    first = await cluster.leader()
+    async with Client(cluster.database, [first.remote]) as client:
+        await client.wait_connected(timeout_s=10)
+        session, lock = client.session, client.lock("kept")
+        assert await lock.request()
+        client.set_remotes(cluster.remotes)
+        await add_switch(client, "before")
+        assert (client.session, lock.held) == (session, True)
+
+        first.pause()  # only the new remotes can show that there is a successor
+        try:
+            await eventually(lambda: client.connected and client.remote != first.remote, within_s=8)
+        finally:
+            first.resume()
+
+
+async def test_new_remotes_are_tried_at_once_by_a_client_without_a_session(cluster):
+    async with Client(cluster.database, [f"tcp:127.0.0.1:{free_port()}"]) as client:
+        await eventually(lambda: client.reasons, within_s=5)
+        client.set_remotes(cluster.remotes)
+        await client.wait_connected(timeout_s=10)
+
+
+async def test_server_whose_remote_was_removed_is_left_after_a_while(cluster, monkeypatch):
+    monkeypatch.setattr("ovenbird.ovsdb.client.RETIRED_S", 0.5)
+    async with Client(cluster.database, cluster.remotes, leader_only=False) as client:
+        await client.wait_connected(timeout_s=10)
+        first = client.remote
+        client.set_remotes([each for each in cluster.remotes if each != first])
+        await client.echo(timeout_s=5)
+        assert client.remote == first
+        await eventually(lambda: client.connected and client.remote != first, within_s=5)

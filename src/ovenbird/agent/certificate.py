@@ -50,7 +50,7 @@ class CertificateRenewer:
     ) -> None:
         self.report: CertificateReport | None = None
         """None until the first check."""
-        self._cluster = cluster
+        self.cluster = cluster
         self._host = host
         self._keys = Path(cluster.tls)
         self._marks = marks
@@ -67,7 +67,7 @@ class CertificateRenewer:
         """Check and renew the certificate until cancelled."""
         while True:
             found = await asyncio.to_thread(self._inspect)
-            if self._cluster.declared:
+            if self.cluster.declared:
                 found = await self._maintain(found)
             if found != self.report:
                 trusted_before = set(self.report.trusted) if self.report is not None else set()
@@ -107,7 +107,7 @@ class CertificateRenewer:
         try:
             if why:
                 source = ca_source(found, self._host, rotation)
-                await asyncio.to_thread(renew, self._cluster, self._host, self._keys, source)
+                await asyncio.to_thread(renew, self.cluster, self._host, self._keys, source)
             else:
                 await asyncio.to_thread(self._delete_ca_key)
         except (OvenbirdError, OSError, ValueError) as error:
@@ -148,6 +148,6 @@ class CertificateRenewer:
 
     def _delete_ca_key(self) -> None:
         """Delete the CA key from a host that is no longer central, once another host has it."""
-        if other_host_has_ca_key(self._cluster, self._host, self._keys):
+        if other_host_has_ca_key(self.cluster, self._host, self._keys):
             (self._keys / CA_KEY).unlink()
             _log.warning(CA_KEY_DELETED)

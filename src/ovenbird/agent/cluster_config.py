@@ -1,8 +1,8 @@
 """The host's cluster configuration: a static cluster file, or a local copy of the declared hosts and settings.
 
 A host needs the configuration before it can connect to any database, so it keeps a copy of the last one it saw. `run`
-watches the database, and returns after it has saved a change that needs a restart. Changes of other compute hosts are
-applied in place.
+watches the database, and returns after it has saved a change that needs a restart. Changes of other compute hosts and
+Raft members are applied in place.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from ovenbird.agent.leaving import ask_other_centrals, first_of
+from ovenbird.agent.leaving import ask_other_centrals
 from ovenbird.agent.rbac import read_access
 from ovenbird.install.enable_tls import uses_cluster_file
 from ovenbird.model.cluster import KEY_FILES, Cluster
@@ -32,6 +32,7 @@ from ovenbird.pki.key_files import write_secret
 from ovenbird.pki.membership import installation_of
 from ovenbird.pki.renewal import fetch_membership
 from ovenbird.process.cluster_uuid import read_cluster_uuid
+from ovenbird.process.tasks import first_of
 
 CONFIG_CHANGED = "description.changed"
 CONFIG_INVALID = "description.odd"
@@ -85,7 +86,7 @@ class ConfigWatcher:
         layout: Layout,
         follow: Callable[[Cluster], None] = lambda _: None,
     ) -> None:
-        """`follow` takes a configuration that differs only in other compute hosts."""
+        """`follow` takes a configuration that needs no restart (`Cluster.fixed_part`)."""
         self._follow = follow
         self.has_host = True
         """Whether this host is still part of the cluster."""
@@ -101,11 +102,8 @@ class ConfigWatcher:
 
         A removed host keeps its old copy, which has the addresses of the other hosts.
         """
-        tasks = [asyncio.create_task(self._watch_database())]
-        if self._cluster.tls:
-            tasks.append(asyncio.create_task(self._poll_central_hosts()))
-            tasks.append(asyncio.create_task(self._watch_membership()))
-        await first_of(tasks)
+        asking = (self._poll_central_hosts(), self._watch_membership()) if self._cluster.tls else ()
+        await first_of(self._watch_database(), *asking)
 
     async def _watch_membership(self) -> None:
         """Return when a central host says that this installation was removed.
@@ -159,7 +157,7 @@ class ConfigWatcher:
         return False
 
     def _needs_restart(self, found: Cluster) -> bool:
-        return found.without_other_computes(self._host) != self._cluster.without_other_computes(self._host)
+        return found.fixed_part(self._host) != self._cluster.fixed_part(self._host)
 
     async def _watch_database(self) -> None:
         async with Replica(self._client, _TABLES, where=_WHERE) as replica:

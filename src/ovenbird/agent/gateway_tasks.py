@@ -63,7 +63,7 @@ def gateway_tasks(
 ) -> GatewayTasks:
     """Return the tasks that announce active gateway ports, hand them over without an outage, and release them."""
     gateways = [each.name for each in cluster.hosts if Role.GATEWAY in each.roles]
-    rows = SouthboundRows(cluster)
+    rows = SouthboundRows(cluster, southbound.shared)
     outside = NextHopConfirmation(host, chassis, gateway_health.upstreams, gateways)
     rules = BridgeRules(host, chassis, layout)
     moves = MovePause(host, chassis, client, gateways=gateways)

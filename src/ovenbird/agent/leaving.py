@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
@@ -23,6 +22,7 @@ from ovenbird.plan.host.membership import are_released
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.cluster_uuid import read_cluster_uuid
 from ovenbird.process.keys import tls_of
+from ovenbird.process.tasks import first_of
 
 HOST_LEFT = "host.left"
 CA_KEY_DELETED = "authority.key_given_up"
@@ -109,17 +109,4 @@ async def _serve_while_counted(cluster: Cluster, host: Host, layout: Layout) -> 
         await asyncio.gather(*(end() for end in retirement_tasks(cluster, host, layout).values()))
 
     if members and not await is_released():
-        await first_of([asyncio.create_task(retire()), asyncio.create_task(wait_for_release())])
-
-
-async def first_of(tasks: Iterable[asyncio.Task[None]]) -> None:
-    """Wait until one task ends, cancel the others, and raise its error if it has one."""
-    running = list(tasks)
-    try:
-        ended, _ = await asyncio.wait(running, return_when=asyncio.FIRST_COMPLETED)
-        for each in ended:
-            each.result()
-    finally:
-        for each in running:
-            each.cancel()
-        await asyncio.wait(running)
+        await first_of(retire(), wait_for_release())

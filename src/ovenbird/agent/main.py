@@ -91,6 +91,7 @@ class Agent:
         """Shared by the tasks of a chassis, because each connection costs the servers time."""
         self._service: ControllerService | None = None
         self.access: AccessMigration | None = None
+        self._certificate: CertificateRenewer | None = None
         self.encryption: TlsEnrollment | None = None
 
     async def run(self) -> ExitReason:
@@ -185,7 +186,9 @@ class Agent:
             return ExitReason.REQUESTED if ended.is_set() else ExitReason.CONFIG_CHANGED
         from ovenbird.agent.cluster_config import ConfigWatcher
 
-        watcher = ConfigWatcher(self._cluster, self._host.name, client, self._layout, self._follow_hosts)
+        watcher = ConfigWatcher(
+            self._cluster, self._host.name, client, self._layout, partial(self._follow_hosts, client)
+        )
         changed = [asyncio.create_task(supervise_task("description", watcher.run))]
         if self.access is not None:
             changed.append(asyncio.create_task(supervise_task("access", self.access.run)))
@@ -198,12 +201,18 @@ class Agent:
             return ExitReason.CONFIG_CHANGED
         return ExitReason.HOST_REMOVED if watcher.is_name_free else ExitReason.INSTALLATION_REMOVED
 
-    def _follow_hosts(self, cluster: Cluster) -> None:
-        """Take a configuration that differs only in other compute hosts."""
+    def _follow_hosts(self, client: Client, cluster: Cluster) -> None:
+        """Take a configuration with the same `Cluster.fixed_part`."""
         self._cluster = cluster
-        for part in (self.chassis, self.tier.port_filter if self.tier else None, self._service):
+        client.set_remotes(cluster.remotes(Database.OVENBIRD))
+        self._sb_client.set_remotes(cluster.remotes(Database.SB))
+        tier = self.tier.port_filter if isinstance(self.tier, ActiveBackupTier) else self.tier
+        for part in (self.chassis, self.southbound, tier, self._service):
             if part is not None:
                 part.follow_hosts(cluster)
+        for reader in (self.access, self._certificate):
+            if reader is not None:
+                reader.cluster = cluster
 
     def _add(self, name: str, run: Callable[[], Awaitable[None]]) -> None:
         self._tasks.append(asyncio.create_task(supervise_task(name, run), name=name))
@@ -245,7 +254,7 @@ class Agent:
         self._add("ovn-controller", chassis.run_controller)
         self._add("filter", chassis.run_filter)
         self._add("tunnel-neighbors", lambda: keep_tunnel_neighbors(chassis))
-        self._add("vlan-bridges", lambda: move_vlans(self._cluster, self._host, self._layout, chassis))
+        self._add("vlan-bridges", lambda: move_vlans(self._host, self._layout, chassis))
         self.southbound = Southbound(
             self._cluster,
             self._layout,
@@ -366,9 +375,9 @@ class Agent:
             return self.encryption
         from ovenbird.agent.certificate import CertificateRenewer
 
-        certificate = CertificateRenewer(self._cluster, self._host, self._marks, news, self._layout)
-        self._add("certificate", certificate.run)
-        return certificate
+        self._certificate = CertificateRenewer(self._cluster, self._host, self._marks, news, self._layout)
+        self._add("certificate", self._certificate.run)
+        return self._certificate
 
     def _add_cpu_pressure(self) -> CpuPressureMonitor | None:
         """Measure CPU pressure on a chassis, because the BFD timers depend on it."""

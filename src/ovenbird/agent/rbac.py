@@ -41,7 +41,7 @@ class AccessMigration:
     ) -> None:
         self._unreached: tuple[str, ...] | None = None
         """Ports of central hosts that this host cannot reach; None: not checked yet."""
-        self._cluster = cluster
+        self.cluster = cluster
         self._host = host
         self._marks = marks
         self._layout = layout
@@ -49,14 +49,14 @@ class AccessMigration:
 
     def report(self, trouble: str) -> AccessReport | None:
         """Return a central host's report. `trouble` says why other hosts may have more write access than intended."""
-        known = self._cluster.access
+        known = self.cluster.access
         if known is Access.SHARED and self._unreached is None:
             return None
         return AccessReport(access=known, unreached=self._unreached or (), trouble=trouble)
 
     async def run(self) -> None:
         """Return when this host must listen on or connect to other ports, which takes an agent restart."""
-        known = self._cluster.access
+        known = self.cluster.access
         while True:
             if known is not Access.BY_ROLE:
                 stage = later_stage(known, access_stage(self._marks))
@@ -72,9 +72,9 @@ class AccessMigration:
 
     async def _check_central_hosts(self) -> None:
         """Check that this host reaches the other central hosts from the address and on the ports that they allow."""
-        found = [text for host in self._cluster.centrals for text in self._wrong_source_address(host)]
-        if self._cluster.access is Access.SHARED:
-            closed = await asyncio.gather(*(self._closed_ports(host) for host in self._cluster.centrals))
+        found = [text for host in self.cluster.centrals for text in self._wrong_source_address(host)]
+        if self.cluster.access is Access.SHARED:
+            closed = await asyncio.gather(*(self._closed_ports(host) for host in self.cluster.centrals))
             found += [port for ports in closed for port in ports]
         before, self._unreached = self._unreached, tuple(found)
         if self._unreached != before:
@@ -90,9 +90,9 @@ class AccessMigration:
         """Return the ports that are reserved for central hosts and do not respond on `host`."""
         closed = []
         for database in (Database.SB, Database.OVENBIRD):
-            remote = self._cluster.central_remote(host, database)
+            remote = self.cluster.central_remote(host, database)
             try:
-                await probe_server(remote, tls=tls_of(self._cluster), timeout_s=PROBE_S)
+                await probe_server(remote, tls=tls_of(self.cluster), timeout_s=PROBE_S)
             except (OvsdbError, OSError):
                 closed.append(remote.partition(":")[2])
         return closed

@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from collections.abc import Callable
 from contextlib import suppress
 
 from ovenbird.central.inspect import has_other_leader, lacks_committed_entries
@@ -37,7 +38,7 @@ HOLD_INTERVAL = 1.25
 _log = logging.getLogger(__name__)
 
 
-async def hold_elections(member: Member, cluster: Cluster, host: Host) -> None:
+async def hold_elections(member: Member, current: Callable[[], Cluster], host: Host) -> None:
     """Postpone the member's elections as needed until cancelled."""
     timer_ms, waiting_since_s = 0, None
     term = hopeless = 0
@@ -47,7 +48,7 @@ async def hold_elections(member: Member, cluster: Cluster, host: Host) -> None:
             timer_ms, waiting_since_s, hopeless = 0, None, 0
             continue
         with suppress(OvsdbError, OSError, OvenbirdError):
-            status = await member.status()
+            status, cluster = await member.status(), current()
             has_longer_timer, timer_ms = 0 < timer_ms < status.election_timer_ms, status.election_timer_ms
             waiting_since_s = (waiting_since_s or time.monotonic()) if is_waiting_for_leader(status) else None
             is_waiting = waiting_since_s is not None and time.monotonic() - waiting_since_s < MAX_HOLD_S

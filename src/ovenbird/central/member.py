@@ -112,7 +112,8 @@ class Member:
         self.listening = Listening(self.spec, layout.database_run(database), listeners(cluster, host, database))
         self._kept = DaemonSupervisor(self.spec, before_start=self._before_start, on_up=self._apply_runtime_settings)
         self._recovery = Recovery(cluster, host, database, layout)
-        self._hosts = {cluster.raft_remote(each, database): each.name for each in cluster.centrals}
+        self._hosts: dict[str, str] = {}
+        self.follow_hosts(cluster)
         self._removal = Removal(
             database, self.spec, self._hosts, self.status, self._peer_reports, declared=cluster.declared
         )
@@ -165,6 +166,12 @@ class Member:
             except* _SoleMember:
                 await self._recreate_cluster((await self.status()).cid)
                 is_alone = True
+
+    def follow_hosts(self, cluster: Cluster) -> None:
+        """Take a configuration with other central hosts."""
+        self._cluster = self._recovery.cluster = cluster
+        self._hosts.clear()  # `Removal` shares it
+        self._hosts.update({cluster.raft_remote(each, self.database): each.name for each in cluster.centrals})
 
     def report(self, status: RaftStatus) -> MemberReport:
         """Return this member's entry in the host report."""

@@ -62,14 +62,16 @@ class PortFilter:
         self._known = KnownClients(layout)
         self._closes = cluster.access is Access.BY_ROLE
         self._is_for_all = cluster.is_active_backup
-        self._centrals = frozenset(host.address for host in cluster.centrals)
-        self._hosts = frozenset(host.address for host in cluster.hosts)
+        self._hosts_changed = asyncio.Event()
+        self.follow_hosts(cluster)
         self._members = members
         self._table = ManagedTable(*TABLE)
         self._kept: tuple[frozenset[str], frozenset[str]] | None = None
 
     def follow_hosts(self, cluster: Cluster) -> None:
-        """Take a configuration that differs only in compute hosts."""
+        """Take a configuration with other hosts. A new central host must not wait for the next check to be let in."""
+        self._centrals = frozenset(host.address for host in cluster.centrals)
+        self._hosts_changed.set()
         self._hosts = frozenset(host.address for host in cluster.hosts)
 
     async def close(self) -> None:
@@ -84,12 +86,15 @@ class PortFilter:
         """Keep the ports closed until cancelled, restoring the rules after a firewall reload."""
         with RulesetMonitor() as news:
             while True:
+                self._hosts_changed.clear()
                 centrals = self._centrals | self._member_addresses()
                 wanted = (centrals, blocked_addresses(self.marks, time.time()) - self._hosts - centrals)
                 is_stale = wanted != self._kept or self.clients != self._known.current(self.marks)
                 if news.has_changed() or is_stale or self.trouble:
                     await self._apply(*wanted)
-                await asyncio.sleep(CHECK_INTERVAL_S)
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(CHECK_INTERVAL_S):
+                        await self._hosts_changed.wait()
 
     async def _apply(self, centrals: frozenset[str], removed: frozenset[str]) -> None:
         clients = self._known.current(self.marks)

@@ -114,7 +114,7 @@ class Recovery:
     """The recovery state of one database on this host."""
 
     def __init__(self, cluster: Cluster, host: Host, database: Database, layout: Layout) -> None:
-        self._cluster = cluster
+        self.cluster = cluster
         self._host = host
         self._database = database
         self.request_file = layout.recovery_request(database)
@@ -147,15 +147,15 @@ class Recovery:
         """
         if daemon.find(server) is not None:
             return False
-        others = [host for host in self._cluster.centrals if host.name != self._host.name]
-        peers = await asyncio.gather(*(probe_peer(self._cluster, host, self._database) for host in others))
+        others = [host for host in self.cluster.centrals if host.name != self._host.name]
+        peers = await asyncio.gather(*(probe_peer(self.cluster, host, self._database) for host in others))
         serving = {host.name: peer.cid for host, peer in zip(others, peers, strict=True) if peer.cid}
         try:
             cid = (await run("ovsdb-tool", "db-cid", str(file))).strip() if serving else ""
         except OvenbirdError:  # it has not joined yet
             return False
         for host in (host for host in others if serving.get(host.name, cid) != cid):
-            if cid in await replaced_clusters(self._cluster, host, self._database):
+            if cid in await replaced_clusters(self.cluster, host, self._database):
                 return True
         return False
 
@@ -165,10 +165,10 @@ class Recovery:
         Each host that may serve a different cluster is queried separately, since the others may still be in the old
         one. A host that does not respond may do so too: the NB port is closed to a host that is no longer central.
         """
-        for host in self._cluster.centrals:
+        for host in self.cluster.centrals:
             if host.name != self._host.name:
-                peer = await probe_peer(self._cluster, host, self._database)
+                peer = await probe_peer(self.cluster, host, self._database)
                 may_be_other = peer.answer is not PeerResponse.NO_SERVER and peer.cid != cid
-                if may_be_other and cid in await replaced_clusters(self._cluster, host, self._database):
+                if may_be_other and cid in await replaced_clusters(self.cluster, host, self._database):
                     return True
         return False

@@ -63,6 +63,14 @@ class CentralTier:
         self.northd_is_wanted = True
         """Whether ovn-northd should run here. False while the database schemas are too old for it."""
 
+    def follow_hosts(self, cluster: Cluster) -> None:
+        """Take a configuration with other hosts. ovn-northd cannot change its remotes without a restart."""
+        self._cluster = cluster
+        self.port_filter.follow_hosts(cluster)
+        for member in self.members.values():
+            member.follow_hosts(cluster)
+        self.northd.renew(northd_spec(cluster, self._layout))
+
     async def ready(self) -> None:
         """Wait until every member belongs to a cluster that has a leader."""
         for member in self.members.values():
@@ -113,7 +121,7 @@ class CentralTier:
             for timer in self._timers:
                 group.create_task(timer.run())
             for member in self.members.values():
-                group.create_task(hold_elections(member, self._cluster, self._host))
+                group.create_task(hold_elections(member, lambda: self._cluster, self._host))
             group.create_task(self._maintain())
             group.create_task(self.disks.run())
 

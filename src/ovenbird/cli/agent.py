@@ -68,5 +68,6 @@ def agent(cluster_file: Path | None, node: str, root: Path, verbose: bool) -> No
         while (reason := run_once()) is ExitReason.CONFIG_CHANGED:
             config = read_cluster_config(layout, cluster_file)
         if reason is not ExitReason.REQUESTED:
+            config = read_cluster_config(layout, cluster_file)  # with the changes that were applied in place
             host, deletes_rows = find_host(config.cluster, name), reason is ExitReason.HOST_REMOVED
             asyncio.run(run_with_watchdog(leave(config.cluster, host, layout, deletes_rows=deletes_rows)))

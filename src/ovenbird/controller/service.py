@@ -145,7 +145,11 @@ class ControllerService:
         self._tasks: list[asyncio.Task[None]] = []
 
     def follow_hosts(self, cluster: Cluster) -> None:
-        """Take a configuration that differs only in compute hosts. Parts that need them read `store.cluster`."""
+        """Take a configuration with other compute or central hosts. Parts that need them read `store.cluster`."""
+        if cluster.centrals != self.cluster.centrals:
+            self.store.client.set_remotes(cluster.central_remotes(Database.OVENBIRD))
+            self.nb.client.set_remotes(cluster.remotes(Database.NB))
+            self.sb.client.set_remotes(cluster.central_remotes(Database.SB))
         self.cluster = self.store.cluster = cluster
         self.sb.names = cluster.chassis_names
 

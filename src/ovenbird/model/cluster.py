@@ -312,9 +312,14 @@ class Cluster:
         """Every availability zone that has a gateway."""
         return frozenset(host.zone for host in self.hosts if host.zone and Role.GATEWAY in host.roles)
 
-    def without_other_computes(self, own: str) -> Cluster:
-        """Return the part of the configuration whose change restarts the tasks of one host's agent."""
-        return replace(self, hosts=tuple(host for host in self.hosts if host.name == own or not host.is_compute_only))
+    def fixed_part(self, own: str) -> Cluster:
+        """Return the part of the configuration whose change restarts the tasks of one host's agent.
+
+        That is the settings, the host itself, the gateways, and the central hosts of Pacemaker.
+        """
+        fixed = {Role.GATEWAY, Role.CENTRAL} if self.is_active_backup else {Role.GATEWAY}
+        hosts = (host if host.name == own else replace(host, roles=host.roles & fixed) for host in self.hosts)
+        return replace(self, hosts=tuple(host for host in hosts if host.roles))
 
     def host(self, name: str) -> Host | None:
         """Return the host with this name, or None."""

@@ -39,6 +39,8 @@ HANDSHAKE_S = 5.0
 """Time limit for one server to accept the connection and report its state."""
 LINGER_S = 2.0
 """How long to wait for outstanding replies when leaving a server. A deposed leader still forwards requests."""
+RETIRED_S = 10.0
+"""How long a server stays in use after its remote was removed. A leaving leader serves until it has a successor."""
 STAGGER_S = 0.1
 """Head start of each remote over the next, unless it fails earlier. An unreachable remote costs this much."""
 
@@ -82,10 +84,9 @@ class Client:
         `patience_s` is for one of many clients: it asks for the server's log index that often instead of receiving
         it at every commit, and waits a random part of that time before it reconnects.
         """
-        if not remotes:
-            raise ValueError("at least one remote is needed")
         self.database = database
-        self._remotes: tuple[Remote, ...] = tuple(parse_remote(text) for text in remotes)
+        self._remotes = _parsed(remotes)
+        self._remotes_changed = Signal()
         self._leader_only = leader_only
         self._cluster_id = cluster_id
         self.tls = tls
@@ -193,6 +194,12 @@ class Client:
             except OvsdbError as reason:
                 self._session.end(reason.details)
 
+    def set_remotes(self, remotes: Sequence[str]) -> None:
+        """Replace the remotes. The session, its locks and its replicas are kept; see `RETIRED_S` for the exception."""
+        if (parsed := _parsed(remotes)) != self._remotes:
+            self._remotes = parsed
+            self._remotes_changed.fire()
+
     # --- requests ---
 
     async def transact(
@@ -277,6 +284,8 @@ class Client:
         short_lived = 0
         while True:
             session = await self._race()
+            if session is None:
+                continue
             started_s = loop.time()
             await self._serve(session)
             short_lived = 0 if loop.time() - started_s > self._backoff.cap_ms / 1000 else short_lived + 1
@@ -295,7 +304,7 @@ class Client:
             self._changed.fire()
             for lock in self._locks.values():
                 lock.reconnected(session)
-            watcher = self._watch_for_successor(session)
+            watcher = asyncio.create_task(self._watch(session), name=f"ovsdb successor {self.database}")
             reason = await asyncio.shield(session.ended)
             self._reasons[remote] = reason
             log.warning("%s: lost %s: %s", self.database, remote, reason)
@@ -308,15 +317,32 @@ class Client:
             self._changed.fire()
             self._leave(session)
 
-    def _watch_for_successor(self, session: Session) -> asyncio.Task[None] | None:
+    async def _watch(self, session: Session) -> None:
+        """End the session when another server should be used."""
+        while True:
+            remotes, watching = self._remotes, asyncio.create_task(self._watch_for_successor(session))
+            is_retired = session.connection.remote not in remotes
+            try:
+                async with asyncio.timeout(RETIRED_S if is_retired else None):
+                    await self._remotes_other_than(remotes)
+            except TimeoutError:
+                session.end("it is no longer one of the remotes")
+                return
+            finally:
+                watching.cancel()
+
+    async def _remotes_other_than(self, remotes: tuple[Remote, ...]) -> None:
+        while self._remotes == remotes:
+            await self._remotes_changed.wait()
+
+    async def _watch_for_successor(self, session: Session) -> None:
         remote = session.connection.remote
-        others = [each for each in self._remotes if each is not remote]
+        others = [each for each in self._remotes if each != remote]
         if self._probe_interval_ms == 0 or (remote.kind == "unix" and not others):
-            return None
+            return
         known = self.tls, self._check_server
         echo_s = max(ECHO_S, self._patience_s)
-        watching = watch_for_successor(session, others, *known, echo_s) if others else watch_for_move(session, *known)
-        return asyncio.get_running_loop().create_task(watching, name=f"ovsdb successor {self.database}")
+        await (watch_for_successor(session, others, *known, echo_s) if others else watch_for_move(session, *known))
 
     def _leave(self, session: Session) -> None:
         """Close a session's connections in the background, so that late replies do not delay the next session."""
@@ -326,13 +352,14 @@ class Client:
             self._lingering.add(task)
             task.add_done_callback(self._lingering.discard)
 
-    async def _race(self) -> Session:
+    async def _race(self) -> Session | None:
         """Try all remotes in random order with staggered starts, and keep the first usable session.
 
-        The previous remote is tried last, because usually another server is now the leader.
+        The previous remote is tried last, because usually another server is now the leader. Returns None if the
+        remotes change first.
         """
         order = random.sample(self._remotes, len(self._remotes))
-        order.sort(key=lambda remote: remote is self._left)
+        order.sort(key=lambda remote: remote == self._left)
         loop = asyncio.get_running_loop()
         stagger_s = STAGGER_S + self._patience_s
         turns = [asyncio.Event() for _ in range(len(order) + 1)]
@@ -340,12 +367,13 @@ class Client:
             loop.create_task(self._try_remote(remote, place * stagger_s, turns[place], turns[place + 1]))
             for place, remote in enumerate(order)
         ]
+        tasks = (*racers, loop.create_task(self._remotes_other_than(self._remotes)))
         winner: Session | None = None
         try:
-            done, _ = await asyncio.wait(racers, return_when=asyncio.FIRST_COMPLETED)
+            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             winner = next(iter(done)).result()
         finally:
-            await _retire(racers, winner)
+            await _retire(tasks, winner)
         return winner
 
     async def _try_remote(self, remote: Remote, after_s: float, turn: asyncio.Event, refused: asyncio.Event) -> Session:
@@ -389,6 +417,12 @@ class Client:
         return session
 
 
+def _parsed(remotes: Sequence[str]) -> tuple[Remote, ...]:
+    if not remotes:
+        raise ValueError("at least one remote is needed")
+    return tuple(parse_remote(text) for text in remotes)
+
+
 async def _encoded(txn: Transaction, schema: Schema) -> list[str]:
     """Encode a transaction in slices, so that many thousands of operations do not block the event loop."""
     texts: list[str] = []
@@ -399,7 +433,7 @@ async def _encoded(txn: Transaction, schema: Schema) -> list[str]:
     return texts
 
 
-async def _retire(racers: Sequence[asyncio.Task[Session]], winner: Session | None) -> None:
+async def _retire(racers: Sequence[asyncio.Task[Session | None]], winner: Session | None) -> None:
     """Cancel the connection attempts and close every session except the winner."""
     for racer in racers:
         racer.cancel()

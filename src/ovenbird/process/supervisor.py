@@ -17,6 +17,7 @@ from ovenbird.model.errors import OvenbirdError, Timeout
 from ovenbird.process import cpu_priority, daemon, open_files
 from ovenbird.process.daemon import DaemonSpec, Running
 from ovenbird.process.repair_pause import repair_pause
+from ovenbird.process.tasks import first_of
 
 DAEMON_ADOPTED = "daemon.adopted"
 DAEMON_RENEWED = "daemon.renewed"
@@ -57,6 +58,7 @@ class DaemonSupervisor:
         self.spec = spec
         self.up = asyncio.Event()
         self.running: Running | None = None
+        self._outdated = asyncio.Event()
         self._before_start = before_start
         self._on_up = on_up
         self._delay_s = 0.0
@@ -69,6 +71,7 @@ class DaemonSupervisor:
     async def run(self) -> None:
         """Supervise the daemon until cancelled."""
         while True:
+            self._outdated.clear()
             running = await self._adopt_or_start()
             if running is None:
                 continue
@@ -81,11 +84,13 @@ class DaemonSupervisor:
                 if self._on_up is not None:
                     await self._on_up()
                 self.up.set()
-                await daemon.wait_for_exit(running)
+                await first_of(daemon.wait_for_exit(running), self._outdated.wait())
             finally:
                 realtime.cancel()
             self.up.clear()
             self.running = None
+            if self._outdated.is_set():
+                continue
             lived_s = time.monotonic() - up_since
             _log.warning(
                 DAEMON_DIED, extra={"daemon": self.spec.name, "pid": running.pid, "lived_s": round(lived_s, 1)}
@@ -96,6 +101,12 @@ class DaemonSupervisor:
             await self._let_monitor_restart(running)
             while repair_pause.is_active and daemon.find(self.spec) is None:
                 await asyncio.sleep(PAUSED_POLL_S)
+
+    def renew(self, spec: DaemonSpec) -> None:
+        """Take a new specification. The daemon is restarted if it has `restart_on_change` and its arguments differ."""
+        if spec != self.spec:
+            self.spec = spec
+            self._outdated.set()
 
     def delay_restart(self, for_s: float) -> None:
         """Do not start the daemon within this time, if it exits."""

@@ -24,3 +24,16 @@ async def run_together(*loops: Callable[[], Coroutine[None, None, None]]) -> Non
                 group.create_task(loop())
 
     await in_own_task(grouped())
+
+
+async def first_of(*works: Awaitable[object]) -> None:
+    """Wait until one of them ends, cancel the others, and raise its error if it has one."""
+    running = [asyncio.ensure_future(work) for work in works]
+    try:
+        ended, _ = await asyncio.wait(running, return_when=asyncio.FIRST_COMPLETED)
+        for each in ended:
+            each.result()
+    finally:
+        for each in running:
+            each.cancel()
+        await asyncio.wait(running)

@@ -151,7 +151,10 @@ class Chassis:
         return not self._gate.is_serving(running)
 
     def follow_hosts(self, cluster: Cluster) -> None:
-        """Take a configuration that differs only in other compute hosts."""
+        """Take a configuration with other compute or central hosts."""
+        if cluster.centrals != self.cluster.centrals:
+            self._request_reconcile()  # for `ovn-remote`
+        self.addresses.cluster = cluster
         self.cluster, self._names = cluster, cluster.chassis_names
 
     def peer_of(self, port: Row) -> str:

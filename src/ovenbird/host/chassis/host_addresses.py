@@ -63,7 +63,7 @@ class HostAddresses:
 
     def __init__(self, cluster: Cluster, host: Host, layout: Layout, datapath: Datapath, own: str) -> None:
         self.own = own
-        self._cluster = cluster
+        self.cluster = cluster
         self._host = host
         self._layout = layout
         self._datapath = datapath
@@ -101,7 +101,7 @@ class HostAddresses:
         return made
 
     def _move_of(self, interface: str) -> AddressMove:
-        return AddressMove(interface, self._layout, in_userspace=self._in_userspace, virtual_ip=self._cluster.address)
+        return AddressMove(interface, self._layout, in_userspace=self._in_userspace, virtual_ip=self.cluster.address)
 
     def _candidate_bridges(self, interface: str) -> dict[str, Path]:
         """Return an interface's candidate bridges, best first, each with the file that records a failed move."""
@@ -158,7 +158,7 @@ class HostAddresses:
         confirmed = {name: moved for name, move in self._moves.items() if self._is_done(name) and (moved := move.moved)}
         own = confirmed.get(self.own)
         wanted = wanted_switch(
-            self._cluster,
+            self.cluster,
             self.host,
             self._datapath,
             underlay_bridge=own.bridge if own else "",
@@ -319,11 +319,11 @@ class HostAddresses:
             own_address=self._host.address if name == self.own else "",
             uses_ra=last.uses_ra or uses_ra(config),
         )
-        await move.begin(moved, [each.address for each in self._cluster.hosts if each.name != self._host.name])
+        await move.begin(moved, [each.address for each in self.cluster.hosts if each.name != self._host.name])
 
     async def _refusal(self, state: KernelState, interface: str, bridge: str) -> str:
         """Return the preflight blockers, if any. An uplink that was added later has not had a preflight check."""
-        cluster = replace(self._cluster, datapath=self._datapath.value)
+        cluster = replace(self.cluster, datapath=self._datapath.value)
         findings = await asyncio.to_thread(check_host, self.host, cluster, is_new=True)
         lockouts = [each for each in findings if each.severity is Severity.LOCKOUT and bridge in each.message]
         problems = await find_obstacles(state, interface, bridge, in_userspace=self._in_userspace)

@@ -120,7 +120,7 @@ class Southbound:
 
         Other hosts use the `shared` SB client. A gateway has its own, which notices a failed member sooner.
         """
-        self._shared = shared
+        self.shared = shared
         self._cluster = cluster
         self._layout = layout
         self._controller = controller
@@ -169,6 +169,13 @@ class Southbound:
         """Whether ovn-controller uses the SB members rather than the local copy."""
         return self._path is Path.MEMBERS
 
+    def follow_hosts(self, cluster: Cluster) -> None:
+        """Take a configuration with other hosts. The relay cannot change its remotes without a restart."""
+        self._cluster = cluster
+        self._relay.renew(relay_spec(cluster, self._layout))
+        if self._members is not None:
+            self._members.set_remotes(cluster.remotes(Database.SB))
+
     def report(self) -> SouthboundReport | None:
         """Return the state for a gateway's host report; None on other hosts."""
         return self._report
@@ -185,7 +192,7 @@ class Southbound:
         relay = f"unix:{self._layout.southbound_relay}.sock"
         name = Database.SB.value
         async with contextlib.AsyncExitStack() as stack:
-            self._members = members = self._shared
+            self._members = members = self.shared
             if self._is_gateway:
                 own = Client(name, remotes, tls=tls_of(self._cluster), leader_only=False, probe_interval_ms=PROBE_MS)
                 self._members = members = await stack.enter_async_context(own)

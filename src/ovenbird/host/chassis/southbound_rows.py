@@ -10,10 +10,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Collection
 
-from ovenbird.model.cluster import Cluster, Database
+from ovenbird.model.cluster import Cluster
 from ovenbird.ovsdb import Client, Replica, Row
 from ovenbird.plan.declared.rows import OWNER
-from ovenbird.process.keys import tls_of
 
 TABLES = {
     "Port_Binding": (
@@ -34,18 +33,15 @@ WHERE = {"Port_Binding": [("type", "==", kind) for kind in KINDS]}
 class SouthboundRows:
     """The shared replica. `run` maintains it, and `changes` yields it after each change."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, client: Client) -> None:
         self._cluster = cluster
+        self._client = client
         self._replica: Replica | None = None
         self._there = asyncio.Event()
 
     async def run(self) -> None:
         """Maintain the replica until cancelled."""
-        remotes, tls = self._cluster.remotes(Database.SB), tls_of(self._cluster)
-        async with (
-            Client(Database.SB.value, remotes, tls=tls, leader_only=False) as client,
-            Replica(client, TABLES, where=WHERE) as replica,
-        ):
+        async with Replica(self._client, TABLES, where=WHERE) as replica:
             self._replica = replica
             self._there.set()
             try:

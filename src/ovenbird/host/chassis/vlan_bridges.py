@@ -30,7 +30,7 @@ TIMEOUT_S = 5.0
 _log = logging.getLogger(__name__)
 
 
-async def move_vlans(cluster: Cluster, host: Host, layout: Layout, chassis: Chassis) -> None:
+async def move_vlans(host: Host, layout: Layout, chassis: Chassis) -> None:
     """Move the VLAN networks whenever the old mapping is found, until cancelled."""
     await chassis.settled.wait()
     while host.uplinks:
@@ -38,7 +38,7 @@ async def move_vlans(cluster: Cluster, host: Host, layout: Layout, chassis: Chas
         root = root_row(replica) if replica is not None and replica.synced else None
         if replica and root and host.uplinks.keys() & sharing_a_bridge(root["external_ids"].get(MAPPINGS, "")):
             with suppress(OvsdbError):  # the old layout keeps forwarding until the next attempt
-                await _move(replica, await _localnets(cluster), layout)
+                await _move(replica, await _localnets(chassis.cluster), layout)
         await asyncio.sleep(POLL_S)
 
 
