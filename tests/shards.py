@@ -60,7 +60,9 @@ _CLUSTER = _files(
 )
 _FAILOVER = _files("lab/cluster", "drills evidence gateway_health gateways outside_changes return separation")
 _GATEWAYS = _files(
-    "lab", "connection_replication first_packet foreign_routers four_gateways idle_pair load_balancer routed status"
+    "lab",
+    "connection_replication database_outage first_packet foreign_routers four_gateways idle_pair load_balancer"
+    " routed status",
 )
 _MEMBERSHIP = _files("lab", "joining many_hosts total_central_loss")
 _RECOVERY = _files("lab", "host_operations member_drills recovered")

@@ -18,6 +18,7 @@ from pathlib import Path
 from tests.waiting import eventually_sync
 
 from ovenbird.api.server import load_calls, serve, serve_network
+from ovenbird.central.member_probes import probe_member
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.layout import Layout
@@ -175,6 +176,22 @@ class Central:
         )
         assert not self._apis[host].done(), self._apis[host]
         return self.socket(host)
+
+    @contextlib.contextmanager
+    def overloaded(self) -> Iterator[None]:
+        """Let each turn of the APIs' event loop take 0.6 s while it probes members, as on a host without CPU time."""
+        is_over = threading.Event()
+
+        def stall() -> None:
+            is_probing = any(task.get_coro().__name__ == probe_member.__name__ for task in asyncio.all_tasks())
+            if not is_over.wait(0.6 if is_probing else 0.001):
+                self._loop.call_soon(stall)
+
+        self._loop.call_soon_threadsafe(stall)
+        try:
+            yield
+        finally:
+            is_over.set()
 
     def stop_api(self, host: str = "c1") -> None:
         """Stop a host's API as the agent does."""

@@ -73,6 +73,7 @@ def test_malformed_report_of_one_host_blocks_nothing(api, report):
         eventually_sync(lambda: api.get(path)["realised"]["nb"], within_s=10)  # noqa: B023
 
 
+@pytest.mark.long
 def test_deleted_row_no_longer_marks_a_host_as_unresponsive(api, report):
     port = f"{NETWORK}---\nkind: Port\nname: vm1\nspec: {{network: blue, address: 192.168.1.11}}\n"
     api.post("/v1/apply", {"documents": [{"file": "a.yaml", "text": port}]})
@@ -81,8 +82,12 @@ def test_deleted_row_no_longer_marks_a_host_as_unresponsive(api, report):
     def status():
         return api.get("/v1/attachments")["attachments"][0]["status"]
 
+    def is_silent_while_another_reports():
+        report("g1", json.dumps(FACTS))
+        return "no heartbeat" in status().get("detail", "")
+
     report("n1", json.dumps(FACTS), age_s=100)
-    eventually_sync(lambda: "no heartbeat" in status().get("detail", ""), within_s=10)
+    eventually_sync(is_silent_while_another_reports, within_s=25, every_s=1)
     report("n1", None)
     eventually_sync(lambda: status() == {}, within_s=10)
 

@@ -132,3 +132,22 @@ def test_status_prefers_the_host_of_the_active_controller(tier):
         found = ovenbird("--server", ",".join(servers), "status", "-o", "json").json
         assert found["observer"] == found["controller"]["leader"]
         assert found["problems"] == []
+
+
+@pytest.mark.long
+def test_observer_that_is_too_slow_for_its_probes_advises_no_restart(tier):
+    def steps() -> str:
+        return " ".join(step for matter in seen(tier)["matters"] for step in matter["steps"])
+
+    with tier.overloaded():
+        status = seen(tier)
+    overloaded = next(matter for matter in status["matters"] if matter["title"].startswith("c1 is overloaded"))
+    assert any("no response" in sign for sign in overloaded["signs"])
+    assert "restart" not in str(status["matters"]) + str(status["reasons"])
+
+    process = tier.servers[follower(tier, "sb"), Database.SB]
+    process.send_signal(signal.SIGSTOP)
+    try:
+        eventually_sync(lambda: "its database server is hung" in steps(), within_s=20)
+    finally:
+        process.send_signal(signal.SIGCONT)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 from tests.interfaces.command import Done, ovenbird
 from tests.lab.labs import GATEWAY_PAIR, await_healthy
@@ -92,8 +94,8 @@ def test_full_disk_is_named_as_the_cause_of_the_lost_quorum(lab):
     fault = DiskFull(lab=lab, node="c1")
     fault.inject()
     found = eventually_sync(first_diagnosis, within_s=20, every_s=0.5)
-    assert found["title"].startswith("the disk of c1 is full")
-    (step,) = found["steps"]
-    assert ("/var/lib/ovn" in step, "MiB needed" in step) == (True, True)
+    assert re.fullmatch(r"the agent on c1 is not running .* is full or not writable, so .* no quorum", found["title"])
+    assert all(re.match(r"On c1, free space in /var/lib/\w+ \(\d+ MiB needed\)", step) for step in found["steps"])
+    assert found["steps"]
     fault.heal()
     await_healthy(lab)

@@ -37,6 +37,7 @@ from ovenbird.process import daemon
 from ovenbird.process.daemon import DaemonSpec, Running
 from ovenbird.process.packages import are_half_upgraded
 from ovenbird.process.schemas import packaged_version
+from ovenbird.process.withheld import withheld
 
 if TYPE_CHECKING:
     from ovenbird.host.gateway.bird import Bird
@@ -88,6 +89,7 @@ async def gather_facts(
     return replace(
         facts,
         leaving=leaving,
+        withheld=dict(withheld),
         packages=PackagesReport(
             half_upgraded=are_half_upgraded(),
             outdated=any(one.pid and daemon.is_outdated(one.pid) for one in daemons.values()),

@@ -40,6 +40,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.membership import Standing
 from ovenbird.ovsdb import Client
 from ovenbird.process import cpu_priority
+from ovenbird.process.withheld import withheld
 
 if TYPE_CHECKING:
     from ovenbird.agent.certificate import CertificateRenewer
@@ -441,6 +442,7 @@ class Agent:
             _, stuck = await asyncio.wait(self._tasks, timeout=STOP_TIMEOUT_S)
             for task in stuck:
                 _log.warning("part.stuck", extra={"part": task.get_name()})
+        withheld.clear()
         _log.info(AGENT_STOPPED)
 
 

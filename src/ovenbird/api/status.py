@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import asdict, replace
-from pathlib import Path
 from typing import Any
 
 from ovenbird.api.hosts.contact import contact_hosts
@@ -21,8 +20,6 @@ from ovenbird.api.render import render_diagnoses, render_status
 from ovenbird.api.southbound import Binding, Southbound, read_southbound
 from ovenbird.api.targets import load_balancer_views
 from ovenbird.central.backups import Backups
-from ovenbird.central.disk_space import PROBE_BYTES, free_bytes
-from ovenbird.central.disks import Disks
 from ovenbird.central.member_probes import (
     CONTROL_TIMEOUT_S,
     local_raft_statuses,
@@ -88,6 +85,8 @@ from ovenbird.plan.health.rules.workloads import workload_warnings
 from ovenbird.plan.health.state_changes import LEADER_CHANGED
 from ovenbird.plan.health.unfinished import unfinished_warnings
 from ovenbird.plan.raft.log_size import log_warnings
+from ovenbird.process.lateness import Lateness
+from ovenbird.process.withheld import withheld
 
 MAX_DRIFT_SHOWN = 5
 CACHE_S = 1.0
@@ -152,11 +151,12 @@ class StatusReporter:
     async def take_snapshot(self) -> Snapshot:
         """Return a snapshot of the cluster. This takes at most 4.5 s, even if half of the queries hang."""
         service = self._service
-        views, own, local_northd, contacts = await asyncio.gather(
-            probe_members(service.cluster), local_raft_statuses(self.layout), self.local_northd(), self._contacts()
-        )
-        alive = {service.node, *(node.name for node in service.store.nodes() if node.age_s(time.time()) <= FRESH_S)}
-        views = await reprobe_slow_members(views, service.cluster, alive)
+        with Lateness() as lateness:
+            views, own, local_northd, contacts = await asyncio.gather(
+                probe_members(service.cluster), local_raft_statuses(self.layout), self.local_northd(), self._contacts()
+            )
+            alive = (node.name for node in service.store.nodes() if node.age_s(time.time()) <= FRESH_S)
+            views = await reprobe_slow_members(views, service.cluster, {service.node, *alive})
         views = await with_raft_membership(views, service.cluster, own)
         seen, why = await self._southbound(views)
         running = service.running.now()
@@ -186,6 +186,8 @@ class StatusReporter:
             cluster_uuid=service.store.state.cluster_uuid or service.cluster.uuid,
             observer=service.node,
             at_s=now_s,
+            late_s=lateness.total_s,
+            withheld={name: node.facts.withheld for name, node in fresh.items()} | {service.node: dict(withheld)},
             hosts=service.cluster.hosts,
             installations=installation_uuids(service.store.state),
             joining=self._joining(),
@@ -211,10 +213,14 @@ class StatusReporter:
             sb_cfg=sb_cfg,
             sb_cfg_age_s=sb_cfg_age_s,
             sb_cfg_due=self._northd.due,
-            disks=tuple(self._bad_disks(fresh)),
+            disks=tuple(
+                BadDisk(host=name, directory=directory, trouble=trouble)
+                for name, node in fresh.items()
+                for directory, trouble in node.facts.disks.items()
+            ),
             certificates=reported_certificates(service),
             manual_tls_dir="" if service.cluster.declared else service.cluster.tls,
-            chassis=tuple(self._chassis(nodes, seen, why, now_s)),
+            chassis=tuple(self._chassis(nodes, seen, why)),
             bfd=tuple(self._bfd(nodes, now_s)),
             bfd_detect_ms=bfd_timers(service.cluster, service.gateways.cpu_pressure(), now_s).detect_ms,
             routers=self._routers(seen, why),
@@ -244,17 +250,6 @@ class StatusReporter:
         )
         more = (*target_warnings(snapshot), *client_warnings(snapshot.client_needs))
         return replace(snapshot, warnings=(*snapshot.warnings, *more))
-
-    def _bad_disks(self, fresh: Mapping[str, Node]) -> Iterator[BadDisk]:
-        """Yield the reported problems. This host's space is measured here, because a full disk stops the reports."""
-        own = Disks([self.layout.database_file(database) for database in Database]).troubles()
-        for directory, trouble in own.items():
-            is_full = free_bytes(Path(directory)) < PROBE_BYTES
-            yield BadDisk(host=self._service.node, directory=directory, trouble=trouble, is_full=is_full)
-        for node in fresh.values():
-            for directory, trouble in node.facts.disks.items():
-                if node.name != self._service.node or directory not in own:
-                    yield BadDisk(host=node.name, directory=directory, trouble=trouble)
 
     def _joining(self) -> frozenset[str]:
         cluster = self._service.cluster
@@ -366,20 +361,20 @@ class StatusReporter:
             return row["sb_cfg"], max(0.0, time.time() - at_ms / 1000) if at_ms else None
         return None, None
 
-    def _chassis(self, nodes: dict[str, Node], seen: Southbound | None, why: str, now_s: float) -> Iterable[Chassis]:
-        synced = self._service.store.synced
+    def _chassis(self, nodes: dict[str, Node], seen: Southbound | None, why: str) -> Iterable[Chassis]:
+        store = self._service.store
         declared = [host.name for host in self._service.cluster.hosts if host.is_chassis]
         others = sorted((seen.chassis | seen.orphans if seen else frozenset()) - set(declared))
         for name in [*declared, *others]:
             node = nodes.get(name)
+            no_age = "heartbeats could not arrive here for a while" if node else "it has never reported"
             yield Chassis(
                 name=name,
                 declared=name in declared,
                 registered=None if seen is None else name in seen.chassis,
                 nb_cfg=seen.nb_cfg.get(name) if seen else None,
-                # If this host is disconnected from the database, old heartbeats say nothing about the others.
-                heartbeat_age_s=node.age_s(now_s) if node and synced else None,
-                heartbeat_why="it has never reported" if synced else "the Ovenbird database is unreachable",
+                heartbeat_age_s=self._service.realisation.heartbeat_age_s(name),
+                heartbeat_why=no_age if store.synced else "the Ovenbird database is unreachable",
                 dead_daemons=tuple(each for each, alive in node.facts.running.items() if not alive) if node else (),
                 connected=node.facts.is_connected if node else None,
                 why=why,

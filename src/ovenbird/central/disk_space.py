@@ -8,6 +8,7 @@ from pathlib import Path
 
 from ovenbird.central.reserve import RESERVE_BYTES
 from ovenbird.model.cluster import Database
+from ovenbird.model.facts import Withheld
 
 LOW_WATER_BYTES = 4 << 20
 """With less free space than this, a member is stopped while its log is still intact."""
@@ -36,6 +37,12 @@ def is_writable(directory: Path) -> bool:
         with suppress(OSError):
             probe.unlink()
     return True
+
+
+def no_room(directory: Path) -> Withheld:
+    """Return why a member that cannot write to this directory stays stopped."""
+    hint = f"free space in {directory} ({PROBE_BYTES >> 20} MiB needed), or repair its disk; the server then starts"
+    return Withheld(why=f"{directory} is full or not writable", hint=hint)
 
 
 def free_bytes(directory: Path) -> int:

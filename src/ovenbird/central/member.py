@@ -13,7 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from ovenbird.central.consistency import ConsistencyWatch, Inconsistent, is_inconsistent
-from ovenbird.central.disk_space import is_nearly_full, is_writable
+from ovenbird.central.disk_space import is_nearly_full, is_writable, no_room
 from ovenbird.central.file_watch import Damaged, FileWatch
 from ovenbird.central.inspect import probe_peer, read_file
 from ovenbird.central.listening import Listening, listeners
@@ -24,7 +24,7 @@ from ovenbird.central.reserve import Reserve
 from ovenbird.central.server import make_file, server_spec, standalone_copy
 from ovenbird.model.cluster import Access, Cluster, Database, Host
 from ovenbird.model.errors import OvenbirdError, Refused, Unavailable
-from ovenbird.model.facts import MemberReport
+from ovenbird.model.facts import MemberReport, Withheld
 from ovenbird.model.layout import Layout
 from ovenbird.model.raft_status import RaftStatus, parse_raft_status
 from ovenbird.ovsdb import OvsdbError
@@ -49,6 +49,7 @@ from ovenbird.process.repair_pause import repair_pause
 from ovenbird.process.schemas import SCHEMAS
 from ovenbird.process.supervisor import DaemonSupervisor
 from ovenbird.process.tasks import run_together
+from ovenbird.process.withheld import withheld
 
 DATABASE_CREATED = "database.created"
 DATABASE_JOINING = "database.joining"
@@ -233,10 +234,11 @@ class Member:
                 case Archive() | Serve():
                     await self._archive()
                 case Refuse(code, reason, hint):
+                    withheld[self.spec.name] = Withheld(why=reason, hint=hint)
                     raise Refused(reason, code=code, subject=self.database.value, hint=hint)
                 case Wait(reason) if reason != waiting:
                     _log.info(DATABASE_WAITING, extra={"database": self.database.value, "reason": reason})
-                    waiting = reason
+                    withheld[self.spec.name], waiting = Withheld(why=reason), reason
             await asyncio.sleep(pause_s)
             pause_s = min(MAX_PEER_POLL_S, pause_s * 1.2)
 
@@ -276,9 +278,8 @@ class Member:
         if not self._file.exists():
             raise _Rejoin
         if not await asyncio.to_thread(is_writable, self._file.parent):
-            raise Unavailable(
-                f"{self._file.parent} is full or not writable", code="no_room", subject=self.database.value
-            )
+            full = no_room(self._file.parent)
+            raise Unavailable(full.why, code="no_room", subject=self.database.value, hint=full.hint)
         await self._reserve.refill()
         if self._cluster.access is Access.BY_ROLE:
             await self.listening.prepare()
@@ -433,6 +434,7 @@ class Member:
             if why and self._kept.up.is_set():
                 extra = {"database": self.database.value, "file": str(self._file), "why": why}
                 _log.error(DATABASE_FAILED, extra=extra)
+                withheld[self.spec.name] = no_room(self._file.parent)
                 await daemon.kill(self.spec)
 
 

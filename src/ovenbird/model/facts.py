@@ -296,11 +296,20 @@ class TaskReport:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Withheld:
+    """Why an agent has stopped a daemon, or does not start it."""
+
+    why: str = ""
+    hint: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class HostFacts:
     """The complete host report. Sections that do not apply to the host's roles are empty."""
 
     versions: Mapping[str, str] = field(default_factory=dict)
     daemons: Mapping[str, DaemonReport] = field(default_factory=dict)
+    withheld: Mapping[str, Withheld] = field(default_factory=dict)
     databases: Mapping[str, MemberReport] = field(default_factory=dict)
     """Keyed by `Database.short`."""
     disks: Mapping[str, str] = field(default_factory=dict)

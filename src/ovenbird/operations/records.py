@@ -67,9 +67,15 @@ class Records:
         age_s = self._service.realisation.heartbeat_age_s(host)
         return age_s is not None and age_s <= HEARTBEAT_STALE_S
 
+    def is_silent(self, host: str) -> bool:
+        """Whether a host's agent is known not to report. After an outage of the database, neither is known at first."""
+        if self._store.synced and host not in self._store.state.nodes:
+            return True
+        return (self._service.realisation.heartbeat_age_s(host) or 0.0) > HEARTBEAT_STALE_S
+
     def stuck_reason(self, operation: Operation) -> str:
         """Return why an operation needs attention, or ""."""
-        is_reporting = operation.executor == self._service.node or self.is_reporting(operation.executor)
+        is_reporting = operation.executor == self._service.node or not self.is_silent(operation.executor)
         return stuck_reason(operation, time.time(), is_executor_reporting=is_reporting)
 
     def stuck(self) -> tuple[tuple[Operation, str], ...]:

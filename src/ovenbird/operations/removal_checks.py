@@ -84,7 +84,7 @@ class RemovalChecks:
         activity = removal_activity(
             removals,
             is_central=host.is_central,
-            is_reporting=name == service.node or self._records.is_reporting(name),
+            is_reporting=name == service.node or (service.store.synced and not self._records.is_silent(name)),
             is_forwarding=any(
                 peer.facts.bfd_up.get(name) for peer in service.store.nodes() if self._records.is_reporting(peer.name)
             ),

@@ -103,7 +103,7 @@ class Runner:
         if not operation.is_open or operation.executor == self._service.node:
             return False
         executor = self._service.cluster.host(operation.executor)
-        if executor is not None and executor.is_central and self._records.is_reporting(executor.name):
+        if executor is not None and executor.is_central and not self._records.is_silent(executor.name):
             return False
         return self._procedures[operation.kind].can_take_over(operation)
 

@@ -14,10 +14,13 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 from ovenbird.model.errors import OvenbirdError, Timeout
+from ovenbird.model.facts import Withheld
 from ovenbird.process import cpu_priority, daemon, open_files
 from ovenbird.process.daemon import DaemonSpec, Running
 from ovenbird.process.repair_pause import repair_pause
+from ovenbird.process.task_health import MAX_TEXT_LENGTH
 from ovenbird.process.tasks import first_of
+from ovenbird.process.withheld import withheld
 
 DAEMON_ADOPTED = "daemon.adopted"
 DAEMON_RENEWED = "daemon.renewed"
@@ -37,6 +40,7 @@ PAUSED_POLL_S = 0.5
 """How often to check whether an operator has started the daemon, while the cluster is paused."""
 MONITOR_TIMEOUT_S = 15.0
 """OVS's monitor restarts a crashed child at most every 10 s."""
+_PAUSED = Withheld(why="the cluster is paused", hint="run `ovenbird resume`, or start the daemon yourself")
 
 _log = logging.getLogger(__name__)
 
@@ -76,6 +80,7 @@ class DaemonSupervisor:
             if running is None:
                 continue
             self.running = running
+            withheld.pop(self.spec.name, None)
             self._log_restart(running)
             cpu_priority.set_session_niceness(running.pid, self.spec.session_niceness)
             realtime = asyncio.create_task(self._keep_threads_realtime(running), name=f"hasten-{self.spec.name}")
@@ -100,6 +105,7 @@ class DaemonSupervisor:
             self._back_off(reset=lived_s > STABLE_S)
             await self._let_monitor_restart(running)
             while repair_pause.is_active and daemon.find(self.spec) is None:
+                withheld[self.spec.name] = _PAUSED
                 await asyncio.sleep(PAUSED_POLL_S)
 
     def renew(self, spec: DaemonSpec) -> None:
@@ -149,6 +155,8 @@ class DaemonSupervisor:
             if reason != self.failure:
                 _log.error(DAEMON_START_FAILED, extra={"daemon": self.spec.name, "error": str(error)})
                 self.failure = reason
+                hint = error.hint if isinstance(error, OvenbirdError) else ""
+                withheld[self.spec.name] = Withheld(why=str(error)[:MAX_TEXT_LENGTH], hint=hint)
             return None
         self.failure = ""
         took_ms = round((time.monotonic() - began) * 1000)

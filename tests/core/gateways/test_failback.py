@@ -238,6 +238,18 @@ def test_gateway_counts_as_lost_only_after_being_unhealthy_for_long():
     assert watch.lost(LOST_S * 3) == frozenset(), "no gateway is known to be healthy, so the fault is in our own view"
 
 
+def test_first_gateway_to_report_after_a_long_outage_does_not_make_the_others_lost():
+    watch = ReadinessWatch(LOST_S)
+    g1, g2, g3 = (replace(HEALTHY, name=name, heartbeat_age_s=None) for name in ("g1", "g2", "g3"))
+    for now_s in (0.0, LOST_S):
+        watch.update([HEALTHY, replace(HEALTHY, name="g2"), g3], now_s)
+    for now_s in (LOST_S + 1, LOST_S * 3):
+        watch.update([g1, g2, g3], now_s)
+    watch.update([HEALTHY, g2, g3], LOST_S * 3 + 1)
+    assert watch.lost(LOST_S * 3 + 1) == {"g3"}
+    assert watch.lost(LOST_S * 4 + 1) == {"g2", "g3"}
+
+
 def test_lost_gateway_goes_last_without_moving_traffic():
     lost = Gateways(healthy_since_s={"g1": 0.0, "g3": 0.0}, lost=frozenset({"g2"}))
     decision = decide(R1, LONG_AGO, lost, 1000.0)

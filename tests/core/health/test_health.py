@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ovenbird.model.cluster import Host, Role
-from ovenbird.model.facts import CertificateReport, Finding, GatewayHealthReport, HostFacts, State, TaskReport
+from ovenbird.model.facts import CertificateReport, Finding, GatewayHealthReport, HostFacts, State, TaskReport, Withheld
 from ovenbird.plan.health.assessment import (
     CONFIRM_STALE_S,
     HEARTBEAT_STALE_S,
@@ -177,7 +177,10 @@ def unanswered(for_s, needed="next hop of public"):
     return replace(seen, routers=(router(measured=frozenset({needed})),))
 
 
+FULL = Withheld(why="/var/lib/ovn is full", hint="free space")
 TRIGGERS = {
+    "agent.withholds": (healthy(withheld={"c1": {"ovnnb_db": FULL}}), HealthStatus.DEGRADED),
+    "host.overloaded": (replace(nb(L, F, U), late_s=0.5), HealthStatus.DEGRADED),
     "host.joining": (healthy(joining=frozenset({"n9"})), HealthStatus.DEGRADED),
     "host.duplicate": (healthy(duplicated=frozenset({"n2"})), HealthStatus.DEGRADED),
     "host.second_cluster": (healthy(second_cluster={"c4": "10.0.0.4"}), HealthStatus.DEGRADED),
@@ -257,6 +260,8 @@ TRIGGERS = {
 }
 
 NEAR_MISSES = {
+    "agent.withholds": healthy(withheld={"c1": {}}),
+    "host.overloaded": healthy(late_s=5.0),
     "host.joining": healthy(duplicated=frozenset({"n2"})),
     "host.duplicate": healthy(second_cluster={"c4": "10.0.0.4"}),
     "host.second_cluster": healthy(duplicated=frozenset({"n2"})),

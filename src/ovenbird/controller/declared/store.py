@@ -41,6 +41,7 @@ from ovenbird.plan.admission.probed import ProbeResults
 from ovenbird.plan.capabilities import Capabilities
 from ovenbird.plan.declared.host_rbac import RBAC_TABLES, rbac_rows, spoofed_nodes
 from ovenbird.plan.declared.inventory import Inventory
+from ovenbird.plan.health.silence import Reception
 from ovenbird.plan.operations.rbac import ACCESS_MARK
 from ovenbird.process.keys import tls_of
 
@@ -92,6 +93,7 @@ class Store:
             bulk_operations=BULK_OPERATIONS,
         )
         self.state = DeclaredState()
+        self.reception = Reception()
         self.still = asyncio.Lock()
         self._writer = Writer(self)
         self._replica = Replica(self.client, TABLES)
@@ -368,8 +370,11 @@ class Store:
 
     async def _pump(self) -> None:
         # Start from scratch: the first change set is the full content.
-        self.state = DeclaredState(version=self.state.version)
+        self.state, session = DeclaredState(version=self.state.version), None
         async for changes in self._replica.changes():
+            if (is_new := self.client.session is not session) or any(row.table == "Node" for row in changes.rows):
+                self.reception = self.reception.heard(time.monotonic(), is_new_session=is_new)
+                session = self.client.session
             version = self._replica.version
             unreadable = set(self.state.unreadable)
             async with self.still:

@@ -6,6 +6,7 @@ Ovenbird database cannot provide right now is unknown; earlier values are never 
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 
@@ -28,6 +29,7 @@ from ovenbird.plan.gateways.foreign_states import gateway_physnets, router_state
 from ovenbird.plan.gateways.partition import seen_by
 from ovenbird.plan.gateways.readiness import HEARTBEAT_TIMEOUT_S, GatewayFacts, Readiness, ReadinessWatch
 from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
+from ovenbird.plan.health.silence import MAX_GAP_S
 
 REQUIRED_DAEMONS = ("ovs-vswitchd", "ovn-controller")
 """A gateway cannot serve routers without these daemons."""
@@ -54,6 +56,7 @@ class GatewayView:
         self._heartbeat_age_s = heartbeat_age_s
         self._unhealthy = unhealthy
         self._clock = clock
+        self._alone_s = -math.inf
         self._watch = ReadinessWatch(float(store.cluster.gateways.lost_after_s))
 
     @property
@@ -119,11 +122,18 @@ class GatewayView:
     def dead(self) -> dict[str, str]:
         """Return the `unreachable` chassis that no longer forward. A missing heartbeat may only mean a stopped agent.
 
-        For a chassis that no BFD session monitors, the heartbeat is the only evidence.
+        For a chassis that no BFD session monitors, the heartbeat is the only evidence. It does not count while all
+        chassis are silent, nor until all have had time to return: this host is then more likely to be the one cut off.
         """
+        ages_s = (self._heartbeat_age_s(host.name) for host in self._store.cluster.hosts if host.is_chassis)
+        if not any(age_s is not None and age_s <= MAX_GAP_S for age_s in ages_s):
+            self._alone_s = self._clock()
+        was_alone = self._clock() - self._alone_s <= HEARTBEAT_STALE_S
         watched = {one.peer for one in self._watchers() if one.has_heartbeat}
         dead = dead_peers(self._watchers())
-        return {host: why for host, why in self.unreachable().items() if host in dead or host not in watched}
+        return {
+            host: why for host, why in self.unreachable().items() if host in dead or not (was_alone or host in watched)
+        }
 
     def _watchers(self) -> Iterator[BfdEndpoint]:
         for name, node in self._store.state.nodes.items():

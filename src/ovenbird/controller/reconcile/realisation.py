@@ -250,9 +250,12 @@ class Realisation:
         return {node.name: node.clock_ahead_s for node in nodes if node.clock_ahead_s is not None}
 
     def heartbeat_age_s(self, name: str) -> float | None:
-        """Return the age of a host's heartbeat, or None if it has no report or the store is not in sync."""
+        """Return the age of a host's heartbeat. Use this for every decision that rests on a host's silence.
+
+        It is None if the host has no report, the store is not in sync, or an outage may explain the age.
+        """
         node = self._store.state.nodes.get(name) if self._store.synced else None
-        return node.age_s(self._wall_clock()) if node is not None else None
+        return None if node is None else self._store.reception.age_s(node.age_s(self._wall_clock()), time.monotonic())
 
     def _controller_running(self, name: str) -> bool | None:
         node = self._store.state.nodes.get(name)

@@ -29,6 +29,7 @@ from ovenbird.controller.events import (
     HOST_FORGOTTEN,
     HOST_UPGRADED,
     PROBLEM_RAISED,
+    TARGETS_LOST,
     Event,
     Events,
 )
@@ -57,6 +58,10 @@ CHANGES_LOST = "changes.lost"
 REPAIRS_EVERY_S = 60.0
 """Drift repairs are logged at most once a minute, in case another writer keeps changing our rows."""
 _EVENT_TEXTS: Mapping[str, Callable[[Mapping[str, Any]], tuple[str, str]]] = {
+    TARGETS_LOST: lambda fields: (
+        fields["host"],
+        f"the load balancer targets {first_few(fields['ports'])} on {fields['host']} were set offline: {fields['why']}",
+    ),
     HOST_FORGOTTEN: lambda fields: (
         fields["host"],
         f"{fields['host']} has left the cluster, and its database rows were deleted",
@@ -130,11 +135,10 @@ class StateEvents:
         before = _logged_state(state)
         if before is None:
             return
-        hosts = self._hosts()
+        hosts, known = self._hosts(), read_reported_state(before)
         now = ReportedState(
-            holders=self._holders(hosts), troubles=limit_per_kind(self._problems()), members=self._members()
+            holders=self._holders(hosts), troubles=limit_per_kind(self._problems(known)), members=self._members()
         )
-        known = read_reported_state(before)
         found, logged, self._since_s = changes(known, now, hosts, self._since_s, now_s)
         at_ms = int(1000 * time.time())
         news, repairs = tuple(self._pending), len(self._repairs)
@@ -187,7 +191,7 @@ class StateEvents:
         found, epoch = holders_of(hosts), self._leadership.epoch
         return found if epoch is None else {**found, CONTROLLER: Holder(self._node, epoch)}
 
-    def _problems(self) -> Iterator[tuple[tuple[str, str], str]]:
+    def _problems(self, known: ReportedState) -> Iterator[tuple[tuple[str, str], str]]:
         """Yield the current problems of hosts, gateways and declared objects."""
         away = self._gateways.unreachable()
         for host in self._store.cluster.hosts:
@@ -196,6 +200,8 @@ class StateEvents:
                 yield ("host.lost", host.name), away[host.name]
             elif age_s is not None and age_s > HEARTBEAT_STALE_S:
                 yield ("host.lost", host.name), f"no heartbeat from its agent for {age_s:.0f} s"
+            elif age_s is None and ("host.lost", host.name) in known.troubles:
+                yield ("host.lost", host.name), "no heartbeat from its agent"  # it is not known to be back
             elif (node := self._store.state.nodes.get(host.name)) is not None and node.facts.disks:
                 yield ("disk.bad", host.name), "; ".join(f"{where}: {why}" for where, why in node.facts.disks.items())
         for (gateway, physnet), verdict in self._reconciler.gateway_health.statuses.items():

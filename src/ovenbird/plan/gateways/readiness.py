@@ -96,6 +96,7 @@ class ReadinessWatch:
     statuses: dict[str, Readiness] = field(default_factory=dict)
     _missed_since_s: dict[str, float] = field(default_factory=dict)
     """The gateways that are not known to be healthy, and since when."""
+    _lost: frozenset[str] = frozenset()
     _incarnations: dict[str, str] = field(default_factory=dict)
     _behind_since_s: dict[str, float] = field(default_factory=dict)
 
@@ -117,6 +118,10 @@ class ReadinessWatch:
             else:
                 self._missed_since_s.setdefault(name, now_s)
             self._incarnations[name] = facts.incarnation
+        if self.since_s:
+            self._lost = self.lost(now_s)
+        else:  # after an outage, the first gateway to report must not make the others lost
+            self._missed_since_s |= dict.fromkeys(self._missed_since_s.keys() - self._lost, now_s)
         return dict(self.since_s)
 
     def lost(self, now_s: float) -> frozenset[str]:

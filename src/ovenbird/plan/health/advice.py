@@ -13,7 +13,7 @@ from ovenbird.model.cluster import Database
 from ovenbird.plan.health.assessment import SEVERITY, Health
 from ovenbird.plan.health.observation import DatabaseView, MemberState, Reach, Snapshot
 from ovenbird.plan.health.reason import HealthStatus, Reason
-from ovenbird.plan.health.rules.databases import RUNNING_STATES
+from ovenbird.plan.health.rules.databases import RUNNING_STATES, is_overloaded
 from ovenbird.plan.health.state_changes import REPORT_TIMEOUT_S
 
 MAX_SIMILAR = 3
@@ -38,6 +38,12 @@ _STEPS = {
 _DATABASE_SECTIONS = ("database", "northd", "controller")
 """Sections whose reasons are mere consequences while a database has no quorum."""
 _REJECTED = "host.certificate_rejected"
+_WITHHOLDS, _OVERLOADED = "agent.withholds", "host.overloaded"
+_EXPLAINS = {
+    _WITHHOLDS: ("database.member_missing", "database.disk", "chassis.daemon_dead", "northd.missing"),
+    _OVERLOADED: ("database.member_unknown", "northd.hangs", "northd.unknown"),
+}
+"""Rule -> the rules that describe its consequences."""
 _LAST_OF_TWO = "one central host remains, and there is no standby to take over from it"
 
 
@@ -62,6 +68,7 @@ def advise(snapshot: Snapshot, health: Health, addresses: Mapping[str, str]) -> 
         signs = tuple(_first_messages([one for one in health.reasons if one is not own], MAX_SYMPTOMS))
         return (Diagnosis(verdict=health.verdict, title=own.message, steps=(own.hint,), effects=effects, signs=signs),)
     found, left = _quorum_loss(snapshot, health.reasons, addresses)
+    own_causes, left = _own_causes(left)
     centrals = {one.host for one in snapshot.northds}
     hosts = {reason.subject: True for reason in left if reason.rule in ("chassis.dead", _REJECTED)} if found else None
     # Keep these apart from their hosts' other reasons. They are root causes: agents appear unresponsive while the
@@ -96,7 +103,26 @@ def advise(snapshot: Snapshot, health: Health, addresses: Mapping[str, str]) -> 
         meaning = () if first.hint in steps else (first.hint,)
         effects = tuple(filter(None, (*meaning, *_first_messages(others))))
         found.append(Diagnosis(verdict=first.verdict, title=first.message, steps=steps, effects=effects))
-    return tuple(sorted(found, key=lambda diagnosis: SEVERITY.index(diagnosis.verdict), reverse=True))
+    return tuple(sorted((*own_causes, *found), key=lambda diagnosis: SEVERITY.index(diagnosis.verdict), reverse=True))
+
+
+def _own_causes(reasons: Sequence[Reason]) -> tuple[list[Diagnosis], list[Reason]]:
+    """Return the causes that an agent knows from its own host, and the reasons that they do not explain.
+
+    They come first, and take the place of guesses such as "start the member" or "restart the server".
+    """
+    found, left = list[Diagnosis](), list(reasons)
+    for cause in (reason for reason in reasons if reason.rule in _EXPLAINS):
+        signs = [
+            one
+            for one in left
+            if one.rule in _EXPLAINS[cause.rule]
+            and (cause.rule == _OVERLOADED or cause.subject in (one.subject, *one.hosts))
+        ]
+        left = [one for one in left if one is not cause and one not in signs]
+        shown = tuple(_first_messages(signs, MAX_SYMPTOMS))
+        found.append(Diagnosis(verdict=cause.verdict, title=cause.message, steps=(cause.hint,), signs=shown))
+    return found, left
 
 
 def unresponsive_hosts(snapshot: Snapshot, health: Health) -> dict[str, bool]:
@@ -104,7 +130,7 @@ def unresponsive_hosts(snapshot: Snapshot, health: Health) -> dict[str, bool]:
     if any(reason.rule == "database.cut_off" for reason in health.reasons):
         return {}  # the observer itself is partitioned
     found = {reason.subject: True for reason in health.reasons if reason.rule == "chassis.dead"}
-    found |= dict.fromkeys(unreachable_centrals(snapshot), True)
+    found |= dict.fromkeys(() if is_overloaded(snapshot) else unreachable_centrals(snapshot), True)
     for reason in health.reasons:
         if reason.rule in ("chassis.agent_silent", _REJECTED):
             found.setdefault(reason.subject, _is_unreachable(snapshot, reason.subject))
@@ -147,30 +173,30 @@ def _quorum_loss(
     ]
     view = next(each for each in snapshot.databases if each.name == names[0])
     title = f"{', '.join(names)} {'has' if len(names) == 1 else 'have'} no quorum"
-    steps = tuple(_quorum_steps(view, lost[0].hint, snapshot.observer, addresses))
-    if full := [disk for disk in snapshot.disks if disk.is_full]:
-        directories = " and ".join(disk.directory for disk in full)
-        title = f"the disk of {full[0].host} is full, so its agent has stopped the database servers: {title}"
-        freeing = f"On {full[0].host}, free space in {directories} ({full[0].trouble}); the servers then start again"
-        steps = (freeing, *(steps if len(view.voters) > 1 else ()))
+    steps = tuple(_quorum_steps(snapshot, view, lost[0].hint, addresses))
+    if causes := [one for one in reasons if one.rule == _WITHHOLDS and one.subject in lost[0].hosts]:
+        title = f"{causes[0].message}, so {title}"
+        is_explained = lost[0].hosts <= {one.subject for one in causes}
+        steps = (*dict.fromkeys(one.hint for one in causes), *(() if is_explained else steps))
+        others = [reason for reason in others if reason not in causes]
     effects = ("changes are blocked; traffic and gateway failover by BFD are not affected",)
     signs = tuple(_first_messages([reason for reason in reasons if reason not in others], MAX_SYMPTOMS))
     return [Diagnosis(verdict=HealthStatus.DOWN, title=title, steps=steps, effects=effects, signs=signs)], others
 
 
-def _quorum_steps(view: DatabaseView, hint: str, observer: str, addresses: Mapping[str, str]) -> Iterator[str]:
-    """Yield the steps for a lost quorum. A host that refuses connections is up, so it is never given up."""
-    silent = [member.host for member in view.members_in(MemberState.UNKNOWN)]
+def _quorum_steps(snapshot: Snapshot, view: DatabaseView, hint: str, addresses: Mapping[str, str]) -> Iterator[str]:
+    """Yield the steps for a lost quorum. A host that answers in any way is up, so it is never given up."""
+    observer, unknown = snapshot.observer, [member.host for member in view.members_in(MemberState.UNKNOWN)]
+    silent = [host for host in unknown if not _answers(snapshot, host)]
     yield f"{hint[:1].upper()}{hint[1:]}"
-    for member in view.members_in(MemberState.ABSENT)[:2]:
-        where = (
-            "`journalctl -u ovenbird`" if member.host == observer else "`ovenbird status` and `journalctl -u ovenbird`"
-        )
-        yield f"{member.host} is up, but its server is not serving: run {where} there to see why"
+    idle = [member.host for member in view.members_in(MemberState.ABSENT, MemberState.UNKNOWN)]
+    for host in [host for host in idle if host not in silent][:2]:
+        where = "`journalctl -u ovenbird`" if host == observer else "`ovenbird status` and `journalctl -u ovenbird`"
+        yield f"{host} is up, but its server is not serving: run {where} there to see why"
     for host in silent[:2]:
         yield f"Run `ping {addresses.get(host, host)}` to check whether {host} is reachable"
-    answering = view.members_in(MemberState.ABSENT, *RUNNING_STATES)
-    if silent and len(answering) < view.quorum:
+    answering = len(view.members_in(MemberState.ABSENT, *RUNNING_STATES)) + len(unknown) - len(silent)
+    if silent and answering < view.quorum and not is_overloaded(snapshot):
         yield f"Only if they are permanently lost: run `ovenbird db recover` on {observer}"
 
 
@@ -189,6 +215,10 @@ def _host_down(host: str, about: Sequence[Reason], address: str, margin: str) ->
 def is_reachable(snapshot: Snapshot, host: str) -> bool:
     """Whether a host whose agent does not report has responded to a connection attempt, so it is powered on."""
     return host in snapshot.contacts and snapshot.contacts[host].reach is not Reach.NO_ANSWER
+
+
+def _answers(snapshot: Snapshot, host: str) -> bool:
+    return host == snapshot.observer or is_reachable(snapshot, host)
 
 
 def _certificate_rejected(host: str, about: Sequence[Reason], margin: str) -> Diagnosis:

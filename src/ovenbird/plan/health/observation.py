@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 
 from ovenbird.model.cluster import Host
-from ovenbird.model.facts import CertificateReport, HostFacts, NorthdState
+from ovenbird.model.facts import CertificateReport, HostFacts, NorthdState, Withheld
 from ovenbird.model.operation import Operation
 from ovenbird.plan.health.clients import Need
 from ovenbird.plan.health.load_balancer_view import LoadBalancerView
@@ -222,8 +222,6 @@ class BadDisk:
     host: str
     directory: str
     trouble: str
-    is_full: bool = False
-    """Whether the agent keeps the servers stopped. Known only for the observer: such a host cannot report."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -294,6 +292,10 @@ class Snapshot:
     """The central host that took the snapshot."""
     at_s: float
     """Unix seconds."""
+    late_s: float = 0.0
+    """How late the observer's own timers were while it probed the others."""
+    withheld: Mapping[str, Mapping[str, Withheld]] = field(default_factory=dict)
+    """Host -> the daemons that its agent has stopped or does not start."""
     hosts: tuple[Host, ...] = ()
     """All hosts of the cluster."""
     installations: Mapping[str, str] = field(default_factory=dict)

@@ -11,6 +11,15 @@ from ovenbird.plan.health.rules.replicas import replica_rules
 from ovenbird.plan.raft.quorum import majority
 
 RUNNING_STATES = (MemberState.LEADER, MemberState.FOLLOWER, MemberState.DISCONNECTED)
+ANSWERED_S = 1.0
+"""A term that is this recent was read while the probe was waiting."""
+LATE_S = 0.5
+"""Half the time that a member has to respond."""
+
+
+def is_overloaded(snapshot: Snapshot) -> bool:
+    """Whether the observer's own slowness may be why members did not respond."""
+    return snapshot.late_s >= LATE_S and any(view.members_in(MemberState.UNKNOWN) for view in snapshot.databases)
 
 
 def database_rules(snapshot: Snapshot) -> Iterator[Reason]:
@@ -20,7 +29,7 @@ def database_rules(snapshot: Snapshot) -> Iterator[Reason]:
             yield from replica_rules(database, snapshot.observer)
             continue
         yield from _quorum(database, snapshot.observer)
-        yield from _members(database)
+        yield from _members(database, is_overloaded=is_overloaded(snapshot))
         yield from _stale_members(database)
         yield from _consistency(database)
     yield from _two_members(snapshot)
@@ -97,7 +106,7 @@ def quorum_hint(database: DatabaseView) -> str:
     return f"bring back {'one' if short == 1 else short} of these hosts: {_hosts(off)}"
 
 
-def _members(database: DatabaseView) -> Iterator[Reason]:
+def _members(database: DatabaseView, *, is_overloaded: bool) -> Iterator[Reason]:
     if not database.members_in(MemberState.LEADER, MemberState.FOLLOWER) and database.members_in(
         MemberState.DISCONNECTED
     ):
@@ -112,7 +121,7 @@ def _members(database: DatabaseView) -> Iterator[Reason]:
             "database.member_unknown",
             name,
             f"{name}: no response from {member.host}{because(member.why)}",
-            _member_hint(member),
+            "" if is_overloaded else _member_hint(member),
         ).on(member.host)
 
 
@@ -130,7 +139,12 @@ def _member_hint(member: Member) -> str:
             f"Allow TCP ports {ports} between {host} and the other central hosts, then verify with `ovenbird db "
             "members`"
         )
-    return f"If {host} is up and reachable, its database server is hung: run `systemctl restart 'ovenbird-*_db'` on it"
+    if member.term_age_s is not None and member.term_age_s <= ANSWERED_S:
+        return f"The server on {host} still answers its own agent: check the network, and the load there with `top`"
+    return (
+        f"If {host} is reachable and `top` shows no overload there, its database server is hung: run "
+        "`systemctl restart 'ovenbird-*_db'` on it"
+    )
 
 
 def _stale_members(database: DatabaseView) -> Iterator[Reason]:

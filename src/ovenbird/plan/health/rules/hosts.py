@@ -10,11 +10,20 @@ from ovenbird.model.problems import first_few
 from ovenbird.plan.health.certificates import replace_ca_hint
 from ovenbird.plan.health.observation import MemberState, Reach, Report, Snapshot
 from ovenbird.plan.health.reason import Reason, because, degraded, unknown
+from ovenbird.plan.health.rules.databases import is_overloaded
 from ovenbird.plan.host.evidence import FLOWS, MOVE
 
 
 def host_rules(snapshot: Snapshot) -> Iterator[Reason]:
     """Check each host's agent, its measurements and its switch."""
+    yield from _withheld(snapshot)
+    if is_overloaded(snapshot):
+        message = (
+            f"{snapshot.observer} is overloaded: its own probes ran {snapshot.late_s:.1f} s late, so the servers that "
+            "did not respond in time may be healthy"
+        )
+        hint = f"On {snapshot.observer}, run `top` to find the load, and check the status on another central host"
+        yield unknown("host.overloaded", snapshot.observer, message, hint)
     yield from _rejected_certificates(snapshot)
     for name in sorted(snapshot.joining):
         message = f"{name} is joining, and the agent on {snapshot.observer} has not loaded the new configuration yet"
@@ -33,6 +42,14 @@ def host_rules(snapshot: Snapshot) -> Iterator[Reason]:
             yield from _switch(host.name, report.facts)
             for what, why in report.facts.unknown.items():
                 yield unknown("host.unknown", host.name, f"{host.name}: {what} is unknown: {why}")
+
+
+def _withheld(snapshot: Snapshot) -> Iterator[Reason]:
+    for host, daemons in snapshot.withheld.items():
+        for one in dict.fromkeys(daemons.values()):
+            names = ", ".join(sorted(name for name, other in daemons.items() if other == one))
+            hint = f"On {host}, {one.hint or 'run `journalctl -u ovenbird` for details'}"
+            yield degraded("agent.withholds", host, f"the agent on {host} is not running {names}: {one.why}", hint)
 
 
 def _rejected_certificates(snapshot: Snapshot) -> Iterator[Reason]:
