@@ -6,6 +6,8 @@ import asyncio
 import random
 import subprocess
 from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -16,7 +18,7 @@ from ovenbird.client.client import Client as Api
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.cluster_file import render_cluster
 from ovenbird.model.errors import OvenbirdError
-from ovenbird.ovsdb import Client, Transaction
+from ovenbird.ovsdb import Client, OvsdbError, Transaction, unixctl
 from ovenbird.process import allocator
 
 pytestmark = pytest.mark.daemons
@@ -160,6 +162,40 @@ async def test_killed_daemon_is_restarted_and_the_others_keep_running(site: Site
     assert {path: pid for path, pid in after.items() if "ovnnb" not in path} == {
         path: pid for path, pid in before.items() if "ovnnb" not in path
     }
+
+
+@pytest.mark.long
+async def test_host_that_shuts_down_never_takes_the_northd_lock_again(site: Site):
+    """The other instances are paused, so the lock stays free for as long as they could take to reconnect."""
+
+    async def northd(name: str, command: str = "status") -> str:
+        with suppress(OvsdbError, OSError):
+            return await unixctl(site.layout(name).ovn_run / "ovn-northd.ctl", command, timeout_s=2)
+        return ""
+
+    async def is_active(name: str) -> bool:
+        return "active" in await northd(name)
+
+    site.start()
+    await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
+    for name in ("c2", "c3"):
+        await eventually(partial(northd, name), within_s=10)
+        await northd(name, "pause")
+    await eventually(lambda: is_active("c1"), within_s=10)
+    layout = site.layout("c1")
+    layout.shutdown_request.touch()
+    await eventually(layout.handed_over.exists, within_s=20)
+    with pytest.raises(AssertionError):
+        await eventually(lambda: is_active("c1"), within_s=3)
+
+    starts = len(site.events("c1", "daemon.started"))
+    site.stop_agent("c1")
+    site.start("c1")
+    await eventually(lambda: len(site.events("c1", "host.handed_over")) == 2, within_s=20)
+    assert len(site.events("c1", "daemon.started")) == starts
+
+    layout.shutdown_request.unlink()
+    await eventually(lambda: is_active("c1"), within_s=10)
 
 
 async def test_a_changed_election_timer_reaches_every_member(site: Site):

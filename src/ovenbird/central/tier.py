@@ -29,8 +29,6 @@ NORTHD_RESET = "northd.cluster_state_reset"
 NORTHD_WAITS = "northd.waits_for_schema"
 IDLE_POLL_S = 5.0
 BUSY_POLL_S = 0.2
-NORTHD_HANDOVER_S = 4.0
-"""The other ovn-northd instances may need this long to reach SB's new leader, which has the lock."""
 TRANSFER_TIMEOUT_S = 5.0
 """Time limit for a leadership transfer. Without quorum it never completes."""
 OVN_DATABASES = (Database.NB, Database.SB)
@@ -57,11 +55,19 @@ class CentralTier:
         self.members = {database: Member(cluster, host, database, layout) for database in Database}
         self.disks = Disks([layout.database_file(database) for database in Database])
         self._timers = [ElectionTimer(each, self.members, layout, cluster.election_timer_ms) for each in Database]
-        self.northd = DaemonSupervisor(northd_spec(cluster, layout))
+        self.northd = DaemonSupervisor(northd_spec(cluster, layout), is_withheld=self._is_northd_withheld)
         self.port_filter = PortFilter(cluster, self.members, layout)
         self.served_clients: tuple[DatabaseClient, ...] = ()
-        self.northd_is_wanted = True
-        """Whether ovn-northd should run here. False while the database schemas are too old for it."""
+        self._lacks_schema = False
+
+    @property
+    def northd_is_wanted(self) -> bool:
+        """Whether ovn-northd should run here: not with schemas that are too old for it, nor after its handover."""
+        return not self._lacks_schema and (self.northd.running is not None or not self._is_northd_withheld())
+
+    def _is_northd_withheld(self) -> bool:
+        """Whether this host is shutting down. Even a standby could get the lock before another host's does."""
+        return len(self._cluster.centrals) > 1 and self._layout.shutdown_request.exists()
 
     def follow_hosts(self, cluster: Cluster) -> None:
         """Take a configuration with other hosts. ovn-northd cannot change its remotes without a restart."""
@@ -87,7 +93,7 @@ class CentralTier:
         for database in OVN_DATABASES:
             await self.members[database].ready.wait()
             await self._await_schema(database)
-        self.northd_is_wanted = True
+        self._lacks_schema = False
         await self.northd.run()
 
     async def _await_schema(self, database: Database) -> None:
@@ -101,7 +107,7 @@ class CentralTier:
                 if not is_logged:
                     _log.warning(NORTHD_WAITS, extra={"database": database.value, "has": there})
                     is_logged = True
-                self.northd_is_wanted = daemon.find(self.northd.spec) is not None
+                self._lacks_schema = daemon.find(self.northd.spec) is None
             await asyncio.sleep(IDLE_POLL_S)
 
     async def transfer_all_leadership(self) -> None:
@@ -109,11 +115,9 @@ class CentralTier:
         async with asyncio.TaskGroup() as group:
             for member in self.members.values():
                 group.create_task(_step_down(member))
-        if self.northd.up.is_set():
-            if len(self._cluster.centrals) > 1:
-                self.northd.delay_restart(NORTHD_HANDOVER_S)
+        if self._is_northd_withheld():
             with suppress(OvenbirdError):
-                await daemon.stop(self.northd.spec)  # releases its lock; it restarts as a standby
+                await self.northd.stop_daemon()
 
     async def run_upkeep(self) -> None:
         """Consume the bootstrap permission, and maintain the election timers, listeners and northd's cluster state."""

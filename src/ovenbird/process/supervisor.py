@@ -37,7 +37,7 @@ STABLE_S = 30.0
 THREADS_POLL_S = 2.0
 """How often to check for new threads that need real-time scheduling."""
 PAUSED_POLL_S = 0.5
-"""How often to check whether an operator has started the daemon, while the cluster is paused."""
+"""How often to check whether an operator has started the daemon during a pause, or it is no longer withheld."""
 MONITOR_TIMEOUT_S = 15.0
 """OVS's monitor restarts a crashed child at most every 10 s."""
 _PAUSED = Withheld(why="the cluster is paused", hint="run `ovenbird resume`, or start the daemon yourself")
@@ -49,7 +49,7 @@ class DaemonSupervisor:
     """Supervises one daemon.
 
     `before_start` runs before every start, but not before an adoption. `on_up` runs after every start or adoption,
-    before `up` is set.
+    before `up` is set. While `is_withheld` is true, the daemon is adopted but not started.
     """
 
     def __init__(
@@ -58,6 +58,7 @@ class DaemonSupervisor:
         *,
         before_start: Callable[[], Awaitable[None]] | None = None,
         on_up: Callable[[], Awaitable[None]] | None = None,
+        is_withheld: Callable[[], bool] = lambda: False,
     ) -> None:
         self.spec = spec
         self.up = asyncio.Event()
@@ -66,7 +67,8 @@ class DaemonSupervisor:
         self._before_start = before_start
         self._on_up = on_up
         self._delay_s = 0.0
-        self._not_before_s = 0.0
+        self._is_withheld = is_withheld
+        self._starting = asyncio.Lock()
         self._lost: tuple[Running, float] | None = None
         """The process that exited unexpectedly and the monotonic time of its exit, until it is replaced."""
         self.failure = ""
@@ -103,7 +105,8 @@ class DaemonSupervisor:
             if running not in daemon.stopped_on_purpose:
                 self._lost = running, time.monotonic()
             self._back_off(reset=lived_s > STABLE_S)
-            await self._let_monitor_restart(running)
+            async with self._starting:
+                await self._let_monitor_restart(running)
             while repair_pause.is_active and daemon.find(self.spec) is None:
                 withheld[self.spec.name] = _PAUSED
                 await asyncio.sleep(PAUSED_POLL_S)
@@ -114,9 +117,10 @@ class DaemonSupervisor:
             self.spec = spec
             self._outdated.set()
 
-    def delay_restart(self, for_s: float) -> None:
-        """Do not start the daemon within this time, if it exits."""
-        self._not_before_s = time.monotonic() + for_s
+    async def stop_daemon(self) -> None:
+        """Stop the daemon, after any start that is in progress. It restarts unless it is withheld. Raises `Timeout`."""
+        async with self._starting:
+            await daemon.stop_or_kill(self.spec)
 
     def _log_restart(self, running: Running) -> None:
         if self._lost is None:
@@ -132,7 +136,7 @@ class DaemonSupervisor:
             await asyncio.sleep(THREADS_POLL_S)
 
     async def _adopt_or_start(self) -> Running | None:
-        """Adopt or start the daemon. Return None if the start fails; the next attempt is delayed."""
+        """Adopt or start the daemon. Return None if it is withheld or the start fails; the next attempt is delayed."""
         running = daemon.find(self.spec)
         if running is not None and self.spec.restart_on_change and not daemon.matches_spec(self.spec, running):
             _log.info(DAEMON_RENEWED, extra={"daemon": self.spec.name, "pid": running.pid})
@@ -143,7 +147,14 @@ class DaemonSupervisor:
             _log.info(DAEMON_ADOPTED, extra={"daemon": self.spec.name, "pid": running.pid})
             open_files.raise_limit(running.pid)
             return running
-        await asyncio.sleep(max(self._delay_s, self._not_before_s - time.monotonic()))
+        await asyncio.sleep(self._delay_s)
+        async with self._starting:
+            if not self._is_withheld():
+                return await self._start()
+        await asyncio.sleep(PAUSED_POLL_S)
+        return None
+
+    async def _start(self) -> Running | None:
         began = time.monotonic()
         try:
             if self._before_start is not None:
