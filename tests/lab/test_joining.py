@@ -295,8 +295,11 @@ def on_all(*hosts: str) -> dict[str, list[str]]:
 
 
 def declare_roles(lab: Lab, roles: str, weight: int = 1) -> None:
-    spec = f"{{address: 10.99.0.4, roles: [{roles}], uplinks: {{ext: eth1}}, weight: {weight}}}"
-    declared = f"{{kind: Host, name: g1, spec: {spec}}}"
+    declare_host(lab, "g1", f"{{address: 10.99.0.4, roles: [{roles}], uplinks: {{ext: eth1}}, weight: {weight}}}")
+
+
+def declare_host(lab: Lab, name: str, spec: str) -> None:
+    declared = f"{{kind: Host, name: {name}, spec: {spec}}}"
     # This is refused while a member is missing, which happens briefly after each change to the hosts.
     eventually_sync(
         lambda: lab.node("c1").run([OVENBIRD, "apply", "-f", "-"], stdin=declared).ok, within_s=20, every_s=1
@@ -382,6 +385,47 @@ def await_left(node: Node) -> None:
     eventually_sync(lambda: not node.pids().keys() - {"ovs-vswitchd", "ovsdb-server"}, within_s=10)
 
 
+def recover_first_host(lab: Lab) -> None:
+    """Power off c2 and c3, and recover the databases without them."""
+    for name in ("c2", "c3"):
+        lab.power_off(name)
+
+    def recovered() -> list[str]:
+        done = ovenbird(lab.node("c1"), "recover", "--without", "c2", "--without", "c3", "-o", "json")
+        return json.loads(done.stdout).get("recovered", [])
+
+    assert eventually_sync(recovered, within_s=60, every_s=0.5) == ["nb", "sb", "ovenbird"]
+    assert members(lab) == on_all("c1")
+
+
+def is_shut_out(lab: Lab, node: Node) -> bool:
+    rules = lab.node("c1").run(["nft", "list", "table", "inet", "ovenbird_central"]).stdout.splitlines()
+    return any("reset" in rule and node.address in rule for rule in rules)
+
+
+@pytest.mark.destructive
+def test_hosts_that_a_recovery_excluded_retire_their_members_however_late_they_boot(cluster: Lab) -> None:
+    """While they are off, c2 is removed and c3 loses the role central. Each boots alone, without a quorum."""
+    first, removed, demoted = (cluster.node(name) for name in ("c1", "c2", "c3"))
+    recover_first_host(cluster)
+    eventually_sync(lambda: ovenbird(first, "host", "remove", "c2").ok, within_s=60, every_s=0.5)
+    declare_host(cluster, "c3", "{address: 10.99.0.3, roles: [compute]}")
+    eventually_sync(lambda: is_shut_out(cluster, removed), within_s=30, every_s=0.5)
+
+    def boot(node: Node) -> None:
+        cluster.power_on(node.name)
+        start_agent(node)
+        archives = node.path("/var/lib").glob
+        eventually_sync(lambda: len(list(archives("ov*/*.db.removed-*"))) == 3, within_s=40, every_s=0.5)
+
+    boot(removed)
+    await_left(removed)
+    boot(demoted)
+    eventually_sync(lambda: not {"ovn-northd", "ovnnb_db", "ovnsb_db", "db"} & demoted.pids().keys(), within_s=10)
+    eventually_sync(lambda: is_healthy(cluster, 3), within_s=60, every_s=1)
+    assert members(cluster) == on_all("c1")
+
+
 @pytest.mark.destructive
 def test_last_central_host_recovers_and_the_abandoned_hosts_leave_automatically(cluster: Lab) -> None:
     """c3 is removed while it is off. Later, c2 and c3 return together with a Raft majority between themselves."""
@@ -398,26 +442,14 @@ def test_last_central_host_recovers_and_the_abandoned_hosts_leave_automatically(
     eventually_sync(lambda: members(cluster) == on_all("c1", "c2", "c3"), within_s=60, every_s=0.5)
     eventually_sync(lambda: is_healthy(cluster, 4), within_s=60, every_s=1)
     uuid = status(cluster)["cluster_uuid"]
-    for node in lost:
-        cluster.power_off(node.name)
-
-    def recovered() -> list[str]:
-        done = ovenbird(first, "recover", "--without", "c2", "--without", "c3", "-o", "json")
-        return json.loads(done.stdout).get("recovered", [])
-
-    assert eventually_sync(recovered, within_s=60, every_s=0.5) == ["nb", "sb", "ovenbird"]
-    assert members(cluster) == on_all("c1")
+    recover_first_host(cluster)
     for node in lost:
         eventually_sync(lambda: ovenbird(first, "host", "remove", node.name).ok, within_s=60, every_s=0.5)  # noqa: B023
-
-    def are_shut_out() -> bool:
-        rules = first.run(["nft", "list", "table", "inet", "ovenbird_central"]).stdout.splitlines()
-        return any("reset" in rule and all(node.address in rule for node in lost) for rule in rules)
 
     def rules() -> set[str]:
         return {one["rule"] for one in status(cluster).get("reasons", ())}
 
-    eventually_sync(are_shut_out, within_s=30, every_s=0.5)
+    eventually_sync(lambda: all(is_shut_out(cluster, node) for node in lost), within_s=30, every_s=0.5)
     chain = "chain input { type filter hook input priority 0; tcp dport 6660 reject with tcp reset; }"
     first.run(["nft", f"table inet no_answers {{ {chain}; }}"]).checked(subject="nft")
     for node in lost:
