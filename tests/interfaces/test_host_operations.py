@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -13,10 +16,15 @@ from tests.api_contract import checking_responses
 from tests.core.operations.test_host_removal import BGP
 from tests.interfaces.command import Done, ovenbird
 from tests.interfaces.joining import NewHost, Site, joinable, refusal
+from tests.waiting import eventually_sync
 
+from ovenbird.controller.declared.store import Store
 from ovenbird.controller.service import ControllerService
+from ovenbird.model.documents import Document
+from ovenbird.model.objects import Host
 from ovenbird.model.operation import Activity, Kind, Operation
 from ovenbird.operations.records import Records
+from ovenbird.ovsdb import Transaction
 from ovenbird.pki.token import read_token
 
 SETTINGS = {"zone": "east", "weight": 7, "bgp": BGP}
@@ -54,21 +62,55 @@ def settings(site: Site, name: str) -> dict[str, Any]:
     return {key: spec(site, name).get(key) for key in SETTINGS}
 
 
-@contextmanager
-def in_progress(site: Site, activity: Activity, host: str) -> Iterator[None]:
-    """Keep an operation open: an upgrade that waits for a reboot, in any row of the conflict table."""
+def start_elsewhere(site: Site, activity: Activity, host: str) -> str:
+    """Start an upgrade that waits for a reboot, in any row of the conflict table, through another host."""
 
     async def start() -> str:
         async with ControllerService(site.tier.cluster, "c9") as service:
             request = Operation(kind=Kind.UPGRADE, activity=activity, host=host, executor="c1")
             return (await Records(service).start(request)).id
 
-    id_ = asyncio.run(start())
+    return asyncio.run(start())
+
+
+@contextmanager
+def in_progress(site: Site, activity: Activity, host: str) -> Iterator[None]:
+    """Keep an operation open."""
+    id_ = start_elsewhere(site, activity, host)
     site.api.get(f"/v1/operations/{id_}")
     try:
         yield
     finally:
         site.api.post(f"/v1/operations/{id_}/abort", {"force": True})
+
+
+@contextmanager
+def before_commit(purpose: str, interfere: Callable[[], object]) -> Iterator[None]:
+    """Call `interfere` once, when c1 has checked a change and is about to send it. Its replica lags meanwhile."""
+    sign, pending = Store.sign, [interfere]
+
+    def interfere_and_sign(store: Store, txn: Transaction, *more: Any) -> None:
+        if pending and store.events.node == "c1" and purpose in txn.purpose:
+            with ThreadPoolExecutor(1) as pool:
+                pool.submit(pending.pop()).result()
+        sign(store, txn, *more)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Store, "sign", interfere_and_sign)
+        yield
+    assert not pending
+
+
+@contextmanager
+def overtaken(site: Site, purpose: str, activity: Activity, host: str) -> Iterator[None]:
+    """Start an operation between the checks and the commit of a change."""
+    started: list[str] = []
+    try:
+        with before_commit(purpose, lambda: started.append(start_elsewhere(site, activity, host))):
+            yield
+    finally:
+        for id_ in started:
+            site.api.post(f"/v1/operations/{id_}/abort", {"force": True})
 
 
 def test_successor_of_a_dead_host_inherits_its_settings_even_after_a_typo_in_its_name(site: Site) -> None:
@@ -122,6 +164,56 @@ def test_commands_without_a_record_respect_an_open_operation(site: Site) -> None
     with in_progress(site, Activity.UPGRADE, "g1"):
         assert refusal(site.api.post, "/v1/gateways/undrain", {"node": "g1"}) == "busy"
     site.api.post("/v1/gateways/undrain", {"node": "g1"})
+
+
+def test_apply_does_not_overtake_the_first_operation_of_a_cluster(tmp_path: Path) -> None:
+    with joinable(tmp_path) as site:
+        before = eventually_sync(lambda: site.roles("c1") and spec(site, "blue", "Cluster"), within_s=10)
+        with overtaken(site, "revision", Activity.UPGRADE, "n1"):
+            assert refusal(declare, site, "blue", {"election_timer_ms": 3000}, "Cluster") == "busy"
+        assert spec(site, "blue", "Cluster") == before
+
+
+def test_join_that_an_operation_overtakes_is_checked_again(site: Site) -> None:
+    host = site.new_host()
+    token = site.token(host.name)
+    with overtaken(site, "revision", Activity.UPGRADE, "n1"):
+        assert refusal(host.join, token, "central") == "busy"
+    assert site.roles(host.name) is None
+    with overtaken(site, "revision", Activity.UPGRADE, "n1"):
+        host.join(token, "compute")
+    assert site.roles(host.name) == ["compute"]
+
+
+def test_undrain_that_an_upgrade_overtakes_is_refused(site: Site) -> None:
+    site.api.post("/v1/gateways/drain", {"node": "g1", "force": True})
+    with overtaken(site, "undrained", Activity.UPGRADE, "g1"):
+        assert refusal(site.api.post, "/v1/gateways/undrain", {"node": "g1"}) == "busy"
+    site.api.post("/v1/gateways/undrain", {"node": "g1"})
+
+
+def test_rollback_that_a_conversion_overtakes_is_refused(site: Site) -> None:
+    text = "{kind: Network, name: kept, spec: {cidr: 10.1.0.0/24}}"
+    revision = site.api.post("/v1/apply", {"documents": [{"text": text}]})["revision"]
+    with overtaken(site, "revision", Activity.CONVERT, "n1"):
+        assert refusal(site.api.post, "/v1/rollback", {"revision": revision - 1}) == "busy"
+    assert spec(site, "kept", "Network")
+
+
+def test_operation_does_not_start_if_its_host_became_central_after_the_checks(site: Site) -> None:
+    host = gateway(site)
+
+    async def make_central() -> None:
+        async with ControllerService(replace(site.tier.cluster, declared=True), "c9") as service:
+            await service.store.ready(10)
+            before = service.store.inventory.spec(Host, host.name)
+            await service.store.apply([Document("Host", host.name, before.model_copy(update=roles))])
+
+    roles = {"roles": ("central", "gateway")}
+    with before_commit("started", lambda: asyncio.run(make_central())):
+        assert refusal(site.remove, host.name) == "busy"
+    assert site.roles(host.name) == ["central", "gateway"]
+    site.remove(host.name)
 
 
 def test_dead_host_is_removed_during_another_operation_and_a_pause(site: Site) -> None:

@@ -72,7 +72,7 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import UserError
 from ovenbird.model.objects import KINDS, Key
 from ovenbird.model.schema import json_schema
-from ovenbird.operations.guards import check_undrain, without_conflicts
+from ovenbird.operations.guards import without_conflicts
 from ovenbird.operations.raft_members import RaftMembers
 from ovenbird.operations.workload_guards import TrackingWarnings, guarded, reported_interfaces, require_no_guest
 from ovenbird.plan.admission.hosts import HOST_KINDS, check_remote
@@ -215,8 +215,7 @@ class Api:
     async def undrain(self, request: Request, body: Undrain) -> Any:
         """Return a drained gateway to service."""
         refuse_paused(self._service)
-        await check_undrain(self._service, body.node)
-        return (await self._gateways.undrain(body.node, dry_run=body.dry_run)).to_json()
+        return (await self._gateways.undrain(body.node, dry_run=body.dry_run, by_operator=True)).to_json()
 
     async def move(self, request: Request, body: Move) -> Any:
         """Set a router's preferred gateway and move the router there."""

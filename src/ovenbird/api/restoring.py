@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from ovenbird.controller.declared.proposals import ApplyOutcome
+from ovenbird.controller.declared.proposals import ApplyOutcome, Guard
 from ovenbird.controller.declared.records import AttachmentRecord
 from ovenbird.controller.declared.reverting import EarlierState
 from ovenbird.controller.declared.sb_seed import WireRows, has_network_objects, seeded
@@ -18,7 +18,7 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.clients import NEUTRON, read_clients
 from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.operation import Activity
-from ovenbird.operations.records import Records
+from ovenbird.operations.guards import without_conflicts
 from ovenbird.operations.workload_guards import POLL_S, SETTLE_S, TrackingWarnings, guarded
 
 TABLES = frozenset({"Object", "Batch", "Attachment"})
@@ -108,11 +108,14 @@ async def revert(service: ControllerService, earlier: EarlierState, *, dry_run: 
     deadline_s = time.monotonic() + SETTLE_S
     while (guests := _guests(service, earlier.attachments)) and time.monotonic() < deadline_s:
         await asyncio.sleep(POLL_S)  # a workload that was just detached looks like a guest until it is unplugged
-    Records(service).check_conflicts(Activity.RESTORE)
     tracking = TrackingWarnings(service)
+
+    def checked(guard: Guard | None) -> Guard:
+        return tracking.after(without_conflicts(service, guard, Activity.RESTORE))
+
     outcome = await guarded(
         service,
-        lambda guard: service.store.revert(earlier, dry_run=dry_run, guests=guests, guard=tracking.after(guard)),
+        lambda guard: service.store.revert(earlier, dry_run=dry_run, guests=guests, guard=checked(guard)),
         force=force,
         detaches=True,
     )

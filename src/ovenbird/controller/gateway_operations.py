@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
+from ovenbird.controller.declared.marks import require_same_operations
 from ovenbird.controller.declared.nb_watch import NbWatch
 from ovenbird.controller.declared.records import GatewayChangeRecord, gateway_uuid, preferred_gateway_uuid
 from ovenbird.controller.declared.state import DeclaredState
@@ -22,11 +23,14 @@ from ovenbird.controller.gateways.scheduler import placement_in_nb
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.facts import HostFacts
+from ovenbird.model.operation import read_operations
 from ovenbird.ovsdb import Transaction
 from ovenbird.plan.gateways.failback import Cause, Gateways, RouterState
 from ovenbird.plan.gateways.moves import PendingFailback, drain_moves, rebalancing, single_move, undrain_moves
 from ovenbird.plan.gateways.readiness import Readiness
 from ovenbird.plan.gateways.rebalance import Move
+from ovenbird.plan.operations.conflicts import conflict_error
+from ovenbird.plan.operations.host_changes import undrain_conflict
 
 READY_TIMEOUT_S = 4.0
 MAX_SHOWN = 3
@@ -145,15 +149,23 @@ class GatewayOperations:
 
         return await self._write(propose)
 
-    async def undrain(self, node: str, *, dry_run: bool = False) -> MovePlan:
-        """Return a drained gateway to service. Routers that will fail back automatically are listed in `later`."""
+    async def undrain(self, node: str, *, dry_run: bool = False, by_operator: bool = False) -> MovePlan:
+        """Return a drained gateway to service. Routers that will fail back automatically are listed in `later`.
+
+        An operator's request raises Refused if an operation needs the gateway to stay drained.
+        """
 
         def propose() -> Proposal[MovePlan]:
-            view, state = self._view(), self._store.state
+            state = self._store.state
+            running = undrain_conflict(node, read_operations(state.marks))
+            if by_operator and running is not None and node in state.drained:
+                raise conflict_error(running)
+            view = self._view()
             outcome = MovePlan((), undrain_moves(node, view.names, view.routers, view.gateways))
             if dry_run or node not in state.drained:
                 return Proposal(outcome, None)
             txn = _begin_transaction(f"undrained {node}", state)
+            require_same_operations(txn, state)
             txn.delete("Gateway", uuid=gateway_uuid(node))
             return Proposal(outcome, txn, lambda: node not in self._store.state.drained, rows=1)
 

@@ -78,9 +78,10 @@ class RotateCa(ClusterWideProcedure):
         rotation = Rotation(old=_name(current), new=_name(new))
         # With the CA among the arguments, a simultaneous request for another CA conflicts instead of joining.
         request = replace(_REQUEST, arguments={"ca": rotation.new} if own else {}, checkpoint=asdict(rotation))
+        checked = self.records.hosts()
         await asyncio.to_thread(stage_ca, self._keys, rotation.new, new)
         try:
-            started = await self.records.start(request)
+            started = await self.records.start(request, checked=checked)
         except Refused:
             delete_staged_cas(self._keys, rotation.new)
             raise

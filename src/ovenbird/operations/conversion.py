@@ -64,7 +64,7 @@ class ConvertDatabases(ClusterWideProcedure):
         await service.store.ready(READY_S)
         if not service.cluster.declared:
             raise _cluster_file_error(service.cluster)
-        cluster, running = declared_cluster(service), await self._running()
+        cluster, checked, running = declared_cluster(service), self.records.hosts(), await self._running()
         hosts = _conversion(running).hosts if running else tuple(host.name for host in cluster.centrals)
         wanted = Conversion(to=to, at=service.node, hosts=hosts, address=address, accepted_risk=accepted_risk)
         if running is not None and running.is_same_request(_request(wanted)):
@@ -79,7 +79,9 @@ class ConvertDatabases(ClusterWideProcedure):
         await self._preflight(cluster, wanted, is_reversal=running is not None)
         if dry_run:
             return not_started(f"the databases on {', '.join(hosts)} would be converted to {to}")
-        return await (self.records.start(_request(wanted)) if running is None else self._reverse(running, wanted))
+        if running is not None:
+            return await self._reverse(running, wanted)
+        return await self.records.start(_request(wanted), checked=checked)
 
     async def _running(self) -> Operation | None:
         """Return the running conversion, after recording one that an older version began. Raises Refused."""

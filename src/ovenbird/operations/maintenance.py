@@ -120,7 +120,7 @@ class Maintenance(Procedure):
         """Start the operation. A dry run, or a switchover that has nothing to do, returns its response instead."""
         await self.service.store.ready(READY_S)
         _check_names(self.service, name, databases)
-        request = _request(name, databases, restarts=restarts)
+        request, hosts = _request(name, databases, restarts=restarts), self.records.hosts()
         if not dry_run and (running := self.records.running(request)) is not None:
             return running
         self.records.check_conflicts(request.activity, name)
@@ -130,7 +130,7 @@ class Maintenance(Procedure):
         if not self.service.cluster.is_active_backup and not self.records.is_reporting(name):
             message = f"the agent on {name} must perform this operation, but it is not reporting"
             raise Refused(message, code="no_agent", subject=name, hint=f"run `systemctl status ovenbird` on {name}")
-        return await self.records.start(request)
+        return await self.records.start(request, checked=hosts)
 
     async def step(self, operation: Operation) -> Step:
         """Post the request, and wait until the host has completed it."""

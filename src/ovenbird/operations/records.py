@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from typing import Any
 from uuid import uuid4
@@ -12,14 +12,18 @@ from uuid import uuid4
 from ovenbird import __version__
 from ovenbird.controller.declared.event_log import current_requester
 from ovenbird.controller.declared.marks import put_mark
+from ovenbird.controller.declared.records import CLUSTER_UUID
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Problem, Refused, Timeout, UserError, from_json
 from ovenbird.model.explain import did_you_mean
+from ovenbird.model.objects import Key, Spec
 from ovenbird.model.operation import MARK, Activity, Kind, Operation, State, read_operations, with_operation
 from ovenbird.ovsdb import OvsdbError
+from ovenbird.plan.admission.hosts import HOST_KINDS
 from ovenbird.plan.health.observation import HEARTBEAT_STALE_S
 from ovenbird.plan.operations.conflicts import conflict_error, conflicting, superseded
+from ovenbird.plan.operations.host_changes import overtaking_change
 from ovenbird.plan.operations.preflight import Readiness, Requirements, preflight_problems
 from ovenbird.plan.operations.progress import STUCK_S, Finished, after_step, stuck_reason
 
@@ -116,11 +120,23 @@ class Records:
             message = "preflight checks failed; nothing was changed"
             raise Refused(message, code="not_ready", subject=subject, problems=problems)
 
-    async def start(self, request: Operation, *, is_adopted: bool = False, code: str = "busy") -> Operation:
+    def hosts(self) -> dict[Key, Spec]:
+        """Return the Host and Cluster objects, for `start`."""
+        return {each.key: each.spec for kind in HOST_KINDS for each in self._store.inventory.of_kind(kind).values()}
+
+    async def start(
+        self,
+        request: Operation,
+        *,
+        checked: Mapping[Key, Spec] | None = None,
+        is_adopted: bool = False,
+        code: str = "busy",
+    ) -> Operation:
         """Record a request, or return the running operation that does the same. Raises Refused for a conflict.
 
         Its executor is this host, unless the request names one. An adopted operation is already in progress, so it is
-        recorded whatever else runs.
+        recorded whatever else runs. `checked` is the result of `hosts` before the preflight checks: `apply` and `join`
+        leave no record, so only their effect shows that they have run since.
         """
         by, now_s = current_requester.get(), int(time.time())
         new = replace(
@@ -140,11 +156,17 @@ class Records:
                 return Proposal(same, None)
             if not is_adopted:
                 self.check_conflicts(request.activity, request.host, code=code)
+                if (changed := overtaking_change(request, checked or {}, self.hosts())) is not None:
+                    message = f"{changed} changed during the checks for the {new.title}; nothing was changed"
+                    raise Refused(message, code=code, subject=str(changed), hint="run the same command again")
             ended = [
                 after_step(replace(each, state=State.ABORTING), Finished(f"superseded by the {new.title}"), now_s)
                 for each in superseded(request, self.all())
             ]
-            return self._put(new, f"started the {new.title} (operation {new.id})", ended)
+            proposal = self._put(new, f"started the {new.title} (operation {new.id})", ended)
+            if checked and proposal.txn is not None:
+                proposal.txn.wait_exists("Cluster", uuid=CLUSTER_UUID, where=[("revision", "==", self._store.revision)])
+            return proposal
 
         return await self._store.write(propose)
 

@@ -55,7 +55,7 @@ class HostRemoval(Procedure):
 
     async def request(self, name: str, *, dry_run: bool, force: bool) -> Started:
         """Start or join a host's removal. Return the result instead for a dry run, and for leftover members."""
-        host = await self.declared_host(name)
+        host, checked = await self.declared_host(name), self.records.hosts()
         if not dry_run and (running := await self.rejoin(Kind.REMOVE_HOST, name, force=force)) is not None:
             return running
         leaving = await self.checks.observe(host) if host is not None else None
@@ -70,7 +70,7 @@ class HostRemoval(Procedure):
             checkpoint={STARTED: True},
         )
         request = await self.preflight(request, leaving)
-        return leaving.to_json(dry_run=True) if dry_run else await self.records.start(request)
+        return leaving.to_json(dry_run=True) if dry_run else await self.records.start(request, checked=checked)
 
     async def declared_host(self, name: str) -> Host | None:
         """Return a host if it has a Host object. Without quorum, the last known objects count."""

@@ -51,7 +51,7 @@ class HostReplacement(HostRemoval):
         """
         if self.service.cluster.declared:
             await self.service.store.ready(READY_S)
-        settings = check_succession(self._hosts(including=old), old, new)
+        settings, checked = check_succession(self._hosts(including=old), old, new), self.records.hosts()
         needs_token = not dry_run and self._spec(new) is None
         if needs_token or not self.service.cluster.declared:
             self._check_can_invite()
@@ -63,7 +63,7 @@ class HostReplacement(HostRemoval):
             if dry_run:
                 left = {"left": {**request.result["left"], "dry_run": True}} if "left" in request.result else {}
                 return None, {**request.result, **left, "dry_run": True}
-            operation = await self.records.start(request)
+            operation = await self.records.start(request, checked=checked)
         if not needs_token:
             return operation, dict(operation.result)
         invited = await create_join_token(self.service, new, TOKEN_LIFETIME_S, Scope(Purpose.HOST, settings.roles))

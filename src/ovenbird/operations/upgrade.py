@@ -100,7 +100,7 @@ class HostUpgrade(Procedure):
     async def request(self, name: str, *, again: bool, dry_run: bool, force: bool) -> Started:
         """Start to prepare a host, or return its current stage. Raises Refused with all blockers."""
         await self.service.store.ready(READY_S)
-        hosts = await self._hosts()
+        checked, hosts = self.records.hosts(), await self._hosts()
         one = next((each for each in hosts if each.host.name == name), None)
         if one is None:
             raise unknown_host(name, (each.host.name for each in hosts))
@@ -117,7 +117,9 @@ class HostUpgrade(Procedure):
             raise Refused(f"{name} cannot be upgraded now", code=_BLOCKED, subject=name, problems=problems, hint=hint)
         if dry_run:
             return _stage_json(one, stage or Stage.READY, dry_run=True)
-        operation = await self.records.start(_request(name), is_adopted=stage is not None, code=_BLOCKED)
+        operation = await self.records.start(
+            _request(name), checked=checked, is_adopted=stage is not None, code=_BLOCKED
+        )
         # Leadership may have returned to the host since it was prepared.
         return await self.records.update(operation.id, _prepare_again) if is_prepared(operation) else operation
 

@@ -12,6 +12,7 @@ from hmac import compare_digest
 from typing import Any
 
 from ovenbird.controller.declared import joins
+from ovenbird.controller.declared.marks import require_same_operations
 from ovenbird.controller.declared.records import JoinTokenRecord
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.writer import Proposal
@@ -69,7 +70,9 @@ def use_to_join(
     if not change.is_final or (token.key == key and change.txn is None):
         return change
     used = replace(token, key=key)
-    txn = change.txn if change.txn is not None else Transaction(f"{used.host} used its join token")
+    if (txn := change.txn) is None:
+        txn = Transaction(f"{used.host} used its join token")
+        require_same_operations(txn, state)
     _put(txn, state, used)
     joins.record(txn, state, used, time.time())
     return replace(change, txn=txn, is_applied=lambda: change.is_applied() and state.join_tokens.get(used.host) == used)

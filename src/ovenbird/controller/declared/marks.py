@@ -5,6 +5,7 @@ from __future__ import annotations
 from ovenbird.controller.declared.records import CLUSTER_UUID
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.writer import Proposal
+from ovenbird.model.operation import MARK as OPERATIONS_MARK
 from ovenbird.ovsdb import Transaction
 
 
@@ -25,6 +26,19 @@ def put_mark(state: DeclaredState, mark: str, text: str, comment: str) -> Propos
     # An insert does not overwrite a key that another writer has added meanwhile, so check the result.
     txn.wait_exists("Cluster", uuid=CLUSTER_UUID, where=[("marks", "includes", {mark: text})])
     return Proposal(None, txn, lambda: there() == text)
+
+
+def require_same_operations(txn: Transaction, state: DeclaredState) -> None:
+    """Make a change that has consulted the conflict table commit only if no operation has started or changed since."""
+    if state.cluster is None or state.cluster.marks is None:
+        return
+    seen = {OPERATIONS_MARK: state.marks.get(OPERATIONS_MARK, "")}
+    is_absent = OPERATIONS_MARK not in state.marks
+    if is_absent:  # no condition tests for a missing key, but an insert does not overwrite one
+        txn.mutate("Cluster", "marks", "insert", seen, uuid=CLUSTER_UUID)
+    txn.wait_exists("Cluster", uuid=CLUSTER_UUID, where=[("marks", "includes", seen)])
+    if is_absent:
+        txn.mutate("Cluster", "marks", "delete", (OPERATIONS_MARK,), uuid=CLUSTER_UUID)
 
 
 def drop_mark(state: DeclaredState, mark: str, comment: str) -> Proposal[None]:

@@ -14,6 +14,7 @@ from typing import Any
 
 from ovenbird.controller.declared import batches, event_log, history
 from ovenbird.controller.declared.attached import where_plugged
+from ovenbird.controller.declared.marks import require_same_operations
 from ovenbird.controller.declared.records import (
     CLUSTER_UUID,
     AttachmentRecord,
@@ -231,6 +232,8 @@ def propose_objects(
         return first
     txn = Transaction(f"revision {revision}")
     txn.wait_exists("Cluster", uuid=CLUSTER_UUID, where=[("revision", "==", state.revision)])
+    if any(change.key.kind in HOST_KINDS for change in changes):
+        require_same_operations(txn, state)
     _write_attachments(txn, state, deleted, attach)
     summary = event_log.summarize(changes, revision, attached=[each.port for each in attach], cause=cause)
     if changes:

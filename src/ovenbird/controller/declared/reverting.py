@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from ovenbird.controller.declared import proposals
+from ovenbird.controller.declared.marks import require_same_operations
 from ovenbird.controller.declared.proposals import ApplyOutcome, Guard
 from ovenbird.controller.declared.records import CLUSTER_UUID, AttachmentRecord
 from ovenbird.controller.declared.state import DeclaredState
@@ -77,7 +78,10 @@ def revert(
     proposal = proposals.propose_objects(
         state, admission, dry_run=dry_run, batched=batched, attach=tuple(wanted.values()), cause=earlier.cause
     )
-    if earlier.marks and proposal.txn is not None and proposal.is_final:
+    if proposal.txn is None or not proposal.is_final:
+        return proposal
+    require_same_operations(proposal.txn, state)
+    if earlier.marks:
         proposal.txn.mutate("Cluster", "marks", "delete", tuple(earlier.marks), uuid=CLUSTER_UUID)
         proposal.txn.mutate("Cluster", "marks", "insert", earlier.marks, uuid=CLUSTER_UUID)
     return proposal

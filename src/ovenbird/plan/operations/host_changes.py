@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
-from ovenbird.model.objects import Cluster, Host, Spec
+from ovenbird.model.objects import Cluster, Host, Key, Spec
 from ovenbird.model.operation import Activity, Kind, Operation
-from ovenbird.plan.operations.conflicts import conflicting
+from ovenbird.plan.operations.conflicts import are_compatible, conflicting
 from ovenbird.plan.operations.removal import is_removing
 from ovenbird.plan.operations.succession import is_central, replacement_by
 
@@ -21,6 +21,20 @@ def changes_centrals(old: Spec, new: Spec) -> bool:
     if isinstance(old, Host) and isinstance(new, Host):
         return is_central(old) != is_central(new) or (is_central(old) and old.address != new.address)
     return isinstance(old, Cluster) and any(getattr(old, name) != getattr(new, name) for name in DATABASE_SETTINGS)
+
+
+def overtaking_change(request: Operation, checked: Mapping[Key, Spec], now: Mapping[Key, Spec]) -> Key | None:
+    """Return a Host or Cluster object whose change since a request's preflight checks has invalidated them."""
+    for key in sorted({*checked, *now} if checked else ()):
+        old, new = checked.get(key), now.get(key)
+        if old is not None and new is not None:
+            is_changed = changes_centrals(old, new)
+        else:
+            is_changed = any(isinstance(each, Host) and is_central(each) for each in (old, new))
+        is_own = key == Key("Host", request.host)
+        if is_changed and (is_own or not are_compatible(request.activity, Activity.CHANGE_CENTRALS)):
+            return key
+    return None
 
 
 def join_conflict(name: str, before: Host | None, after: Host, operations: Sequence[Operation]) -> Operation | None:
