@@ -11,10 +11,13 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+from tests.daemons.site import cluster_of
 from tests.raft_cluster import NB_SCHEMA, run
 
+from ovenbird.central.retiring import abandon_databases, database_files
 from ovenbird.central.server import make_file
 from ovenbird.host.workload.record import Record
+from ovenbird.model.cluster import Database
 from ovenbird.model.layout import Layout
 from ovenbird.pki.key_files import write_host
 from ovenbird.process.atomic_file import write_atomically
@@ -92,3 +95,13 @@ async def test_new_database_file_is_kept(disk: Path, tmp_path: Path) -> None:
     await make_file(disk / "ovn/nb.db", "create", "{file}", str(NB_SCHEMA))
     with after_power_cut(tmp_path) as root:
         assert run("ovsdb-tool", "db-name", str(root / "ovn/nb.db")).strip() == "OVN_Northbound"
+
+
+async def test_archived_databases_stay_archived(disk: Path, tmp_path: Path) -> None:
+    layout, cluster = Layout(disk), cluster_of(1)
+    for database in Database:
+        await make_file(layout.database_file(database), "create", "{file}", str(NB_SCHEMA))
+    await abandon_databases(cluster, cluster.hosts[0], layout)
+    with after_power_cut(tmp_path) as root:
+        assert database_files(Layout(root)) == []
+        assert len(list(root.glob("var/lib/*/*.db.removed-*"))) == len(Database)

@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import json
+import os
+import stat
 import subprocess
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -13,6 +17,7 @@ from tests.interfaces.command import ovenbird
 from tests.waiting import eventually_sync
 
 from ovenbird.central.backups import Backups, verify
+from ovenbird.central.transfer import export
 from ovenbird.cli.backup import make_first_backup
 from ovenbird.client.client import Client
 from ovenbird.model.errors import Refused
@@ -45,6 +50,25 @@ def declared(tier: Central) -> dict[str, dict]:
     """Return the declared objects with their addresses, by name."""
     objects = Client([tier.socket()]).get("/v1/objects")["objects"]
     return {one["name"]: {"spec": one["spec"], "assigned": one["assigned"]} for one in objects}
+
+
+@pytest.mark.parametrize("number", [errno.EINVAL, errno.EIO])
+def test_backup_and_export_need_no_fsync_of_a_directory_but_report_its_io_error(
+    tier: Central, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int
+) -> None:
+    """Some network file systems refuse it with EINVAL."""
+    fsync, layout = os.fsync, tier.layout("c1")
+
+    def fsync_of_files(descriptor: int) -> None:
+        if stat.S_ISDIR(os.fstat(descriptor).st_mode):
+            raise OSError(number, os.strerror(number))
+        fsync(descriptor)
+
+    monkeypatch.setattr(os, "fsync", fsync_of_files)
+    with nullcontext() if number == errno.EINVAL else pytest.raises(OSError, match="Input/output"):
+        assert all(file.exists() for file in asyncio.run(export(layout, tmp_path / "ovn")).values())
+        file, about = asyncio.run(Backups("test", "c1", layout).make(tmp_path / "new/b.tar.gz"))
+        assert asyncio.run(verify(file)) == about
 
 
 def test_restore_brings_back_deleted_and_changed_objects_with_their_addresses(tier: Central, tmp_path: Path) -> None:

@@ -19,7 +19,7 @@ from ovenbird.pki.key_files import delete_ca_key
 from ovenbird.pki.membership import ANSWER_TIMEOUT_S, ask_membership
 from ovenbird.plan.declared.rows import row_uuid
 from ovenbird.plan.host.membership import are_released
-from ovenbird.process.atomic_file import write_atomically
+from ovenbird.process.atomic_file import rename, write_atomically
 from ovenbird.process.cluster_uuid import read_cluster_uuid
 from ovenbird.process.keys import tls_of
 from ovenbird.process.tasks import first_of
@@ -66,8 +66,8 @@ async def leave(cluster: Cluster, host: Host, layout: Layout, *, deletes_rows: b
     if host.is_central and cluster.has_host_identities:
         await open_ports()
     if layout.cluster_file.exists():  # it was ignored so far, and must not configure the next agent
-        layout.cluster_file.replace(layout.cluster_file.with_suffix(".yaml.ignored"))
-    layout.cached_cluster_file.replace(layout.left_cluster_file)
+        rename(layout.cluster_file, layout.cluster_file.with_suffix(".yaml.ignored"))
+    rename(layout.cached_cluster_file, layout.left_cluster_file)
     layout.leaving_flag.unlink(missing_ok=True)
     _log.warning(HOST_LEFT, extra={"cluster": cluster.name, "hint": LEFT_HINT})
 

@@ -30,6 +30,7 @@ from ovenbird.model.membership import Standing
 from ovenbird.pki.key_files import CA_KEY, delete_ca_key
 from ovenbird.pki.membership import ask_membership
 from ovenbird.plan.host.membership import Condition, Reset, condition_of, plan_reset
+from ovenbird.process.atomic_file import make_directory, rename, sync
 
 STOP_S = 30.0
 POLL_S = 0.1
@@ -159,14 +160,23 @@ async def _carry_out(outcome: Outcome, layout: Layout) -> None:
         await stop_forwarding(cluster, layout)
     await abandon_databases(cluster, host, layout)
     await open_ports()
-    outcome.archive.mkdir(mode=0o700, parents=True, exist_ok=True)
+    make_directory(outcome.archive)
+    outcome.archive.chmod(0o700)
     if layout.cached_cluster_file.exists():  # from here on, the agent cannot start with some files missing
-        layout.cached_cluster_file.replace(layout.left_cluster_file)
+        rename(layout.cached_cluster_file, layout.left_cluster_file)
     for file in outcome.files:
         if file.exists() and file != layout.left_cluster_file:
-            shutil.move(file, outcome.archive / file.name)
+            _move(file, outcome.archive / file.name)
     if layout.left_cluster_file.exists():
-        layout.left_cluster_file.rename(outcome.archive / layout.cached_cluster_file.name)
+        rename(layout.left_cluster_file, outcome.archive / layout.cached_cluster_file.name)
+
+
+def _move(old: Path, new: Path) -> None:
+    """Move a file or a directory, which copies it if /etc and /var are different file systems."""
+    shutil.move(old, new)
+    for path in (*new.rglob("*"), new, new.parent, old.parent):
+        if not path.is_symlink():
+            sync(path)
 
 
 def keeps_ca_key(outcome: Outcome, layout: Layout) -> bool:

@@ -27,7 +27,7 @@ from ovenbird.pacemaker.cib import clear
 from ovenbird.plan.operations.conversion import RAFT, with_model
 from ovenbird.plan.pacemaker.promotion import Term
 from ovenbird.process import daemon
-from ovenbird.process.atomic_file import move_into_place, write_atomically
+from ovenbird.process.atomic_file import move_into_place, rename, write_atomically
 from ovenbird.process.command import run
 from ovenbird.process.keys import tls_of
 from ovenbird.process.schemas import SCHEMAS
@@ -161,7 +161,7 @@ async def _archive(cluster: Cluster, host: Host, unconverted: Collection[Databas
     for database in unconverted:
         await daemon.stop(server_spec(cluster, host, database, layout))
         file = layout.database_file(database)
-        file.rename(_archive_path(file, "removed"))
+        rename(file, _archive_path(file, "removed"))
         _log.warning(MODEL_LEFT, extra={"database": database.value, "now": cluster.databases})
 
 

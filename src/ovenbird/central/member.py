@@ -44,6 +44,7 @@ from ovenbird.plan.raft.bootstrap import (
 from ovenbird.plan.raft.election_timer import Contact, next_contact
 from ovenbird.plan.raft.peer_reports import NO_FILE, Reports, is_listed, member_report
 from ovenbird.process import daemon
+from ovenbird.process.atomic_file import rename
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.repair_pause import repair_pause
 from ovenbird.process.schemas import SCHEMAS
@@ -392,7 +393,7 @@ class Member:
             return
         await daemon.stop(self.spec)
         archive = self._file.with_name(f"{self._file.name}.removed-{time.strftime('%Y%m%d-%H%M%S')}")
-        self._file.rename(archive)
+        rename(self._file, archive)
         _log.warning(DATABASE_ARCHIVED, extra={"database": self.database.value, "to": str(archive)})
 
     async def _recover(self) -> None:

@@ -16,6 +16,7 @@ from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.pacemaker import host as pacemaker
 from ovenbird.process import daemon
+from ovenbird.process.atomic_file import rename
 from ovenbird.process.command import run
 
 
@@ -72,5 +73,5 @@ async def abandon_databases(cluster: Cluster, host: Host, layout: Layout) -> Non
     records = (layout.replaced_clusters, layout.recovery_request, layout.inconsistent_member)
     for file in (*map(layout.database_file, there), *(path(database) for path in records for database in Database)):
         if file.exists():
-            file.rename(file.with_name(file.name + suffix))
+            rename(file, file.with_name(file.name + suffix))
     layout.term_file.unlink(missing_ok=True)

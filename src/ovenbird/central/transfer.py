@@ -31,7 +31,7 @@ from ovenbird.ovsdb import (
 from ovenbird.ovsdb.transaction import read_answers
 from ovenbird.plan.transfer.nb_import import Content, ImportPlan
 from ovenbird.process.archive import is_archive
-from ovenbird.process.atomic_file import move_into_place
+from ovenbird.process.atomic_file import make_directory, move_into_place
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.keys import tls_of
 from ovenbird.process.snapshot import write_snapshot
@@ -119,7 +119,7 @@ async def export(layout: Layout, directory: Path) -> dict[Database, Path]:
     files = {database: directory / name for database, name in EXPORTED.items()}
     if there := [str(file) for file in files.values() if file.exists()]:
         raise UserError(f"{', '.join(there)} already exists", subject=there[0], hint="choose another directory")
-    directory.mkdir(parents=True, exist_ok=True)
+    make_directory(directory)
     with tempfile.TemporaryDirectory(dir=directory, prefix=".making-") as making:
         for database, file in files.items():
             remote = f"unix:{layout.database_run(database)}.sock"

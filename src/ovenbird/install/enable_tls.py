@@ -18,7 +18,7 @@ from ovenbird.pki.key_files import write_secret
 from ovenbird.pki.renewal import create_first_keys, install_certificate
 from ovenbird.pki.token import Token
 from ovenbird.plan.operations.encryption import TlsMigration, is_same_config
-from ovenbird.process.atomic_file import write_atomically
+from ovenbird.process.atomic_file import rename, write_atomically
 from ovenbird.process.local_secrets import restrict_old_files
 
 
@@ -66,5 +66,5 @@ def follow(cluster: Cluster, host: Host, layout: Layout, offer: TlsMigration) ->
 def _switch_over(cluster: Cluster, host: Host, layout: Layout) -> None:
     write_atomically(layout.node_file, f"{host.name}\n")
     write_secret(layout.cached_cluster_file, render_cluster(cluster))
-    layout.cluster_file.rename(layout.former_cluster_file)
+    rename(layout.cluster_file, layout.former_cluster_file)
     restrict_old_files(layout)

@@ -17,7 +17,7 @@ from ovenbird.pacemaker.shared import AUTHORITY, KEY, PROOF, WITNESS, SharedSecr
 from ovenbird.pacemaker.witness import DEVICE
 from ovenbird.plan.pacemaker.corosync import corosync_conf, corosync_name, is_ours, is_unconfigured, name_in
 from ovenbird.plan.pacemaker.site import Site, check
-from ovenbird.process.atomic_file import write_atomically
+from ovenbird.process.atomic_file import rename, write_atomically
 from ovenbird.process.command import CommandFailed, run
 
 CONF = Path("/etc/corosync/corosync.conf")
@@ -119,7 +119,7 @@ async def _archive_cib() -> None:
     if CIB.exists() and any(CIB.iterdir()):
         EARLIER_CIB.mkdir(exist_ok=True)
         for file in CIB.iterdir():
-            file.rename(EARLIER_CIB / file.name)
+            rename(file, EARLIER_CIB / file.name)
 
 
 async def _is(unit: str, state: str) -> bool:

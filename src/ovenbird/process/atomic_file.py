@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from pathlib import Path
 
@@ -23,8 +24,14 @@ def write_atomically(file: Path, text: str, *, mode: int = PUBLIC, group: int = 
 def move_into_place(finished: Path, file: Path) -> None:
     """Rename a file once its content is on the disk. For a large file, call this in a thread."""
     sync(finished)
-    finished.replace(file)
-    sync(file.parent)
+    rename(finished, file)
+
+
+def rename(old: Path, new: Path) -> None:
+    """Rename a file or a directory, replacing any file at `new`, so that a power cut does not undo it."""
+    old.replace(new)
+    for directory in dict.fromkeys((new.parent, old.parent)):
+        sync(directory)
 
 
 def make_directory(directory: Path) -> None:
@@ -40,5 +47,8 @@ def sync(path: Path) -> None:
     descriptor = os.open(path, os.O_RDONLY)
     try:
         os.fsync(descriptor)
+    except OSError as error:
+        if error.errno != errno.EINVAL or not path.is_dir():  # some network file systems cannot sync a directory
+            raise
     finally:
         os.close(descriptor)

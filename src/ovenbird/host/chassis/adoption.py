@@ -19,7 +19,7 @@ from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.layout import Layout
 from ovenbird.plan.host.adoption import DIGEST_KEY, ExistingOvn, changed_settings, content_digest
 from ovenbird.plan.host.switch import FLOWS_KEPT_MS, Datapath, wanted_switch
-from ovenbird.process.atomic_file import EXECUTABLE, move_into_place, write_atomically
+from ovenbird.process.atomic_file import EXECUTABLE, move_into_place, rename, write_atomically
 from ovenbird.process.command import run
 
 ROLLBACK = "rollback"
@@ -45,7 +45,7 @@ async def back_up(found: ExistingOvn, cluster: Cluster, host: Host, layout: Layo
     """Save the databases and the switch's configuration, and write the script that undoes the adoption."""
     directory = layout.adoption
     if directory.exists() and not is_pending(layout):  # from an adoption that was rolled back
-        directory.rename(directory.with_name(f"{directory.name}-{time.strftime('%Y%m%d-%H%M%S')}"))
+        rename(directory, directory.with_name(f"{directory.name}-{time.strftime('%Y%m%d-%H%M%S')}"))
     directory.mkdir(parents=True, exist_ok=True, mode=0o700)
     write_atomically(directory / _PENDING, "")
     if found.switch is not None:
@@ -71,7 +71,7 @@ async def take_over(layout: Layout, *, is_first: bool) -> None:
     for database in OVN_DATABASES:
         file = layout.database_file(database)
         if file.exists():
-            file.rename(_archived(file))
+            rename(file, _archived(file))
         if is_first:
             await _seed(layout, database)
     if (layout.adoption / "conf.db").exists():

@@ -27,7 +27,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
 from ovenbird.plan.host.southbound_path import Path, SouthboundState, Step, next_step, works_alone
 from ovenbird.process import daemon
-from ovenbird.process.atomic_file import move_into_place, write_atomically
+from ovenbird.process.atomic_file import move_into_place, rename, write_atomically
 from ovenbird.process.command import run
 from ovenbird.process.daemon import DaemonSpec
 from ovenbird.process.keys import tls_of, tls_options
@@ -318,7 +318,7 @@ class Southbound:
         self._copy.up.clear()
         file = self._layout.southbound_copy_file
         with contextlib.suppress(FileNotFoundError):
-            file.rename(file.with_suffix(".last"))
+            rename(file, file.with_suffix(".last"))
         _log.info(COPY_LEFT)
 
     def _switch_to(self, path: Path) -> None:
