@@ -156,8 +156,31 @@ def test_local_commands_refuse_a_context_and_a_bundle_under_every_name(name: str
         assert f"`ovenbird {name}`" in refused.message
 
 
+ON_THIS_MACHINE = (
+    "agent, init, join, host reset, host uninstall, host fencing, host witness, db recover, db import, db export, "
+    "backup create, backup list, recover, import, export, fence, witness, uninstall"
+)
+
+
+@pytest.mark.parametrize("name", ON_THIS_MACHINE.split(", "))
+def test_commands_that_would_act_on_this_machine_refuse_a_lab(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    words = [*name.split(), "--unknown"]  # so that the command never runs
+    assert error("--lab", "blue", *words).code == "of_this_host"
+    monkeypatch.setenv("OVENBIRD_LAB", "blue")
+    assert error(*words).code == "of_this_host"
+    assert "Usage" in output(*name.split(), "--help")
+
+
+@pytest.mark.parametrize("line", ["status", "bundle", "db exec ovn-nbctl show", "lab ps", "lab logs c1"])
+def test_lab_option_overrides_the_environment(line: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("OVENBIRD_LAB", "exported")
+    monkeypatch.setenv("OVENBIRD_SERVER", f"unix:{tmp_path}/api.sock")
+    assert error("--lab", "no-such-lab", *line.split()).subject == "no-such-lab"
+
+
 def test_no_other_command_refuses_a_context() -> None:
-    assert {OLD_NAMES.get(name, name) for name in OLD_LOCAL.split()} == LOCAL_ONLY
+    assert {OLD_NAMES.get(name, name) for name in OLD_LOCAL.split()} | {"host reset"} == LOCAL_ONLY
     for name in ("db members", "db restart", "db move-leader", "db convert", "host add", "host list", "ui", "page"):
         output("--context", "blue", *name.split(), "--help")
 

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from tests.interfaces.command import ovenbird
 from tests.lab.labs import unique_name
 from tests.waiting import eventually_sync
 
@@ -63,6 +64,19 @@ def test_exec_gives_output_and_exit_status(user: User) -> None:
     assert (done.returncode, done.stdout) == (7, "g1\n")
     assert user.run("exec", "g1", "--").returncode == 2
     assert "has no node g7" in user.run("exec", "g7", "--", "true").stderr
+
+
+def test_bundle_and_db_exec_run_on_a_central_node(user: User, tmp_path: Path) -> None:
+    listed = ovenbird("--lab", user.name, "db", "exec", "ovn-sbctl", "--bare", "--columns=name", "list", "Chassis")
+    assert {"g1", "n1"} <= set(listed.out.split()), listed
+    assert ovenbird("--lab", user.name, "db", "exec", "ovn-nbctl", "lsp-list", "none").status == 1
+    file = tmp_path / "bundle.tar.gz"
+    made = ovenbird("--lab", user.name, "bundle", file, "-o", "json", timeout_s=100).json
+    assert (made["host"], made["file"], made["bytes"]) == ("c1", str(file), file.stat().st_size)
+    assert "hosts/g1/ovn-controller.log" in made["files"]
+    assert (file.stat().st_mode & 0o777, list(tmp_path.iterdir())) == (0o600, [file])
+    assert ovenbird("--bundle", file, "status", "-o", "json").json["cluster"] == user.name
+    assert not list(Lab.open(user.name).node("c1").path("/tmp").glob("*.tar.gz"))
 
 
 def test_logs(user: User) -> None:

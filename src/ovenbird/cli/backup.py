@@ -10,6 +10,7 @@ import click
 
 from ovenbird.cli.changes import as_lines, attachment_lines, say_undo, summary, warn
 from ovenbird.cli.force import force_option
+from ovenbird.cli.groups import check_global_options
 from ovenbird.cli.output import emit, output_option, say, table
 from ovenbird.cli.servers import Servers
 
@@ -27,12 +28,14 @@ NODE = click.option("--node", default="", hidden=True)
 
 
 @click.group()
-def backup() -> None:
+@click.pass_context
+def backup(ctx: click.Context) -> None:
     """Create, list, verify and restore backups.
 
     Every central host makes a backup each hour. It keeps the hourly backups for a day, one backup per day for two
     weeks, and one per week for twelve weeks.
     """
+    check_global_options(ctx)
 
 
 @backup.command(epilog="Example: ovenbird backup create /mnt/safe/before-the-change.tar.gz")

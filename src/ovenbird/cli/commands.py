@@ -113,6 +113,7 @@ LOCAL_ONLY = frozenset(
         "db recover",
         "drill",
         "host fencing",
+        "host reset",
         "host uninstall",
         "host witness",
         "init",
@@ -121,6 +122,9 @@ LOCAL_ONLY = frozenset(
     }
 )
 """Commands that need the local machine's files, daemons or root privileges, and so refuse --context and --bundle."""
+
+NOT_FOR_LABS = (LOCAL_ONLY - {"backup", "bundle", "db exec", "drill", "lab"}) | {"backup create", "backup list"}
+"""Commands that refuse --lab, because they would act on the machine that runs the lab."""
 
 BUNDLE_COMMANDS = ("status", "check", "events", "get", "graph", "gateway", "db", "host")
 """The top-level commands that accept --bundle. Their subcommands that change something still fail."""

@@ -9,6 +9,7 @@ from pathlib import Path
 import click
 
 from ovenbird.cli.help_text import example_list
+from ovenbird.cli.servers import Servers, lab_central
 from ovenbird.model.errors import UserError
 
 TOOLS = {"ovn-nbctl": "NB", "ovn-sbctl": "SB"}
@@ -23,12 +24,18 @@ TOOLS = {"ovn-nbctl": "NB", "ovn-sbctl": "SB"}
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 @click.option("--root", type=click.Path(path_type=Path), default=Path("/"), hidden=True)
 @click.option("--node", default="", hidden=True)
-def exec_(tool: str, arguments: tuple[str, ...], root: Path, node: str) -> None:
+@click.pass_obj
+def exec_(servers: Servers, tool: str, arguments: tuple[str, ...], root: Path, node: str) -> None:
     """Run ovn-nbctl or ovn-sbctl against this cluster.
 
     Passes the addresses of all database members and this host's TLS keys to the tool, which connects to the leader. The
-    output and exit status are the tool's own. ovn-nbctl works only on central hosts.
+    output and exit status are the tool's own. ovn-nbctl works only on central hosts. With --lab, the tool runs on the
+    lab's first running central node.
     """
+    if servers.lab:
+        from ovenbird_lab.lab.node import ovenbird_command
+
+        lab_central(servers.lab).exec([*ovenbird_command(), "db", "exec", tool, *arguments])
     from ovenbird.agent.cluster_config import read_cluster_config
     from ovenbird.agent.identity import find_host, node_name
     from ovenbird.model.cluster import Database

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import click
 
-from ovenbird.cli.commands import BUNDLE_COMMANDS, LOCAL_ONLY, OLD_NAMES
+from ovenbird.cli.commands import BUNDLE_COMMANDS, LOCAL_ONLY, NOT_FOR_LABS, OLD_NAMES
 from ovenbird.cli.servers import Servers
 from ovenbird.model.errors import UserError
+
+_WANTS_HELP = "ovenbird.wants_help"
 
 
 class AliasGroup(click.Group):
@@ -29,6 +31,7 @@ class AliasGroup(click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Find the command. After a typo, suggest the current name of a similar one."""
+        ctx.meta[_WANTS_HELP] = args[-1] in ctx.help_option_names
         if not (ctx.resilient_parsing or args[0].startswith("-") or self.get_command(ctx, args[0])):
             import difflib
 
@@ -41,13 +44,20 @@ class AliasGroup(click.Group):
 
 
 def check_global_options(ctx: click.Context) -> None:
-    """Raise UserError if the subcommand that a group is about to run cannot be used with --bundle or --context."""
+    """Raise UserError if the subcommand that a group is about to run cannot be used with the selected target."""
     servers: Servers = ctx.obj
     name = f"{_prefix(ctx)}{ctx.invoked_subcommand}"
     is_local = OLD_NAMES.get(name, name) in LOCAL_ONLY
     if servers.bundle is not None and (is_local or name.split(maxsplit=1)[0] not in BUNDLE_COMMANDS):
         hint = "a bundle supports status, check, events, get, graph, gateway list, gateway history and db members"
         raise UserError(f"`ovenbird {name}` cannot be used with --bundle", code="is_bundle", hint=hint)
+    if servers.lab and OLD_NAMES.get(name, name) in NOT_FOR_LABS and not ctx.meta.get(_WANTS_HELP):
+        raise UserError(
+            f"`ovenbird {name}` acts on the local machine and cannot be used with a lab",
+            code="of_this_host",
+            subject=servers.lab,
+            hint=f"run `ovenbird --lab {servers.lab} lab exec NODE -- ovenbird {name}`, or omit --lab and OVENBIRD_LAB",
+        )
     if is_local and servers.context and not servers.given and not servers.lab:
         raise UserError(
             f"`ovenbird {name}` acts on the local machine and cannot be used with a context",

@@ -145,11 +145,13 @@ def cli(
         ctx.color = False
     if bundle is not None:
         servers, lab, context = (), None, None
+    given = [name for name in ("servers", "lab") if ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE]
+    if given == ["lab"]:
+        servers = ()  # the command line overrides the environment
     if context and ctx.get_parameter_source("context") is ParameterSource.COMMANDLINE:
-        given = [name for name in ("servers", "lab") if ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE]
         if given:
             raise click.UsageError(f"--context and --{given[0].removesuffix('s')} are mutually exclusive", ctx)
-        servers, lab = (), None  # the command line overrides the environment
+        servers, lab = (), None
     ctx.obj = Servers(given=servers, lab=lab or "", context=context or "", bundle=bundle)
     check_global_options(ctx)
 

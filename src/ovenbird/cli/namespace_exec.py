@@ -32,10 +32,8 @@ def exec_in_namespace(servers: Servers, port: str, command: list[str]) -> None:
     inside = ["ip", "netns", "exec", port, *command]
     if lab := servers.target_lab():
         from ovenbird_lab.lab.lab import Lab
-        from ovenbird_lab.lab.node import environment
 
-        argv = Lab.open(lab).node(node).enter(inside)
-        os.execvpe(argv[0], argv, dict(environment()))
+        Lab.open(lab).node(node).exec(inside)
     if not _is_here(node, port):
         raise Refused(
             f"Port/{port} is on another host, {node}",

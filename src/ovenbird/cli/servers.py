@@ -17,6 +17,7 @@ from ovenbird.model.errors import Unavailable, UserError
 
 if TYPE_CHECKING:
     from ovenbird.client.client import Client, Server
+    from ovenbird_lab.lab.node import Node
 
 LOCAL_SOCKET = Path("/run/ovenbird/api.sock")
 
@@ -115,12 +116,23 @@ def lab_sockets(name: str) -> tuple[Path, ...]:
 
     sockets = tuple(central_sockets(name))
     if not sockets:
-        raise Unavailable(
-            f'no central node of lab "{name}" is running',
-            code="no_server",
-            hint=f"`ovenbird lab ps --name {name}` lists its nodes",
-        )
+        raise _no_central_error(name)
     return sockets
+
+
+def lab_central(name: str) -> Node:
+    """Return the first running central node of a lab, for a command that needs a host's files and daemons."""
+    from ovenbird_lab.lab.lab import Lab
+
+    nodes = Lab.open(name).running_centrals()
+    if not nodes:
+        raise _no_central_error(name)
+    return nodes[0]
+
+
+def _no_central_error(lab: str) -> Unavailable:
+    hint = f"`ovenbird lab ps --name {lab}` lists its nodes"
+    return Unavailable(f'no central node of lab "{lab}" is running', code="no_server", hint=hint)
 
 
 @cache

@@ -9,6 +9,7 @@ from dataclasses import asdict
 from typing import TYPE_CHECKING
 
 import click
+from click.core import ParameterSource
 
 from ovenbird.cli.output import emit, output_option, say, table
 from ovenbird_lab.cli.lab import require_root
@@ -48,6 +49,8 @@ def connections(count: int, idle_s: float, events: tuple[str, ...], output: str)
     from ovenbird_lab.drill.connections.run import MODES, run_event
     from ovenbird_lab.drill.connections.site import running_site
 
+    if click.get_current_context().find_root().get_parameter_source("lab") is ParameterSource.COMMANDLINE:
+        raise click.UsageError("this drill builds a lab of its own and cannot be used with --lab")
     require_root()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # remove the lab, as after Ctrl-C
     outcomes: list[Outcome] = []

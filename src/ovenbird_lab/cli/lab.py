@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
-from click.core import ParameterSource
 
 from ovenbird.cli.completion import complete_labs
 from ovenbird.cli.help_text import example_list
@@ -50,7 +49,7 @@ lab.add_command(fault)
 
 @lab.command(epilog="Example: ovenbird lab up --name big --gateways 3 --computes 4")
 @click.argument("lab_name", metavar="[NAME]", required=False, type=WORD, shell_complete=complete_labs)
-@click.option("--name", type=WORD, envvar="OVENBIRD_LAB", help="Name of the lab.  [default: demo]")
+@click.option("--name", type=WORD, help="Name of the lab.  [default: demo]")
 @click.option(
     "--central", type=click.IntRange(0, 5), default=None, help="Number of central nodes: 1, 3 or 5.  [default: 3]"
 )
@@ -162,8 +161,7 @@ lab.add_command(_destroy, "destroy")
 
 def _one_name(argument: str | None, option: str | None) -> str | None:
     """Return the lab name from the argument or the option. Raises `UsageError` if both are given and differ."""
-    typed = click.get_current_context().get_parameter_source("name") is ParameterSource.COMMANDLINE
-    if argument and typed and argument != option:
+    if argument and option and argument != option:
         raise click.UsageError(f"conflicting lab names: {argument} and {option}")
     return argument or option
 
@@ -270,7 +268,7 @@ def execute(name: str | None, node: str, command: tuple[str, ...]) -> None:
     words = list(command[1:] if command[0] == "--" else command)
     if not words:
         raise UserError("no command was given", hint="for example: `ovenbird lab exec c1 -- ip address`")
-    _exec_in_node(open_lab(name).node(node), words)
+    open_lab(name).node(node).exec(words)
 
 
 @lab.command(epilog="Example: ovenbird lab shell g1")
@@ -278,7 +276,7 @@ def execute(name: str | None, node: str, command: tuple[str, ...]) -> None:
 @click.argument("node", type=WORD, shell_complete=complete_lab_nodes)
 def shell(name: str | None, node: str) -> None:
     """Open a shell in a node."""
-    _exec_in_node(open_lab(name).node(node), ["bash"] if Path("/bin/bash").exists() else ["sh"])
+    open_lab(name).node(node).exec(["bash"] if Path("/bin/bash").exists() else ["sh"])
 
 
 @lab.command(epilog="Example: ovenbird lab logs g1 ovn-controller -f")
@@ -306,14 +304,6 @@ def logs(name: str | None, node: str, daemon: str | None, follow: bool, lines: i
         )
     arguments = ["tail", "-n", str(lines), *(["-F"] if follow else []), str(found[key])]
     raise SystemExit(subprocess.call(arguments))  # with --follow, runs until interrupted
-
-
-def _exec_in_node(node: Node, command: list[str]) -> None:
-    """Replace this process with a command in a node, which then owns the signals, the terminal and the exit status."""
-    from ovenbird_lab.lab.node import environment
-
-    argv = node.enter(command)
-    os.execvpe(argv[0], argv, dict(environment()))
 
 
 def require_root() -> None:

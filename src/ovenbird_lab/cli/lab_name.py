@@ -24,7 +24,6 @@ def name_option(function: F) -> F:
     return click.option(
         "--name",
         type=WORD,
-        envvar="OVENBIRD_LAB",
         shell_complete=complete_labs,
         help="Name of the lab; optional if there is only one.  [env: OVENBIRD_LAB]",
     )(function)

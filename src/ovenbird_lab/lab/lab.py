@@ -147,11 +147,11 @@ class Lab:
 
     def central_sockets(self) -> list[Path]:
         """Return the host-side paths of the API sockets of the running central nodes."""
-        return [
-            node.path("/run/ovenbird/api.sock")
-            for node in self.nodes.values()
-            if node.spec is not None and Role.CENTRAL in node.spec.roles and node.is_up
-        ]
+        return [node.path("/run/ovenbird/api.sock") for node in self.running_centrals()]
+
+    def running_centrals(self) -> list[Node]:
+        """Return the central nodes that are powered on."""
+        return [node for node in self.nodes.values() if node.spec and Role.CENTRAL in node.spec.roles and node.is_up]
 
     def veth_pairs(self, node: Node) -> list[VethPair]:
         """Return the veth pairs that connect a node to the switches."""

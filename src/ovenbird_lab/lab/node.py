@@ -14,7 +14,7 @@ import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, NoReturn
 
 from ovenbird.model.errors import Down, Refused, Timeout, UserError
 from ovenbird_lab.lab import command, process
@@ -105,6 +105,11 @@ class Node:
         """Return the command line that runs `argv` in all of the node's namespaces."""
         pid = str(self.require_init().pid)
         return ["nsenter", "-t", pid, "-m", "-u", "-i", "-n", "-p", "--", *argv]
+
+    def exec(self, argv: Sequence[str]) -> NoReturn:
+        """Replace this process with a command in the node, which then owns the signals, terminal and exit status."""
+        words = self.enter(argv)
+        os.execvpe(words[0], words, dict(environment()))
 
     def run(self, argv: Sequence[str], *, timeout_s: float = 30.0, stdin: str = "") -> Completed:
         """Run a command in the node. Raises `Timeout` after killing the command, or `Refused` if the node is off."""
