@@ -58,7 +58,9 @@ _CLUSTER = _files(
     "api_contract bundle central check encryption monitoring operations pause provider_networks routers running"
     " shutdown status tunnels upgrading users vlan_networks workloads",
 )
-_FAILOVER = _files("lab/cluster", "drills evidence gateway_health gateways outside_changes return separation")
+_FAILOVER = _files(
+    "lab/cluster", "database_outage drills evidence gateway_health gateways outside_changes return separation"
+)
 _GATEWAYS = _files(
     "lab",
     "connection_replication database_outage first_packet foreign_routers four_gateways idle_pair load_balancer"

@@ -101,6 +101,14 @@ def test_quorum_loss_is_one_diagnosis_that_names_the_hosts_to_restore():
     assert any("g1" in sign for sign in diagnosis.signs)
 
 
+@pytest.mark.parametrize("lost", ["nb", "sb"])
+def test_quorum_loss_refers_to_what_stops_and_warns_of_restarts_only_without_sb(lost):
+    views = tuple(database(name, (D, U, U)) if name == lost else database(name) for name in ("nb", "sb", "ovenbird"))
+    effects = " ".join(diagnoses(healthy(databases=views))[0].effects)
+    assert "database-ha#traffic-while-the-databases-are-down" in effects
+    assert ("stays offline" in effects) == (lost == "sb")
+
+
 @pytest.mark.parametrize(("states", "may_recover"), [((D, U, U), True), ((D, A, U), False), ((A, A, A), False)])
 def test_recovery_is_suggested_only_if_the_hosts_that_answer_are_no_quorum(states, may_recover):
     databases = tuple(database(name, states) for name in ("nb", "sb", "ovenbird"))

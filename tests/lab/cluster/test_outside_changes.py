@@ -46,7 +46,7 @@ def changing(whole: Site) -> Iterator[Site]:
     try:
         yield site
     finally:
-        _replace_upstream(site, "remove bridge br-trunk other-config hwaddr")
+        replace_upstream(site, "remove bridge br-trunk other-config hwaddr")
         for name in MACHINES:
             _outside(site, f"ovs-vsctl del-port br-trunk {name}; ip netns del {name}")
         site.api.delete("/v1/attachments/vm71")
@@ -76,7 +76,7 @@ def _outside(site: Site, script: str) -> None:
     site.outside.run(["sh", "-ec", script], timeout_s=10).checked(subject=script)
 
 
-def _replace_upstream(site: Site, setting: str) -> None:
+def replace_upstream(site: Site, setting: str) -> None:
     """Change the upstream router's MAC address, and restore the IPv6 address that the kernel removes with it."""
     before = site.outside.run(["cat", HARDWARE_ADDRESS], timeout_s=10).stdout
     _outside(site, f"ovs-vsctl {setting}")
@@ -89,7 +89,7 @@ def test_new_mac_of_the_upstream_router_is_learned_immediately(changing: Site) -
     own_address6(vm)
     for target in (OUTSIDE, OUTSIDE6):
         eventually_sync(lambda target=target: ping(vm, target), within_s=20)
-    _replace_upstream(changing, "set bridge br-trunk other-config:hwaddr=02:00:00:00:71:01")
+    replace_upstream(changing, "set bridge br-trunk other-config:hwaddr=02:00:00:00:71:01")
     _add_return_route(changing)
     for target in (OUTSIDE, OUTSIDE6):
         eventually_sync(lambda target=target: ping(vm, target), within_s=SOON_S)

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from ovenbird.model.cluster import Database
 from ovenbird.plan.health.assessment import SEVERITY, Health
 from ovenbird.plan.health.observation import DatabaseView, MemberState, Reach, Snapshot
-from ovenbird.plan.health.reason import HealthStatus, Reason
+from ovenbird.plan.health.reason import TRAFFIC_CONTINUES, HealthStatus, Reason
 from ovenbird.plan.health.rules.databases import RUNNING_STATES, is_overloaded
 from ovenbird.plan.health.state_changes import REPORT_TIMEOUT_S
 
@@ -179,9 +179,14 @@ def _quorum_loss(
         is_explained = lost[0].hosts <= {one.subject for one in causes}
         steps = (*dict.fromkeys(one.hint for one in causes), *(() if is_explained else steps))
         others = [reason for reason in others if reason not in causes]
-    effects = ("changes are blocked; traffic and gateway failover by BFD are not affected",)
+    effects = ("changes are blocked; gateways still fail over by BFD", TRAFFIC_CONTINUES, *_without_sb(names))
     signs = tuple(_first_messages([reason for reason in reasons if reason not in others], MAX_SYMPTOMS))
     return [Diagnosis(verdict=HealthStatus.DOWN, title=title, steps=steps, effects=effects, signs=signs)], others
+
+
+def _without_sb(lost: Sequence[str]) -> Iterator[str]:
+    if Database.SB.short in lost:
+        yield "a compute host that reboots or restarts ovs-vswitchd stays offline until SB is back"
 
 
 def _quorum_steps(snapshot: Snapshot, view: DatabaseView, hint: str, addresses: Mapping[str, str]) -> Iterator[str]:
@@ -281,7 +286,7 @@ def _failure_tolerance(snapshot: Snapshot) -> str:
     if spare < 0 and len(view.members_in(MemberState.UNKNOWN)) >= 1 - spare:
         return f"it is unknown whether {view.name} has quorum: other members are not responding either"
     if spare < 0:
-        return f"{view.name} has no quorum: changes are blocked; traffic is not affected"
+        return f"{view.name} has no quorum: changes are blocked; {TRAFFIC_CONTINUES}"
     more = f"{spare} more can fail" if spare else "one more failure blocks all changes"
     return f"{view.quorum + spare} of {len(view.voters)} central hosts are serving the databases; {more}"
 

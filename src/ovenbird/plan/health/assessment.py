@@ -16,7 +16,7 @@ from ovenbird.plan.health.certificates import certificate_problems
 from ovenbird.plan.health.clients import client_reasons
 from ovenbird.plan.health.observation import HEARTBEAT_STALE_S as HEARTBEAT_STALE_S  # noqa: PLC0414 - exported
 from ovenbird.plan.health.observation import Chassis, Controller, Northd, RouterView, Snapshot
-from ovenbird.plan.health.reason import HealthStatus, Reason, because, degraded, down, unknown
+from ovenbird.plan.health.reason import TRAFFIC_CONTINUES, HealthStatus, Reason, because, degraded, down, unknown
 from ovenbird.plan.health.rules.addresses import address_rules
 from ovenbird.plan.health.rules.databases import database_rules
 from ovenbird.plan.health.rules.gateways import gateway_findings, unanswered_next_hops
@@ -75,7 +75,7 @@ def northd_rules(snapshot: Snapshot) -> Iterator[Reason]:
             *hosts
         )
     elif not active and not unresponsive:
-        hint = "changes do not reach the hosts; existing traffic is not affected"
+        hint = f"changes do not reach the hosts; {TRAFFIC_CONTINUES}"
         yield down("northd.none_active", "northd", f"no ovn-northd is active: {states}", hint).on(*hosts)
     elif not active:
         yield unknown("northd.unknown_active", "northd", f"no ovn-northd is known to be active: {states}").on(*hosts)
@@ -111,10 +111,8 @@ def progress_rules(snapshot: Snapshot) -> Iterator[Reason]:
         f"ovn-northd has not updated SB for {silent_s:.0f} s: nb_cfg is {snapshot.nb_cfg} in NB and "
         f"{snapshot.sb_has} in SB"
     )
-    hint = (
-        "changes do not reach the hosts; existing traffic is not affected. See "
-        f"ovn-northd.log{f' on {active}' if active else ''}"
-    )
+    log = f"ovn-northd.log on {active}" if active else "ovn-northd.log"
+    hint = f"changes do not reach the hosts; {TRAFFIC_CONTINUES}. See {log}"
     yield degraded("northd.behind", "northd", message, hint)
 
 

@@ -9,6 +9,7 @@ from enum import Enum
 from ovenbird.model.problems import first_few
 from ovenbird.plan.health.assessment import gateway_liveness, standbys
 from ovenbird.plan.health.observation import DatabaseView, MemberState, RouterView, Snapshot
+from ovenbird.plan.health.reason import TRAFFIC_CONTINUES
 from ovenbird.plan.workloads.workload_inventory import WorkloadInventory
 
 
@@ -70,7 +71,7 @@ def _database(view: DatabaseView, host: str) -> Consequence:
     left = f"{len(others)} of {len(view.voters)} members remain"
     if len(others) < view.quorum:
         return Consequence(
-            Impact.STOPS, f"{left}, too few for quorum: changes are blocked until it returns; traffic is not affected"
+            Impact.STOPS, f"{left}, too few for quorum: changes are blocked until it returns; {TRAFFIC_CONTINUES}"
         )
     if len(others) == view.quorum:
         return Consequence(Impact.LOSES_REDUNDANCY, f"{left}, the minimum for quorum; no acknowledged change is lost")

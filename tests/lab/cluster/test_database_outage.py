@@ -1,0 +1,281 @@
+"""What continues and what stops while no SB member is reachable, measured with real packets.
+
+Each case is a row of the table in docs/explanation/database-ha.md#traffic-while-the-databases-are-down.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
+from dataclasses import replace
+from functools import partial
+
+import pytest
+from tests.lab.cluster.site import ADDRESS, DISTRIBUTED, DUAL_PUBLIC, FLOATING, OUTSIDE, SMALL, Site, own_address6, ping
+from tests.lab.cluster.test_balanced_targets import holding
+from tests.lab.cluster.test_names import BLUE, dhcp_settings, found
+from tests.lab.cluster.test_outside_changes import replace_upstream
+from tests.lab.listening import is_served, serving
+from tests.waiting import eventually_sync
+
+from ovenbird_lab.lab.faults import Kill, PowerOff
+from ovenbird_lab.lab.faults.daemons import control_socket
+from ovenbird_lab.lab.lab import Lab
+from ovenbird_lab.lab.node import Node, Workload
+
+SOON_S = 5.0
+"""A case that has not worked within this time, multiplied for a busy machine, has stopped."""
+VIP, BALANCED, PREFIX6 = "192.168.1.60", "172.16.0.183", "2001:db8:2::/64"
+ADDED = f"""
+{DUAL_PUBLIC}
+---
+{BLUE.format(f", domain: blue.example, dns: [{OUTSIDE}]")}
+---
+{{kind: Network, name: green, spec: {{cidr: 192.168.2.0/24, cidr6: "{PREFIX6}", router: r1}}}}
+---
+{{kind: Port, name: vip, spec: {{network: blue, address: {VIP}, holders: [vm1, vm3]}}}}
+---
+kind: LoadBalancer
+name: checked
+spec:
+  network: public
+  address: {BALANCED}
+  health_check: {{interval_s: 1, timeout_s: 1, failures: 2, successes: 1}}
+  ports: [{{port: 80, targets: [{{port: vm1, target_port: 8080}}, {{port: vm2, target_port: 8080}}]}}]
+"""
+_numbers = iter(range(20, 100))
+_log = logging.getLogger(__name__)
+
+
+def _prepare(lab: Lab) -> None:
+    assert SMALL.prepare is not None
+    SMALL.prepare(lab)
+    Site(lab).apply(ADDED)
+
+
+pytestmark = [pytest.mark.lab, pytest.mark.topology(replace(SMALL, prepare=_prepare))]
+
+
+class Machine:
+    """A machine on the external network, with a MAC address of its own."""
+
+    def __init__(self, site: Site, number: int) -> None:
+        self._outside, self._name = site.outside, f"m{number}"
+        self.address, self.address6 = f"172.16.0.{number}", f"2001:db8::1:{number}"
+        self._router6 = site.api.get("/v1/objects/Router/r1")["addresses6"][0]
+
+    def start(self) -> None:
+        """Connect it with a random MAC address, without sending anything."""
+        name = self._name
+        self._sh(f"ip netns add {name}; ip link add {name} link br-trunk netns {name} type macvlan mode bridge")
+        self._sh(
+            f"ip -n {name} link set {name} addrgenmode none up; ip -n {name} addr add {self.address}/24 dev {name}"
+        )
+        self._sh(f"ip -n {name} addr add {self.address6}/64 dev {name} nodad")
+        self._sh(f"ip -n {name} route add {PREFIX6} via {self._router6}")
+
+    def replace(self) -> None:
+        """Replace it with another machine that has the same IP addresses."""
+        self.remove()
+        self.start()
+
+    def remove(self) -> None:
+        self._sh(f"ip -n {self._name} link del {self._name} || :; ip netns del {self._name} || :")
+
+    def reaches(self, target: str) -> bool:
+        return self._outside.run(["ip", "netns", "exec", self._name, "ping", "-nc1", "-W1", target]).status == 0
+
+    def announce(self) -> None:
+        self._sh(f"ip netns exec {self._name} arping -q -U -c1 -I {self._name} {self.address}")
+
+    def _sh(self, script: str) -> None:
+        self._outside.run(["sh", "-ec", script], timeout_s=10).checked(subject=script)
+
+
+@pytest.fixture
+def machines(breakable: Site) -> Iterator[Callable[[], Machine]]:
+    """Starts machines that no router has heard from."""
+    with ExitStack() as stack:
+
+        def start() -> Machine:
+            machine = Machine(breakable, next(_numbers))
+            stack.callback(machine.remove)
+            machine.start()
+            return machine
+
+        yield start
+
+
+def lose_databases(site: Site) -> None:
+    """Power off the central host, and wait until both gateways have noticed."""
+    PowerOff(lab=site.lab, node="c1").inject()
+    for gateway in ("g1", "g2"):
+        eventually_sync(lambda gateway=gateway: _uses_copy(site.lab.node(gateway)), within_s=20)
+
+
+def _uses_copy(node: Node) -> bool:
+    return (
+        "copy" in node.run(["ovs-vsctl", "--timeout=5", "get", "Open_vSwitch", ".", "external_ids:ovn-remote"]).stdout
+    )
+
+
+def working(cases: Mapping[str, Callable[[], object]], *, within_s: float = SOON_S) -> set[str]:
+    """Try all cases side by side, and return the names of those that work before the deadline."""
+
+    def works(name: str) -> bool:
+        began_s = time.monotonic()
+        with suppress(AssertionError):
+            eventually_sync(cases[name], within_s=within_s, every_s=0.3)
+            _log.info("%s: works after %.1f s", name, time.monotonic() - began_s)
+            return True
+        return False
+
+    with ThreadPoolExecutor(len(cases)) as pool:
+        return {name for name, is_working in zip(cases, pool.map(works, cases), strict=True) if is_working}
+
+
+def stopped(cases: Mapping[str, Callable[[], object]], *, within_s: float = SOON_S) -> set[str]:
+    return cases.keys() - working(cases, within_s=within_s)
+
+
+def _three(site: Site) -> tuple[Workload, Workload, Workload]:
+    """Return the workloads with SNAT (on n1), a floating IP and IPv6 (on n2), and a distributed floating IP (on n2)."""
+    return site.workload("vm1"), site.workload("vm2"), site.workload("vm3")
+
+
+def test_new_neighbors(breakable: Site, machines: Callable[[], Machine]) -> None:
+    vm1, vm2, vm3 = _three(breakable)
+    address6, known = own_address6(vm2), machines()
+    cases = {
+        "to a floating IP": partial(machines().reaches, FLOATING),
+        "to a distributed floating IP": partial(machines().reaches, DISTRIBUTED),
+        "to IPv6": partial(machines().reaches, address6),
+        "from SNAT": partial(ping, vm1, machines().address),
+        "from a distributed floating IP": partial(ping, vm3, machines().address),
+        "from IPv6": partial(ping, vm2, machines().address6),
+    }
+    old = {"known": partial(ping, vm1, known.address), "known IPv6": partial(ping, vm2, known.address6)}
+    assert not stopped(old)
+    lose_databases(breakable)
+    assert stopped(cases | old) == cases.keys()
+
+
+def test_changed_neighbors(breakable: Site, machines: Callable[[], Machine]) -> None:
+    site, (vm1, vm2, vm3) = breakable, _three(breakable)
+    own_address6(vm2)
+    announcing, asking, silent = machines(), machines(), machines()
+    cases = {
+        "sends gratuitous ARP": partial(ping, vm1, announcing.address),
+        "resolves the router": partial(ping, vm1, asking.address),
+        "resolves the router, IPv6": partial(ping, vm2, asking.address6),
+        "sends nothing": partial(ping, vm1, silent.address),
+        "upstream router": partial(ping, vm1, OUTSIDE),
+        "upstream router, distributed": partial(ping, vm3, OUTSIDE),
+    }
+    assert not stopped(cases)
+    lose_databases(site)
+    for machine in (announcing, asking, silent):
+        machine.replace()
+    announcing.announce()
+    for target in (FLOATING, own_address6(vm2)):
+        asking.reaches(target)
+    replace_upstream(site, "set bridge br-trunk other-config:hwaddr=02:00:00:00:72:01")
+    try:
+        assert stopped(cases) == cases.keys()
+    finally:
+        replace_upstream(site, "remove bridge br-trunk other-config hwaddr")
+
+
+def lose_northd(site: Site) -> None:
+    """Pause it, because the agent would replace one that is stopped or dead."""
+    _northd(site, "pause")
+
+
+def _northd(site: Site, command: str) -> None:
+    node = site.lab.node("c1")
+    if node.is_up:
+        node.run(["ovs-appctl", "-T", "5", "-t", control_socket("northd", node.daemon("northd")), command]).checked()
+
+
+@pytest.mark.parametrize("lose", [lose_databases, lose_northd])
+def test_services(breakable: Site, lose: Callable[[Site], None]) -> None:
+    site, (vm1, vm2, vm3) = breakable, _three(breakable)
+
+    def always_served() -> bool:
+        return all(is_served(site.outside, BALANCED, 80) for _ in range(20))
+
+    def online() -> int:
+        return [row["status"] for row in site.sb("Service_Monitor", "status")].count("online")
+
+    cases = {
+        "between networks": partial(ping, vm1, ADDRESS["vm2"]),
+        "DHCP": lambda: "blue.example" in dhcp_settings(site, "vm1"),
+        "DNS": lambda: ADDRESS["vm3"] in found(site, "vm1", "ahostsv4", "vm3"),
+        "router solicitation": lambda: _solicits(vm2),
+        "virtual IP, from its network": lambda: ping(vm3, VIP),
+        "virtual IP, from another network": partial(ping, vm2, VIP),
+        "load balancer": always_served,
+    }
+    with serving(vm1, "::", 8080), ExitStack() as stack:
+        stack.callback(_northd, site, "resume")
+        with serving(vm2, "::", 8080), holding(vm1, VIP):
+            eventually_sync(lambda: online() == 2, within_s=20)
+            assert not stopped(cases)
+            lose(site)
+            assert not stopped(cases)
+        with holding(vm3, VIP):
+            after = {
+                "moved virtual IP, from its network": partial(ping, vm1, VIP),
+                "moved virtual IP, from another network": partial(ping, vm2, VIP),
+                "load balancer with a failed target": always_served,
+            }
+            assert working(after) == {"moved virtual IP, from its network"}
+
+
+def _solicits(workload: Workload) -> str:
+    """Restart IPv6, and return the address that a router advertisement then provides."""
+    setting = "net.ipv6.conf.eth0.disable_ipv6"
+    workload.run(["sysctl", "-qw", f"{setting}=1", f"{setting}=0"]).checked()
+    return own_address6(workload)
+
+
+def restart(site: Site, node: str, daemon: str) -> None:
+    fault = Kill(lab=site.lab, node=node, daemon=daemon)
+    fault.inject()
+    eventually_sync(fault.is_back, within_s=20)
+
+
+def reboot(site: Site, node: str) -> None:
+    site.lab.power_off(node)
+    site.lab.power_on(node)
+
+
+def test_restarts_on_compute_hosts(breakable: Site) -> None:
+    site, vm1 = breakable, breakable.workload("vm1")
+    cases = {"packets": partial(ping, vm1, OUTSIDE), "DHCP": lambda: dhcp_settings(site, "vm1")}
+    cases["DNS"] = lambda: ADDRESS["vm3"] in found(site, "vm1", "ahostsv4", "vm3")
+    assert not stopped(cases)
+    lose_databases(site)
+    restart(site, "n2", "ovs-vswitchd")
+    restart(site, "n1", "ovn-controller")
+    cases["ovs-vswitchd"] = partial(ping, site.outside, FLOATING)
+    assert stopped(cases, within_s=15) == {"DHCP", "DNS", "ovs-vswitchd"}
+    assert working({"packets, later": cases["packets"]})
+    reboot(site, "n1")
+    assert stopped({"reboot": cases["packets"]}, within_s=15)
+
+
+def test_restarts_on_the_only_gateway_that_is_left(breakable: Site) -> None:
+    site, cases = breakable, {"packets": partial(ping, breakable.workload("vm1"), OUTSIDE)}
+    active, standby = site.active("r1"), site.standby("r1")
+    lose_databases(site)
+    PowerOff(lab=site.lab, node=active).inject()
+    assert working(cases)
+    for daemon in ("ovn-controller", "ovs-vswitchd"):
+        restart(site, standby, daemon)
+        assert working(cases, within_s=15), daemon
+    reboot(site, standby)
+    assert working(cases, within_s=15)
