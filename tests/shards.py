@@ -59,7 +59,7 @@ _CLUSTER = _files(
     " shutdown status tunnels upgrading users vlan_networks workloads",
 )
 _FAILOVER = _files(
-    "lab/cluster", "database_outage drills evidence gateway_health gateways outside_changes return separation"
+    "lab/cluster", "drills evidence gateway_health gateways outside_changes return separation traffic_without_sb"
 )
 _GATEWAYS = _files(
     "lab",

@@ -22,6 +22,7 @@ from ovenbird.host.gateway.bridge_rules import BridgeRules
 from ovenbird.host.gateway.health_checks import GatewayHealthChecks
 from ovenbird.host.gateway.isolation import IsolationGuard
 from ovenbird.host.gateway.move_pause import MovePause
+from ovenbird.host.gateway.neighbor_sharing import NeighborSharing
 from ovenbird.host.gateway.next_hop_confirmation import NextHopConfirmation
 from ovenbird.host.gateway.pair import PeerWatch, run_responder
 from ovenbird.host.gateway.recompute import Recompute
@@ -92,6 +93,7 @@ def gateway_tasks(
         "isolation": isolated.run,
         "recompute": Recompute(host.chassis_name, chassis, rows, announcer).run,
         "handover": partial(moves.run, announcer),
+        "neighbor-sharing": NeighborSharing(chassis, southbound, gateway_health, layout).run,
     }
     if len(gateways) == 2:
         peer = next(each for each in cluster.hosts if each.name in gateways and each.name != host.name)

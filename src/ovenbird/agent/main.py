@@ -357,8 +357,10 @@ class Agent:
         from ovenbird.agent.conntrack_tasks import follow_changes
         from ovenbird.agent.tunnel_tasks import tunnel_section
         from ovenbird.agent.workload_tasks import workload_section
+        from ovenbird.host.chassis.neighbor_learning import learn_neighbors
 
         self._add("conntrack", partial(follow_changes, self._sb_client, self._layout, self.chassis))
+        self._add("neighbors", partial(learn_neighbors, self._sb_client, self._layout, self.chassis, self._host))
         given = (self._cluster, self._host, self._layout, self.chassis, client)
         return [self._add_section(make(*given)) for make in (workload_section, tunnel_section)]
 
@@ -447,7 +449,7 @@ class Agent:
 
 
 def _import_slow_modules(*, central: bool, encrypted: bool) -> None:
-    names = ["ovenbird.agent.facts", "ovenbird.agent.reporter"]
+    names = ["ovenbird.agent.facts", "ovenbird.agent.reporter", "ovenbird.host.chassis.neighbor_learning"]
     names += [f"ovenbird.agent.{each}_tasks" for each in ("workload", "tunnel", "health", "conntrack")]
     if encrypted:
         names.append("ovenbird.agent.certificate")

@@ -1,7 +1,7 @@
 """Changes a bridge's flows in batches with ovs-ofctl(8).
 
-Each caller has its own cookie and manages the lifetime of its flows. OVN's flows must never be touched. The two tunnel
-probe flows are the only ones that Ovenbird adds to br-int.
+Each caller has its own cookie and manages the lifetime of its flows. OVN's flows must never be touched. Ovenbird adds
+only two kinds of flows to br-int: those of `tunnel_probe` and of `neighbor_flows`.
 """
 
 from __future__ import annotations

@@ -21,6 +21,8 @@ from tests.lab.cluster.test_outside_changes import replace_upstream
 from tests.lab.listening import is_served, serving
 from tests.waiting import eventually_sync
 
+from ovenbird.host.wire.neighbor_flows import COOKIE, LEASE_S, LOCAL_COOKIE, SHARED_COOKIE
+from ovenbird.plan.host.neighbor_sharing import LIFETIME_S
 from ovenbird_lab.lab.faults import Kill, PowerOff
 from ovenbird_lab.lab.faults.daemons import control_socket
 from ovenbird_lab.lab.lab import Lab
@@ -146,24 +148,51 @@ def _three(site: Site) -> tuple[Workload, Workload, Workload]:
     return site.workload("vm1"), site.workload("vm2"), site.workload("vm3")
 
 
-def test_new_neighbors(breakable: Site, machines: Callable[[], Machine]) -> None:
-    vm1, vm2, vm3 = _three(breakable)
-    address6, known = own_address6(vm2), machines()
+def test_new_neighbors_are_learned_and_no_flow_outlasts_the_outage_or_the_agent(
+    breakable: Site, machines: Callable[[], Machine]
+) -> None:
+    site, (vm1, vm2, vm3) = breakable, _three(breakable)
+    active, standby = site.active("r1"), site.standby("r1")
+    address6, known, new, after_failover = own_address6(vm2), machines(), machines(), machines()
     cases = {
         "to a floating IP": partial(machines().reaches, FLOATING),
         "to a distributed floating IP": partial(machines().reaches, DISTRIBUTED),
         "to IPv6": partial(machines().reaches, address6),
-        "from SNAT": partial(ping, vm1, machines().address),
+        "from SNAT": partial(ping, vm1, new.address),
         "from a distributed floating IP": partial(ping, vm3, machines().address),
         "from IPv6": partial(ping, vm2, machines().address6),
     }
     old = {"known": partial(ping, vm1, known.address), "known IPv6": partial(ping, vm2, known.address6)}
     assert not stopped(old)
-    lose_databases(breakable)
-    assert stopped(cases | old) == cases.keys()
+    assert not _agent_flows(site, "n1")
+    lose_databases(site)
+    assert not stopped(cases | old)
+
+    # Longer than any flow of the agent lasts unless it is renewed.
+    count = LIFETIME_S + 10
+    argv = ["ping", "-nq", f"-c{count}", "-W5", new.address]
+    assert f" {count} received" in vm1.run(argv, timeout_s=2 * count).stdout
+
+    PowerOff(lab=site.lab, node=active).inject()
+    later = {"after a failover": partial(ping, vm1, after_failover.address), "as before": cases["from SNAT"]}
+    assert not stopped(later)
+
+    Kill(lab=site.lab, node="n2", daemon="agent").inject()
+    assert _agent_flows(site, "n1") and _agent_flows(site, "n2")
+    site.lab.power_on("c1")
+    eventually_sync(lambda: not _agent_flows(site, "n2"), within_s=LEASE_S, every_s=1)
+    eventually_sync(lambda: not _agent_flows(site, "n1") + _agent_flows(site, standby), within_s=30, every_s=1)
+    assert not stopped(later)
 
 
-def test_changed_neighbors(breakable: Site, machines: Callable[[], Machine]) -> None:
+def _agent_flows(site: Site, node: str) -> int:
+    shown = site.lab.node(node).run(["ovs-ofctl", "dump-flows", "br-int"]).checked().stdout
+    return sum(shown.count(f" cookie={cookie:#x}") for cookie in (COOKIE, SHARED_COOKIE, LOCAL_COOKIE))
+
+
+def test_changed_neighbors_are_learned_unless_they_stay_silent(
+    breakable: Site, machines: Callable[[], Machine]
+) -> None:
     site, (vm1, vm2, vm3) = breakable, _three(breakable)
     own_address6(vm2)
     announcing, asking, silent = machines(), machines(), machines()
@@ -184,7 +213,7 @@ def test_changed_neighbors(breakable: Site, machines: Callable[[], Machine]) -> 
         asking.reaches(target)
     replace_upstream(site, "set bridge br-trunk other-config:hwaddr=02:00:00:00:72:01")
     try:
-        assert stopped(cases) == cases.keys()
+        assert stopped(cases) == {"sends nothing"}
     finally:
         replace_upstream(site, "remove bridge br-trunk other-config hwaddr")
 
@@ -201,7 +230,7 @@ def _northd(site: Site, command: str) -> None:
 
 
 @pytest.mark.parametrize("lose", [lose_databases, lose_northd])
-def test_services(breakable: Site, lose: Callable[[Site], None]) -> None:
+def test_services_continue_but_do_not_follow_moves_and_failures(breakable: Site, lose: Callable[[Site], None]) -> None:
     site, (vm1, vm2, vm3) = breakable, _three(breakable)
 
     def always_served() -> bool:
@@ -253,7 +282,7 @@ def reboot(site: Site, node: str) -> None:
     site.lab.power_on(node)
 
 
-def test_restarts_on_compute_hosts(breakable: Site) -> None:
+def test_compute_host_keeps_its_flows_only_while_ovs_vswitchd_runs(breakable: Site) -> None:
     site, vm1 = breakable, breakable.workload("vm1")
     cases = {"packets": partial(ping, vm1, OUTSIDE), "DHCP": lambda: dhcp_settings(site, "vm1")}
     cases["DNS"] = lambda: ADDRESS["vm3"] in found(site, "vm1", "ahostsv4", "vm3")
@@ -268,7 +297,7 @@ def test_restarts_on_compute_hosts(breakable: Site) -> None:
     assert stopped({"reboot": cases["packets"]}, within_s=15)
 
 
-def test_restarts_on_the_only_gateway_that_is_left(breakable: Site) -> None:
+def test_last_gateway_forwards_again_after_restarts_and_a_reboot(breakable: Site) -> None:
     site, cases = breakable, {"packets": partial(ping, breakable.workload("vm1"), OUTSIDE)}
     active, standby = site.active("r1"), site.standby("r1")
     lose_databases(site)

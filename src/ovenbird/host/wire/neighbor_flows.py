@@ -1,0 +1,73 @@
+"""The frames that carry MAC bindings through tunnels, and the flows that learn from them (ADR 0041).
+
+Like tunnel probes, the frames use VNI 0: no guest can send one, and a host without these flows drops them. A frame is
+an empty IPv6 packet, because `learn` (ovs-actions(7)) can copy its fields: the source MAC and IP addresses are the
+neighbor's, and the destination address holds the tunnel keys of the router port.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable
+
+from ovenbird.host.wire.openflow import PACKET_OUT, Message, packet_out_with
+from ovenbird.plan.host.neighbor_sharing import LIFETIME_S, MAX_BINDINGS, Neighbor
+
+BINDING_TABLE, LOOKUP_TABLE = 66, 67
+"""Where ovn-controller implements `get_arp` and `lookup_arp` (ovn-architecture(7)). See `is_known_layout`."""
+COOKIE, SHARED_COOKIE, LOCAL_COOKIE = (int.from_bytes(b"ovennbr" + last) for last in (b"0", b"1", b"2"))
+"""The flows that learn, and those that they learn from gateways and from ARP replies."""
+LEASE_S = 15
+"""The flows that learn expire after this time, and take all that they have learned with them."""
+LOCAL_LIFETIME_S = 300
+"""Nothing repeats an ARP reply, so each expiry costs a packet."""
+_ABOVE_OVN, _BELOW_OVN = 110, 90
+"""OVN's dynamic bindings have priority 100, and its static ones 50 or 150."""
+_FOUND = "load:0x1->NXM_NX_REG10[6]"
+"""The last action of OVN's flows in both tables."""
+_DESTINATION = {4: bytes.fromhex("026f76656e04"), 6: bytes.fromhex("026f76656e06")}
+_FRAME = struct.Struct("!6s6sHIHBB16sQQ")
+_IPV6, _VERSION, _NO_NEXT_HEADER = 0x86DD, 6 << 28, 59
+_FROM_CONTROLLER = 0xFFFD
+
+
+def is_known_layout(dumped: str) -> bool:
+    """Return whether a dump of both tables has only MAC bindings. Later versions of OVN renumber their tables."""
+    flows = (line for line in dumped.splitlines() if "actions=" in line and f"cookie={COOKIE:#x}" not in line)
+    return all(line.rstrip().endswith(_FOUND) for line in flows)
+
+
+def flows(address: str) -> list[str]:
+    """Return the `ovs-ofctl add-flows` lines that install or renew the flows on the host with this tunnel endpoint."""
+    add = f"add cookie={COOKIE:#x},hard_timeout={LEASE_S}"
+    tunnel = f"{add},table=0,priority=65000,tun_id=0,tun_dst={address},ipv6"
+    shared = (
+        f"cookie={SHARED_COOKIE:#x},priority={_ABOVE_OVN},hard_timeout={LIFETIME_S},limit={10 * MAX_BINDINGS},"
+        "OXM_OF_METADATA[]=NXM_NX_IPV6_DST[64..127],NXM_NX_REG15[]=NXM_NX_IPV6_DST[0..31]"
+    )
+    # Some point releases of OVN keep an IPv6 next hop in xxreg0 and the router's address in xxreg1, others the reverse.
+    learn6 = ",".join(_learn(f"{shared},NXM_NX_XXREG{number}[]=NXM_NX_IPV6_SRC[]") for number in (0, 1))
+    learn4 = _learn(f"{shared},NXM_NX_REG0[]=NXM_NX_IPV6_SRC[0..31]")
+    # The ARP reply to a distributed floating IP reaches no gateway.
+    local = _learn(
+        f"cookie={LOCAL_COOKIE:#x},priority={_BELOW_OVN},hard_timeout={LOCAL_LIFETIME_S},limit={MAX_BINDINGS},"
+        "OXM_OF_METADATA[],NXM_NX_REG15[]=NXM_NX_REG14[],NXM_NX_REG0[]"
+    )
+    return [
+        f"{tunnel},dl_dst={_DESTINATION[4].hex(':')},actions={learn4}",
+        f"{tunnel},dl_dst={_DESTINATION[6].hex(':')},actions={learn6}",
+        f"{add},table={LOOKUP_TABLE},priority=1,arp,arp_op=2,actions={local}",
+    ]
+
+
+def _learn(flow: str) -> str:
+    return f"learn(table={BINDING_TABLE},delete_learned,{flow},load:NXM_OF_ETH_SRC[]->NXM_OF_ETH_DST[],{_FOUND})"
+
+
+def message(neighbor: Neighbor, ports: Iterable[int]) -> Message:
+    """Build the packet-out that sends a binding through these tunnel ports."""
+    ethernet = (_DESTINATION[neighbor.address.version], neighbor.mac, _IPV6)
+    addresses = (neighbor.address.packed.rjust(16, b"\0"), neighbor.datapath_key, neighbor.port_key)
+    frame = _FRAME.pack(*ethernet, _VERSION, 0, _NO_NEXT_HEADER, 1, *addresses)
+    outputs = b"".join(struct.pack("!HHHH", 0, 8, port, 0) for port in ports)
+    return PACKET_OUT, packet_out_with(_FROM_CONTROLLER, frame, outputs)
