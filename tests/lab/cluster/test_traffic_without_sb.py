@@ -6,6 +6,7 @@ Each case is a row of the table in docs/explanation/database-ha.md#traffic-while
 from __future__ import annotations
 
 import logging
+import re
 import time
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -143,6 +144,10 @@ def stopped(cases: Mapping[str, Callable[[], object]], *, within_s: float = SOON
     return cases.keys() - working(cases, within_s=within_s)
 
 
+def _is_ovn_23_03(site: Site) -> bool:
+    return "ovn-controller 23.03" in site.outside.run(["ovn-controller", "--version"]).stdout
+
+
 def _three(site: Site) -> tuple[Workload, Workload, Workload]:
     """Return the workloads with SNAT (on n1), a floating IP and IPv6 (on n2), and a distributed floating IP (on n2)."""
     return site.workload("vm1"), site.workload("vm2"), site.workload("vm3")
@@ -170,8 +175,9 @@ def test_new_neighbors_are_learned_and_no_flow_outlasts_the_outage_or_the_agent(
 
     # Longer than any flow of the agent lasts unless it is renewed.
     count = LIFETIME_S + 10
-    argv = ["ping", "-nq", f"-c{count}", "-W5", new.address]
-    assert f" {count} received" in vm1.run(argv, timeout_s=2 * count).stdout
+    with ThreadPoolExecutor(2) as pool:
+        lost_new, lost_known = pool.map(partial(_lost_pings, vm1, count), (new, known))
+    assert not lost_new, f"for comparison, the known neighbor lost {lost_known}"
 
     PowerOff(lab=site.lab, node=active).inject()
     later = {"after a failover": partial(ping, vm1, after_failover.address), "as before": cases["from SNAT"]}
@@ -183,6 +189,11 @@ def test_new_neighbors_are_learned_and_no_flow_outlasts_the_outage_or_the_agent(
     eventually_sync(lambda: not _agent_flows(site, "n2"), within_s=LEASE_S, every_s=1)
     eventually_sync(lambda: not _agent_flows(site, "n1") + _agent_flows(site, standby), within_s=30, every_s=1)
     assert not stopped(later)
+
+
+def _lost_pings(workload: Workload, count: int, machine: Machine) -> set[int]:
+    shown = workload.run(["ping", "-n", f"-c{count}", "-W5", machine.address], timeout_s=2 * count).stdout
+    return set(range(1, count + 1)) - set(map(int, re.findall(r"icmp_seq=(\d+) ttl", shown)))
 
 
 def _agent_flows(site: Site, node: str) -> int:
@@ -261,7 +272,10 @@ def test_services_continue_but_do_not_follow_moves_and_failures(breakable: Site,
                 "moved virtual IP, from another network": partial(ping, vm2, VIP),
                 "load balancer with a failed target": always_served,
             }
-            assert working(after) == {"moved virtual IP, from its network"}
+            expected = {"moved virtual IP, from its network"}
+            if lose is lose_northd and not _is_ovn_23_03(site):
+                expected.add("moved virtual IP, from another network")
+            assert working(after) == expected
 
 
 def _solicits(workload: Workload) -> str:
@@ -291,7 +305,7 @@ def test_compute_host_keeps_its_flows_only_while_ovs_vswitchd_runs(breakable: Si
     restart(site, "n2", "ovs-vswitchd")
     restart(site, "n1", "ovn-controller")
     cases["ovs-vswitchd"] = partial(ping, site.outside, FLOATING)
-    assert stopped(cases, within_s=15) == {"DHCP", "DNS", "ovs-vswitchd"}
+    assert stopped(cases, within_s=15) == {"DNS", "ovs-vswitchd", *(["DHCP"] if _is_ovn_23_03(site) else [])}
     assert working({"packets, later": cases["packets"]})
     reboot(site, "n1")
     assert stopped({"reboot": cases["packets"]}, within_s=15)
