@@ -142,7 +142,7 @@ def _member_hint(member: Member) -> str:
     if member.term_age_s is not None and member.term_age_s <= ANSWERED_S:
         return f"The server on {host} still answers its own agent: check the network, and the load there with `top`"
     return (
-        f"If {host} is reachable and `top` shows no overload there, its database server is hung: run "
+        f"If {host} is reachable and not overloaded, its database server is hung: run "
         "`systemctl restart 'ovenbird-*_db'` on it"
     )
 
