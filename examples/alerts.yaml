@@ -191,6 +191,14 @@ groups:
           description: "Changes are not applied, nothing is repaired, and only failover by BFD works, which excludes gateway routers and active-active routers."
           page: docs/runbooks/OvenbirdPaused.md
 
+      - alert: OvenbirdChangesLost
+        expr: max without (instance) (ovenbird_unacknowledged_losses) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A database has lost acknowledged changes. Run `ovenbird db lost` to find them."
+          description: "They have no effect until you apply them again. The alert stays until you acknowledge the loss."
+          page: docs/runbooks/OvenbirdChangesLost.md
+
       - alert: OvenbirdBackupOld
         expr: time() - max without (instance, host) (ovenbird_backup_newest_timestamp_seconds) > 3 * 3600
         for: 15m
@@ -262,7 +270,7 @@ groups:
           unless on (job) ovenbird_reasons{rule="router.last_gateway"}
           unless on (job) ALERTS{
             alertstate="firing", severity!="info", alertname=~"Ovenbird.+",
-            alertname!~"Ovenbird(Degraded|NoStandby|GatewayDrained|Paused|Elections|BackupOld|DiskFilling|Clock|CertificateEnds)"
+            alertname!~"Ovenbird(Degraded|NoStandby|GatewayDrained|Paused|Elections|BackupOld|DiskFilling|Clock|CertificateEnds|ChangesLost)"
           }
         for: 15m
         labels: {severity: warning}

@@ -48,6 +48,7 @@ async def corrupt_log(site: Site, database: Database, table: str, *hosts: str, i
         records[place]["data"][1][table][NO_ROW] = None
         records = records[: place + 1] if is_last else records
         lines = [f"{json.dumps(one)}\n" for one in records]
+        site.layout(host).member_position(database).unlink()  # or a shortened log would be refused as outdated
         file.unlink()  # its server may still be exiting
         file.write_text(
             "".join(f"OVSDB CLUSTER {len(line)} {hashlib.sha1(line.encode()).hexdigest()}\n{line}" for line in lines)

@@ -132,6 +132,11 @@ CASES: dict[str, tuple[int, dict[str, str], dict[str, str]]] = {
         {'gateway_drained{instance="a",host="g1"}': LATELY},
     ),
     "Paused": (4 * 60 + 1, {'paused{instance="a"}': "1x2000"}, {'paused{instance="a"}': "1x200 0x2000"}),
+    "ChangesLost": (
+        1,
+        {'unacknowledged_losses{instance="a"}': "2x2000"},
+        {'unacknowledged_losses{instance="a"}': "0x2000"},
+    ),
     "BackupOld": (
         4 * 60,
         {'backup_newest_timestamp_seconds{instance="a",host="c1"}': "0x2000"},
@@ -226,6 +231,7 @@ def test_catch_all_is_suppressed_by_faults_and_planned_work_but_not_by_reminders
         (paused | reasons("chassis.daemon_dead"), set()),
         (ending | reasons("certificate.ending"), {"CertificateEnds"}),
         (paused | other, {"Degraded"}),
+        (CASES["ChangesLost"][1] | other, {"ChangesLost", "Degraded"}),
         (ending | other, {"CertificateEnds", "Degraded"}),
         (reasons("router.drained_standby") | other, {"NoStandby", "Degraded"}),
         (CASES["LoadBalancerNoTarget"][1] | other, {"LoadBalancerNoTarget", "Degraded"}),

@@ -20,6 +20,7 @@ from tests.waiting import eventually_sync
 from ovenbird.api.calls import Permission
 from ovenbird.client.client import Client
 from ovenbird.model.cluster import JOIN_PORT, Database
+from ovenbird.model.losses import Loss
 from ovenbird.model.spellings import fields_of
 from ovenbird.pki.ca import new_key, request
 from ovenbird.pki.login_token import read_login
@@ -174,6 +175,15 @@ def read_everything(site: Site) -> None:
         ask(site.tier.socket(), "GET", path)
 
 
+def acknowledge_loss(site: Site) -> None:
+    loss = Loss(id="1f", host="c1", database="nb", archive="/archive", at_s=1, summary="nb has lost a change")
+    mutations = [["marks", "insert", ["map", [[loss.mark, loss.to_text()]]]]]
+    site.transact({"op": "mutate", "table": "Cluster", "where": [], "mutations": mutations})
+    eventually_sync(lambda: site.api.get("/v1/losses")["losses"], within_s=10)
+    assert site.api.delete("/v1/losses/1f")["archive"] == "/archive"
+    assert site.api.get("/v1/losses")["losses"] == []
+
+
 def test_responses_match_their_schemas(tmp_path: Path) -> None:
     with checking_responses() as contract, joinable(tmp_path) as site:
         site.api.post("/v1/databases", {"databases": "raft", "dry_run": True})
@@ -184,6 +194,7 @@ def test_responses_match_their_schemas(tmp_path: Path) -> None:
         use_access(site)
         use_clients(site)
         read_everything(site)
+        acknowledge_loss(site)
         site.api.post("/v1/pause", {"reason": "a test"})
         site.api.get("/v1/status")
         site.api.delete("/v1/pause")

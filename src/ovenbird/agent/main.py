@@ -28,7 +28,7 @@ from ovenbird.central.active_backup import ActiveBackupTier
 from ovenbird.central.backups import Backups
 from ovenbird.central.conversion import convert, needs_conversion
 from ovenbird.central.northd import kill_hung_northd
-from ovenbird.central.retiring import retirement_tasks
+from ovenbird.central.retiring import database_files, retirement_tasks
 from ovenbird.central.tier import CentralTier
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound import Southbound
@@ -337,7 +337,13 @@ class Agent:
         reporter = Reporter(self._host, client, gather, news=news, marks=self._marks)
         self._add(REPORTER, reporter.run)
         self._add("shutdown", shutdown.run)
+        if self._layout.archive_records.exists() or database_files(self._layout) or self.tier is not None:
+            self._add("losses", self._examine_archives)
         self._add_metrics_server(client, reporter.latest)
+
+    async def _examine_archives(self) -> None:
+        losses = await asyncio.to_thread(importlib.import_module, "ovenbird.operations.losses")
+        await losses.Losses(self._cluster, self._host, self._layout).run()
 
     def _add_metrics_server(self, client: Client, facts: Callable[[], HostFacts]) -> None:
         """Serve metrics on a host that does not run the API."""

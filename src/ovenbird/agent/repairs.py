@@ -15,6 +15,7 @@ from typing import Any
 
 from ovenbird.central.consistency import DATABASE_INCONSISTENT
 from ovenbird.central.file_watch import DATABASE_FILE_MISSING
+from ovenbird.central.lineage_watch import DATABASE_DIVERGED, DATABASE_OUTDATED, DATABASE_REWOUND
 from ovenbird.central.member import DATABASE_ARCHIVED, DATABASE_ELECTION_FORCED, DATABASE_FAILED, DATABASE_JOIN_RETRIED
 from ovenbird.central.northd import NORTHD_ENDED
 from ovenbird.central.promotion import FORMER_KEPT
@@ -22,12 +23,14 @@ from ovenbird.host.chassis.chassis import FILTER_RESTORED, SWITCH_REPAIRED
 from ovenbird.host.chassis.southbound import REBUILT
 from ovenbird.host.gateway.health_checks import CONTROLLER_KILLED
 from ovenbird.model.facts import RepairReport
+from ovenbird.model.losses import CHANGES_LOST
 from ovenbird.model.problems import first_few
 from ovenbird.plan.host.repeats import Repeats
 from ovenbird.process.supervisor import DAEMON_RETURNED, DAEMON_START_FAILED
 
 MAX_REPAIRS = 5
 MAX_TEXT_LENGTH = 200
+_LOSSES = (FORMER_KEPT, CHANGES_LOST)
 
 _TEXTS: Mapping[str, Callable[[Mapping[str, Any]], str]] = {
     DAEMON_RETURNED: lambda fields: f"{fields['daemon']} exited{_exit_suffix(fields['why'])} and was restarted",
@@ -45,6 +48,16 @@ _TEXTS: Mapping[str, Callable[[Mapping[str, Any]], str]] = {
     DATABASE_INCONSISTENT: lambda fields: (
         f"the local {fields['database']} member could not apply a change and will be replaced"
     ),
+    DATABASE_DIVERGED: lambda fields: (
+        f"the local {fields['database']} member has entries that its cluster lacks, and is stopped"
+    ),
+    DATABASE_OUTDATED: lambda fields: (
+        f"the local {fields['database']} database file is older than its last run, so the member will be replaced"
+    ),
+    DATABASE_REWOUND: lambda fields: (
+        f"the {fields['database']} member was rebuilt from the leader's entries; its former file is {fields['to']}"
+    ),
+    CHANGES_LOST: lambda fields: "" if fields["is_recorded"] else fields["text"],
     DATABASE_ARCHIVED: lambda fields: (
         f"the {fields['database']} database file was archived so that the member can rejoin: {fields['to']}"
     ),
@@ -102,7 +115,7 @@ class RepairCollector(logging.Handler):
             times, self._repeats[key] = self._repeats[key].unreported, self._repeats[key].reported(now_s)
             at_ms = max(came_ms, self._latest[-1].at_ms + 1 if self._latest else 0)
             counted = f"{text} ({times} times since the last report)" if times > 1 else text
-            self._latest.append(RepairReport(at_ms=at_ms, text=counted, is_loss=key.startswith(FORMER_KEPT)))
+            self._latest.append(RepairReport(at_ms=at_ms, text=counted, is_loss=key.startswith(_LOSSES)))
         return tuple(self._latest)
 
 

@@ -34,6 +34,7 @@ from ovenbird.api.hosts.join_endpoint import join_calls
 from ovenbird.api.hosts.logs import log_calls
 from ovenbird.api.hosts.maintenance import maintenance_routes
 from ovenbird.api.loss import loss_json
+from ovenbird.api.losses import loss_calls
 from ovenbird.api.monitors import Monitors, monitor_routes
 from ovenbird.api.objects import describe_object, list_response, of_kind, outcome_json, parse_files
 from ovenbird.api.openapi import openapi_document
@@ -293,6 +294,7 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
         *log_calls(service),
         *operation_calls(service, layout),
         *pause_calls(service),
+        *loss_calls(service),
         *upgrade_calls(service, layout),
         *certificate_routes(service, layout),
         *conversion_routes(service, layout),

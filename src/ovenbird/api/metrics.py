@@ -48,6 +48,7 @@ class CentralCollector(Collector):
         """Yield every metric."""
         yield from _health_status(self.snapshot, self.health)
         yield _scalar("paused", "Whether the cluster is paused (maintenance mode)", self.paused)
+        yield _scalar("unacknowledged_losses", "Losses of changes that await an operator", self.snapshot.losses)
         yield from _databases(self.snapshot)
         yield from _daemons(self.snapshot)
         yield from _progress(self.snapshot)

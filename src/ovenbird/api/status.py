@@ -29,6 +29,7 @@ from ovenbird.central.member_probes import (
     with_inconsistent,
     with_raft_membership,
     with_terms,
+    with_withdrawn,
 )
 from ovenbird.controller.declared.joins import installation_uuids
 from ovenbird.controller.declared.nb_watch import NbChange
@@ -42,6 +43,7 @@ from ovenbird.model.clients import read_clients
 from ovenbird.model.cluster import Database, Role
 from ovenbird.model.facts import NORTHD, ActiveControllerReport, ClaimState, NorthdState, State, parse_northd
 from ovenbird.model.layout import Layout
+from ovenbird.model.losses import read_losses
 from ovenbird.model.objects import ExternalNetwork, Router
 from ovenbird.operations.certificates import reported_certificates
 from ovenbird.operations.clients import client_needs
@@ -165,6 +167,7 @@ class StatusReporter:
         fresh = self._fresh_nodes(now_s)
         centrals = [nodes[host.name].facts for host in service.cluster.centrals if host.name in nodes]
         views = with_inconsistent(views, centrals, self.layout)
+        views = with_withdrawn(views, {name: node.facts for name, node in fresh.items()}, service.node, self.layout)
         pacemaker = None
         if service.cluster.is_active_backup:
             views = with_replicas(views, nodes.values(), self.layout, now_s)
@@ -181,6 +184,7 @@ class StatusReporter:
             name: Report(facts=node.facts, host_now_s=node.heartbeat_s + node.written_age_s(now_s))
             for name, node in fresh.items()
         }
+        losses = read_losses(service.store.state.marks)
         snapshot = Snapshot(
             cluster=service.cluster.name,
             cluster_uuid=service.store.state.cluster_uuid or service.cluster.uuid,
@@ -236,7 +240,9 @@ class StatusReporter:
             apart=partitions_in_nb(service.store.inventory, service.nb.index) if service.nb.synced else frozenset(),
             problems=self._problems() if active_report else None,
             stuck_operations=Records(service).stuck(),
+            losses=len(losses) if service.store.state.cluster else None,
             warnings=(
+                *(loss.text for loss in losses),
                 *warnings(service.cluster, service.gateways.cpu_pressure(), now_s),
                 *unfinished_warnings(service.cluster, service.store.state.marks, reported_certificates(service)),
                 *cluster_file_warnings(reports),

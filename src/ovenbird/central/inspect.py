@@ -53,31 +53,40 @@ async def probe_peer(cluster: Cluster, host: Host, database: Database) -> Peer:
 
 async def has_other_leader(cluster: Cluster, host: Host, database: Database, cid: str) -> bool:
     """Whether another central host's member is the leader of cluster `cid`."""
-    return await _any_peer(cluster, host, database, lambda row: row.cid == cid and row.leader)
+    return bool(await other_leader(cluster, host, database, cid))
+
+
+async def other_leader(cluster: Cluster, host: Host, database: Database, cid: str) -> str:
+    """Return the server ID of the leader of cluster `cid` if it is on another central host, or ""."""
+    row = await _any_peer(cluster, host, database, lambda row: row.cid == cid and row.leader)
+    return (row.sid or "") if row else ""
 
 
 async def lacks_committed_entries(cluster: Cluster, host: Host, database: Database, own: RaftStatus) -> bool:
     """Whether another member has applied an entry beyond the end of this member's log. Raft cannot elect it then."""
-    return await _any_peer(cluster, host, database, lambda row: row.cid == own.cid and (row.index or 0) >= own.log_end)
+    ahead = await _any_peer(cluster, host, database, lambda row: row.cid == own.cid and (row.index or 0) >= own.log_end)
+    return ahead is not None
 
 
-async def _any_peer(cluster: Cluster, host: Host, database: Database, test: Callable[[ServerDatabase], bool]) -> bool:
-    """Whether the member of any other central host passes a test. Returns as soon as one does."""
+async def _any_peer(
+    cluster: Cluster, host: Host, database: Database, test: Callable[[ServerDatabase], bool]
+) -> ServerDatabase | None:
+    """Return the member of any other central host that passes a test, as soon as one does."""
 
-    async def passes(peer: Host) -> bool:
+    async def passes(peer: Host) -> ServerDatabase | None:
         try:
             remote = cluster.remote(peer.address, database)
             rows = await probe_server(remote, tls=tls_of(cluster), timeout_s=PEER_TIMEOUT_S)
         except (OvsdbError, OvenbirdError, OSError):
-            return False
-        return any(map(test, rows))
+            return None
+        return next(filter(test, rows), None)
 
     probes = [asyncio.create_task(passes(peer)) for peer in cluster.centrals if peer.name != host.name]
     try:
         for probe in asyncio.as_completed(probes):
-            if await probe:
-                return True
-        return False
+            if row := await probe:
+                return row
+        return None
     finally:
         for task in probes:
             task.cancel()

@@ -12,12 +12,15 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
+from ovenbird.central.archives import archive_name
 from ovenbird.central.consistency import ConsistencyWatch, Inconsistent, is_inconsistent
 from ovenbird.central.disk_space import is_nearly_full, is_writable, no_room
 from ovenbird.central.file_watch import Damaged, FileWatch
 from ovenbird.central.inspect import probe_peer, read_file
+from ovenbird.central.lineage_watch import LineageWatch, Withdrawn
 from ovenbird.central.listening import Listening, listeners
 from ovenbird.central.peer_reports import may_have_member, read_peer_reports
+from ovenbird.central.raft_log import RaftLog
 from ovenbird.central.recovery import Recovery, RecoveryRequested
 from ovenbird.central.removal import Removal
 from ovenbird.central.reserve import Reserve
@@ -120,6 +123,7 @@ class Member:
             database, self.spec, self._hosts, self.status, self._peer_reports, declared=cluster.declared
         )
         self._file_watch = FileWatch(host, database, self._file, self._kept, self._peer_reports)
+        self._lineage = LineageWatch(cluster, host, database, layout, server=self.spec, status=self.status)
         self._consistency = ConsistencyWatch(
             host=host.name,
             database=database,
@@ -141,11 +145,12 @@ class Member:
                     self._watch_failure,
                     self._file_watch.run,
                     self._consistency.run,
+                    self._lineage.run,
                     self._watch_removed,
                     self._removal.run,
                     self._recovery.watch_request,
                 )
-            except* (_Rejoin, Damaged, Inconsistent):
+            except* (_Rejoin, Damaged, Inconsistent, Withdrawn):
                 await self._archive()
             except* RecoveryRequested:
                 await self._recover()
@@ -161,9 +166,13 @@ class Member:
         while self._file.exists() and not is_alone:
             try:
                 await run_together(
-                    self._kept.run, self._watch_leaving, self._check_cluster_replaced, self._watch_removed
+                    self._kept.run,
+                    self._watch_leaving,
+                    self._check_cluster_replaced,
+                    self._watch_removed,
+                    self._lineage.run,
                 )
-            except* _Rejoin:
+            except* (_Rejoin, Withdrawn):
                 await self._archive()
             except* _SoleMember:
                 await self._recreate_cluster((await self.status()).cid)
@@ -178,7 +187,11 @@ class Member:
     def report(self, status: RaftStatus) -> MemberReport:
         """Return this member's entry in the host report."""
         entry = member_report(status, self._hosts, self._recovery.replaced)
-        return replace(entry, is_consistent=not self._is_inconsistent(status)) if status.sid else entry
+        if not status.sid:
+            return entry
+        return replace(
+            entry, is_consistent=not self._is_inconsistent(status), lineage=self._lineage.reported(status.sid)
+        )
 
     def _is_inconsistent(self, status: RaftStatus) -> bool:
         return is_inconsistent(self._layout, self.database, status.sid)
@@ -190,6 +203,8 @@ class Member:
         """Return the server's Raft status. Raises `OvsdbError` or `OSError` if it cannot be queried."""
         if not self._file.exists() and daemon.find(self.spec) is None:
             return RaftStatus(status=NO_FILE)
+        if (withheld := self._lineage.withheld_status) is not None:
+            return withheld
         status = parse_raft_status(await daemon.appctl(self.spec, "cluster/status", self.database.value))
         self.counted = frozenset(one.address for one in status.members)
         self.contact = next_contact(self.contact, status, time.monotonic())
@@ -274,13 +289,15 @@ class Member:
     async def _before_start(self) -> None:
         """Prepare the server's start.
 
-        Raises `Unavailable` if the disk is not writable, because the log could not grow.
+        Raises `Unavailable` if the disk is not writable, because the log could not grow, or if the member must
+        not vote.
         """
         if not self._file.exists():
             raise _Rejoin
         if not await asyncio.to_thread(is_writable, self._file.parent):
             full = no_room(self._file.parent)
             raise Unavailable(full.why, code="no_room", subject=self.database.value, hint=full.hint)
+        await self._lineage.check_before_start()
         await self._reserve.refill()
         if self._cluster.access is Access.BY_ROLE:
             await self.listening.prepare()
@@ -386,13 +403,15 @@ class Member:
         return is_listed(await self._peer_reports(), cid, sid=sid) is False
 
     async def _archive(self) -> None:
-        """Archive the file of a removed member. The cluster has all of its data."""
+        """Archive the file of a removed member, and have it examined for changes that the cluster lacks."""
         self.ready.clear()
         self.contact = None
         if not self._file.exists():
+            self._lineage.forget()
             return
         await daemon.stop(self.spec)
-        archive = self._file.with_name(f"{self._file.name}.removed-{time.strftime('%Y%m%d-%H%M%S')}")
+        archive = archive_name(self._file, "removed")
+        await self._lineage.hand_over(archive)
         rename(self._file, archive)
         _log.warning(DATABASE_ARCHIVED, extra={"database": self.database.value, "to": str(archive)})
 
@@ -406,8 +425,10 @@ class Member:
     async def _recreate_cluster(self, cid: str) -> None:
         """Create a new single-member cluster from this member's copy of cluster `cid`."""
         copy = await standalone_copy(self.spec, self.database, self._file)
-        self._recovery.record_replaced(cid)
-        archive = self._file.with_name(f"{self._file.name}.replaced-{time.strftime('%Y%m%d-%H%M%S')}")
+        log = RaftLog(self._file)
+        await asyncio.to_thread(log.advance)
+        self._recovery.record_replaced(cid, log.end)
+        archive = archive_name(self._file, "replaced")
         archive.hardlink_to(self._file)
         await self.create(copy)
         copy.unlink()

@@ -8,9 +8,10 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Any
 
+from ovenbird.central.archives import read_position
 from ovenbird.central.consistency import is_inconsistent
 from ovenbird.model.cluster import Cluster, Database, Host
-from ovenbird.model.facts import HostFacts
+from ovenbird.model.facts import DIVERGED, OUTDATED, HostFacts, MemberReport
 from ovenbird.model.layout import Layout
 from ovenbird.model.raft_status import Member as ListedMember
 from ovenbird.model.raft_status import RaftStatus, parse_raft_status
@@ -187,6 +188,26 @@ def with_inconsistent(
     def filled(database: Database, view: DatabaseView) -> DatabaseView:
         hosts = (one.host for one in view.members if one.sid in sids or is_inconsistent(layout, database, one.sid))
         return replace(view, inconsistent=tuple(hosts))
+
+    return tuple(filled(database, view) for database, view in zip(Database, views, strict=True))
+
+
+def with_withdrawn(
+    views: tuple[DatabaseView, ...], reports: Mapping[str, HostFacts], node: str, layout: Layout
+) -> tuple[DatabaseView, ...]:
+    """Return the database views with the outdated and diverged members. Without quorum, only `node`'s are known."""
+
+    def filled(database: Database, view: DatabaseView) -> DatabaseView:
+        known = {host: facts.databases.get(database.short, MemberReport()) for host, facts in reports.items()}
+        own = read_position(layout, database)
+        if own.fault and layout.database_file(database).exists():
+            known[node] = MemberReport(status=own.fault, sid=own.sid)
+        withdrawn = {
+            member.host: one.status
+            for member in view.members
+            if (one := known.get(member.host)) and one.status in (DIVERGED, OUTDATED) and member.sid in ("", one.sid)
+        }
+        return replace(view, withdrawn=withdrawn)
 
     return tuple(filled(database, view) for database, view in zip(Database, views, strict=True))
 

@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 
 from ovenbird.model.cluster import Cluster, Database, Host, Role
-from ovenbird.ovsdb import Backoff, Client, OvsdbError, Row, Transaction
+from ovenbird.model.errors import OvenbirdError
+from ovenbird.model.facts import MemberReport, read_facts
+from ovenbird.ovsdb import Backoff, Client, OvsdbError, Row, Transaction, parse_remote
+from ovenbird.ovsdb.connection import Connection
 from ovenbird.plan.raft.peer_reports import Reports, fresh_reports, may_be_listed, replaced_cluster_ids
 from ovenbird.process.keys import tls_of
 
 CONNECT_TIMEOUT_S = 2.0
 READ_TIMEOUT_S = 2.0
+REMEMBERED_TIMEOUT_S = 1.0
+"""How long a central host that is down delays the start of a member."""
 FAST_BACKOFF = Backoff(first_ms=10, cap_ms=200)
 """A short backoff, so that the next host is tried immediately when one refuses the connection."""
 
@@ -31,6 +37,31 @@ async def replaced_clusters(cluster: Cluster, host: Host, database: Database) ->
     remote = cluster.remote(host.address, Database.OVENBIRD)
     rows = await _reports(cluster, Client(Database.OVENBIRD.value, [remote], tls=tls_of(cluster), leader_only=False))
     return replaced_cluster_ids((row["facts"] for row in rows or ()), database)
+
+
+async def remembered_reports(cluster: Cluster, host: Host, database: Database) -> Reports:
+    """Return the last report of `host` that each other central host has, whether or not that one has quorum."""
+
+    async def remembered(peer: Host) -> MemberReport:
+        remote = parse_remote(cluster.remote(peer.address, Database.OVENBIRD))
+        # Without quorum, a member may never answer a transaction, but it does answer a monitor request.
+        request = [Database.OVENBIRD.value, 0, {"Node": [{"columns": ["facts"], "where": [["name", "==", host.name]]}]}]
+        deadline_s = time.monotonic() + REMEMBERED_TIMEOUT_S
+        try:
+            connection = await Connection.open(
+                remote, tls_of(cluster), probe_interval_ms=0, timeout_s=REMEMBERED_TIMEOUT_S
+            )
+            try:
+                tables = await connection.call("monitor_cond", request, timeout_s=deadline_s - time.monotonic())
+            finally:
+                await connection.close()
+        except (OvsdbError, OvenbirdError, OSError):
+            return MemberReport()
+        facts = next((row["initial"].get("facts", "") for row in tables.get("Node", {}).values()), "")
+        return read_facts(facts).databases.get(database.short, MemberReport())
+
+    peers = [peer for peer in cluster.centrals if peer.name != host.name]
+    return dict(zip((peer.name for peer in peers), await asyncio.gather(*map(remembered, peers)), strict=True))
 
 
 def _leader_client(cluster: Cluster) -> Client:

@@ -135,9 +135,9 @@ class Recovery:
         """Whether the request applies even though this member has quorum, because too few members are consistent."""
         return self.request_file.read_text(encoding="ascii") == sid
 
-    def record_replaced(self, cid: str) -> None:
-        """Record that this host replaces cluster `cid` with a new one."""
-        write_atomically(self._replaced, "".join(f"{each}\n" for each in {*self.replaced, cid}))
+    def record_replaced(self, cid: str, index: int) -> None:
+        """Record that this host replaces cluster `cid` with a new one, which has its entries up to `index`."""
+        write_atomically(self._replaced, "".join(f"{each}\n" for each in {*self.replaced, cid, f"{cid}@{index}"}))
 
     async def is_file_replaced(self, file: Path, server: DaemonSpec) -> bool:
         """Whether a server that is not running yet would serve a cluster that another host has replaced.

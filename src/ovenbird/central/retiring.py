@@ -8,6 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from ovenbird.central.active_backup import guard_spec, standby_spec
+from ovenbird.central.archives import read_position, request_examination
 from ovenbird.central.member import Member
 from ovenbird.central.northd import northd_spec
 from ovenbird.central.server import server_spec
@@ -70,6 +71,9 @@ async def abandon_databases(cluster: Cluster, host: Host, layout: Layout) -> Non
     for database in there:
         make_spec = standby_spec if cluster.is_active_backup else server_spec
         await daemon.stop_or_kill(make_spec(cluster, host, database, layout))
+        if not cluster.is_active_backup:  # examined if this host joins the cluster again
+            archive = Path(f"{layout.database_file(database)}{suffix}")
+            request_examination(layout, database, archive, read_position(layout, database))
     records = (layout.replaced_clusters, layout.recovery_request, layout.inconsistent_member)
     for file in (*map(layout.database_file, there), *(path(database) for path in records for database in Database)):
         if file.exists():

@@ -14,6 +14,7 @@ from ovenbird.cli.exec import exec_
 from ovenbird.cli.groups import AliasGroup, check_global_options
 from ovenbird.cli.help_text import example_list
 from ovenbird.cli.labels import label
+from ovenbird.cli.lost import acknowledge, lost
 from ovenbird.cli.operation import run_operation
 from ovenbird.cli.output import emit, output_option, table
 from ovenbird.cli.recover import recover
@@ -119,6 +120,8 @@ def convert(servers: Servers, model: str, address: str, accept_risk: str | None,
 
 
 db.add_command(recover)
+db.add_command(lost)
+db.add_command(acknowledge)
 db.add_command(import_)
 db.add_command(export)
 db.add_command(exec_)

@@ -27,6 +27,8 @@ from ovenbird.model.workload_facts import WorkloadsReport
 NORTHD = "ovn-northd"
 MEMBER = "cluster member"
 """The `RaftStatus.status` of a member that participates in its cluster."""
+DIVERGED, OUTDATED = "diverged", "outdated"
+"""Statuses of a member that is kept stopped: it has entries that its cluster lacks, or it has forgotten some."""
 CONNECTED = "connected"
 
 
@@ -57,13 +59,16 @@ class MemberReport:
     strangers: tuple[str, ...] = ()
     """The members that are not central hosts in this host's cluster configuration."""
     replaced: tuple[str, ...] | None = None
-    """IDs of the Raft clusters that this host has replaced with a new one (`ovenbird db recover`)."""
+    """IDs of the Raft clusters that this host has replaced with a new one (`ovenbird db recover`), each also as
+    ID@INDEX with the last entry that the new one has."""
     behind_s: int | None = None
     """For an active-backup standby: its replication lag in seconds, rounded to a bucket."""
     has_long_log: bool | None = None
     """True if the database file holds far more log entries than compaction would leave."""
     is_consistent: bool | None = None
     """Whether the member could apply every entry of its log."""
+    lineage: str | None = None
+    """The terms and indexes of its committed entries (`plan.raft.lineage`). Between elections, it is up to 30 s old."""
 
     @property
     def is_leader(self) -> bool:

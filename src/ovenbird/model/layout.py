@@ -241,6 +241,15 @@ class Layout:
         """Return the file with the server ID of the last member on this host that was found to be inconsistent."""
         return self.state_dir / f"inconsistent-{database.short}.sid"
 
+    def member_position(self, database: Database) -> Path:
+        """Return the file that says how far this host's Raft member had got (`central.archives.Position`)."""
+        return self.state_dir / f"position-{database.short}.json"
+
+    @property
+    def archive_records(self) -> Path:
+        """The directory of the records about archived database files (`central.archives.ArchiveRecord`)."""
+        return self.state_dir / "losses"
+
     def replaced_clusters(self, database: Database) -> Path:
         """Return the file with the IDs of the Raft clusters that this host has replaced."""
         return self.state_dir / f"replaced-{database.short}.cids"

@@ -129,6 +129,10 @@ def with_bfd(**ups):
     return healthy(bfd=tuple(replace(b, up=changed.get((b.host, b.peer), b.up)) for b in healthy().bfd))
 
 
+def withdrawn(fault):
+    return healthy(databases=(replace(database(), withdrawn={"c2": fault}),))
+
+
 def two_clusters():
     view = database()
     return healthy(databases=(replace(view, members=(*view.members[:2], replace(view.members[2], cid=OTHER_CID))),))
@@ -207,6 +211,8 @@ TRIGGERS = {
     "database.member_gone": (listed(FORMER), HealthStatus.DEGRADED),
     "database.member_undeclared": (listed(STRANGER), HealthStatus.DEGRADED),
     "database.inconsistent": (healthy(databases=(replace(database(), inconsistent=("c2",)),)), HealthStatus.DEGRADED),
+    "database.diverged": (withdrawn("diverged"), HealthStatus.DEGRADED),
+    "database.outdated": (withdrawn("outdated"), HealthStatus.DEGRADED),
     "database.disk": (
         healthy(disks=(BadDisk(host="c1", directory="/var/lib/ovn", trouble="it is full"),)),
         HealthStatus.DEGRADED,
@@ -285,6 +291,8 @@ NEAR_MISSES = {
     "database.member_gone": listed(STRANGER),
     "database.member_undeclared": listed(FORMER),
     "database.inconsistent": nb(L, F, A),
+    "database.diverged": withdrawn("outdated"),
+    "database.outdated": withdrawn("diverged"),
     "database.disk": nb(L, F, A),
     "northd.none_active": northds(STANDBY, STOPPED, NOT_ASKED),
     "northd.taking_over": northds(STANDBY, PAUSED, STOPPED, report_age_s=1.0),

@@ -27,6 +27,7 @@ from ovenbird.model.decoding import decoded
 from ovenbird.model.documents import parse_documents
 from ovenbird.model.errors import Unavailable, UserError
 from ovenbird.model.facts import NO_FACTS, read_facts
+from ovenbird.plan.raft.lineage import read_lineage
 from ovenbird.process.archive import MIB, BadArchive, members
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
@@ -192,6 +193,7 @@ PARSERS = {
     ),
     "host_logs": Parser(logs, [packed(b'{"agent":"line"}')], (ValueError,), {"surrogate": packed(b'{"a":"\\ud800"}')}),
     "host_report": Parser(lambda data: read_facts(text(data)) != NO_FACTS, [lines(REPORT)]),
+    "lineage": Parser(lambda data: bool(read_lineage(text(data))), [b"5:1-99:abcdef01 6:100-100:"]),
     "manifest": Parser(
         lambda data: parse_documents(decoded(data)),
         [example(name) for name in ("quickstart.yaml", "load-balancer.yaml", "security-groups.yaml", "ipv6.yaml")],

@@ -166,6 +166,11 @@ class Since:
         return [change_of(key, old[key], _hide_passwords(after[key], None)) for key in old]
 
 
+def changed_keys(row: Previous) -> list[Key]:
+    """Return the objects that a revision has changed; none if it was too large. Raises Refused."""
+    return [line.key for line in _lines([row]) if line.key.kind != _ATTACHMENT]
+
+
 def differing_hosts(earlier: Mapping[Key, Declared | None], inventory: InventoryView) -> list[Key]:
     """Return the Host and Cluster objects that differ from their earlier values."""
     return sorted(

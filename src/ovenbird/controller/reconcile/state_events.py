@@ -36,6 +36,7 @@ from ovenbird.controller.events import (
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.controller.reconcile.reconcile import Reconciler
 from ovenbird.model.errors import OvenbirdError
+from ovenbird.model.losses import CHANGES_LOST
 from ovenbird.model.problems import first_few
 from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
 from ovenbird.plan.health.state_changes import (
@@ -54,7 +55,6 @@ MARK = ":told"
 """Key in `Cluster.marks` for the last logged state. It is not a valid host name."""
 CHECK_INTERVAL_S = 2.0
 HOST_REPAIRED = "host.repaired"
-CHANGES_LOST = "changes.lost"
 REPAIRS_EVERY_S = 60.0
 """Drift repairs are logged at most once a minute, in case another writer keeps changing our rows."""
 _EVENT_TEXTS: Mapping[str, Callable[[Mapping[str, Any]], tuple[str, str]]] = {

@@ -37,6 +37,8 @@ _STEPS = {
 """Section -> the default step for a reason whose hint has no command."""
 _DATABASE_SECTIONS = ("database", "northd", "controller")
 """Sections whose reasons are mere consequences while a database has no quorum."""
+_WITHDRAWN = ("database.diverged", "database.outdated")
+_ROOT_CAUSES = ("database.inconsistent", *_WITHDRAWN, "tunnel.mtu")
 _REJECTED = "host.certificate_rejected"
 _WITHHOLDS, _OVERLOADED = "agent.withholds", "host.overloaded"
 _EXPLAINS = {
@@ -73,7 +75,7 @@ def advise(snapshot: Snapshot, health: Health, addresses: Mapping[str, str]) -> 
     hosts = {reason.subject: True for reason in left if reason.rule in ("chassis.dead", _REJECTED)} if found else None
     # Keep these apart from their hosts' other reasons. They are root causes: agents appear unresponsive while the
     # Ovenbird database rejects writes, or while their full-size packets are dropped.
-    causes = [reason for reason in left if reason.rule in ("database.inconsistent", "tunnel.mtu")]
+    causes = [reason for reason in left if reason.rule in _ROOT_CAUSES]
     found += [Diagnosis(verdict=each.verdict, title=each.message, steps=_steps(each)) for each in causes]
     left = [reason for reason in left if reason not in causes]
     for host, is_down in (unresponsive_hosts(snapshot, health) if hosts is None else hosts).items():
@@ -169,7 +171,7 @@ def _quorum_loss(
         reason
         for reason in reasons
         if (reason.section not in _DATABASE_SECTIONS and not (is_blind and reason.verdict is HealthStatus.DEGRADED))
-        or reason.rule == _REJECTED
+        or reason.rule in (_REJECTED, *_WITHDRAWN)
     ]
     view = next(each for each in snapshot.databases if each.name == names[0])
     title = f"{', '.join(names)} {'has' if len(names) == 1 else 'have'} no quorum"
@@ -200,7 +202,8 @@ def _quorum_steps(snapshot: Snapshot, view: DatabaseView, hint: str, addresses: 
         yield f"{host} is up, but its server is not serving: run {where} there to see why"
     for host in silent[:2]:
         yield f"Run `ping {addresses.get(host, host)}` to check whether {host} is reachable"
-    answering = len(view.members_in(MemberState.ABSENT, *RUNNING_STATES)) + len(unknown) - len(silent)
+    may_vote = [one for one in view.members_in(MemberState.ABSENT, *RUNNING_STATES) if one.host not in view.withdrawn]
+    answering = len(may_vote) + len(unknown) - len(silent)
     if silent and answering < view.quorum and not is_overloaded(snapshot):
         yield f"Only if they are permanently lost: run `ovenbird db recover` on {observer}"
 

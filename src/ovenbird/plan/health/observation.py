@@ -72,6 +72,8 @@ class DatabaseView:
     """In active-backup mode: why the observer's own replica must not be promoted."""
     inconsistent: tuple[str, ...] = ()
     """Hosts whose members are known to be inconsistent."""
+    withdrawn: Mapping[str, str] = field(default_factory=dict)
+    """Host -> why its member must never run again: `DIVERGED` or `OUTDATED`."""
 
     @property
     def voters(self) -> tuple[Member, ...]:
@@ -370,6 +372,8 @@ class Snapshot:
     """Objects that cannot be realised; None if the active controller's host does not report."""
     clock_ahead_s: Mapping[str, float] = field(default_factory=dict)
     """By host: how far its clock is ahead of the observer's."""
+    losses: int | None = None
+    """The number of losses of changes that no operator has acknowledged."""
     warnings: tuple[str, ...] = ()
     """Noteworthy conditions that do not change the health status."""
     drift: tuple[Drift, ...] | None = ()

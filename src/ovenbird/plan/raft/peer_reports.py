@@ -60,6 +60,12 @@ def replaced_cluster_ids(texts: Iterable[str], database: Database) -> frozenset[
     return frozenset(cid for one in reports for cid in one.replaced or ())
 
 
+def recovered_at(reports: Reports, cid: str) -> int:
+    """Return the last entry of a replaced cluster that its successor has, or 0 if no host reports it."""
+    records = (each.partition("@") for one in reports.values() for each in one.replaced or ())
+    return min((int(index) for old, _, index in records if old == cid and index.isdecimal()), default=0)
+
+
 def lost_members(status: RaftStatus, hosts: Mapping[str, str], reports: Reports) -> dict[str, str]:
     """Return the members that are permanently lost according to the reports: server ID prefix -> reason."""
     without_file = {host for host, one in reports.items() if one.status == NO_FILE}

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from ovenbird.model.cluster import Database
+from ovenbird.model.facts import DIVERGED
 from ovenbird.plan.health.observation import DatabaseView, Member, MemberState, Snapshot
 from ovenbird.plan.health.reason import Reason, because, degraded, down, unknown
 from ovenbird.plan.health.rules.replicas import replica_rules
@@ -32,6 +33,7 @@ def database_rules(snapshot: Snapshot) -> Iterator[Reason]:
         yield from _members(database, is_overloaded=is_overloaded(snapshot))
         yield from _stale_members(database)
         yield from _consistency(database)
+        yield from _withdrawn(database)
     yield from _two_members(snapshot)
     for disk in snapshot.disks:
         message = f"the database disk on {disk.host} ({disk.directory}) has a problem: {disk.trouble}"
@@ -94,6 +96,7 @@ def quorum_hint(database: DatabaseView) -> str:
     """Return the hint for restoring quorum. It asks to bring back only hosts that are down."""
     running = [one for one in database.voters if one.state in RUNNING_STATES]
     off = [one for one in database.voters if one.state in (MemberState.ABSENT, MemberState.UNKNOWN)]
+    off = [one for one in off if one.host not in database.withdrawn]
     short = database.quorum - len(running)
     needed = f"quorum needs {database.quorum} of {len(database.voters)} members, {len(running)} running"
     if short <= 0:
@@ -113,6 +116,8 @@ def _members(database: DatabaseView, *, is_overloaded: bool) -> Iterator[Reason]
         return  # the quorum rule has already reported these members
     name = database.name
     for member in database.members_in(MemberState.DISCONNECTED, MemberState.ABSENT):
+        if member.host in database.withdrawn:
+            continue
         yield degraded("database.member_missing", name, f"{name}: {_states([member])}", _member_hint(member)).on(
             member.host
         )
@@ -182,6 +187,18 @@ def _consistency(database: DatabaseView) -> Iterator[Reason]:
     leads = any(one.host in database.inconsistent for one in database.members_in(MemberState.LEADER))
     message = f"{name} on {hosts} is inconsistent: it failed to apply a change and rejects writes"
     yield (down if leads else degraded)("database.inconsistent", name, message, hint).on(*database.inconsistent)
+
+
+def _withdrawn(database: DatabaseView) -> Iterator[Reason]:
+    name = database.name
+    hint = "The member is replaced automatically once the others have quorum; see `ovenbird docs revert-host`"
+    for host, fault in sorted(database.withdrawn.items()):
+        if fault == DIVERGED:
+            message = f"{name} on {host} has diverged: it has applied changes that the leader does not have"
+            yield degraded("database.diverged", name, message, hint).on(host)
+        else:
+            message = f"{name} on {host} is outdated: its file is older than its last run, so it must not vote"
+            yield degraded("database.outdated", name, message, hint).on(host)
 
 
 def _names(members: Iterable[Member]) -> list[str]:

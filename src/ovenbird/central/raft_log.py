@@ -1,0 +1,164 @@
+"""Reads the log in a clustered database file (ovsdb(5), "Clustered Format"), also while its server is writing it.
+
+A server replaces entries only in memory, and appends the new ones to its file. Until the next
+compaction, the file therefore shows that committed entries were replaced, and still has them.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import re
+import stat
+import weakref
+from collections import deque
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from ovenbird.plan.raft.lineage import Lineage, Span
+from ovenbird.process.atomic_file import move_into_place
+
+EID_DIGITS = 8
+_CHUNK_BYTES = 2**20
+_EDGE_BYTES = 4096
+"""A longer record is not parsed: the keys besides its data are within this distance of its ends."""
+_FRAME = re.compile(rb"OVSDB CLUSTER (\d{1,12}) ([0-9a-f]{40})\n")
+_FRAME_BYTES = 68
+_SCALAR = re.compile(rb'"(server_id|cluster_id|prev_index|prev_term|term|index|eid)":\s*(\d+|"[0-9a-f-]{36}")')
+
+
+class Entry(NamedTuple):
+    """A log entry or the snapshot, and where its JSON is in the file."""
+
+    number: int
+    """The Raft index."""
+    term: int
+    eid: str
+    offset: int
+    size_bytes: int
+
+
+class RaftLog:
+    """One file, even after another has taken its name. Its methods block, and raise `OSError`."""
+
+    def __init__(self, file: Path) -> None:
+        self._file = file
+        self._fd = os.open(file, os.O_RDONLY | os.O_CLOEXEC)
+        weakref.finalize(self, os.close, self._fd)  # a thread may still be reading when its task is cancelled
+        self._offset = 0
+        self._spans: list[Span] = []
+        self.sid = self.cid = ""
+        """Empty if the file is not a readable clustered database."""
+        self.snapshot: Entry | None = None
+        """None until the member has joined."""
+        self.uncommitted: deque[Entry] = deque()
+        self.replaced_at = 0
+        """The first committed entry that the server has replaced, or 0. Nothing after that record is read."""
+
+    @property
+    def lineage(self) -> Lineage:
+        """The lineage of the snapshot and the committed entries."""
+        return tuple(self._spans)
+
+    @property
+    def committed(self) -> int:
+        """The index of the last entry that is known to be committed."""
+        return self._spans[-1].last if self._spans else 0
+
+    @property
+    def end(self) -> int:
+        """The index of the last entry."""
+        return self.committed + len(self.uncommitted)
+
+    def is_current(self) -> bool:
+        """Whether the file has been neither replaced nor shortened."""
+        now = self._file.stat()
+        return os.path.samestat(now, os.fstat(self._fd)) and now.st_size >= self._offset
+
+    def advance(self) -> None:
+        """Read the new records."""
+        deque(self.read_committed(), maxlen=0)
+
+    def read_committed(self) -> Iterator[Entry]:
+        """Read the new records, and yield the entries that they commit. Like the server, stop at a damaged record."""
+        while not self.replaced_at and (found := self._record_at(self._offset)) is not None:
+            record, offset, size_bytes = found
+            if not self._offset:
+                self._read_header(record, offset, size_bytes)
+            elif "index" in record:
+                self._append(Entry(record["index"], record["term"], record.get("eid", ""), offset, size_bytes))
+            elif record.get("commit_index", 0) <= self.end:
+                while self.committed < record.get("commit_index", 0):
+                    yield self._commit(self.uncommitted.popleft())
+            self._offset = offset + size_bytes
+
+    def changes(self, entry: Entry) -> tuple[bool, dict[str, Any]]:
+        """Return whether an entry replaces the whole content, and its rows by table and UUID. None deletes a row."""
+        record = json.loads(b"".join(self._chunks(entry.offset, entry.size_bytes)))
+        schema, tables = record.get("data") or record.get("prev_data") or (None, None)
+        return schema is not None, {name: rows for name, rows in (tables or {}).items() if not name.startswith("_")}
+
+    def sync(self) -> None:
+        """Flush what was read to the disk. The server does not wait for that before it writes the next record."""
+        os.fsync(self._fd)
+
+    def copy_to(self, file: Path, *, uncommit_from: int = 0) -> None:
+        """Write a copy, without the records that say that the entry `uncommit_from` or a later one is committed."""
+        temporary, start = file.with_name(f"{file.name}.new"), 0
+        temporary.touch(mode=stat.S_IMODE(os.fstat(self._fd).st_mode))
+        with temporary.open("wb") as copy:
+            while (found := self._record_at(start)) is not None:
+                record, offset, size_bytes = found
+                if not record.get("commit_index", 0) >= uncommit_from > 0:
+                    copy.writelines(self._chunks(start, offset + size_bytes - start))
+                start = offset + size_bytes
+        move_into_place(temporary, file)
+
+    def _read_header(self, record: dict[str, Any], offset: int, size_bytes: int) -> None:
+        self.sid, self.cid = record.get("server_id", ""), record.get("cluster_id", "")
+        if index := record.get("prev_index", 0):
+            self.snapshot = Entry(index, record["prev_term"], "", offset, size_bytes)
+            self._spans = [Span(record["prev_term"], index, index)]
+
+    def _append(self, entry: Entry) -> None:
+        if entry.number <= self.committed:
+            self.replaced_at = entry.number
+        elif self._spans and entry.number <= self.end + 1:
+            while self.end >= entry.number:
+                self.uncommitted.pop()
+            self.uncommitted.append(entry)
+
+    def _commit(self, entry: Entry) -> Entry:
+        if entry.term != self._spans[-1].term:
+            self._spans.append(Span(entry.term, entry.number, entry.number))
+        span = self._spans[-1]
+        has_beginning = len(self._spans) > 1  # the first transaction of the snapshot's term may be in the snapshot
+        eid = span.eid or (entry.eid[:EID_DIGITS] if has_beginning else "")
+        self._spans[-1] = Span(span.term, span.first, entry.number, eid)
+        return entry
+
+    def _record_at(self, start: int) -> tuple[dict[str, Any], int, int] | None:
+        """Return a record, without its data if that is large, and the offset and size of its JSON."""
+        frame = _FRAME.match(os.pread(self._fd, _FRAME_BYTES, start))
+        if frame is None:
+            return None
+        offset, size_bytes = start + frame.end(), int(frame[1])
+        digest, head, tail = hashlib.sha1(usedforsecurity=False), b"", b""
+        for chunk in self._chunks(offset, size_bytes):
+            digest.update(chunk)
+            head, tail = head or chunk[:_EDGE_BYTES], (tail + chunk[-_EDGE_BYTES:])[-_EDGE_BYTES:]
+        if digest.hexdigest() != frame[2].decode():
+            return None
+        if size_bytes <= _EDGE_BYTES:
+            return json.loads(head), offset, size_bytes
+        # An entry's data is an array, whose rows could have columns with these names. A header's keys are unique.
+        edges = head.partition(b"[")[0] + tail.rpartition(b"]")[2] if start else head + tail
+        return {key.decode(): json.loads(value) for key, value in _SCALAR.findall(edges)}, offset, size_bytes
+
+    def _chunks(self, offset: int, size_bytes: int) -> Iterator[bytes]:
+        end = offset + size_bytes
+        while offset < end and (chunk := os.pread(self._fd, min(_CHUNK_BYTES, end - offset), offset)):
+            offset += len(chunk)
+            yield chunk
