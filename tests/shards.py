@@ -100,6 +100,7 @@ OTHERS = (
     Shard(name="lab-certificates", paths=_CERTIFICATES),
     Shard(name="lab-databases", paths=_DATABASES),
     Shard(name="lab-faults", paths=_LABS),
+    Shard(name="soak-regressions", paths=_files("lab", "soak_regressions")),
     Shard(name="idle-connections", paths=_files("lab", "drill_connections")),
     Shard(name="differential", paths=_DIFFERENTIAL),
     Shard(name="alerts", paths=("tests/alerts/",)),

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from ovenbird_lab.drill.soak.checks import Change, Sample, Undo, Watch, check_changes, check_limits
+from ovenbird_lab.drill.soak.checks import Change, ReportedLoss, Sample, Undo, Watch, check_changes, check_limits
 from ovenbird_lab.drill.soak.paths import Damage, Impact, Path
 from ovenbird_lab.drill.soak.suggestions import Suggestion, suggestions
 
@@ -127,6 +127,20 @@ def test_one_revision_from_two_hosts_is_a_split_brain():
     changes, state = [CREATE, replace(CREATE, port="q", host="c2")], ({"p", "q"}, {"p": 1, "q": 1})
     assert [one.check for one in check_changes(changes, [], *state)] == ["split-brain"]
     assert not list(check_changes(changes, [Undo(forks=True)], *state))
+
+
+def test_lost_write_is_accepted_only_if_a_member_forgot_data_and_exactly_that_change_is_reported():
+    def checks(changes, declared, *named, was_provoked=True):
+        loss = ReportedLoss(named=frozenset(named), was_provoked=was_provoked)
+        return [one.check for one in check_changes(changes, [], declared, dict.fromkeys(declared, 1), loss)]
+
+    forked = [CREATE, replace(CREATE, port="q", host="c2")]
+    assert checks(forked, {"q"}, (5, "p")) == []
+    assert checks(forked, {"q"}) == checks(forked, {"q"}, (4, "p")) == ["lost-write", "split-brain"]
+    assert checks(forked, {"q"}, (5, "p"), was_provoked=False) == ["lost-write", "split-brain"]
+    assert checks(forked, {"q"}, (5, "p"), (5, "q")) == ["lost-write"], "q was not lost"
+    assert checks([CREATE, DELETE], {"p"}, (6, "p")) == checks([CREATE, DELETE], set(), (5, "p"), (6, "p")) == []
+    assert checks([CREATE, DELETE], set(), (6, "p")) == ["lost-write"], "the deletion was not lost"
 
 
 def test_usage_above_a_limit_is_reported_with_its_subject():

@@ -119,6 +119,27 @@ class Change:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class ReportedLoss:
+    """The changes that `changes.lost` has named in a round of a Raft cluster."""
+
+    named: frozenset[tuple[int, str]] = frozenset()
+    """Revision and port."""
+    was_provoked: bool = False
+    """Whether the round has made a member forget data. Nothing else may cause a loss."""
+
+    def names(self, change: Change) -> bool:
+        """Return whether an acknowledged change is reported as lost."""
+        return change.outcome == "acked" and (change.revision, change.port) in self.named
+
+    def excuses(self, change: Change) -> bool:
+        """Return whether a change may be missing, and its revision be issued again."""
+        return self.was_provoked and self.names(change)
+
+
+NO_LOSS = ReportedLoss()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Undo:
     """The changes that an operator has undone or given up, or whose loss the cluster has reported."""
 
@@ -135,14 +156,21 @@ class Undo:
 
 
 def check_changes(
-    changes: Sequence[Change], undos: Sequence[Undo], declared: Collection[str], nb_rows: Mapping[str, int]
+    changes: Sequence[Change],
+    undos: Sequence[Undo],
+    declared: Collection[str],
+    nb_rows: Mapping[str, int],
+    loss: ReportedLoss = NO_LOSS,
 ) -> Iterator[Violation]:
     """Compare the changes with the written ports in the desired state, and with their numbers of rows in NB."""
     creates = {one.port: one for one in changes if not one.is_delete}
     deletes = {one.port: one for one in changes if one.is_delete and one.outcome != "refused"}
 
-    def holds(change: Change | None) -> bool:
+    def is_settled(change: Change | None) -> bool:
         return change is not None and change.outcome == "acked" and not any(undo.covers(change) for undo in undos)
+
+    def holds(change: Change) -> bool:
+        return is_settled(change) and not loss.excuses(change)
 
     for port in sorted({*creates, *declared, *nb_rows}):
         create, delete = creates.get(port), deletes.get(port)
@@ -152,18 +180,23 @@ def check_changes(
             yield Violation(LOST_WRITE, f"{port} exists, although {_acknowledged(delete)}")
         elif port not in declared and delete is None and create is not None and holds(create):
             yield Violation(LOST_WRITE, f"{port} is missing, although {_acknowledged(create)}")
+        # A port that is missing shows that its deletion took effect only if its creation did.
+        effective = create if port in declared else delete if create is not None and holds(create) else None
+        if effective is not None and is_settled(effective) and loss.names(effective):
+            yield Violation(LOST_WRITE, f"{_acknowledged(effective)}, and {port} is wrongly reported as a lost change")
         if nb_rows.get(port, 0) != (port in declared):
             state = "declared" if port in declared else "not declared"
             yield Violation(LOST_WRITE, f"{port} is {state}, but has {nb_rows.get(port, 0)} rows in NB")
-    yield from check_forks(changes, undos)
+    yield from check_forks(changes, undos, loss)
 
 
-def check_forks(changes: Sequence[Change], undos: Sequence[Undo]) -> Iterator[Violation]:
+def check_forks(changes: Sequence[Change], undos: Sequence[Undo], loss: ReportedLoss = NO_LOSS) -> Iterator[Violation]:
     """Find revisions that two hosts gave to different changes. One host may combine changes into one revision."""
     first: dict[int, Change] = {}
     forks: dict[tuple[str, str], int] = {}
     for one in changes:
-        if one.outcome == "acked" and not any(undo.forks and undo.covers(one) for undo in undos):
+        may_repeat = loss.excuses(one) or any(undo.forks and undo.covers(one) for undo in undos)
+        if one.outcome == "acked" and not may_repeat:
             other = first.setdefault(one.revision, one)
             if other.host != one.host:
                 forks.setdefault((other.host, one.host), one.revision)

@@ -8,11 +8,16 @@ import os
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
+from typing import Any
 
+from ovenbird.central.archives import read_archive_record
 from ovenbird.central.promotion import FORMER_KEPT
 from ovenbird.model.cluster import Database, Role
+from ovenbird.model.layout import Layout
+from ovenbird.model.losses import CHANGES_LOST
 from ovenbird_lab.drill.load import writer
 from ovenbird_lab.drill.run.contents import MemberContent, wait_until_equal
 from ovenbird_lab.drill.run.final import nb_writes
@@ -22,6 +27,8 @@ from ovenbird_lab.drill.soak.shapes import hosts_with
 from ovenbird_lab.drill.soak.site import Site
 
 EQUAL_S = 30.0
+EXAMINED_S = 60.0
+POLL_S = 0.5
 LIMITED_TABLES = frozenset({"Event", "History", "GatewayChange"})
 """Tables that fill up to a documented size, which takes longer than a run."""
 
@@ -49,6 +56,18 @@ class Inspection:
                     yield from self._agent_log(node.name, data.decode(errors="replace"))
         yield from checks.check_limits(usage)
 
+    def await_examinations(self) -> None:
+        """Give the central hosts time to examine their new archives, so that their logs name what was lost."""
+        nodes = [self._site.lab.node(name) for name in hosts_with(self._site.shape, Role.CENTRAL)]
+        directories = [node.path(str(Layout().archive_records)) for node in nodes]
+        deadline_s = time.monotonic() + EXAMINED_S
+        while time.monotonic() < deadline_s and not self._site.stopping.is_set():
+            with suppress(FileNotFoundError):  # an archive had nothing to report
+                records = [read_archive_record(file) for one in directories for file in one.glob("*.json")]
+                if all(record is None or record.is_reported for record in records):
+                    return
+            self._site.hold(POLL_S)
+
     def processes(self) -> Iterator[Violation]:
         """Check the memory and the file descriptors of every daemon."""
         usage: dict[tuple[str, str], float] = {}
@@ -72,7 +91,7 @@ class Inspection:
         objects = contents[Database.OVENBIRD][0].tables["Object"].values()
         declared = {row["name"] for row in objects if row["name"].startswith(writer.PREFIX)}
         nb_rows = {port: len(numbers) for port, numbers in nb_writes(contents[Database.NB][0].tables).items()}
-        yield from checks.check_changes(changes, self._site.undos, declared, nb_rows)
+        yield from checks.check_changes(changes, self._site.undos, declared, nb_rows, self._site.loss)
 
     def rows(self) -> Iterator[Violation]:
         """Check that no table has grown. Call it when the written ports have been deleted."""
@@ -99,3 +118,11 @@ class Inspection:
             elif FORMER_KEPT in line and (event := json.loads(line))["changes_lost"] != 0:
                 self._site.timeline.show(f"{host} reports changes that a failover has lost")
                 self._site.undos.append(Undo(until_s=datetime.fromisoformat(event["at"]).timestamp(), forks=True))
+            elif f'"event": "{CHANGES_LOST}"' in line:
+                self._note_loss(host, json.loads(line))
+
+    def _note_loss(self, host: str, event: Mapping[str, Any]) -> None:
+        self._site.timeline.show(f"{host} reports: {event['text']}")
+        revisions = event["revisions"].items()
+        named = {(int(revision), name.removeprefix("Port/")) for revision, names in revisions for name in names}
+        self._site.loss = replace(self._site.loss, named=self._site.loss.named | named)

@@ -16,8 +16,8 @@ from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird_lab.drill.load import testbed
 from ovenbird_lab.drill.run.lab_api import LabApi
 from ovenbird_lab.drill.soak import checks, guest
-from ovenbird_lab.drill.soak.actions import DISCARDS_DISK
-from ovenbird_lab.drill.soak.checks import Undo, Violation
+from ovenbird_lab.drill.soak.actions import DISCARDS_DISK, FORGETS
+from ovenbird_lab.drill.soak.checks import ReportedLoss, Undo, Violation
 from ovenbird_lab.drill.soak.clients import Clients
 from ovenbird_lab.drill.soak.commands import COMMANDS
 from ovenbird_lab.drill.soak.faults import FAULTS
@@ -141,18 +141,20 @@ def _build(shape: str, lab: Lab, timeline: Timeline, snapshots: Path) -> Site:
 def _run_round(site: Site, steps: Round, clients: Clients, inspection: Inspection) -> None:
     site.undos.clear()
     site.outsiders.clear()
+    site.loss = ReportedLoss(was_provoked=any(step.do in FORGETS for step in steps))
     with Monitor(site).running(), clients.running():
         _run_steps(site, steps)
         is_converged = _converge(site)
     site.effects.clear()
     if is_converged:
         _await_traffic(site)
+        inspection.await_examinations()
     _record(site, (*inspection.logs(), *inspection.processes()))
     if is_converged:
         site.terminal.run("", "wait")
         _record(site, inspection.changes(clients.changes))
     else:
-        _record(site, checks.check_forks(clients.changes, site.undos))
+        _record(site, checks.check_forks(clients.changes, site.undos, site.loss))
     if not site.timeline.violations:
         try:
             testbed.delete_written_ports(LabApi(site.lab))

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from ovenbird.model.cluster import Host
 from ovenbird_lab.drill.load.testbed import Testbed
-from ovenbird_lab.drill.soak.checks import Undo
+from ovenbird_lab.drill.soak.checks import NO_LOSS, ReportedLoss, Undo
 from ovenbird_lab.drill.soak.guest import Guest
 from ovenbird_lab.drill.soak.paths import Impact
 from ovenbird_lab.drill.soak.shapes import SHAPES
@@ -42,6 +42,7 @@ class Site:
     """A directory for the disk snapshots."""
     effects: list[Effect] = field(default_factory=list)
     undos: list[Undo] = field(default_factory=list)
+    loss: ReportedLoss = NO_LOSS
     outsiders: set[str] = field(default_factory=set)
     """The hosts that the operator has erased or tried to remove, and will join again."""
     stopping: threading.Event = field(default_factory=threading.Event)
