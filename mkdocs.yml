@@ -62,6 +62,7 @@ nav:
       - Remove a host: how-to/remove-host.md
       - how-to/replace-host.md
       - Reset a host: how-to/reset-host.md
+      - Revert a central host: how-to/revert-host.md
       - Host networking: how-to/host-network.md
       - Automated installation: how-to/automation.md
       - Gateway maintenance: how-to/gateway-maintenance.md
@@ -95,6 +96,7 @@ nav:
       - Alert runbooks:
           - OvenbirdBackupOld: runbooks/OvenbirdBackupOld.md
           - OvenbirdCertificateEnds: runbooks/OvenbirdCertificateEnds.md
+          - OvenbirdChangesLost: runbooks/OvenbirdChangesLost.md
           - OvenbirdClock: runbooks/OvenbirdClock.md
           - OvenbirdControllerNotActive: runbooks/OvenbirdControllerNotActive.md
           - OvenbirdDataPath: runbooks/OvenbirdDataPath.md
