@@ -5,13 +5,13 @@ from __future__ import annotations
 import json
 import shutil
 import subprocess
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from typing import Any
 
 import pytest
 from tests.daemons.site import Site, cluster_of
-from tests.daemons.test_inconsistent import HOSTS, WITHIN_S, archived, declare, wait_for_status
+from tests.daemons.test_inconsistent import HOSTS, NO_ROW, WITHIN_S, archived, declare, wait_for_status
 from tests.daemons.test_members import end
 from tests.daemons.test_moved_hosts import ask
 from tests.daemons.test_recovery import add_switch, recover, switches
@@ -19,6 +19,7 @@ from tests.waiting import eventually
 
 from ovenbird.central.archives import read_position
 from ovenbird.central.raft_log import RaftLog
+from ovenbird.central.resynchronization import reload_clients
 from ovenbird.model.cluster import Database
 from ovenbird.model.facts import read_facts
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Transaction, unixctl
@@ -41,9 +42,12 @@ async def site(tmp_path: Path) -> AsyncIterator[Site]:
         made.power_cut()
 
 
+def sockets(site: Site, database: Database, hosts: Sequence[str]) -> list[str]:
+    return [f"unix:{site.layout(host).database_run(database)}.sock" for host in hosts]
+
+
 def client_of(site: Site, database: Database, *hosts: str) -> Client:
-    remotes = [f"unix:{site.layout(host).database_run(database)}.sock" for host in hosts or HOSTS]
-    return Client(database.value, remotes, leader_only=False)
+    return Client(database.value, sockets(site, database, hosts), leader_only=False)
 
 
 async def rows(site: Site, host: str, database: Database, table: str, *columns: str) -> list[Any]:
@@ -232,6 +236,26 @@ async def test_member_that_kept_running_is_replaced_and_its_clients_resynchroniz
             return [row["name"] for row in replica.table("Logical_Switch").values() if "foreign" in row["name"]]
 
         await eventually(lambda: replica.synced and foreign() == ["foreign-later"], within_s=10)
+    schemas = site.layout("c2").database_file(Database.NB).read_bytes().count(b'"cksum"')
+    assert schemas == 2, "a conversion has made the member's clients load the database again"
+
+
+async def test_after_a_reload_no_member_sends_a_client_only_the_changes(site: Site) -> None:
+    async def resume(host: str, last_id: str) -> list[Any]:
+        async with client_of(site, Database.NB, host) as client:
+            await client.wait_connected(timeout_s=WITHIN_S)
+            request = [Database.NB.value, 0, {"NB_Global": [{"columns": ["name"]}]}, last_id]
+            return list(await client.call("monitor_cond_since", request, timeout_s=WITHIN_S))
+
+    await write_everywhere(site, "before", 3, seen_on="c1")
+    _, last_id, _ = await resume("c1", NO_ROW)
+    assert (await resume("c1", last_id))[0] is True
+    async with Client(Database.NB.value, sockets(site, Database.NB, HOSTS)) as client:
+        await client.wait_connected(timeout_s=WITHIN_S)
+        await reload_clients(client, Database.NB)
+    await write_everywhere(site, "after", 4, seen_on="c1")
+    await assert_members_agree(site, "foreign-before", "foreign-after")
+    assert [(await resume(host, last_id))[0] for host in HOSTS] == [False] * len(HOSTS)
 
 
 async def test_returning_member_that_wins_the_election_and_replaces_the_entries_of_the_majority(site: Site) -> None:
