@@ -46,6 +46,7 @@ class ArchiveRecord:
     lost: LostChanges | None = None
     """None until it is examined."""
     is_reported: bool = False
+    is_resynchronized: bool = False
 
     def file(self, layout: Layout) -> Path:
         """Return the path of this record."""

@@ -21,7 +21,7 @@ from ovenbird.central.archives import Position, archive_name, read_position, req
 from ovenbird.central.inspect import other_leader
 from ovenbird.central.member_probes import probe_member
 from ovenbird.central.peer_reports import read_peer_reports, remembered_reports
-from ovenbird.central.raft_log import RaftLog
+from ovenbird.central.raft_log import RaftLog, read_log
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.facts import DIVERGED, OUTDATED, MemberReport
@@ -201,8 +201,7 @@ class LineageWatch:
             self._take(self._log)
             if self._position.fault or (self._log.is_current() and not from_start):
                 return self._log
-        former, log = self._log, RaftLog(self._file)
-        await asyncio.to_thread(log.advance)
+        former, log = self._log, await read_log(self._file)
         if log.sid != self._position.sid:
             self._recorded, former, self._superseded = read_position(self._layout, self._database), None, None
             self._position = self._recorded if self._recorded.sid == log.sid else Position(sid=log.sid)

@@ -20,7 +20,7 @@ from ovenbird.central.inspect import probe_peer, read_file
 from ovenbird.central.lineage_watch import LineageWatch, Withdrawn
 from ovenbird.central.listening import Listening, listeners
 from ovenbird.central.peer_reports import may_have_member, read_peer_reports
-from ovenbird.central.raft_log import RaftLog
+from ovenbird.central.raft_log import read_log
 from ovenbird.central.recovery import Recovery, RecoveryRequested
 from ovenbird.central.removal import Removal
 from ovenbird.central.reserve import Reserve
@@ -425,9 +425,7 @@ class Member:
     async def _recreate_cluster(self, cid: str) -> None:
         """Create a new single-member cluster from this member's copy of cluster `cid`."""
         copy = await standalone_copy(self.spec, self.database, self._file)
-        log = RaftLog(self._file)
-        await asyncio.to_thread(log.advance)
-        self._recovery.record_replaced(cid, log.end)
+        self._recovery.record_replaced(cid, (await read_log(self._file)).end)
         archive = archive_name(self._file, "replaced")
         archive.hardlink_to(self._file)
         await self.create(copy)

@@ -6,6 +6,7 @@ compaction, the file therefore shows that committed entries were replaced, and s
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import json
 import os
@@ -162,3 +163,10 @@ class RaftLog:
         while offset < end and (chunk := os.pread(self._fd, min(_CHUNK_BYTES, end - offset), offset)):
             offset += len(chunk)
             yield chunk
+
+
+async def read_log(file: Path) -> RaftLog:
+    """Read a whole file in a thread. Raises `OSError`."""
+    log = RaftLog(file)
+    await asyncio.to_thread(log.advance)
+    return log

@@ -12,15 +12,15 @@ import logging
 import os
 import sys
 import time
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import replace
 from itertools import islice
 from pathlib import Path
 
 from ovenbird.central.archives import ArchiveRecord, read_archive_record
 from ovenbird.central.peer_reports import CONNECT_TIMEOUT_S, read_peer_reports
-from ovenbird.central.raft_log import RaftLog
+from ovenbird.central.raft_log import RaftLog, read_log
 from ovenbird.central.resynchronization import advance_past, reload_clients
 from ovenbird.controller.declared import event_log, history
 from ovenbird.model.cluster import Cluster, Database, Host
@@ -34,6 +34,7 @@ from ovenbird.plan.raft.peer_reports import Reports, recovered_at
 from ovenbird.process.command import run
 from ovenbird.process.keys import tls_of
 
+EXAMINATION_DELAYED = "database.examination_delayed"
 CHECK_INTERVAL_S = 2.0
 EXAMINE_S = 600.0
 MAX_LOGGED = 1000
@@ -50,54 +51,77 @@ class Losses:
         self._host = host
         self._layout = layout
         self._done: set[Path] = set()
+        self._logged: set[tuple[str, type]] = set()
 
     async def run(self) -> None:
         """Examine each new archive, until cancelled."""
         while True:
             files = set(self._layout.archive_records.glob("*.json")) - self._done
             for error in await asyncio.gather(*map(self._continue, files), return_exceptions=True):
-                if error is not None and not isinstance(error, OvsdbError):  # the next check retries those
+                if error is not None:
                     raise error
             await asyncio.sleep(CHECK_INTERVAL_S)
 
     async def _continue(self, file: Path) -> None:
         record = read_archive_record(file)
-        if record is None or record.is_reported:
+        if record is None or (record.is_reported and record.is_resynchronized):
             self._done.add(file)
-        elif not Path(record.archive).exists():  # a crash came first, and the file is archived under another name
-            file.unlink()
-        elif record.lost is None:
-            await self._examine(record)
+        elif not Path(record.archive).exists() and record.lost is None:
+            file.unlink()  # a crash came first, and the file is archived under another name
         else:
-            await self._report(record, record.lost)
+            with self._retried(record):
+                await self._take_steps(record)
 
-    async def _examine(self, record: ArchiveRecord) -> None:
-        log = RaftLog(Path(record.archive))
-        await asyncio.to_thread(log.advance)
-        if record.position.diverged_at:  # first, because the hosts' reports may depend on it
-            await self._resynchronize(record.database, log, was_read=False)
-        reports = await read_peer_reports(self._cluster, record.database)
-        if not any(one.is_leader for one in reports.values()):
-            return
-        diverged_at, is_related = _divergence(record, log, reports)
-        lost = await self._lost_changes(record, diverged_at) if is_related else LostChanges()
-        if diverged_at:
-            await self._resynchronize(record.database, log, was_read=record.position.was_read)
-        if lost.count or lost.is_partial:
-            record = replace(record, lost=lost)
+    @contextmanager
+    def _retried(self, record: ArchiveRecord) -> Iterator[None]:
+        """Leave a step that fails to the next check, and log each kind of failure once."""
+        try:
+            yield
+        except OvsdbError as error:
+            if (failure := (record.id, type(error))) not in self._logged:
+                self._logged.add(failure)
+                _log.warning(EXAMINATION_DELAYED, extra={"archive": record.archive, "error": str(error)})
+
+    async def _take_steps(self, record: ArchiveRecord) -> None:
+        """Take the remaining steps. The report comes first, so that no other failure can hide a loss."""
+        if record.lost is None:
+            if (examined := await self._examine(record)) is None:
+                return
+            record = examined
             record.write(self._layout)
-            await self._report(record, lost)
+        is_loss = record.lost is not None and bool(record.lost.count or record.lost.is_partial)
+        if record.lost is not None and is_loss and not record.is_reported:
+            await self._report(record, record.lost)
+            record = replace(record, is_reported=True)
+            record.write(self._layout)
+        if record.position.diverged_at and Path(record.archive).exists():
+            await self._resynchronize(record, was_read=record.position.was_read)
+        if is_loss:
+            replace(record, is_resynchronized=True).write(self._layout)
         else:
             record.file(self._layout).unlink()
 
-    async def _resynchronize(self, database: Database, log: RaftLog, *, was_read: bool) -> None:
+    async def _examine(self, record: ArchiveRecord) -> ArchiveRecord | None:
+        """Return the record with what was lost, or None while the cluster's leader has not reported."""
+        if record.position.diverged_at:  # first, because the hosts' reports may depend on it
+            with self._retried(record):
+                await self._resynchronize(record, was_read=False)
+        reports = await read_peer_reports(self._cluster, record.database)
+        if not any(one.is_leader for one in reports.values()):
+            return None
+        diverged_at, is_related = _divergence(record, await read_log(Path(record.archive)), reports)
+        lost = await self._lost_changes(record, diverged_at) if is_related else LostChanges()
+        return replace(record, lost=lost, position=replace(record.position, diverged_at=diverged_at))
+
+    async def _resynchronize(self, record: ArchiveRecord, *, was_read: bool) -> None:
         if not self._host.is_central:  # it may not write
             return
-        async with self._connected(database) as client:
+        async with self._connected(record.database) as client:
+            log = await read_log(Path(record.archive))
             if client.server is not None and client.server.cid == log.cid:
-                await advance_past(client, database, log.end)
+                await advance_past(client, record.database, log.end)
                 if was_read:
-                    await reload_clients(client, database)
+                    await reload_clients(client, record.database)
 
     async def _lost_changes(self, record: ArchiveRecord, diverged_at: int) -> LostChanges:
         question = Question(database=record.database, archive=record.archive, diverged_at=diverged_at)
@@ -148,11 +172,11 @@ class Losses:
         names = {"revisions": revisions, "requests": lost.requests[:MAX_LOGGED], "rows": lost.rows[:MAX_LOGGED]}
         about = {"database": database, "archive": record.archive, "id": loss.id, "text": loss.text}
         _log.error(CHANGES_LOST, extra={**about, **names, "is_recorded": is_recorded})
-        replace(record, is_reported=True).write(self._layout)
 
     @asynccontextmanager
     async def _connected(self, database: Database) -> AsyncIterator[Client]:
-        async with Client(database.value, self._cluster.remotes(database), tls=tls_of(self._cluster)) as client:
+        remotes = self._cluster.central_remotes if self._host.is_central else self._cluster.remotes
+        async with Client(database.value, remotes(database), tls=tls_of(self._cluster)) as client:
             await client.wait_connected(timeout_s=CONNECT_TIMEOUT_S)
             yield client
 

@@ -61,12 +61,16 @@ class Inspection:
         nodes = [self._site.lab.node(name) for name in hosts_with(self._site.shape, Role.CENTRAL)]
         directories = [node.path(str(Layout().archive_records)) for node in nodes]
         deadline_s = time.monotonic() + EXAMINED_S
-        while time.monotonic() < deadline_s and not self._site.stopping.is_set():
+        while time.monotonic() < deadline_s:
             with suppress(FileNotFoundError):  # an archive had nothing to report
                 records = [read_archive_record(file) for one in directories for file in one.glob("*.json")]
-                if all(record is None or record.is_reported for record in records):
+                if self._site.stopping.is_set() or all(
+                    record is None or record.is_resynchronized for record in records
+                ):
                     return
             self._site.hold(POLL_S)
+        message = f"an archived database file has not been examined after {EXAMINED_S:g} s"
+        self._site.timeline.violate(Violation(checks.CONVERGENCE, message))
 
     def processes(self) -> Iterator[Violation]:
         """Check the memory and the file descriptors of every daemon."""
@@ -123,6 +127,6 @@ class Inspection:
 
     def _note_loss(self, host: str, event: Mapping[str, Any]) -> None:
         self._site.timeline.show(f"{host} reports: {event['text']}")
-        revisions = event["revisions"].items()
+        revisions = event["revisions"].items() if event["is_recorded"] else ()  # or the status has no warning
         named = {(int(revision), name.removeprefix("Port/")) for revision, names in revisions for name in names}
         self._site.loss = replace(self._site.loss, named=self._site.loss.named | named)
