@@ -236,8 +236,8 @@ async def test_member_that_kept_running_is_replaced_and_its_clients_resynchroniz
             return [row["name"] for row in replica.table("Logical_Switch").values() if "foreign" in row["name"]]
 
         await eventually(lambda: replica.synced and foreign() == ["foreign-later"], within_s=10)
-    schemas = site.layout("c2").database_file(Database.NB).read_bytes().count(b'"cksum"')
-    assert schemas == 2, "a conversion has made the member's clients load the database again"
+    file = site.layout("c2").database_file(Database.NB)
+    await eventually(lambda: file.read_bytes().count(b'"cksum"') == 2, within_s=WITHIN_S)  # the reload's conversion
 
 
 async def test_after_a_reload_no_member_sends_a_client_only_the_changes(site: Site) -> None:
