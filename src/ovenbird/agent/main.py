@@ -343,7 +343,7 @@ class Agent:
 
     async def _examine_archives(self) -> None:
         losses = await asyncio.to_thread(importlib.import_module, "ovenbird.operations.losses")
-        await losses.Losses(self._cluster, self._host, self._layout).run()
+        await losses.Losses(lambda: self._cluster, self._host, self._layout).run()
 
     def _add_metrics_server(self, client: Client, facts: Callable[[], HostFacts]) -> None:
         """Serve metrics on a host that does not run the API."""

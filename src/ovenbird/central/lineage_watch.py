@@ -81,7 +81,7 @@ class LineageWatch:
         server: DaemonSpec,
         status: Callable[[], Awaitable[RaftStatus]],
     ) -> None:
-        self._cluster = cluster
+        self.cluster = cluster
         self._host = host
         self._database = database
         self._layout = layout
@@ -155,8 +155,8 @@ class LineageWatch:
                 if log.replaced_at == self._position.diverged_at:
                     await self._rewind(log)
                     return False
-        centrals = self._cluster.centrals
-        others = (probe_member(self._cluster, self._database, one) for one in centrals if one.name != self._host.name)
+        centrals = self.cluster.centrals
+        others = (probe_member(self.cluster, self._database, one) for one in centrals if one.name != self._host.name)
         states = [one.state for one in await asyncio.gather(*others) if one.cid == log.cid]
         return MemberState.LEADER in states and 1 + states.count(MemberState.FOLLOWER) >= majority(len(centrals))
 
@@ -232,14 +232,14 @@ class LineageWatch:
 
     async def _check_remembered(self, log: RaftLog) -> None:
         """Compare the file with this host's own reports in the other hosts' copies of the Ovenbird database."""
-        for host, report in (await remembered_reports(self._cluster, self._host, self._database)).items():
+        for host, report in (await remembered_reports(self.cluster, self._host, self._database)).items():
             reached = last_index(read_lineage(report.lineage))
             is_ahead = report.sid == log.sid and reached > max(log.end, self._position.abandoned_to)
             if is_ahead and self._is_outdated(log, reached, host):
                 return
 
     async def _check_before_rejoining(self, log: RaftLog) -> None:
-        if sid := await other_leader(self._cluster, self._host, self._database, log.cid):
+        if sid := await other_leader(self.cluster, self._host, self._database, log.cid):
             self._compare(await self._leader_report(sid), was_read=False)
 
     async def _check_while_serving(self) -> None:
@@ -262,7 +262,7 @@ class LineageWatch:
 
     async def _leader_report(self, sid: str) -> MemberReport | None:
         """Return the report of a member that is known to be the leader. A former leader may be the one that differs."""
-        reports = await read_peer_reports(self._cluster, self._database)
+        reports = await read_peer_reports(self.cluster, self._database)
         return next((one for one in reports.values() if one.is_leader and one.sid.startswith(sid)), None)
 
     def _compare(self, leader: MemberReport | None, *, was_read: bool) -> None:
@@ -276,7 +276,7 @@ class LineageWatch:
 
     def _is_outdated(self, log: RaftLog, reached: int, witness: str) -> bool:
         """Note that the member has forgotten entries. Return False if it may vote nevertheless."""
-        if len(self._cluster.centrals) < MIN_VOTERS:
+        if len(self.cluster.centrals) < MIN_VOTERS:
             return False
         self._position = replace(self._position, fault=self._position.fault or OUTDATED)
         extra = {"database": self._database.value, "index": log.end, "reached": reached, "witness": witness}

@@ -117,13 +117,13 @@ class Member:
         self.listening = Listening(self.spec, layout.database_run(database), listeners(cluster, host, database))
         self._kept = DaemonSupervisor(self.spec, before_start=self._before_start, on_up=self._apply_runtime_settings)
         self._recovery = Recovery(cluster, host, database, layout)
+        self._lineage = LineageWatch(cluster, host, database, layout, server=self.spec, status=self.status)
         self._hosts: dict[str, str] = {}
         self.follow_hosts(cluster)
         self._removal = Removal(
             database, self.spec, self._hosts, self.status, self._peer_reports, declared=cluster.declared
         )
         self._file_watch = FileWatch(host, database, self._file, self._kept, self._peer_reports)
-        self._lineage = LineageWatch(cluster, host, database, layout, server=self.spec, status=self.status)
         self._consistency = ConsistencyWatch(
             host=host.name,
             database=database,
@@ -180,7 +180,7 @@ class Member:
 
     def follow_hosts(self, cluster: Cluster) -> None:
         """Take a configuration with other central hosts."""
-        self._cluster = self._recovery.cluster = cluster
+        self._cluster = self._recovery.cluster = self._lineage.cluster = cluster
         self._hosts.clear()  # `Removal` shares it
         self._hosts.update({cluster.raft_remote(each, self.database): each.name for each in cluster.centrals})
 

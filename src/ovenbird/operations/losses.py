@@ -12,7 +12,7 @@ import logging
 import os
 import sys
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import replace
 from itertools import islice
@@ -46,7 +46,7 @@ _log = logging.getLogger(__name__)
 class Losses:
     """The examination of one host's archives."""
 
-    def __init__(self, cluster: Cluster, host: Host, layout: Layout) -> None:
+    def __init__(self, cluster: Callable[[], Cluster], host: Host, layout: Layout) -> None:
         self._cluster = cluster
         self._host = host
         self._layout = layout
@@ -106,7 +106,7 @@ class Losses:
         if record.position.diverged_at:  # first, because the hosts' reports may depend on it
             with self._retried(record):
                 await self._resynchronize(record, was_read=False)
-        reports = await read_peer_reports(self._cluster, record.database)
+        reports = await read_peer_reports(self._cluster(), record.database)
         if not any(one.is_leader for one in reports.values()):
             return None
         diverged_at, is_related = _divergence(record, await read_log(Path(record.archive)), reports)
@@ -175,8 +175,9 @@ class Losses:
 
     @asynccontextmanager
     async def _connected(self, database: Database) -> AsyncIterator[Client]:
-        remotes = self._cluster.central_remotes if self._host.is_central else self._cluster.remotes
-        async with Client(database.value, remotes(database), tls=tls_of(self._cluster)) as client:
+        cluster = self._cluster()
+        remotes = cluster.central_remotes if self._host.is_central else cluster.remotes
+        async with Client(database.value, remotes(database), tls=tls_of(cluster)) as client:
             await client.wait_connected(timeout_s=CONNECT_TIMEOUT_S)
             yield client
 
