@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from ovenbird.model.errors import Refused
@@ -146,6 +146,14 @@ memories = st.none() | st.builds(FailbackState, changed_s=st.floats(0, 100), set
 
 
 @given(router_states, memories, known, st.floats(100, 300))
+@example(
+    RouterState(
+        name="r1", order=("g2",), eligible=frozenset(NAMES), preferred="g3", active="g1", failback=Failback.PREEMPT
+    ),
+    None,
+    Gateways(unhealthy=frozenset({"g2"}), healthy_since_s={"g1": 0.0, "g3": 0.0}),
+    100.0,
+)
 def test_no_group_is_emptied_and_the_decision_is_idempotent(router, memory, gateways, now_s):
     decision = decide(router, memory, gateways, now_s)
     assert decision.order

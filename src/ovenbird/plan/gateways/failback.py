@@ -209,8 +209,9 @@ def _is_healthy(router: RouterState, gateway: str | None, gateways: Gateways) ->
 def _replacement(router: RouterState, gateways: Gateways) -> tuple[str, Cause | None]:
     """Return a healthy replacement for the first gateway, or the same gateway if there is none."""
     leader = router.order[0]
-    # Prefer the active gateway, so that traffic that has already moved does not move again.
-    for other in (router.active, router.preferred, *router.order, *sorted(router.eligible)):
+    # Prefer the active gateway, so that traffic that has already moved does not move again, unless it would anyway.
+    preempting = router.preferred if router.failback is Failback.PREEMPT else None
+    for other in (preempting, router.active, router.preferred, *router.order, *sorted(router.eligible)):
         if other is not None and _is_healthy(router, other, gateways):
             return other, _leave_cause(leader, gateways)
     return leader, None
