@@ -81,6 +81,13 @@ def follow_advice(machine: Machine, *command: str) -> str:
     return problems
 
 
+def follow_warnings(machine: Machine) -> set[str]:
+    """Run the commands that a member is given for its optional ports, and return those ports."""
+    warnings = machine.run("ovenbird", "init", "--dry-run").stderr
+    machine.do("sh", "-ec", "\n".join(re.findall(r"^ {6}(.*)", warnings, re.M)), timeout_s=300)
+    return set(re.findall(r"\b6\d{3}\b", warnings))
+
+
 def join_command(first: Machine, *words: str) -> list[str]:
     return first.do("ovenbird", "host", "add", *words).split()
 
@@ -98,10 +105,11 @@ def test_a_cluster_works_behind_both_firewalls_and_no_host_is_locked_out(boot: B
     assert str(SSH_PORT) in refusal(first, *init, "--ignore-firewall")[0]
     problems = follow_advice(first, *init)
     required = set(re.findall(r"\b6\d{3}\b", problems))
-    assert required == {"6644", "6645", "6660", "6661", "6663", "6664", "6665", "6081"}
+    assert required == {"6644", "6645", "6660", "6661", "6663", "6664", "6081"}
 
     second.do("firewall-cmd", "--zone=work", "--add-rich-rule=rule family=ipv4 port port=6644 protocol=tcp reject")
     assert "br-phy" in follow_advice(second, *join_command(first, "h2"), "--uplink", "ext=eth1")
+    assert [follow_warnings(host) for host in hosts] == [{"6665"}, {"6665"}]
     for is_rebooted in (False, True):
         if is_rebooted:
             reboot(hosts)
