@@ -393,6 +393,21 @@ def two_clusters(site: MonitoredLab) -> set[str]:
     return {"SeveralLeaders"}
 
 
+def changes_lost(site: MonitoredLab) -> set[str]:
+    """Recover the databases from a host that has missed a change, and let the others return."""
+    site.lab.power_off("c3")
+    declare = ["ovenbird", "apply", "-f", "-", "--wait"]
+    network = "{kind: Network, name: lost, spec: {cidr: 192.168.9.0/24}}"
+    eventually_sync(lambda: site.lab.node("c1").run(declare, stdin=network, timeout_s=60).ok, within_s=30, every_s=1)
+    for name in ("c1", "c2"):
+        site.lab.power_off(name)
+    site.lab.power_on("c3")
+    recover = ["ovenbird", "db", "recover", "--without", "c1", "--without", "c2"]
+    eventually_sync(lambda: site.lab.node("c3").run(recover, timeout_s=60).ok, within_s=30, every_s=1)
+    site.lab.up()
+    return {"ChangesLost"}
+
+
 FAULTS = {
     "gateways": (
         name_taken,
@@ -421,6 +436,7 @@ FAULTS = {
         leaders_killed,
         everything_off,
         two_clusters,
+        changes_lost,
     ),
 }
 """The faults, by the lab in which they are injected."""
@@ -446,7 +462,11 @@ def site(shared_lab: Lab) -> Iterator[MonitoredLab]:
 @pytest.mark.parametrize(
     "fault",
     [
-        pytest.param(fault, id=f"{lab}-{fault.__name__}", marks=pytest.mark.topology(TOPOLOGIES[lab]))
+        pytest.param(
+            fault,
+            id=f"{lab}-{fault.__name__}",
+            marks=[pytest.mark.topology(TOPOLOGIES[lab]), *[pytest.mark.destructive] * (fault is changes_lost)],
+        )
         for lab, faults in FAULTS.items()
         for fault in faults
     ],
