@@ -188,7 +188,7 @@ class Announcer:
         async for replica in self._rows.changes("Port_Binding", "Datapath_Binding"):
             keys = {uuid: row["tunnel_key"] for uuid, row in replica.table("Datapath_Binding").items()}
             known = announcements([_binding(row, keys) for row in replica.table("Port_Binding").values()])
-            self._has_read = self._has_read or replica.synced
+            self._has_read = True  # even if disconnected since: a reconnect without changes yields nothing
             if known != self._known:
                 gone, self._known = self._known.keys() - known.keys(), known
                 self._woken.set()
