@@ -42,7 +42,8 @@ def written_age_s(lab: Lab) -> float:
 
 def stale_hosts(lab: Lab, central: str) -> list[str]:
     seen = json.loads(ovenbird(lab.node(central), "status", "-o", "json").stdout)
-    return [each["name"] for each in seen["chassis"] if (each["heartbeat_age_s"] or 99) > 15]
+    ages_s = {each["name"]: each["heartbeat_age_s"] for each in seen["chassis"]}
+    return [name for name, age_s in ages_s.items() if age_s is None or age_s > 15]
 
 
 def test_adding_and_changing_compute_hosts_restarts_no_other_agent(cluster) -> None:

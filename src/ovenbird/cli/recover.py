@@ -81,13 +81,21 @@ def _settled(observe: Callable[[], Sequence[DatabaseCopies]]) -> Sequence[Databa
 
 
 def _await_done(layout: Layout, databases: Sequence[Database], *, is_active_backup: bool) -> None:
-    """Wait until the agent has recovered the databases or, with active-backup, Pacemaker has promoted this host."""
+    """Wait until the recovered databases are served or, with active-backup, Pacemaker has promoted this host."""
+    import asyncio
+
+    from ovenbird.central.member_probes import local_raft_statuses
     from ovenbird.model.errors import Timeout
 
     deadline_s = time.monotonic() + DONE_S
 
     def is_left(database: Database) -> bool:
-        return not layout.databases_active.exists() if is_active_backup else layout.recovery_request(database).exists()
+        if is_active_backup:
+            return not layout.databases_active.exists()
+        if layout.recovery_request(database).exists():
+            return True
+        status = asyncio.run(local_raft_statuses(layout)).get(database)
+        return status is None or not status.is_serving
 
     while left := [database.short for database in databases if is_left(database)]:
         if time.monotonic() > deadline_s:
