@@ -405,6 +405,8 @@ def changes_lost(site: MonitoredLab) -> set[str]:
     recover = ["ovenbird", "db", "recover", "--without", "c1", "--without", "c2"]
     eventually_sync(lambda: site.lab.node("c3").run(recover, timeout_s=60).ok, within_s=30, every_s=1)
     site.lab.up()
+    # While no central host was up, that had its own alert.
+    eventually_sync(lambda: site.alerts().keys() <= {"OvenbirdChangesLost"}, within_s=40, every_s=1)
     return {"ChangesLost"}
 
 
