@@ -1,8 +1,8 @@
 """Detects hung daemons. A hung daemon keeps its pid, its sockets and, in the case of ovn-controller, its flows.
 
-A daemon is hung if it is stopped, or if it neither responds on its control socket nor uses CPU time. One that uses CPU
-time without responding is busy, not hung: a large recomputation takes seconds, and a restart would only repeat it. This
-module must never kill any process other than the one that it checked.
+A daemon is hung if it is stopped, or if it neither responds on its control socket nor uses CPU time. One that uses or
+waits for CPU time without responding is busy, not hung: a large recomputation takes seconds, and a restart would only
+repeat it. This module must never kill any process other than the one that it checked.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ TRIES_STOPPED = 2
 RESPONSE_TIMEOUT_S = 0.5
 MAX_BUSY_CHECKS = 30
 """A daemon that uses CPU time without responding for this many checks is reported as failed."""
+_RUNNABLE = "R"
 
 
 @dataclass(slots=True)
@@ -58,9 +59,9 @@ class HangDetector:
         try:
             await daemon.appctl(self.spec, "version", timeout_s=RESPONSE_TIMEOUT_S)
         except (OvsdbError, OSError):
-            _, now = _process(running)
+            state, now = _process(running)
             last.silent += 1
-            last.idle = last.idle + 1 if now == last.ticks else 0
+            last.idle = last.idle + 1 if now == last.ticks and state != _RUNNABLE else 0
             last.ticks = now
             return self._unresponsive(last, "no response on its control socket", TRIES)
         self._last = _CheckState(running, ticks)
