@@ -88,7 +88,8 @@ def test_plain_tcp_cluster_is_encrypted_while_running(lab: Lab) -> None:
         with killed(first, "cert", "encrypt"):
             eventually_sync(lambda: any("restarted" in step for step in newest(first)["steps"]), within_s=90)
         kill_agent(first)
-        assert protocols(lab, "c2") == {name: {"tcp"} for name in ("nb", "sb", "ovenbird")}
+        plain = {name: {"tcp"} for name in ("nb", "sb", "ovenbird")}
+        eventually_sync(lambda: protocols(lab, "c2") == plain, within_s=10)  # c2 may be restarting its servers
         assert refusal(lab.node("c2"), "operation", "abort", newest(lab.node("c2"))["id"]) == "too_late"
         lab.power_off("n1")
         start_agent(first)
