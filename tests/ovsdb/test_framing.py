@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from ovenbird.ovsdb import framing
 from ovenbird.ovsdb.errors import ProtocolError
 from ovenbird.ovsdb.framing import JsonStream
 
@@ -160,3 +161,12 @@ def test_bytes_that_are_not_utf8_are_refused():
 def test_excessive_nesting_is_rejected_without_a_crash():
     with pytest.raises(ProtocolError, match="nested"):
         JsonStream().feed(b'{"a":' + b"[" * 200_000)
+
+
+def test_long_string_is_scanned_once(monkeypatch) -> None:
+    scanned, scan = [], framing._SCAN
+    monkeypatch.setattr(framing, "_SCAN", lambda text, at: scanned.append(len(text) - at) or scan(text, at))
+    message = {"id": 0, "result": 'a "quoted" line\n' * 50_000, "error": None}
+    data, stream = json.dumps(message).encode(), JsonStream()
+    assert [found for at in range(0, len(data), 18_000) for found in stream.feed(data[at : at + 18_000])] == [message]
+    assert sum(scanned) < 4 * len(data)

@@ -43,6 +43,8 @@ _DESCEND_CHARS = 512 * 1024
 _LONGEST_TOKEN = 12
 """An error this close to the end of the text may be a truncated token (`\\ud83d\\ude00` is the longest)."""
 _NUMBER_PART = re.compile(r"[.eE]?[+-]?")
+_MAY_END_STRING = re.compile(r'"(?<![^\\]\\")')
+"""A quote, unless exactly one backslash precedes it."""
 
 _START, _AFTER_VALUE, _AFTER_COMMA = range(3)
 
@@ -79,6 +81,8 @@ class JsonStream:
         self._pos = 0
         self._stack: list[_Frame] = []
         self._done: list[dict[str, Any]] = []
+        self._string_parts: list[str] | None = None
+        """While the text ends within a string: what has arrived since. A long string is then scanned only once."""
 
     @property
     def idle(self) -> bool:
@@ -91,10 +95,16 @@ class JsonStream:
         Raises ProtocolError if the bytes are not a sequence of JSON objects in UTF-8.
         """
         try:
-            self._text = self._text[self._pos :] + self._decode(data)
+            text = self._decode(data)
         except UnicodeDecodeError as error:
             raise ProtocolError(f"not UTF-8: {error}") from error
-        self._pos = 0
+        if (parts := self._string_parts) is not None:
+            before = (parts[-1] if parts else self._text)[-2:]
+            if len(before) == 2 and not _MAY_END_STRING.search(before + text, 2):
+                parts.append(text)
+                return []
+        self._text = "".join((self._text[self._pos :], *(self._string_parts or ()), text))
+        self._pos, self._string_parts = 0, None
         try:
             while True:
                 self._step()
@@ -309,6 +319,8 @@ class JsonStream:
 
     def _cut_or_bad(self, error: json.JSONDecodeError) -> Exception:
         """Distinguish truncated text from text that can never become valid JSON."""
-        if error.msg.startswith("Unterminated string") or error.pos >= len(self._text) - _LONGEST_TOKEN:
+        is_in_string = error.msg.startswith("Unterminated string")
+        if is_in_string or error.pos >= len(self._text) - _LONGEST_TOKEN:
+            self._string_parts = [] if is_in_string else None
             return _Incomplete()
         return ProtocolError(f"not JSON: {error}")
