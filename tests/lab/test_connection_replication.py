@@ -16,7 +16,7 @@ from tests.waiting import eventually_sync
 
 from ovenbird.model.cluster import REPLICATION_PORT
 from ovenbird.model.layout import Layout
-from ovenbird_lab.drill.connections.run import DRAIN, FAILBACK, run_event
+from ovenbird_lab.drill.connections.run import DRAIN, FAILBACK, POWER_LOSS, run_event
 from ovenbird_lab.drill.connections.site import (
     COMPUTE,
     LAB_FILE,
@@ -40,7 +40,9 @@ BLOCK = f"add table ip block; add chain ip block in {{ type filter hook input pr
 
 @pytest.fixture(scope="module")
 def running(shared_lab: Lab) -> Site:
-    return prepared_site(shared_lab)
+    site = prepared_site(shared_lab)
+    site.first_mode = site.replication()["mode"]
+    return site
 
 
 @pytest.fixture
@@ -96,7 +98,26 @@ def test_connections_survive_a_drain_and_the_way_back_but_not_without_replicatio
     ]
     assert [each.event for each in outcomes] == [DRAIN, FAILBACK, DRAIN]
     assert [text for each in outcomes for text in (*each.failures(), *each.doubts())] == []
+    assert outcomes[1].resets.sent == 21
     assert site.replication() == {"mode": "off"}
+
+
+def test_young_connections_and_their_resets_survive_a_power_loss_without_tracking_in_midstream(site: Site) -> None:
+    for name in ("g1", "g2"):
+        site.lab.node(name).run(["sysctl", "net.netfilter.nf_conntrack_tcp_loose=0"]).checked()
+    try:
+        (outcome,) = run_event(site, POWER_LOSS, "continuous", connections=10 * COUNT, idle_s=0)
+    finally:
+        for name in ("g1", "g2"):
+            site.lab.node(name).run(["sysctl", "net.netfilter.nf_conntrack_tcp_loose=1"])
+    assert (list(outcome.failures()), outcome.resets.sent) == ([], 210)
+
+
+def test_new_cluster_replicates_continuously_only_on_the_kernel_datapath(site: Site) -> None:
+    is_kernel = site.datapath() == "system"
+    assert site.first_mode == ("continuous" if is_kernel else "planned")
+    site.set_replication("planned")
+    assert ("gateway.replication" in {each["rule"] for each in site.api.get("/v1/check")["findings"]}) == is_kernel
 
 
 def test_connections_survive_the_handover_before_a_shutdown(site: Site) -> None:
@@ -245,6 +266,8 @@ asyncio.run(fill())
 
 
 def test_overfull_table_suspends_replication_and_keeps_the_replicas(site: Site) -> None:
+    if site.datapath() != "netdev":
+        pytest.skip("only the userspace datapath has this limit")
     site.set_replication("continuous")
     active = site.active()
     with site.endpoints() as endpoints:

@@ -105,7 +105,7 @@ def gateway_tasks(
     )
     if (tls := tls_of(cluster)) is None or not cluster.replicates_connections:
         return found
-    table = PortTable(chassis, Conntrack(chassis, layout), rows, announcer, cluster.chassis_names)
+    table = PortTable(Conntrack(chassis, layout), rows, announcer, cluster.chassis_names)
     sender, receiver = Sender(cluster, host, tls, chassis, table, client), Receiver(cluster, host, tls, chassis, table)
     replication = Section(
         {"replication-ports": table.run, "replication-sender": sender.run, "replication-receiver": receiver.run},

@@ -25,6 +25,7 @@ from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
 from ovenbird.plan.health.foreign_routers import foreign_router_findings
 from ovenbird.plan.health.fragments import fragment_findings
 from ovenbird.plan.health.recirculation import recirculation_findings
+from ovenbird.plan.health.replication import replication_findings
 from ovenbird.plan.health.topology import ChassisView, Finding, GatewayPort, Severity, SwitchView, Topology, findings
 from ovenbird.plan.host.switch import Datapath
 
@@ -66,7 +67,9 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
     site = Site(view=service.store.inventory, capabilities=service.nb.capabilities)
     userspace = [node.name for node in service.store.nodes() if node.facts.datapath == Datapath.NETDEV.value]
     gateways = [host.name for host in service.cluster.hosts if Role.GATEWAY in host.roles and host.name in userspace]
+    kernel = {node.name for node in service.store.nodes() if node.facts.datapath == Datapath.SYSTEM.value}
     limits = (
+        *replication_findings(service.cluster, kernel),
         *fragment_findings(site.view, userspace),
         *recirculation_findings(site.view, site.capabilities, gateways, set((topology.places or {}).values())),
     )

@@ -149,7 +149,7 @@ def init(
     `ovenbird docs adopt`.
     """
     from ovenbird.cli.adopt import adopter_for, finish_adoption
-    from ovenbird.install.bootstrap import create_cluster, known_cluster
+    from ovenbird.install.bootstrap import create_cluster, known_cluster, new_cluster_settings
     from ovenbird.install.system_setup import missing_setup
     from ovenbird.model.cluster import Role
     from ovenbird.model.layout import Layout
@@ -168,7 +168,7 @@ def init(
             _own_address(databases, address, host_address),
         )
         host = _detect_host(name, own_address, option, uplinks, chassis, adopter)
-        settings = active_backup if databases != "raft" else {}
+        settings = (active_backup if databases != "raft" else {}) | new_cluster_settings()
         if adopter is not None:
             host, roles = adopter.first_host(host, roles, databases)
             settings = {"datapath": adopter.found.datapath}

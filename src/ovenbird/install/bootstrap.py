@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import Any
 from uuid import uuid4
 
+from ovenbird.install.address_moves import is_userspace
 from ovenbird.install.enable_tls import uses_cluster_file
 from ovenbird.install.this_host import ThisHost, host_problems
 from ovenbird.model.cluster import KEY_FILES, Access, Cluster, Role
@@ -54,6 +55,11 @@ def known_cluster(layout: Layout) -> Cluster | None:
             f"reading {layout.cached_cluster_file} requires root", hint="run the command with sudo"
         ) from None
     return replace(parse_cluster(text, str(layout.cached_cluster_file)).cluster, uuid=read_cluster_uuid(layout))
+
+
+def new_cluster_settings() -> dict[str, Any]:
+    """Return the settings in which a new cluster differs from the defaults, which stored clusters rely on."""
+    return {} if is_userspace("auto") else {"connection_replication": "continuous"}
 
 
 def first_cluster(

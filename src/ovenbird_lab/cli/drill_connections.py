@@ -72,4 +72,5 @@ def _as_table(outcomes: Sequence[Outcome]) -> str:
         [case, *(f"{each.cases[case].survived} of {each.cases[case].connections}" for each in outcomes)]
         for case in outcomes[0].cases
     ]
+    rows.append(["resets", *(f"{one.delivered} of {one.sent}" if (one := each.resets) else "-" for each in outcomes)])
     return table(["survived", *(f"{each.event} ({each.replication})" for each in outcomes)], rows)

@@ -14,6 +14,7 @@ from dataclasses import replace
 
 from ovenbird.client.client import Client
 from ovenbird.model.cluster import Cluster, GatewayTimes, Host, Timers
+from ovenbird.model.cluster_file import parse_cluster
 from ovenbird.model.declared_cluster import objects_from_cluster
 from ovenbird.model.errors import Down, OvenbirdError, Timeout
 from ovenbird.model.layout import Layout
@@ -80,6 +81,9 @@ def join(nodes: Sequence[Node], central: Node, cluster: Cluster, joined: Callabl
 
 def apply_settings(nodes: Sequence[Node], central: Node, cluster: Cluster, *, is_new: bool) -> None:
     """Declare the settings that `init` and `join` have no options for: those of the nodes, and of a new cluster."""
+    if is_new:  # `init` has chosen it for the datapath
+        created = parse_cluster(central.path(str(Layout().cached_cluster_file)).read_text("utf-8")).cluster
+        cluster = replace(cluster, connection_replication=created.connection_replication)
     names = {node.name for node in nodes}
     hosts = tuple(replace(host, zone="", weight=1, bgp=None) if host.name in names else host for host in cluster.hosts)
     plain = replace(cluster, hosts=hosts)

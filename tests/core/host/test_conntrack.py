@@ -11,7 +11,7 @@ from ovenbird.host.chassis.conntrack import sweep_when_due
 from ovenbird.plan.declared.names import logical_router
 from ovenbird.plan.host.acl_verdicts import is_untracked, local_port, probes_of
 from ovenbird.plan.host.conntrack_entries import Ends, Entry, parse_entries
-from ovenbird.plan.host.stale_translations import Translations, rule_of, stale_entries, with_companions
+from ovenbird.plan.host.stale_translations import InForce, Translations, rule_of, with_companions
 from ovenbird.process.repair_pause import repair_pause
 
 DUMP = """\
@@ -90,36 +90,36 @@ def test_only_the_entries_of_the_requested_zones_are_read():
     ],
 )
 def test_an_entry_is_stale_only_if_its_translation_is_not_in_force(entry: Entry, is_stale: bool):
-    assert list(stale_entries([entry], RULES, ROUTERS)) == [entry] * is_stale
+    assert InForce(RULES, ROUTERS).is_stale(entry) == is_stale
 
 
 def test_a_hairpin_survives_in_the_zone_that_its_network_shares_with_a_router_of_the_same_name():
     ends = {"original": Ends("10.0.0.5", "10.0.0.5", 9, 80), "reply": Ends("10.0.0.5", BALANCED, 80, 9)}
-    assert not list(stale_entries([Entry(zone=1, protocol=TCP, **ends)], RULES, ROUTERS))
+    assert not InForce(RULES, ROUTERS).is_stale(Entry(zone=1, protocol=TCP, **ends))
 
 
 def test_only_own_routers_that_are_still_in_the_southbound_database_lose_entries():
     zones = {"uuid-1_snat": 1, "r2_dnat": 2, "foreign_snat": 3, "web1": 4}
-    in_force = Translations()
+    translations = Translations()
     for uuid, name, nb_uuid in (
         ("uuid-1", "r1", logical_router("r1")),
         ("uuid-2", "r2", logical_router("r2")),
         ("uuid-3", "foreign", "6f1c0a52-7d0e-4b7e-9c53-0d6a8f1e2b34"),
     ):
-        in_force.read_datapath(uuid, {"external_ids": {"name": name, "logical-router": nb_uuid}})
+        translations.read_datapath(uuid, {"external_ids": {"name": name, "logical-router": nb_uuid}})
     entries = [outbound("10.0.0.1", ROUTER, zone=zone) for zone in (1, 2, 3)]
-    assert in_force.swept_zones(zones) == {1, 2, 4}
-    assert list(in_force.stale(entries, zones)) == entries[:2]
+    assert translations.swept_zones(zones) == {1, 2, 4}
+    assert list(filter(translations.in_force(zones).is_stale, entries)) == entries[:2]
 
     flow = {"logical_datapath": "uuid-1", "match": FLOWS[0][0], "actions": FLOWS[0][1]}
-    in_force.read_flow("flow", flow)
-    assert list(in_force.stale(entries, zones)) == entries[1:2]
+    translations.read_flow("flow", flow)
+    assert list(filter(translations.in_force(zones).is_stale, entries)) == entries[1:2]
 
     # ovn-controller keeps its flows while a recreated SB is empty.
-    in_force.read_flow("flow", None)
+    translations.read_flow("flow", None)
     for uuid in ("uuid-1", "uuid-2", "uuid-3"):
-        in_force.read_datapath(uuid, None)
-    assert not list(in_force.stale(entries, zones))
+        translations.read_datapath(uuid, None)
+    assert not list(filter(translations.in_force(zones).is_stale, entries))
 
 
 async def test_a_pause_defers_a_pass_until_it_is_over(monkeypatch: pytest.MonkeyPatch):

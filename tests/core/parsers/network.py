@@ -12,7 +12,7 @@ from tests.core.parsers.playback import played
 from ovenbird.host.chassis.link import concerns_interfaces
 from ovenbird.host.gateway.bird_socket import PROTOCOLS, send_command
 from ovenbird.host.gateway.replication import protocol
-from ovenbird.host.wire import arp_probe, conntrack_messages, echo, tunnel_probe
+from ovenbird.host.wire import arp_probe, conntrack_messages, ctnetlink, echo, tunnel_probe
 from ovenbird.host.wire.echo_listener import arrival_filters, reply_filters
 from ovenbird.host.wire.icmpv6 import unsolicited_advertisement
 from ovenbird.host.wire.ip_packet import ETHERNET, frame
@@ -118,10 +118,10 @@ UPDATE = protocol.encode(
 def replication_message(data):
     message = protocol.decode(data)
     for line in message.add if isinstance(message, protocol.Update) else ():
-        entry = parse_line(line)
+        entry = parse_line(line, {1: 7, 2: 9})
         try:
-            conntrack_messages.establish(entry), conntrack_messages.flush(entry)
-        except ValueError as error:
+            conntrack_messages.establish(entry), conntrack_messages.flush(entry), ctnetlink.create(entry, 1)
+        except (ValueError, OSError) as error:
             raise AssertionError(line) from error
     return message
 

@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import defaultdict
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack, aclosing, suppress
+from dataclasses import dataclass, field
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.conntrack import COMMAND_S, RETRY_S, UNAVAILABLE, Conntrack, sweep_when_due
-from ovenbird.host.wire.conntrack_messages import flush_zone, set_blocked
+from ovenbird.host.wire.conntrack_messages import flush_zone
 from ovenbird.host.wire.openflow import CT_MARK_MASKED, REG0_MASKED
 from ovenbird.ovsdb import Client, Replica
 from ovenbird.plan.declared.rows import OWNER
@@ -32,8 +33,22 @@ MARKED = "conntrack.marked"
 TABLES = {"Port_Binding": ("logical_port", "mac", "port_security", "external_ids")}
 ACL_FLOWS = ((REG0_MASKED, 1 << 8), (REG0_MASKED, 1 << 10), (CT_MARK_MASKED, 1))
 """The bits that identify ACL flows in any table: ovn-northd's hints "allow" and "block", and `ct_mark.blocked`."""
+MAX_VERDICTS = 10_000
 
 _log = logging.getLogger(__name__)
+
+
+@dataclass(slots=True)
+class _PortPass:
+    """One port during one pass."""
+
+    name: str
+    port: LocalPort
+    tables: AclTables
+    hairpins: set[str]
+    verdicts: dict[Probe, bool] = field(default_factory=dict)
+    blocked: int = 0
+    unblocked: int = 0
 
 
 class AclSweep:
@@ -75,16 +90,33 @@ class AclSweep:
             for row in bindings.table("Port_Binding").values()
             if OWNER in row["external_ids"] and row["logical_port"] in zones
         }
-        by_zone = defaultdict[int, list[Entry]](list)
-        for entry in await self._conntrack.entries({zones[name] for name in addresses}):
-            by_zone[entry.zone].append(entry)
+        # The table is read twice, because the entries of a busy host are too many to be kept.
+        hairpins = await self._hairpins({zones[name] for name in addresses})
+        passes: dict[int, _PortPass] = {}
         for name, own in addresses.items():
-            if zones[name] in by_zone and (number := self._chassis.port_number(plugged[name])):
+            if zones[name] in hairpins and (number := self._chassis.port_number(plugged[name])):
                 port = local_port(await self._conntrack.trace(arrival_at(number)), zones[name], own)
-                if port is not None:
-                    await self._sweep_port(name, port, by_zone[port.zone])
+                if port is not None and (tables := await self._acl_tables(port)):
+                    passes[port.zone] = _PortPass(name, port, tables, hairpins[port.zone])
+        async with aclosing(self._conntrack.table.entries(passes)) as parts:
+            async for part in parts:
+                changed = [entry for entry in part if await self._must_change(passes[entry.zone], entry)]
+                await self._conntrack.table.toggle_blocked(changed)
+        for each in passes.values():
+            if each.blocked or each.unblocked:
+                _log.info(MARKED, extra={"port": each.name, "blocked": each.blocked, "unblocked": each.unblocked})
 
-    async def _sweep_port(self, name: str, port: LocalPort, entries: list[Entry]) -> None:
+    async def _hairpins(self, zones: set[int]) -> dict[int, set[str]]:
+        """Return the `hairpin_addresses` of each zone that has entries."""
+        found = defaultdict[int, set[str]](set)
+        async with aclosing(self._conntrack.table.entries(zones)) as parts:
+            async for part in parts:
+                for entry in part:
+                    found[entry.zone] |= hairpin_addresses((entry,))
+        return found
+
+    async def _acl_tables(self, port: LocalPort) -> AclTables | None:
+        """Return where a port's ACLs are. The zone of a port that is not tracked is flushed instead."""
         trace = await self._conntrack.trace(reply_to(port, INGRESS_TABLE))
         if is_untracked(trace):
             # If tracking resumed, the outdated TCP windows of these entries would make their packets invalid.
@@ -92,30 +124,22 @@ class AclSweep:
         elif (outbound := table_after_conntrack(trace)) and (
             inbound := table_after_conntrack(await self._conntrack.trace(reply_to(port, outbound)))
         ):
-            await self._mark(name, port, entries, AclTables(outbound=outbound, inbound=inbound))
+            return AclTables(outbound=outbound, inbound=inbound)
+        return None
 
-    async def _mark(self, name: str, port: LocalPort, entries: list[Entry], tables: AclTables) -> None:
-        verdicts: dict[Probe, bool] = {}
-
-        async def changes_mark(probe: Probe) -> bool:
-            if probe not in verdicts:
-                verdicts[probe] = probe.changes_mark(await self._conntrack.trace(probe.arguments(tables)))
-            return verdicts[probe]
-
-        changed, hairpins = [], hairpin_addresses(entries)
-        for entry in entries:
-            probes = probes_of(entry, port, hairpins)
-            # One trace clears all connections of a client to a service. Only those that would change need their own.
-            for probe in (*(each.from_any_client_port() for each in probes), *probes):
-                if not await changes_mark(probe):
-                    break
-            else:
-                changed += [entry] if probes else []
-            await asyncio.sleep(0)
-        if changed:
-            await self._conntrack.send([set_blocked(each, is_blocked=not each.is_blocked) for each in changed])
-            unblocked = sum(each.is_blocked for each in changed)
-            _log.info(MARKED, extra={"port": name, "blocked": len(changed) - unblocked, "unblocked": unblocked})
+    async def _must_change(self, own: _PortPass, entry: Entry) -> bool:
+        probes = probes_of(entry, own.port, own.hairpins)
+        # One trace clears all connections of a client to a service. Only those that would change need their own.
+        for probe in (*(each.from_any_client_port() for each in probes), *probes):
+            if probe not in own.verdicts:
+                if len(own.verdicts) >= MAX_VERDICTS:
+                    own.verdicts.clear()
+                own.verdicts[probe] = probe.changes_mark(await self._conntrack.trace(probe.arguments(own.tables)))
+            if not own.verdicts[probe]:
+                return False
+        own.blocked += bool(probes) and not entry.is_blocked
+        own.unblocked += bool(probes) and entry.is_blocked
+        return bool(probes)
 
     async def _bindings_of(self, ports: frozenset[str]) -> Replica:
         """Return a current replica of the ports' bindings. It is kept, because SB scans all ports to start one."""

@@ -1,20 +1,21 @@
-"""Reads and changes a chassis' conntrack table through ovs-vswitchd, and paces the passes over it."""
+"""Reads and changes a chassis' conntrack table with either datapath, and paces the passes over it."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
 import time
-from collections.abc import Awaitable, Callable, Collection, Sequence
-from pathlib import Path
+from collections.abc import Awaitable, Callable, Sequence
 
 from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.chassis.kernel_conntrack import KernelConntrack
+from ovenbird.host.chassis.userspace_conntrack import UserspaceConntrack
 from ovenbird.host.wire.openflow import Connection, Message
 from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.host.conntrack_entries import ICMP6, Entry, parse_entries, zones_by_name
+from ovenbird.plan.host.conntrack_entries import zones_by_name
 from ovenbird.plan.host.switch import Datapath
 from ovenbird.process import daemon
 from ovenbird.process.repair_pause import repair_pause
@@ -29,7 +30,8 @@ REST_FACTOR, MAX_REST_S = 10, 30.0
 """After a pass, rest this many times its CPU time, so that frequent changes cannot keep a host busy."""
 COMMAND_S = 30.0
 BATCH = 100
-KERNEL_COUNT = Path("/proc/sys/net/netfilter/nf_conntrack_count")
+
+Table = KernelConntrack | UserspaceConntrack
 
 _log = logging.getLogger(__name__)
 
@@ -40,6 +42,8 @@ class Conntrack:
     def __init__(self, chassis: Chassis, layout: Layout) -> None:
         self._chassis = chassis
         self._layout = layout
+        is_userspace = chassis.datapath is Datapath.NETDEV
+        self.table: Table = UserspaceConntrack(self._run, self.send) if is_userspace else KernelConntrack()
 
     def bridge(self) -> Connection:
         """Return a new OpenFlow connection to br-int."""
@@ -53,47 +57,17 @@ class Conntrack:
         bridges = (row for row in replica.table("Bridge").values() if row["name"] == INTEGRATION_BRIDGE)
         return next((zones_by_name(row["external_ids"]) for row in bridges), {})
 
-    async def entries(self, zones: Collection[int]) -> list[Entry]:
-        """Return the entries of some zones."""
-        if not zones:
-            return []
-        return await asyncio.to_thread(list, parse_entries(await self.dump(), zones))
-
-    async def dump(self) -> str:
-        """Return the whole table as text. ovs-vswitchd does nothing else meanwhile."""
-        return await self._dpctl("dump-conntrack")
-
-    async def count(self) -> int:
-        """Return the number of entries."""
-        if self._chassis.datapath is Datapath.NETDEV:
-            return int(await self._dpctl("ct-get-nconns"))
-        return int(KERNEL_COUNT.read_text("ascii"))
-
-    async def accept_any_sequence(self) -> None:
-        """Let entries that were created in midstream accept their connections' packets.
-
-        The kernel does that automatically. The userspace datapath has only a switch for all entries, until it restarts.
-        """
-        if self._chassis.datapath is Datapath.NETDEV:
-            await self._dpctl("ct-disable-tcp-seq-chk")
-
-    def can_flush(self, entry: Entry) -> bool:
-        """Whether an entry may be flushed on its own. For ICMPv6, the userspace datapath of OVS 3.1.0 aborts."""
-        return entry.protocol != ICMP6 or self._chassis.datapath is not Datapath.NETDEV
-
     async def trace(self, arguments: Sequence[str]) -> str:
         """Return the trace of a packet through br-int."""
         return await self._run("ofproto/trace-packet-out", INTEGRATION_BRIDGE, *arguments)
 
     async def send(self, messages: Sequence[Message]) -> None:
         """Have ovs-vswitchd carry out the messages, in batches between which it can do other work."""
+        if not messages:
+            return
         async with self.bridge() as bridge:
             for at in range(0, len(messages), BATCH):
                 await bridge.execute(messages[at : at + BATCH])
-
-    async def _dpctl(self, command: str) -> str:
-        kind = self._chassis.datapath.value
-        return await self._run(f"dpctl/{command}", f"{kind}@ovs-{kind}")
 
     async def _run(self, command: str, *arguments: str) -> str:
         return await daemon.appctl(self._chassis.vswitchd_spec, command, *arguments, timeout_s=COMMAND_S)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from contextlib import aclosing
 
-from ovenbird.host.chassis.conntrack import COMMAND_S, SETTLE_S, Conntrack, sweep_when_due
-from ovenbird.host.wire.conntrack_messages import flush
+from ovenbird.host.chassis.conntrack import BATCH, COMMAND_S, SETTLE_S, Conntrack, sweep_when_due
 from ovenbird.ovsdb import Client, Replica, Transaction
 from ovenbird.plan.host.conntrack_entries import Entry
-from ovenbird.plan.host.stale_translations import STAGES, Rule, Translations, may_leave_stale, with_companions
+from ovenbird.plan.host.stale_translations import STAGES, InForce, Rule, Translations, may_leave_stale, with_companions
 
 FLUSHED = "conntrack.flushed"
 TABLES = {"Logical_Flow": ("logical_datapath", "match", "actions"), "Datapath_Binding": ("external_ids",)}
@@ -17,6 +17,8 @@ WHERE = {"Logical_Flow": [("external_ids", "includes", {"stage-name": stage}) fo
 FIRST_REPEAT_S, MAX_REPEAT_S = 0.5, 30.0
 LAST_PASS_S = 10.0
 """ovn-controller may install a change later than the agent sees it, and the old flows create entries until then."""
+GROUP = 10_000
+"""Stale entries are flushed in groups of this size, which bounds the memory of a pass."""
 
 _log = logging.getLogger(__name__)
 
@@ -28,7 +30,7 @@ class NatSweep:
         self._conntrack = conntrack
         self._southbound = southbound
         self._replica = Replica(southbound, TABLES, where=WHERE)
-        self._in_force = Translations()
+        self._translations = Translations()
         self._changed: list[tuple[Rule | None, Rule | None]] = []
         """The old and new rule of the flows that have changed since the last pass."""
         self._due = asyncio.Event()
@@ -44,9 +46,9 @@ class NatSweep:
             async for changes in self._replica.changes():
                 for table, uuid, _, row in changes.rows:
                     if table == "Datapath_Binding":
-                        self._in_force.read_datapath(uuid, row)
+                        self._translations.read_datapath(uuid, row)
                         continue
-                    old, new = self._in_force.read_flow(uuid, row)
+                    old, new = self._translations.read_flow(uuid, row)
                     if old != new:
                         self._changed.append((old, new))
                 if changes.initial or self._changed:
@@ -55,30 +57,42 @@ class NatSweep:
     async def _sweep(self) -> None:
         zones = self._conntrack.zones()
         changed, self._changed = self._changed, []
-        local = set(self._in_force.routers(zones).values())
+        local = set(self._translations.routers(zones).values())
         is_new = any(may_leave_stale(old, new, local) for old, new in changed)
         if not is_new and not self._is_forced:
             return
         self._is_forced = True  # until the pass has succeeded
         if is_new:
             self._repeat_s = FIRST_REPEAT_S
-        entries = await self._conntrack.entries(self._in_force.swept_zones(zones))
-        stale = await self._stale(list(filter(self._conntrack.can_flush, entries)), zones)
-        if stale:
-            # The entries may belong to a new rule that ovn-controller has received first.
-            await asyncio.sleep(SETTLE_S)
-            await self._southbound.transact(Transaction("conntrack: is the replica current?"))
-            stale = await self._stale(stale, zones)
-            await self._conntrack.send([flush(each) for each in with_companions(stale, self._in_force.routers(zones))])
-            _log.info(FLUSHED, extra={"entries": len(stale)})
+        table, in_force, stale, flushed = self._conntrack.table, await self._in_force(zones), list[Entry](), 0
+        async with aclosing(table.entries(self._translations.swept_zones(zones))) as parts:
+            async for part in parts:
+                stale += (each for each in part if table.can_delete(each) and in_force.is_stale(each))
+                if len(stale) >= GROUP:
+                    flushed, stale = flushed + await self._flush(stale, zones), []
+        flushed += await self._flush(stale, zones) if stale else 0
+        if flushed:
+            _log.info(FLUSHED, extra={"entries": flushed})
         self._is_forced = False
-        self._repeat_after(self._repeat_s if stale else LAST_PASS_S if is_new else None)
+        self._repeat_after(self._repeat_s if flushed else LAST_PASS_S if is_new else None)
         self._repeat_s = min(MAX_REPEAT_S, 2 * self._repeat_s)
 
-    async def _stale(self, entries: list[Entry], zones: dict[str, int]) -> list[Entry]:
+    async def _flush(self, entries: list[Entry], zones: dict[str, int]) -> int:
+        """Flush those that are still stale: they may belong to a new rule that ovn-controller has received first."""
+        await asyncio.sleep(SETTLE_S)
+        await self._southbound.transact(Transaction("conntrack: is the replica current?"))
+        in_force, routers, flushed = await self._in_force(zones), self._translations.routers(zones), 0
+        for at in range(0, len(entries), BATCH):
+            stale = list(filter(in_force.is_stale, entries[at : at + BATCH]))
+            await self._conntrack.table.delete(list(with_companions(stale, routers)))
+            await asyncio.sleep(0)
+            flushed += len(stale)
+        return flushed
+
+    async def _in_force(self, zones: dict[str, int]) -> InForce:
         await self._replica.wait_until(lambda replica: replica.synced, timeout_s=COMMAND_S)
         await asyncio.sleep(0)  # lets `run` read the changes
-        return await asyncio.to_thread(list, self._in_force.stale(entries, zones))
+        return self._translations.in_force(zones)
 
     def _repeat_after(self, delay_s: float | None) -> None:
         def force() -> None:

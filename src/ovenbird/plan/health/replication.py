@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
-from ovenbird.model.cluster import Cluster
+from ovenbird.model.cluster import Cluster, Role
 from ovenbird.model.connection_replication import PortReplication
 from ovenbird.model.problems import first_few
 from ovenbird.plan.health.observation import Report
+from ovenbird.plan.health.topology import Finding, Severity
 
 _DOCS = "see `ovenbird docs connection-replication`"
 
@@ -26,6 +27,20 @@ def replication_warnings(cluster: Cluster, reports: Mapping[str, Report]) -> Ite
             yield f"a failover from {host} to {standby} would break connections of {first_few(ports)}: {why}; {_DOCS}"
         for (target, why), ports in _by_problem(found.incomplete_moves).items():
             yield f"{first_few(ports)} moved from {host} to {target} without all connections: {why}; {_DOCS}"
+
+
+def replication_findings(cluster: Cluster, kernel_hosts: Collection[str]) -> Iterator[Finding]:
+    """Suggest continuous replication where it is cheap. A cluster that has turned replication off is left alone."""
+    gateways = [host.name for host in cluster.hosts if Role.GATEWAY in host.roles]
+    is_planned = cluster.connection_replication == "planned" and cluster.replicates_connections
+    if is_planned and len(gateways) > 1 and all(name in kernel_hosts for name in gateways):
+        yield Finding(
+            severity=Severity.WARNING,
+            rule="gateway.replication",
+            subject=cluster.name,
+            message="if a gateway crashes, established connections through its NAT and load balancers break",
+            hint=f"set `connection_replication: continuous` in the Cluster; {_DOCS}",
+        )
 
 
 def _by_problem(ports: Mapping[str, PortReplication]) -> dict[tuple[str, str], list[str]]:

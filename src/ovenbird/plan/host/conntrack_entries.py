@@ -1,24 +1,38 @@
-"""Parses the conntrack table, as `ovs-appctl dpctl/dump-conntrack` prints it for both datapaths. Pure."""
+"""Conntrack entries, and their text as `ovs-appctl dpctl/dump-conntrack` prints it. Pure."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
+from enum import Enum
 
 ICMP, TCP, UDP, ICMP6 = 1, 6, 17, 58
 DCCP, SCTP, UDPLITE = 33, 132, 136
 _NUMBERS = {"icmp": ICMP, "igmp": 2, "tcp": TCP, "udp": UDP, "dccp": DCCP, "icmpv6": ICMP6, "sctp": SCTP}
 _NUMBERS |= {"udplite": UDPLITE}
-_BLOCKED, _BALANCED = 1, 2
+BLOCKED, BALANCED = 1, 2
 """OVN's bits `ct_mark.blocked` and `ct_mark.natted`. They are in `ct_label` while a chassis is older than 22.06."""
 _INT = r"(\d{1,10})\b"
 _TUPLE = rf"\(src=([^,]+),dst=([^,]+),(?:sport={_INT},dport={_INT}|id={_INT},type={_INT},code={_INT})\)"
 _PROTOCOL = "|".join([*_NUMBERS, r"\d{1,3}"])
 _ENTRY = re.compile(
-    rf"^({_PROTOCOL}),orig={_TUPLE},reply={_TUPLE},zone={_INT}(?:,mark={_INT})?(?:,labels=(0x[0-9a-f]+))?", re.M
+    rf"^({_PROTOCOL}),orig={_TUPLE},reply={_TUPLE},zone={_INT}(?:,mark={_INT})?(?:,labels=(0x[0-9a-f]+))?"
+    r"(?:,protoinfo=\(state=(\w+))?",
+    re.M,
 )
 _ZONE_PREFIX = "ct-zone-"
+
+
+class Phase(Enum):
+    """How far a TCP connection is. Entries of other protocols always count as established."""
+
+    OPENING = "opening"
+    ESTABLISHED = "established"
+    CLOSING = "closing"
+
+
+_PHASES = {None: Phase.ESTABLISHED, "ESTABLISHED": Phase.ESTABLISHED, "SYN_SENT": Phase.OPENING}
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,30 +65,41 @@ class Entry:
     """Whether a load balancer has translated its destination."""
     mark: int = field(default=0, compare=False)
     labels: int = field(default=0, compare=False)
+    phase: Phase = field(default=Phase.ESTABLISHED, compare=False)
 
 
 def parse_entries(dump: str, zones: Collection[int]) -> Iterator[Entry]:
     """Yield the entries of some zones. Zone 0, which the host's own firewall uses, is never included."""
-    for found in _ENTRY.finditer(dump):
-        if int(found[16]) in zones:
-            fields = found.groups()
-            mark, labels = int(fields[16] or 0), int(fields[17] or "0", 16)
-            yield Entry(
-                zone=int(fields[15]),
-                protocol=_NUMBERS.get(fields[0]) or int(fields[0]),
-                original=_ends(*fields[1:8]),
-                reply=_ends(*fields[8:15]),
-                is_blocked=bool((mark | labels) & _BLOCKED),
-                is_balanced=bool((mark | labels) & _BALANCED),
-                mark=mark,
-                labels=labels,
-            )
+    return (_entry(found, int(found[16])) for found in _ENTRY.finditer(dump) if int(found[16]) in zones)
+
+
+def parse_entry(text: str, zones: Mapping[int, int]) -> Entry | None:
+    """Return the entry of one line, with its zone replaced. None if it is invalid or of another zone."""
+    found = _ENTRY.match(text)
+    return _entry(found, zones[int(found[16])]) if found and int(found[16]) in zones else None
+
+
+def _entry(found: re.Match[str], zone: int) -> Entry:
+    fields = found.groups()
+    mark, labels = int(fields[16] or 0), int(fields[17] or "0", 16)
+    return Entry(
+        zone=zone,
+        protocol=_NUMBERS.get(fields[0]) or int(fields[0]),
+        original=_ends(*fields[1:8]),
+        reply=_ends(*fields[8:15]),
+        is_blocked=bool((mark | labels) & BLOCKED),
+        is_balanced=bool((mark | labels) & BALANCED),
+        mark=mark,
+        labels=labels,
+        phase=_PHASES.get(fields[18], Phase.CLOSING),
+    )
 
 
 def _ends(source: str, destination: str, *numbers: str | None) -> Ends:
-    source_port, destination_port, identifier, kind, code = (int(each or 0) for each in numbers)
-    icmp = (identifier, kind, code) if numbers[0] is None else None
-    return Ends(source, destination, source_port, destination_port, icmp)
+    if numbers[0] is not None:
+        return Ends(source, destination, int(numbers[0]), int(numbers[1] or 0))
+    identifier, kind, code = (int(each or 0) for each in numbers[2:])
+    return Ends(source, destination, icmp=(identifier, kind, code))
 
 
 def zones_by_name(bridge_ids: Mapping[str, str]) -> dict[str, int]:

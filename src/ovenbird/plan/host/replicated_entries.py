@@ -1,28 +1,27 @@
-"""Selects the conntrack entries that gateways replicate, and decides how a standby's table must change. Pure.
+"""Selects the conntrack entries that gateways replicate, and converts them to and from lines. Pure.
 
-An entry travels as a *line*: its text in a dump, without the protocol state, and with `DNAT` or `SNAT` as its zone,
-because zone numbers are local to a chassis. Tables are compared as sets of lines, and only differences are parsed.
+An entry travels as a *line*: its text in a dump of Open vSwitch, without the protocol state, and with `DNAT` or `SNAT`
+as its zone, because zone numbers are local to a chassis.
 """
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterable, Mapping
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import lru_cache
 from ipaddress import ip_address
 
 from ovenbird.plan.host.announcing import Ingress
-from ovenbird.plan.host.conntrack_entries import TCP, UDP, Ends, Entry, parse_entries
+from ovenbird.plan.host.conntrack_entries import TCP, UDP, Entry, parse_entry
 
 DNAT, SNAT = 1, 2
 MAX_LINE = 400
+MIN_AUDIT_S = 60.0
+AUDITED_PER_S = 100
 _ZONE_SUFFIXES = {DNAT: "_dnat", SNAT: "_snat"}
-_ENDS = r"\(src=([^,\n]+),dst=([^,\n]+),sport=(\d+),dport=(\d+)\)"
-_DUMPED = re.compile(
-    rf"^((?:tcp|udp),orig={_ENDS},reply={_ENDS},zone=)(\d+)((?:,mark=\d+)?(?:,labels=0x[0-9a-f]+)?)(.*)", re.M
-)
+_PROTOCOLS = {TCP: "tcp", UDP: "udp"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,88 +49,96 @@ class RouterPort:
         return next((name for name in others if name not in down), others[0] if others else "")
 
 
-@dataclass(frozen=True, slots=True)
-class PortEntries:
-    """The TCP and UDP entries of one gateway port, as lines."""
+class Selection:
+    """Assigns this chassis' entries to some gateway ports."""
 
-    established: set[str] = field(default_factory=set)
-    others: set[str] = field(default_factory=set)
-    """Connections that are opening or closing, or that cannot be recreated."""
+    def __init__(self, ports: Iterable[RouterPort], zones: Mapping[str, int], owners: Mapping[str, str]) -> None:
+        """`owners` maps external addresses to their gateway ports, or to "" if a workload's own host translates them.
 
+        An entry that translates no such address belongs to its router's only gateway port, or to none of several.
+        """
+        ports = tuple(ports)
+        self.zones_of = {port.name: port.zones(zones) for port in ports}
+        self._owners = owners
+        self._shared = {port.name for port in ports if not port.is_only_port}
+        self._by_zone = {
+            number: (kind, port.name if port.is_only_port else "")
+            for port in ports
+            for kind, number in self.zones_of[port.name].items()
+        }
+        self._ports_in = defaultdict[int, list[str]](list)
+        for name, own in self.zones_of.items():
+            for number in own.values():
+                self._ports_in[number].append(name)
 
-def entries_by_port(
-    dump: str, ports: Iterable[RouterPort], zones: Mapping[str, int], owners: Mapping[str, str]
-) -> dict[str, PortEntries]:
-    """Return the entries of each port.
+    @property
+    def zones(self) -> AbstractSet[int]:
+        """The numbers of all ports' zones."""
+        return self._by_zone.keys()
 
-    `owners` maps external addresses to their gateway ports, or to "" if a workload's own host translates them. An entry
-    that translates no such address belongs to its router's only gateway port, or to none of several.
-    """
-    found: dict[str, PortEntries] = {}
-    by_zone: dict[str, tuple[str, str]] = {}
-    for port in ports:
-        found[port.name] = PortEntries()
-        default = port.name if port.is_only_port else ""
-        by_zone |= {str(number): (str(role), default) for role, number in port.zones(zones).items()}
-    for match in _DUMPED.finditer(dump):
-        head, source, target, sport, dport, responder, outside, from_port, to_port, zone, marks, state = match.groups()
+    def ports_in(self, zone: int) -> Sequence[str]:
+        """Return the ports that use a zone."""
+        return self._ports_in.get(zone, ())
+
+    def changed_ports(self, before: Selection) -> set[str]:
+        """Return the ports that are new, or whose entries `before` may have assigned differently."""
+        owners = {owner for _, owner in self._owners.items() ^ before._owners.items()}
+        reassigned = (owners & self._shared) | (self._shared ^ before._shared)
+        return {
+            name
+            for name, zones in self.zones_of.items()
+            if zones != before.zones_of.get(name) or name in reassigned or "" in owners
+        }
+
+    def place(self, entry: Entry) -> tuple[str, str] | None:
+        """Return the port and the line of an entry, or None if it belongs to none of the ports."""
+        first, reply = entry.original, entry.reply
         # A packet to its own sender is a load balancer's hairpin, in a switch that shares the router's zones.
-        if zone not in by_zone or source == target:
-            continue
-        kind, default = by_zone[zone]
-        owner = owners.get(outside if source != outside else target if target != responder else "", default)
-        if (entries := found.get(owner)) is not None:
-            # One `ct` action translates one side. The datapath changes both if two DNAT entries would collide.
-            is_simple = (source, sport) == (outside, to_port) or (target, dport) == (responder, from_port)
-            is_open = head[0] == "u" or "ESTABLISHED" in state
-            (entries.established if is_simple and is_open else entries.others).add(head + kind + marks)
-    return found
+        if entry.protocol not in _PROTOCOLS or entry.zone not in self._by_zone or first.source == first.destination:
+            return None
+        kind, port = self._by_zone[entry.zone]
+        if first.source != reply.destination:
+            port = self._owners.get(reply.destination, port)
+        elif first.destination != reply.source:
+            port = self._owners.get(first.destination, port)
+        return (port, line_of(entry, kind)) if port in self.zones_of else None
 
 
-def parse_line(line: str) -> Entry:
-    """Return the entry of a line, whose zone is `DNAT` or `SNAT`. Raises ValueError if it is not a valid one."""
-    entry = next(parse_entries(line[:MAX_LINE], _ZONE_SUFFIXES), None)
-    if entry is None or entry.protocol not in (TCP, UDP) or entry.mark >> 32 or entry.labels >> 128:
+NOTHING = Selection((), {}, {})
+
+
+def line_of(entry: Entry, kind: int) -> str:
+    """Return the line of a TCP or UDP entry in a zone of this kind."""
+    one, other = entry.original, entry.reply
+    marks = (f",mark={entry.mark}" if entry.mark else "") + (f",labels={entry.labels:#x}" if entry.labels else "")
+    return (
+        f"{_PROTOCOLS[entry.protocol]},"
+        f"orig=(src={one.source},dst={one.destination},sport={one.source_port},dport={one.destination_port}),"
+        f"reply=(src={other.source},dst={other.destination},sport={other.source_port},dport={other.destination_port}),"
+        f"zone={kind}{marks}"
+    )
+
+
+def parse_line(line: str, zones: Mapping[int, int]) -> Entry:
+    """Return the entry of a line in the zones for `DNAT` and `SNAT`. Raises ValueError if it is not a valid one."""
+    entry = parse_entry(line[:MAX_LINE], zones)
+    if entry is None or entry.protocol not in _PROTOCOLS or entry.mark >> 32 or entry.labels >> 128:
         raise ValueError(f"invalid conntrack entry {line[:80]!r}")
-    both = (entry.original, entry.reply)
-    families = {_family(address) for ends in both for address in (ends.source, ends.destination)}
-    if len(families) > 1 or any(ends.icmp or max(ends.source_port, ends.destination_port) > 0xFFFF for ends in both):
+    one, other = entry.original, entry.reply
+    families = set(map(_family, (one.source, one.destination, other.source, other.destination)))
+    ports = (one.source_port, one.destination_port, other.source_port, other.destination_port)
+    if len(families) > 1 or one.icmp or other.icmp or max(ports) > 0xFFFF:
         raise ValueError(f"invalid conntrack entry {line[:80]!r}")
     return entry
 
 
+def audit_interval_s(entries: int) -> float:
+    """Return the time between two comparisons with a table, such that their cost does not grow with its size."""
+    return max(MIN_AUDIT_S, entries / AUDITED_PER_S)
+
+
 @lru_cache(maxsize=4096)
 def _family(address: str) -> int:
+    if "%" in address:
+        raise ValueError(f"invalid address {address!r}")
     return ip_address(address).version
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Changes:
-    """What a standby does to its table, in this order."""
-
-    remove: AbstractSet[str] = frozenset()
-    replace: AbstractSet[str] = frozenset()
-    """Entries that exist, but whose TCP windows date from when this gateway was active."""
-    add: AbstractSet[str] = frozenset()
-
-
-def audited_changes(
-    wanted: AbstractSet[str], installed: AbstractSet[str], table: PortEntries, *, keeps_own: bool
-) -> Changes:
-    """Return the changes that make a standby's table equal to `wanted`. `installed` are its earlier replicas.
-
-    With `keeps_own`, the entries of the time when it was active stay unless they conflict: the port may come right back
-    from a gateway that never had them.
-    """
-    present = table.established | table.others
-    unwanted = present - wanted
-    if keeps_own and unwanted - installed:
-        taken = {key for line in wanted for key in _keys(line)}
-        unwanted = {line for line in unwanted if line in installed or not taken.isdisjoint(_keys(line))}
-    intact = table.established & installed
-    return Changes(remove=unwanted, replace=(present & wanted) - intact, add=wanted - present)
-
-
-def _keys(line: str) -> tuple[tuple[int, int, Ends], ...]:
-    entry = parse_line(line)
-    return (entry.zone, entry.protocol, entry.original), (entry.zone, entry.protocol, entry.reply)

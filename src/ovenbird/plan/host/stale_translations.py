@@ -124,9 +124,9 @@ class Translations:
         """Return the zones of ports and of Ovenbird's routers."""
         return {zone for name, zone in zones.items() if not name.endswith(_NAT_ZONES)} | self.routers(zones).keys()
 
-    def stale(self, entries: Iterable[Entry], zones: Mapping[str, int]) -> Iterator[Entry]:
-        """Yield the entries to flush, by the state at the time of the call. Another thread may consume the result."""
-        return stale_entries(entries, list(self._rules.values()), self.routers(zones))
+    def in_force(self, zones: Mapping[str, int]) -> InForce:
+        """Return the current state."""
+        return InForce(self._rules.values(), self.routers(zones))
 
 
 def may_leave_stale(old: Rule | None, new: Rule | None, routers: Collection[str]) -> bool:
@@ -135,19 +135,6 @@ def may_leave_stale(old: Rule | None, new: Rule | None, routers: Collection[str]
     if isinstance(old, UdpListener) or isinstance(new, UdpListener):
         return True
     return any(rule and (rule.router == ALL_ROUTERS or rule.router in routers) for rule in (old, new))
-
-
-def stale_entries(entries: Iterable[Entry], rules: Iterable[Rule], routers: Mapping[int, str]) -> Iterator[Entry]:
-    """Yield the entries to flush. `routers` has the router of each NAT zone."""
-    in_force = _InForce(rules)
-    for entry in entries:
-        if entry.is_balanced:
-            if entry.protocol == UDP and in_force.has_excluded_target(entry):
-                yield entry
-        elif (router := routers.get(entry.zone)) and not (
-            in_force.allows_destination(router, entry) and in_force.allows_source(router, entry)
-        ):
-            yield entry
 
 
 def with_companions(stale: Iterable[Entry], routers: Mapping[int, str]) -> Iterator[Entry]:
@@ -166,10 +153,12 @@ def with_companions(stale: Iterable[Entry], routers: Mapping[int, str]) -> Itera
 _parsed = lru_cache(maxsize=4096)(ip_address)
 
 
-class _InForce:
+class InForce:
     """The rules, indexed for lookups by entry."""
 
-    def __init__(self, rules: Iterable[Rule]) -> None:
+    def __init__(self, rules: Iterable[Rule], routers: Mapping[int, str]) -> None:
+        """`routers` has the router of each NAT zone."""
+        self._routers = routers
         self._sources = defaultdict[tuple[str, Address], set[SourceNat]](set)
         self._prefixes = set[tuple[str, str, IPv4Network | IPv6Network | None]]()
         self._allowed: dict[tuple[str, str, str, bool], bool] = {}
@@ -185,17 +174,26 @@ class _InForce:
                 case UdpListener(socket, targets):
                     self._targets[socket] |= targets
 
-    def has_excluded_target(self, entry: Entry) -> bool:
+    def is_stale(self, entry: Entry) -> bool:
+        """Whether an entry must be flushed."""
+        if entry.is_balanced:
+            return entry.protocol == UDP and self._has_excluded_target(entry)
+        router = self._routers.get(entry.zone)
+        if router is None:
+            return False
+        return not (self._allows_destination(router, entry) and self._allows_source(router, entry))
+
+    def _has_excluded_target(self, entry: Entry) -> bool:
         """Whether the client's target gets no new clients, and another does."""
         targets = self._targets.get((_parsed(entry.original.destination), entry.original.destination_port))
         return targets is not None and (_parsed(entry.reply.source), entry.reply.source_port) not in targets
 
-    def allows_destination(self, router: str, entry: Entry) -> bool:
+    def _allows_destination(self, router: str, entry: Entry) -> bool:
         if entry.original.destination == entry.reply.source:
             return True
         return _parsed(entry.reply.source) in self._insides(router, _parsed(entry.original.destination))
 
-    def allows_source(self, router: str, entry: Entry) -> bool:
+    def _allows_source(self, router: str, entry: Entry) -> bool:
         # A packet to its own sender is a load balancer's hairpin. A switch with the router's name shares its zones.
         if entry.original.source in (entry.reply.destination, entry.original.destination):
             return True

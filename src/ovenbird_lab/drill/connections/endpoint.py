@@ -29,6 +29,7 @@ RECEIVING, RECEIVING_PER_TICK, RECEIVING_TICK_S = "receiving", 5, 0.05
 UDP_KEEPALIVE_S = 10.0
 BULK_CONNECTIONS = 2
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
+_resets = Counter[str]()
 
 
 @dataclass(slots=True)
@@ -39,6 +40,7 @@ class Session:
     send: Callable[[bytes], None]
     is_udp: bool
     is_rewritten: bool
+    reset: Callable[[], None] | None = None
     token: bytes = b""
     """What the client has yet to return."""
 
@@ -89,6 +91,18 @@ class Server:
             counts.update(connections=1, survived=int(not each.token), rewritten=int(each.is_rewritten))
         return {name: dict(counts) for name, counts in found.items()}
 
+    async def reset(self) -> dict[str, int]:
+        """Reset all TCP connections, and return their number by case."""
+        sessions, self._sessions = self._sessions, []
+        sent = Counter[str]()
+        for each in sessions:
+            if each.reset is not None:
+                each.reset()
+                sent[each.case] += 1
+                if sent.total() % PER_TICK == 0:
+                    await asyncio.sleep(TICK_S)
+        return sent
+
     def _accept(self, hello: bytes, seen_port: int, send: Callable[[bytes], None], *, is_udp: bool) -> Session:
         case, port = hello.split()
         self._sessions.append(Session(case.decode(), send, is_udp, int(port) != seen_port))
@@ -102,6 +116,7 @@ class Server:
         writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
         try:
             session = self._accept(await reader.readline(), writer.get_extra_info("peername")[1], send, is_udp=False)
+            session.reset = writer.transport.abort
             send(b"accepted\n")
             while True:
                 if await reader.readexactly(TOKEN_BYTES) == session.token:
@@ -152,8 +167,9 @@ def _send_datagram(listener: socket.socket, data: bytes, address: Any) -> None:
 class Client:
     """One connection's client, which returns the first bytes of each line when the line ends."""
 
-    def __init__(self, connection: socket.socket) -> None:
+    def __init__(self, connection: socket.socket, case: str) -> None:
         self._socket = connection
+        self._case = case
         self._head = b""
         self.accepted = asyncio.Event()
         asyncio.get_running_loop().add_reader(connection, self._read)
@@ -168,8 +184,16 @@ class Client:
                 self._socket.send(token)
                 self.accepted.set()
             self._head = (self._head + rest[:TOKEN_BYTES])[:TOKEN_BYTES]
+        except (ConnectionResetError, BrokenPipeError):
+            asyncio.get_running_loop().remove_reader(self._socket)
+            _resets[self._case] += 1
         except OSError:  # the server's check counts a broken connection
             return
+
+
+async def received_resets() -> dict[str, int]:
+    """Return the number of this endpoint's connections that their servers have reset, by case."""
+    return _resets
 
 
 async def open_connections(case: str, protocol: str, address: str, port: int, count: int, first_port: int) -> None:
@@ -184,7 +208,7 @@ async def open_connections(case: str, protocol: str, address: str, port: int, co
             connection.setblocking(False)
             connection.bind(("", own_port))
             await loop.sock_connect(connection, (address, port))
-            client, hello = Client(connection), f"{case} {own_port}\n".encode()
+            client, hello = Client(connection, case), f"{case} {own_port}\n".encode()
             connection.send(hello)
             accepted = asyncio.create_task(client.accepted.wait())
             while not (await asyncio.wait((accepted,), timeout=RESEND_S))[0]:
@@ -200,6 +224,7 @@ async def main() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     server = Server()
     commands: dict[str, Callable[..., Any]] = {"listen": server.listen, "open": open_connections, "check": server.check}
+    commands |= {"reset": server.reset, "resets": received_resets}
     while line := await asyncio.to_thread(sys.stdin.readline):
         arguments = json.loads(line)
         try:

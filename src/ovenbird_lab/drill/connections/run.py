@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from ovenbird_lab.drill.connections.site import CASES, ROUTER, Site, open_cases, wait_until
-from ovenbird_lab.drill.connections.traffic import Count, survivors
+from ovenbird_lab.drill.connections.traffic import Count, Resets, deliver_resets, survivors
 
 DRAIN, FAILBACK, POWER_LOSS = "drain", "failback", "power-loss"
 MODES = {DRAIN: "planned", POWER_LOSS: "continuous"}
 """The setting under which connections must survive each change."""
-MIN_AGE_S = 5.0
-"""Continuous replication covers the connections that are older than this."""
-SHARE = {DRAIN: 1.0, FAILBACK: 1.0, POWER_LOSS: 0.99}
+MIN_AGE_S = {"system": 1.0, "netdev": 5.0}
+"""By datapath: continuous replication covers the connections that are older than this."""
+USERSPACE_SHARE = 0.99
+"""The share that must survive a power loss with the userspace datapath, whose dumps get rarer as its table grows."""
 SURVIVES_BY_CHANCE = frozenset({"snat-receiving"})
 """Without replication, an acknowledgment that is under way can recreate the translation."""
 
@@ -28,6 +29,9 @@ class Outcome:
     cases: Mapping[str, Count]
     took_s: float
     """From the command or the fault until the router was active on the other gateway."""
+    datapath: str = "netdev"
+    resets: Resets | None = None
+    """Those that were sent after the last change of a run with replication."""
 
     @property
     def share(self) -> float:
@@ -37,9 +41,12 @@ class Outcome:
 
     def failures(self) -> Iterator[str]:
         """Yield the cases that lost connections in spite of replication."""
+        share = USERSPACE_SHARE if (self.event, self.datapath) == (POWER_LOSS, "netdev") else 1
         for name, count in self.cases.items():
-            if self.replication != "off" and count.survived < SHARE[self.event] * count.connections:
+            if self.replication != "off" and count.survived < share * count.connections:
                 yield f"{self.event}: {count.connections - count.survived} of {count.connections} {name} broke"
+        if self.resets is not None and self.resets.delivered < share * self.resets.sent:
+            yield f"{self.event}: only {self.resets.delivered} of {self.resets.sent} TCP resets were delivered"
 
     def doubts(self) -> Iterator[str]:
         """Yield the reasons why the run proves nothing about a case."""
@@ -55,7 +62,7 @@ class Outcome:
 def run_event(site: Site, event: str, replication: str, *, connections: int, idle_s: float) -> list[Outcome]:
     """Open connections, let them idle, change the gateway, and count. A replicated drain is followed by a failback."""
     site.set_replication(replication)
-    first, other = site.active(), site.standby()
+    first, other, datapath = site.active(), site.standby(), site.datapath()
     with site.endpoints() as endpoints:
 
         def after(name: str, change: Callable[[], object]) -> Outcome:
@@ -63,22 +70,26 @@ def run_event(site: Site, event: str, replication: str, *, connections: int, idl
             change()
             took_s = round(time.monotonic() - began_s, 2)
             site.wait_handed_over()
-            return Outcome(event=name, replication=replication, took_s=took_s, cases=survivors(endpoints.values()))
+            cases = survivors(endpoints.values())
+            return Outcome(event=name, replication=replication, took_s=took_s, cases=cases, datapath=datapath)
 
         def cut_power() -> None:
             site.lab.power_off(first)
             wait_until(f"{ROUTER} is active on {other}", lambda: site.active() == other)
 
         open_cases(endpoints, connections)
-        time.sleep(idle_s if event == DRAIN else max(idle_s, MIN_AGE_S))
+        time.sleep(idle_s if event == DRAIN else max(idle_s, MIN_AGE_S[datapath]))
         if event == POWER_LOSS:
             outcomes = [after(event, cut_power)]
-            site.lab.power_on(first)
         else:
             outcomes = [after(event, lambda: site.move("drain", node=first))]
             site.api.post("/v1/gateways/undrain", {"node": first})
             if replication != "off":
                 site.wait_healthy()
                 outcomes.append(after(FAILBACK, lambda: site.move("move", router=ROUTER, to=first)))
+        if replication != "off":
+            outcomes[-1] = replace(outcomes[-1], resets=deliver_resets(endpoints.values()))
+    if event == POWER_LOSS:
+        site.lab.power_on(first)
     site.wait_healthy()
     return outcomes

@@ -6,11 +6,12 @@ import contextlib
 import json
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
 from ovenbird.agent.main import AGENT_STARTED
+from ovenbird.model.cluster import Timers
 from ovenbird.model.errors import OvenbirdError, Timeout
 from ovenbird_lab.drill.connections.traffic import PORT, Endpoint
 from ovenbird_lab.drill.load.testbed import attach, document, wait_attached
@@ -127,6 +128,11 @@ class Site:
 
         wait_until("both gateways are healthy", lambda: are_healthy() and self.active())
 
+    def datapath(self) -> str:
+        """Return "system" or "netdev"."""
+        argv = ["ovs-vsctl", "get", "Bridge", "br-int", "datapath_type"]
+        return self.lab.node(COMPUTE).run(argv).checked(subject=COMPUTE).stdout.strip('"\n') or "system"
+
     def active(self) -> str:
         """Return the router's active gateway, or ""."""
         return next((str(each["active"] or "") for each in self.api.get("/v1/gateways")["routers"]), "")
@@ -193,10 +199,10 @@ def prepared_site(lab: Lab) -> Site:
 
 
 @contextlib.contextmanager
-def running_site(name: str) -> Iterator[Site]:
+def running_site(name: str, timers: Timers = Timers.NORMAL) -> Iterator[Site]:
     """Create the lab with its networks and workloads, and remove it afterwards."""
     try:
-        lab = Lab.create(from_yaml(LAB_FILE, name=name))
+        lab = Lab.create(replace(from_yaml(LAB_FILE, name=name), timers=timers))
         wait_ready(lab, timeout_s=READY_S, progress=lambda _line: None)
         yield prepared_site(lab)
     finally:

@@ -8,6 +8,7 @@ import os
 import signal
 import subprocess
 import sys
+import time
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -22,6 +23,7 @@ PROGRAM = Path(__file__).with_name("endpoint.py")
 QUIET_S = 4.0
 """A check ends when no connection has answered for this long, which allows for several TCP retransmissions."""
 BULK_BYTES = 300_000
+POLL_S = 0.1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,6 +34,14 @@ class Count:
     survived: int
     rewritten: int
     """Those whose source port the gateway has changed."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Resets:
+    """TCP resets. A client that misses one waits for its timeout."""
+
+    sent: int
+    delivered: int
 
 
 class Endpoint:
@@ -84,3 +94,16 @@ def survivors(servers: Iterable[Endpoint]) -> dict[str, Count]:
         for case, counts in server.answer("the check").items():
             found.setdefault(case, Counter()).update(counts)
     return {case: Count(**counts) for case, counts in sorted(found.items())}
+
+
+def deliver_resets(endpoints: Iterable[Endpoint]) -> Resets:
+    """Have each server reset its TCP connections, and count the clients that learn of it."""
+    endpoints, sent, delivered = tuple(endpoints), 0, 0
+    for each in endpoints:
+        sent += sum(each.ask("reset").values())
+    progress_s = time.monotonic()
+    while delivered < sent and time.monotonic() - progress_s < QUIET_S:
+        time.sleep(POLL_S)
+        before, delivered = delivered, sum(sum(each.ask("resets").values()) for each in endpoints)
+        progress_s = time.monotonic() if delivered > before else progress_s
+    return Resets(sent=sent, delivered=delivered)

@@ -22,7 +22,7 @@ from ovenbird.plan.host.replicated_entries import MAX_LINE
 
 GREETING = b"ovenbird-connections 1\n"
 HANDSHAKE_S = 2.0
-LINES_PER_UPDATE = 1000
+LINES_PER_UPDATE = 250
 MAX_MESSAGE_BYTES = 4 * 1024 * 1024
 BROKEN = (OSError, EOFError, ValueError)
 """The errors of a connection, including timeouts, TLS errors and invalid messages."""

@@ -9,13 +9,13 @@ import asyncio
 import math
 import time
 from collections.abc import Mapping
-from collections.abc import Set as AbstractSet
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.conntrack import UNAVAILABLE
+from ovenbird.host.gateway.replication.follower import TICK_S, Follower
 from ovenbird.host.gateway.replication.peer import Peer, Snapshot
 from ovenbird.host.gateway.replication.protocol import connect
 from ovenbird.host.gateway.replication.table import PortTable
@@ -25,7 +25,7 @@ from ovenbird.ovsdb import Client, Replica, Tls
 
 INTERVAL_S, MOVING_INTERVAL_S = 3.0, 0.4
 REST_FACTOR, MOVING_REST_FACTOR = 10, 4
-"""After reading the table, rest at least this many times as long."""
+"""After dumping the userspace datapath's table, rest at least this many times as long."""
 REQUEST_S = 120.0
 """A request ends after this time even if its controller has failed."""
 LINGER_S = 8.0
@@ -50,6 +50,7 @@ class Sender:
         self._is_continuous = cluster.connection_replication == "continuous"
         self._chassis = chassis
         self._table = table
+        self._follower = Follower(table.conntrack.table, table.is_active)
         self._client = client
         self._peers = {
             each.name: Peer(each.name, partial(connect, cluster, tls, host, each), table.is_active, self._answer)
@@ -92,18 +93,33 @@ class Sender:
             group.create_task(self._watch_requests())
             for peer in self._peers.values():
                 group.create_task(peer.run())
-            while True:
-                self._woken.clear()
-                began_s = time.monotonic()
-                await self._replicate()
-                interval_s, factor = (
-                    (MOVING_INTERVAL_S, MOVING_REST_FACTOR) if self._requests else (INTERVAL_S, REST_FACTOR)
-                )
-                is_idle = not (self._is_continuous or self._requests or self._routes)
-                rest_s = max(interval_s, factor * (time.monotonic() - began_s))
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(None if is_idle else rest_s):
-                        await self._woken.wait()
+            with closing(self._follower):
+                while True:
+                    self._woken.clear()
+                    began_s = time.monotonic()
+                    await self._replicate()
+                    await self._rest(time.monotonic() - began_s)
+
+    async def _rest(self, took_s: float) -> None:
+        """Wait until the ports are due to be selected again. Meanwhile, pass on what the events show."""
+        interval_s, factor = (MOVING_INTERVAL_S, MOVING_REST_FACTOR) if self._requests else (INTERVAL_S, REST_FACTOR)
+        if not self._follower.has_events or self._problem:
+            is_idle = not (self._is_continuous or self._requests or self._routes)
+            await self._is_woken(None if is_idle else max(interval_s, factor * took_s))
+            return
+        until_s = time.monotonic() + interval_s
+        with suppress(*UNAVAILABLE):  # the next refresh reports it
+            while time.monotonic() < until_s and not await self._is_woken(TICK_S):
+                taken_s = min(time.monotonic(), self._follower.lost_s)
+                if await self._follower.follow():
+                    for peer in self._peers.values():
+                        peer.offer(replace(peer.latest, taken_s=taken_s))
+
+    async def _is_woken(self, timeout_s: float | None) -> bool:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                await self._woken.wait()
+        return self._woken.is_set()
 
     async def _watch_requests(self) -> None:
         async with Replica(self._client, {"Cluster": ("marks",)}) as replica:
@@ -125,24 +141,21 @@ class Sender:
             self._chassis.news.set()
 
     async def _replicate(self) -> None:
-        """Read the table once, and give each peer its part."""
+        """Select the ports, bring their connections up to date, and give each peer its part."""
         taken_s = time.monotonic()
         self._follow_routes(taken_s)
         requests = tuple(self._requests)
         self._answer(frozenset(each.key for each in requests if each.target not in self._peers))
         try:
-            entries = await self._table.entries({port for port, _ in self._routes}) if self._routes else {}
+            selection = self._table.select({port for port, _ in self._routes})
+            await self._follower.refresh(selection, is_urgent=self.is_awaited())
         except UNAVAILABLE as error:
             self._problem = str(error) or "ovs-vswitchd does not respond"
             self._answer(frozenset(each.key for each in requests))
             return
-        self._problem = ""
+        self._problem, taken_s = "", min(taken_s, self._follower.lost_s)
         for name, peer in self._peers.items():
-            ports: dict[str, AbstractSet[str]] = {}
-            for port in (port for port in entries if (port, name) in self._routes):
-                ports[port] = entries[port].established
-                if not self._table.is_active(port):  # a restarted ovs-vswitchd has lost entries that are still needed
-                    ports[port] |= peer.latest.ports.get(port, frozenset())
+            ports = {port: each for port, each in self._follower.ports.items() if (port, name) in self._routes}
             own = [each for each in requests if each.target == name]
             moving, keys = frozenset(each.port for each in own), frozenset(each.key for each in own)
             peer.offer(Snapshot(taken_s=taken_s, ports=ports, moving=moving, keys=keys))

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import Counter
 from collections.abc import Collection, Iterator
 
-from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.conntrack import Conntrack
 from ovenbird.host.chassis.southbound_rows import CLAIMED, SouthboundRows
 from ovenbird.host.gateway.announcer import Announcer
@@ -14,22 +12,15 @@ from ovenbird.model.cluster import ChassisNames
 from ovenbird.model.errors import Unavailable
 from ovenbird.ovsdb import Replica
 from ovenbird.plan.host.announcing import Ingress
-from ovenbird.plan.host.replicated_entries import PortEntries, RouterPort, entries_by_port
-from ovenbird.plan.host.switch import Datapath
-
-MAX_ENTRIES = {Datapath.SYSTEM: 250_000, Datapath.NETDEV: 100_000}
-"""A larger table is not read: the dump would stall ovs-vswitchd, and with the userspace datapath also BFD."""
+from ovenbird.plan.host.replicated_entries import NOTHING, RouterPort, Selection
 
 
 class PortTable:
     """The gateway ports as last seen in SB, which keeps them known while the central hosts are down."""
 
-    def __init__(
-        self, chassis: Chassis, conntrack: Conntrack, rows: SouthboundRows, announcer: Announcer, names: ChassisNames
-    ) -> None:
+    def __init__(self, conntrack: Conntrack, rows: SouthboundRows, announcer: Announcer, names: ChassisNames) -> None:
         self.conntrack = conntrack
         self.ports: dict[str, RouterPort] = {}
-        self._chassis = chassis
         self._rows = rows
         self._announcer = announcer
         self._names = names
@@ -48,14 +39,10 @@ class PortTable:
         if why := self._announcer.unknown_reason:
             raise Unavailable(why)
 
-    async def entries(self, names: Collection[str]) -> dict[str, PortEntries]:
-        """Return the entries of the known ports among these. Raises one of `conntrack.UNAVAILABLE`."""
-        limit = MAX_ENTRIES[self._chassis.datapath]
-        if await self.conntrack.count() > limit:
-            raise Unavailable(f"the conntrack table has more than {limit:,} entries")
+    def select(self, names: Collection[str]) -> Selection:
+        """Return the selection of the known ports among these. Raises Unavailable."""
         ports = [self.ports[name] for name in names if name in self.ports]
-        zones, owners = self.conntrack.zones(), self._announcer.address_ports
-        return await asyncio.to_thread(entries_by_port, await self.conntrack.dump(), ports, zones, owners)
+        return Selection(ports, self.conntrack.zones(), self._announcer.address_ports) if ports else NOTHING
 
     def _read_ports(self, replica: Replica) -> Iterator[RouterPort]:
         bindings = {row["logical_port"]: row for row in replica.table("Port_Binding").values()}
