@@ -22,7 +22,10 @@ def pytest_collection_modifyitems(config, items):
         return
 
     def shard_of(item):
-        found = shards.containing(item.nodeid, {mark.name for mark in item.iter_markers()})
+        marks, named = {mark.name for mark in item.iter_markers()}, shards.BY_NAME.get(wanted)
+        if named is not None and named.is_repetition and named.contains(item.nodeid, marks):
+            return wanted
+        found = shards.containing(item.nodeid, marks)
         return found[0] if len(found) == 1 else UNASSIGNED
 
     config.hook.pytest_deselected(items=[item for item in items if shard_of(item) != wanted])

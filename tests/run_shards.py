@@ -53,11 +53,7 @@ CHECKS = Job("checks", ("sh", "-c", "scripts/check && scripts/docs"))
 
 def job_of(shard: Shard, options: Sequence[str]) -> Job:
     """Return the command of a shard."""
-    pytest = (
-        [sys.executable, "-m", "tests.kernel.guest", "pytest"]
-        if shard.is_emulated
-        else [sys.executable, "-m", "pytest"]
-    )
+    pytest = [sys.executable, "-m", *(("tests.kernel.uml", "pytest") if shard.is_in_guest else ("pytest",))]
     report = [
         f"--junitxml={REPORTS}/{shard.name}.xml",
         "-o",
@@ -66,6 +62,7 @@ def job_of(shard: Shard, options: Sequence[str]) -> Job:
         "--tb=short",
     ]
     selection = ["-v", "-p", "no:cacheprovider", "--shard", shard.name, *shard.paths]
+    selection += ["-o", "timeout_func_only=true"] if shard.is_in_guest else []  # creating a lab takes minutes there
     return Job(shard.name, [*pytest, *report, *selection, *options], shard.is_quiet)
 
 

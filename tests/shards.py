@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Set
 from dataclasses import dataclass
 
+from tests.kernel import uml_kernel
+
 _PACEMAKER = ("corosync", "pacemaker", "pacemaker-cli-utils", "resource-agents")
 CI_PACKAGES = ("prometheus", "chromium", "chromium-driver", *_PACEMAKER)
 _MACHINES = ("debootstrap", "systemd-container")
@@ -30,11 +32,15 @@ class Shard:
     is_quiet: bool = False
     """Whether it has the tests marked `quiet`, and therefore runs alone."""
     packages: tuple[str, ...] = CI_PACKAGES
-    is_emulated: bool = False
-    """Whether it runs in the emulated machine of tests/kernel."""
+    is_in_guest: bool = False
+    """Whether it runs in the User-Mode Linux guest of tests/kernel, whose labs have the kernel datapath."""
+    is_repetition: bool = False
+    """Whether its tests belong to other shards, which run them on this host's datapath."""
 
     def contains(self, test_id: str, marks: Set[str]) -> bool:
         is_selected = test_id.startswith(self.paths) and any(case in test_id for case in self.cases)
+        if self.is_repetition:
+            return is_selected and "quiet" not in marks
         is_ci = "long" not in marks if test_id.startswith(_CHEAP) else "ci" in marks
         return is_selected and (is_ci, "quiet" in marks) == (self.is_ci, self.is_quiet)
 
@@ -45,6 +51,11 @@ def _files(folder: str, names: str) -> tuple[str, ...]:
 
 def _hosts(name: str, files: str, *cases: str) -> Shard:
     return Shard(name=f"hosts-{name}", paths=_files("hosts", files), cases=cases or ("",), packages=HOST_PACKAGES)
+
+
+def _kernel(name: str, paths: tuple[str, ...], *cases: str) -> Shard:
+    where = {"packages": uml_kernel.PACKAGES, "is_in_guest": True, "is_repetition": True}
+    return Shard(name=f"kernel-{name}", paths=paths, cases=cases or ("",), **where)
 
 
 _FEATURES = _files(
@@ -78,6 +89,13 @@ _LABS = _files(
 _DIFFERENTIAL = ("tests/lab/differential/",)
 _DRILLS = _files("lab", "drill_catalogue")
 _QUIET = ("tests/lab/cluster/", *_files("lab", "drills drill_live drill_observed"))
+_FILTERING = "balanced_targets established fragments qos rule_protocols security_groups"
+_ROUTING = "failover ipv6 outgoing provider_networks routers vlan_networks"
+_ROUTING_CASES = """
+    test_failover.py snat floating_ip_translates distributed_floating_ip_leaves distributed_address load_balancer
+    tagged mtu oversized full_size chassis_mac outbound_traffic pinged
+"""
+"""The tests of packets. Those of the control plane do not depend on the datapath."""
 
 CI = (
     Shard(name="ci-core", paths=("tests/core/",), is_ci=True),
@@ -121,7 +139,10 @@ OTHERS = (
     _hosts("guests", "adopt containers guests"),
     _hosts("neutron", "neutron"),
     _hosts("incus", "incus_ovn"),
-    Shard(name="kernel", paths=("tests/kernel/",), packages=(*_MACHINES, "qemu-system-x86"), is_emulated=True),
+    Shard(name="kernel", paths=("tests/kernel/",), packages=uml_kernel.PACKAGES, is_in_guest=True),
+    _kernel("replication", _files("lab", "connection_replication")),
+    _kernel("filtering", _files("lab/cluster", _FILTERING)),
+    _kernel("routing", _files("lab/cluster", _ROUTING), *_ROUTING_CASES.split()),
     Shard(name="quiet", paths=_QUIET, is_quiet=True),
     Shard(name="drills-gateways", paths=_DRILLS, cases=("[gateways-",), is_quiet=True),
     Shard(name="drills-control", paths=_DRILLS, cases=("[control-",), is_quiet=True),
@@ -132,5 +153,5 @@ BY_NAME = {shard.name: shard for shard in (*CI, *OTHERS)}
 
 
 def containing(test_id: str, marks: Set[str]) -> list[str]:
-    """Return the names of the shards that a test is in."""
-    return [shard.name for shard in BY_NAME.values() if shard.contains(test_id, marks)]
+    """Return the names of the shards that a test is in, apart from those that repeat it."""
+    return [shard.name for shard in BY_NAME.values() if not shard.is_repetition and shard.contains(test_id, marks)]

@@ -20,6 +20,7 @@ import pytest
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
+from ovenbird.model.cluster import Timers
 from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.lab.faults import heal
 from ovenbird_lab.lab.lab import Lab, remove
@@ -28,6 +29,8 @@ from ovenbird_lab.lab.spec import from_yaml, sized
 from ovenbird_lab.lab.state import ROOT
 from ovenbird_lab.lab.topology import LabSpec
 
+IN_GUEST = bool(os.environ.get("OVENBIRD_GUEST"))
+"""Whether this is the User-Mode Linux guest of tests/kernel, in which a whole lab shares one slow CPU."""
 READY_S = 180.0
 LOGS = Path(__file__).parents[2] / "reports/tests/labs"
 _numbers = itertools.count(1)
@@ -138,7 +141,8 @@ class Labs:
 
     def _create(self, topology: Topology) -> Lab:
         self._name, self._machine = unique_name(), machine()
-        lab = Lab.create(replace(topology.spec, name=self._name), agents=topology.agents)
+        spec = replace(topology.spec, timers=Timers.CONSERVATIVE) if IN_GUEST else topology.spec
+        lab = Lab.create(replace(spec, name=self._name), agents=topology.agents)
         if topology.agents:
             await_healthy(lab)
             if topology.prepare:

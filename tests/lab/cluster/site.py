@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.interfaces.command import Done, ovenbird
-from tests.lab.labs import Topology
+from tests.lab.labs import IN_GUEST, Topology
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
@@ -128,7 +128,7 @@ DUAL_PUBLIC = DECLARED.partition("---")[0].replace("pool:", f'cidr6: "2001:db8::
 
 OUTAGE_DETECTIONS = 4
 """The longest outage of a failover, in BFD detection times."""
-SPACING_MS = 25.0
+SPACING_MS = 100.0 if IN_GUEST else 25.0
 """The packet interval of streams in tests that share the machine with another lab.
 
 The userspace datapath forwards at real-time priority. At a drill's rate it leaves no CPU time for either lab's agents.

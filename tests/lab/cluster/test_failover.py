@@ -68,7 +68,9 @@ def passed(load: Load, since_ns: int, *, packets: int = 60, router: str = "r1") 
 
 
 def outages_ms(records: Sequence[Record], start_ns: int, end_ns: int) -> dict[str, float]:
-    return {record.name: largest(record, start_ns, end_ns).ms for record in records}
+    gaps = {record.name: largest(record, start_ns, end_ns) for record in records}
+    print("fault_ns", start_ns, gaps)  # noqa: T201 - shows when the outages were
+    return {name: gap.ms for name, gap in gaps.items()}
 
 
 def fail(site: Site, fault: Fault, *, router: str = "r1", active: str, standby: str) -> int:
