@@ -46,6 +46,7 @@ def traffic(site: Site, router: str = "r1") -> Iterator[Load]:
     for stream in STREAMS[router]:
         eventually_sync(lambda stream=stream: flows(site, stream), within_s=10)
     with Load(site.lab, STREAMS[router], interval_ms=SPACING_MS) as load:
+        assert not load.wait_flowing(timeout_s=30)  # or the probes' start would count as an outage
         yield load
 
 
@@ -68,9 +69,7 @@ def passed(load: Load, since_ns: int, *, packets: int = 60, router: str = "r1") 
 
 
 def outages_ms(records: Sequence[Record], start_ns: int, end_ns: int) -> dict[str, float]:
-    gaps = {record.name: largest(record, start_ns, end_ns) for record in records}
-    print("fault_ns", start_ns, gaps)  # noqa: T201 - shows when the outages were
-    return {name: gap.ms for name, gap in gaps.items()}
+    return {record.name: largest(record, start_ns, end_ns).ms for record in records}
 
 
 def fail(site: Site, fault: Fault, *, router: str = "r1", active: str, standby: str) -> int:
