@@ -155,6 +155,7 @@ def test_east_west_traffic_and_distributed_floating_ips_work_without_any_gateway
         place = place.workload(stream.workload) if stream.workload else place
         eventually_sync(lambda place=place, stream=stream: ping(place, stream.target), within_s=5)
     with Load(site.lab, streams, interval_ms=SPACING_MS) as load:
+        assert load.wait_flowing(timeout_s=60) == ()
         for gateway in GATEWAYS:
             fault = PowerOff(lab=site.lab, node=gateway)
             fault.inject()

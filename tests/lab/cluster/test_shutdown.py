@@ -37,6 +37,7 @@ def test_gateway_hands_over_its_routers_and_they_fail_back_automatically(breakab
     site = breakable
     gateway = site.active("r1")
     with Load(site.lab, STREAMS, interval_ms=20) as load:
+        assert load.wait_flowing(timeout_s=60) == ()
         off = shut_down(site, gateway)
         assert gateway not in {site.active(router) for router in ROUTERS}
         off.inject()

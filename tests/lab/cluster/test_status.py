@@ -227,6 +227,7 @@ def test_packets_flow_and_gateways_fail_over_without_any_agent(breakable: Site) 
         Stream(name="from-outside", node="outside", workload="", target=DISTRIBUTED),
     ]
     with Load(site.lab, streams, interval_ms=20) as load:
+        assert load.wait_flowing(timeout_s=60) == ()
         for name in site.lab.nodes.keys() - {observer}:
             fault = Kill(lab=site.lab, node=name, daemon="agent")
             fault.inject()
