@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 import subprocess
 from contextlib import ExitStack, contextmanager
 
@@ -104,14 +106,18 @@ def test_running_ipv6_ping_follows_its_floating_ip(site):
         dump = gateway.run(["ovs-appctl", "dpctl/dump-conntrack"]).stdout.splitlines()
         return [line for line in dump if line.startswith("icmpv6") and f"dst={FLOATING6}," in line]
 
-    with floating(site, "server", f'address6: "{FLOATING6}"'):
-        running = workload(site, "server").popen(["ping", "-i0.5", "-w90", OUTSIDE6], stdout=subprocess.DEVNULL)
-        eventually_sync(lambda: ping(site.outside, FLOATING6), within_s=15)
-        eventually_sync(
-            lambda: any(f"dst={OUTSIDE6}," in line.partition("reply")[0] for line in entries()), within_s=10
-        )
-    eventually_sync(lambda: not entries(), within_s=5, every_s=0.5)
-    assert running.poll() is None
+    def is_tracked():
+        return any(f"dst={OUTSIDE6}," in line.partition("reply")[0] for line in entries())
+
+    options = {"stdout": subprocess.DEVNULL, "start_new_session": True}
+    with ExitStack() as stack:
+        with floating(site, "server", f'address6: "{FLOATING6}"'):
+            running = stack.enter_context(workload(site, "server").popen(["ping", "-w90", OUTSIDE6], **options))
+            stack.callback(os.killpg, running.pid, signal.SIGKILL)
+            eventually_sync(lambda: ping(site.outside, FLOATING6), within_s=15)
+            eventually_sync(is_tracked, within_s=10)
+        eventually_sync(lambda: not entries(), within_s=5, every_s=0.5)
+        assert running.poll() is None
 
 
 def test_workloads_reach_the_clusters_own_addresses_through_a_gateway_router(site):
