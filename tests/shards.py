@@ -90,7 +90,8 @@ _DIFFERENTIAL = ("tests/lab/differential/",)
 _DRILLS = _files("lab", "drill_catalogue")
 _QUIET = ("tests/lab/cluster/", *_files("lab", "drills drill_live drill_observed"))
 _FILTERING = "balanced_targets established fragments qos rule_protocols security_groups"
-_ROUTING = "failover ipv6 outgoing provider_networks routers vlan_networks"
+_ROUTING = "ipv6 outgoing provider_networks routers vlan_networks failover"
+"""Failovers come last, because a gateway that has just returned keeps the guest busy."""
 _ROUTING_CASES = """
     test_failover.py snat floating_ip_translates distributed_floating_ip_leaves distributed_address load_balancer
     tagged mtu oversized full_size chassis_mac outbound_traffic pinged

@@ -160,7 +160,10 @@ class Labs:
             _api(lab).delete(f"/v1/attachments/{port}")
         if added := _declared(lab).keys() - self._declared.keys():
             objects = [{"kind": kind, "name": name} for kind, name in added]
-            _patiently(lambda: _api(lab).post("/v1/delete", {"objects": objects}))
+            try:
+                _patiently(lambda: _api(lab).post("/v1/delete", {"objects": objects}))
+            except AssertionError:  # a fixture has failed halfway, and a changed object refers to them
+                return False
         if (_declared(lab), _attached(lab)) != (self._declared, self._attached):
             return False
         await_healthy(lab)
