@@ -92,7 +92,7 @@ class NatSweep:
     async def _in_force(self, zones: dict[str, int]) -> InForce:
         await self._replica.wait_until(lambda replica: replica.synced, timeout_s=COMMAND_S)
         await asyncio.sleep(0)  # lets `run` read the changes
-        return self._translations.in_force(zones)
+        return await asyncio.to_thread(self._translations.copy().in_force, zones)
 
     def _repeat_after(self, delay_s: float | None) -> None:
         def force() -> None:

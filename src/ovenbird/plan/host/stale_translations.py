@@ -124,6 +124,12 @@ class Translations:
         """Return the zones of ports and of Ovenbird's routers."""
         return {zone for name, zone in zones.items() if not name.endswith(_NAT_ZONES)} | self.routers(zones).keys()
 
+    def copy(self) -> Translations:
+        """Return a copy, which another thread may read while this one changes."""
+        other = Translations()
+        other._rules, other._router_names = self._rules.copy(), self._router_names.copy()
+        return other
+
     def in_force(self, zones: Mapping[str, int]) -> InForce:
         """Return the current state."""
         return InForce(self._rules.values(), self.routers(zones))
