@@ -144,6 +144,7 @@ OTHERS = (
     _kernel("replication", _files("lab", "connection_replication")),
     _kernel("filtering", _files("lab/cluster", _FILTERING)),
     _kernel("routing", _files("lab/cluster", _ROUTING), *_ROUTING_CASES.split()),
+    _kernel("neighbors", _files("lab/cluster", "traffic_without_sb"), "neighbors"),
     Shard(name="quiet", paths=_QUIET, is_quiet=True),
     Shard(name="drills-gateways", paths=_DRILLS, cases=("[gateways-",), is_quiet=True),
     Shard(name="drills-control", paths=_DRILLS, cases=("[control-",), is_quiet=True),

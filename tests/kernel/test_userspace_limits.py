@@ -8,8 +8,9 @@ import subprocess
 from contextlib import ExitStack, contextmanager
 
 import pytest
-from tests.lab.cluster.datagrams import Datagram, echoing, replies
+from tests.lab.cluster.datagrams import Datagram, echoing, query, replies, responders
 from tests.lab.cluster.site import ADDRESS, DUAL_PUBLIC, FLOATING, OUTSIDE, OUTSIDE6, SMALL, Site, ping
+from tests.lab.cluster.test_rule_protocols import arrived
 from tests.lab.cluster.test_security_groups import attach
 from tests.waiting import eventually_sync
 
@@ -18,22 +19,29 @@ from ovenbird_lab.lab.faults import Stop
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600), pytest.mark.topology(SMALL)]
 
 STATELESS, BALANCED, PINNED, FLOATING6 = "172.16.0.171", "172.16.0.172", "172.16.0.173", "2001:db8::77"
-SERVER = "10.77.0.11"
+SERVER, CLIENT = "10.77.0.11", "10.77.0.12"
 LARGE = bytes(3000)
 DECLARED = f"""
 {DUAL_PUBLIC}
 ---
 {{kind: Router, name: pinned, spec: {{external: {{network: public}}, gateways: {{mode: gateway-router}}}}}}
 ---
-{{kind: Network, name: dual, spec: {{cidr: 10.77.0.0/24, cidr6: "fd00:77::/64", router: r1}}}}
+{{kind: Network, name: dual, spec: {{cidr: 10.77.0.0/24, cidr6: "fd00:77::/64", router: r1, domain: dual.example}}}}
 ---
 {{kind: Network, name: far, spec: {{cidr: 10.78.0.0/24, router: pinned}}}}
 ---
-{{kind: SecurityGroup, name: udp, spec: {{in: [{{protocol: udp}}, {{protocol: icmp}}, {{protocol: icmpv6}}]}}}}
+kind: SecurityGroup
+name: udp
+spec:
+  in:
+    - {{protocol: udp}}
+    - {{protocol: sctp, ports: [3868]}}
+    - {{protocol: icmpv4, types: [echo-request]}}
+    - {{protocol: icmpv6, types: [echo-request]}}
 ---
 {{kind: Port, name: server, spec: {{network: dual, address: {SERVER}, security_groups: [udp]}}}}
 ---
-{{kind: Port, name: client, spec: {{network: dual, security_groups: [udp]}}}}
+{{kind: Port, name: client, spec: {{network: dual, address: {CLIENT}, security_groups: [udp]}}}}
 ---
 {{kind: Port, name: remote, spec: {{network: far, security_groups: [udp]}}}}
 ---
@@ -56,7 +64,7 @@ def site(shared_lab):
     attach(site, WHERE)
     with ExitStack() as stack:
         for name in WHERE:
-            stack.enter_context(echoing(workload(site, name), 5000))
+            stack.enter_context(echoing(workload(site, name), 53, 5000))
         yield site
 
 
@@ -89,6 +97,29 @@ def test_fragments_pass_a_load_balancer_and_an_ipv6_rule_with_a_protocol(site):
     echoes(workload(site, "client"), address6(site, "server"), LARGE)
     echoes(workload(site, "client"), BALANCED, LARGE)
     echoes(site.outside, BALANCED, LARGE)
+
+
+def test_fragments_pass_a_rule_with_icmp_types(site):
+    for address in (SERVER, address6(site, "server")):
+        eventually_sync(lambda to=address: ping(workload(site, "client"), to, options=["-s", "3000"]), within_s=10)
+
+
+def test_sctp_is_tracked_by_port(site):
+    client, server, allowed = workload(site, "client"), workload(site, "server"), {f"132/3868@{SERVER}"}
+    eventually_sync(lambda: arrived(client, server, allowed), within_s=10)
+    assert arrived(server, client, {f"132/3868@{CLIENT}", f"132/3869@{CLIENT}"}) == {f"132/3868@{CLIENT}"}
+
+
+def test_marked_dns_query_enters_a_tunnel_with_a_local_address(site):
+    """The tunnels of OVN 25.03 have one, and routers mark the queries until the Northbound schema is converted."""
+    host, setting = site.lab.node("n2"), "ovn-set-local-ip"
+    host.run(["ovs-vsctl", "set", "Open_vSwitch", ".", f"external_ids:{setting}=true"]).checked()
+    try:
+        eventually_sync(lambda: "local_ip" in host.run(["ovs-vsctl", "show"]).stdout, within_s=10)
+        asked = {"": Datagram(SERVER, 53, query("www.example.org"))}
+        eventually_sync(lambda: responders(site.workload("vm2"), asked) == {"": "server"}, within_s=10)
+    finally:
+        host.run(["ovs-vsctl", "remove", "Open_vSwitch", ".", "external_ids", setting]).checked()
 
 
 def test_pings_with_the_same_identifier_share_an_snat_address(site):
@@ -140,6 +171,7 @@ def test_switch_forwards_while_its_database_does_not_respond(site):
     try:
         host.run(["ovs-appctl", "-t", "ovsdb-server", "exit"]).checked()
         eventually_sync(lambda: not host.run(["ovs-vsctl", "--timeout=1", "show"]).ok, within_s=5)
+        host.run(["ovs-appctl", "revalidator/purge"]).checked()  # so that the pings need new datapath flows
         assert all(ping(site.workload("vm1"), ADDRESS["vm3"]) for _ in range(3))
     finally:
         agent.heal()

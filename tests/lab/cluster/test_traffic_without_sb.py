@@ -73,7 +73,8 @@ class Machine:
     def start(self) -> None:
         """Connect it with a random MAC address, without sending anything."""
         name = self._name
-        self._sh(f"ip netns add {name}; ip link add {name} link br-trunk netns {name} type macvlan mode bridge")
+        self._sh(f"ip netns add {name}; ip link add {name} type veth peer name {name} netns {name}")
+        self._sh(f"ip link set {name} addrgenmode none up; ovs-vsctl add-port br-trunk {name}")
         self._sh(
             f"ip -n {name} link set {name} addrgenmode none up; ip -n {name} addr add {self.address}/24 dev {name}"
         )
@@ -86,7 +87,8 @@ class Machine:
         self.start()
 
     def remove(self) -> None:
-        self._sh(f"ip -n {self._name} link del {self._name} || :; ip netns del {self._name} || :")
+        self._sh(f"ovs-vsctl --if-exists del-port {self._name}")
+        self._sh(f"ip link del {self._name} || :; ip netns del {self._name} || :")
 
     def reaches(self, target: str) -> bool:
         return self._outside.run(["ip", "netns", "exec", self._name, "ping", "-nc1", "-W1", target]).status == 0
