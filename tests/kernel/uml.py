@@ -23,9 +23,13 @@ from pathlib import Path
 from tests.hosts.images import CACHE, CHECKOUT
 from tests.kernel.uml_kernel import kernel
 
+from ovenbird.process.cpu_priority import set_session_niceness
+
 _INIT = Path(__file__).with_name("uml-init")
 _CLOCK = Path(__file__).with_name("fast_clock.c")
 _POLL_S = 0.2
+_NICENESS = -20
+"""The guest is one session. Each daemon of a lab on the host is one too, and would otherwise get more time than it."""
 
 
 def main() -> int:
@@ -74,6 +78,7 @@ def _run(command: list[str], work: Path) -> None:
         streams = {"stdin": subprocess.DEVNULL, "stdout": console, "stderr": console}
         guest = subprocess.Popen(command, env={"TMPDIR": "/dev/shm"}, start_new_session=True, **streams)
         try:
+            set_session_niceness(guest.pid, _NICENESS)
             while guest.returncode is None:
                 with suppress(subprocess.TimeoutExpired):
                     guest.wait(_POLL_S)
