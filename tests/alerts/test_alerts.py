@@ -389,6 +389,8 @@ def two_clusters(site: MonitoredLab) -> set[str]:
     for name in ("c1", "c2"):
         site.lab.power_on(name)
     eventually_sync(lambda: site.leader("nb") in ("c1", "c2"), within_s=60, every_s=1)
+    # While no central host was up, that had its own alert.
+    eventually_sync(lambda: "OvenbirdStatusUnknown" not in site.alerts(), within_s=20, every_s=1)
     site.lab.power_on("c3")
     return {"SeveralLeaders"}
 
