@@ -26,7 +26,9 @@ DECLARED = f"""
 ---
 {{kind: Router, name: pinned, spec: {{external: {{network: public}}, gateways: {{mode: gateway-router}}}}}}
 ---
-{{kind: Network, name: dual, spec: {{cidr: 10.77.0.0/24, cidr6: "fd00:77::/64", router: r1, domain: dual.example}}}}
+kind: Network
+name: dual
+spec: {{cidr: 10.77.0.0/24, cidr6: "fd00:77::/64", router: r1, domain: dual.example, dns: [{OUTSIDE}]}}
 ---
 {{kind: Network, name: far, spec: {{cidr: 10.78.0.0/24, router: pinned}}}}
 ---
