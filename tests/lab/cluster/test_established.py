@@ -11,6 +11,7 @@ from tests.lab.cluster.long_flows import PORTS, Peer, replies
 from tests.lab.cluster.site import OUTSIDE, R1, Site, own_address6
 from tests.waiting import eventually_sync
 
+from ovenbird.agent.main import AGENT_STARTED
 from ovenbird.model.errors import UserError
 from ovenbird_lab.lab.node import start_agent
 
@@ -55,13 +56,15 @@ def expect(wanted: Mapping[str, str], *peers: Peer) -> None:
 @contextmanager
 def agent_stopped(site: Site, host: str) -> Iterator[None]:
     node = site.lab.node(host)
-    agent = node.daemon("agent")
+    agent, log = node.daemon("agent"), node.logs()["agent"]
+    starts = log.read_text().count(AGENT_STARTED)
     agent.signal(signal.SIGTERM)
     try:
         assert agent.wait_gone(timeout_s=20)
         yield
     finally:
         start_agent(node)
+    eventually_sync(lambda: log.read_text().count(AGENT_STARTED) > starts, within_s=15, every_s=0.5)
 
 
 @pytest.fixture(scope="module")
