@@ -77,8 +77,8 @@ def test_file_and_marks_select_the_shard(test: str, marks: tuple[str, ...], expe
 
 
 def test_all_unknown_shards_are_named_with_a_suggestion() -> None:
-    with pytest.raises(click.UsageError, match=r"(?s)'alert'; did you mean alerts\?.*'x-\*'"):
-        run_shards.select(["alert", "long", "x-*"])
+    with pytest.raises(click.UsageError, match=r"(?s)'stedy'; did you mean steady\?.*'x-\*'"):
+        run_shards.select(["stedy", "long", "x-*"])
 
 
 def sample(folder: Path, monkeypatch: pytest.MonkeyPatch, text: str) -> Job:
