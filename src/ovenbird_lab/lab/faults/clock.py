@@ -60,6 +60,8 @@ class ClockJump(Fault):
                 "LD_PRELOAD": str(path),
                 "FAKETIME": f"{self.offset_s:+d}",
                 "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+                # Its default shifts the deadlines of threads that wait for the GIL, so that they spin or hang.
+                "FAKETIME_FORCE_MONOTONIC_FIX": "0",
             },
         )
 
