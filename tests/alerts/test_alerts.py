@@ -444,6 +444,8 @@ FAULTS = {
     ),
 }
 """The faults, by the lab in which they are injected."""
+LASTING = (two_clusters, changes_lost)
+"""The faults that `repair` cannot undo."""
 
 
 TOPOLOGIES = {
@@ -469,7 +471,7 @@ def site(shared_lab: Lab) -> Iterator[MonitoredLab]:
         pytest.param(
             fault,
             id=f"{lab}-{fault.__name__}",
-            marks=[pytest.mark.topology(TOPOLOGIES[lab]), *[pytest.mark.destructive] * (fault is changes_lost)],
+            marks=[pytest.mark.topology(TOPOLOGIES[lab]), *[pytest.mark.destructive] * (fault in LASTING)],
         )
         for lab, faults in FAULTS.items()
         for fault in faults
