@@ -93,6 +93,7 @@ class ControllerService:
             self.gateway_health,
             self.realisation,
             Holders(self.store, self.nb, self.sb),
+            bound=self.running.bound,
             audit_every_s=audit_every_s,
         )
         self.gateway_estimates = GatewayEstimates(

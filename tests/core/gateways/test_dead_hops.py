@@ -137,15 +137,24 @@ def test_workload_next_hops_of_ecmp_routes_are_identified_by_port():
 
 
 def test_workload_state_comes_from_its_host_and_is_bad_if_the_host_is_dead() -> None:
-    def seen(reported: dict[str, State], attached_to: str = "") -> State:
-        return workload_state(reported, {"dead"}, attached_to)
+    def seen(reported: dict[str, State], host: str | None = "") -> State | None:
+        return workload_state(reported, {"dead"}, host)
 
     assert seen({"h1": OK}) == seen({"h1": BAD, "h2": OK}) == OK, "it has moved"
     assert seen({"h1": BAD}) == seen({"h1": BAD}, "h1") == BAD
     assert seen({"h1": BAD, "h2": UNKNOWN}) == UNKNOWN, "it may be migrating, or the agent on h2 has no heartbeat"
     assert seen({"dead": OK}) == seen({"dead": OK, "h1": BAD}) == seen({}, "dead") == BAD
-    assert seen({}, "h1") == OK, "older agents do not report workloads"
-    assert seen({}) == UNKNOWN
+    assert seen({}, "h1") == OK, "virtual IPs and the workloads of older agents are not probed"
+    assert seen({}, None) == UNKNOWN, "SB cannot be read"
+    assert seen({}) is None
+
+
+def test_hop_without_a_workload_is_withdrawn_until_it_first_responds() -> None:
+    hops, withdrawn = {}, []
+    for now_s, state in enumerate((None, UNKNOWN, BAD, OK, BAD, None, OK)):
+        hops = evaluate({HOP: state}, hops, now_s, HOLD_DOWN)
+        withdrawn.append(HOP in hops and hops[HOP].is_withdrawn)
+    assert withdrawn == [True, True, True, False, True, True, True], "only a failure has a hold-down"
 
 
 def test_hosts_probe_only_the_next_hops_of_ecmp_routes() -> None:

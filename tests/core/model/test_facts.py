@@ -91,7 +91,7 @@ def run_all_readers(facts: str) -> None:
     acting = nodes["g1"].facts.acting
     problems_in(acting)
     fitness.failed_checks(STORE.state, acting.unfit if acting else {})
-    assert observed_workload_state(STORE.state, (), NOW_S, "vm1") is State.OK
+    assert observed_workload_state(STORE.state, (), lambda: None, NOW_S, "vm1") is State.OK
     report = nodes["g1"].facts
     assert read_facts(report.to_text()) == report
     claim, released_ms = report.outside.claims.get(MAC), report.outside.released.get(MAC)

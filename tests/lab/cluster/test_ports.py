@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import signal
 from collections.abc import Iterator
+from contextlib import ExitStack
 from typing import Any
 
 import pytest
@@ -325,3 +326,32 @@ def test_dead_workload_is_withdrawn_from_ecmp_routes_until_it_responds(site: Sit
         site.apply(f"{{kind: Router, name: r1, spec: {ROUTER}}}}}")
         for port in hops:
             do(site, port, "ip", "route", "del", "local", behind, "dev", "lo")
+
+
+@pytest.mark.parametrize("more", ["", ", holders: [far]"], ids=["port", "virtual-ip"])
+def test_next_hop_that_was_never_started_gets_no_traffic_until_it_starts(site: Site, more: str) -> None:
+    behind, hops = "10.61.0.0/24", {"near": "192.168.40.11", "late": "192.168.40.14"}
+    routes = ", ".join(f"{{to: {behind}, via: {via}}}" for via in hops.values())
+
+    def in_use() -> set[str]:
+        rows = site.nb("Logical_Router_Static_Route", "nexthop", where=[f'ip_prefix="{behind}"'])
+        return {row["nexthop"] for row in rows}
+
+    with ExitStack() as stack:
+        do(site, "near", "ip", "route", "add", "local", behind, "dev", "lo")
+        stack.callback(do, site, "near", "ip", "route", "del", "local", behind, "dev", "lo")
+        site.apply(f"{{kind: Port, name: late, spec: {{network: apps, address: {hops['late']}{more}}}}}")
+        stack.callback(site.delete, ("Port", "late"))
+        site.apply(f"{{kind: Router, name: r1, spec: {ROUTER}, routes: [{routes}]}}}}")
+        stack.callback(site.apply, DECLARED)
+        eventually_sync(lambda: all(ping(workload(site, "other"), f"10.61.0.{n}") for n in range(1, 21)), within_s=5)
+        assert in_use() == {hops["near"]}
+        eventually_sync(lambda: f"via {hops['late']} is withdrawn" in site.cli("status").out, within_s=5)
+        if more:
+            do(site, "far", "ip", "address", "add", hops["late"], "dev", "lo")
+            stack.callback(do, site, "far", "ip", "address", "del", hops["late"], "dev", "lo")
+            do(site, "far", "arping", "-q", "-U", "-c", "1", "-I", "eth0", hops["late"])
+        else:
+            site.api.post("/v1/attachments", {"port": "late", "node": "n2", "spec": {"type": "namespace"}})
+            stack.callback(site.api.delete, "/v1/attachments/late")
+        eventually_sync(lambda: in_use() == set(hops.values()), within_s=5)

@@ -28,6 +28,9 @@ from ovenbird.plan.gateways.dead_hops import (
 from ovenbird.plan.gateways.health import FRESH_S, Measurements
 from ovenbird.plan.gateways.hold_down import HoldDown
 
+BoundPorts = Callable[[], Mapping[str, str] | None]
+"""Returns the host of each bound port, or None while SB cannot be read."""
+
 
 class DeadHops:
     """The withdrawn next hops, kept between evaluations."""
@@ -56,14 +59,14 @@ class DeadHops:
         self,
         active_gateways: Mapping[str, str | None],
         measurements: Mapping[str, Measurements],
-        workload: Callable[[str], State],
+        workload: Callable[[str], State | None],
         now_s: float,
     ) -> frozenset[Key]:
         """Evaluate the gateways' measurements, and return the routers whose routes change.
 
         `now_s` is monotonic. `workload` returns the state of the workload on a port.
         """
-        reported = {
+        reported: dict[HopKey, State | None] = {
             hop: _reported_state(measurements.get(active_gateways.get(hop[0]) or ""), what)
             for hop, what in self._watched.items()
         }
@@ -98,15 +101,17 @@ class DeadHops:
         return {key: tuple(troubles.values()) for key, troubles in found.items()}
 
 
-def observed_workload_state(state: DeclaredState, dead: Collection[str], now_s: float, port: str) -> State:
-    """Return a workload's state as reported by its host. `now_s` is Unix time."""
+def observed_workload_state(
+    state: DeclaredState, dead: Collection[str], bound: BoundPorts, now_s: float, port: str
+) -> State | None:
+    """Return the `workload_state` of a port. `now_s` is Unix time."""
     reported = {
         name: node.facts.workload_hops[port].state if node.age_s(now_s) <= FRESH_S else State.UNKNOWN
         for name, node in state.nodes.items()
         if port in node.facts.workload_hops
     }
-    there = state.attachments.get(port)
-    return workload_state(reported, dead, there.node if there else "")
+    hosts = bound()
+    return workload_state(reported, dead, None if hosts is None else hosts.get(port, ""))
 
 
 def _reported_state(measurements: Measurements | None, what: str) -> State:

@@ -19,7 +19,7 @@ from ovenbird.controller.declared.problems import ObjectProblem
 from ovenbird.controller.declared.records import NodeRecord
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.events import PLACEMENT_CHANGED, Events
-from ovenbird.controller.gateways.dead_hops import DeadHops, observed_workload_state
+from ovenbird.controller.gateways.dead_hops import BoundPorts, DeadHops, observed_workload_state
 from ovenbird.controller.gateways.partition_groups import (
     barred_gateways,
     partitions_in_nb,
@@ -88,6 +88,7 @@ class Observation:
     """Pairs of gateways that must not share an HA chassis group."""
     measured: Mapping[str, Measured] = field(default_factory=dict)
     """Gateway -> its agent's measurements."""
+    bound: BoundPorts = lambda: None
 
 
 class GatewayScheduler:
@@ -167,7 +168,7 @@ class GatewayScheduler:
 
     def _update_routes(self, state: DeclaredState, observed: Observation) -> frozenset[Key]:
         """Withdraw routes with dead next hops, restore recovered ones, and return the affected routers."""
-        workload = partial(observed_workload_state, state, observed.gateways.dead, time.time())
+        workload = partial(observed_workload_state, state, observed.gateways.dead, observed.bound, time.time())
         changed = self._dead_hops.update(observed.active_gateways, observed.measured, workload, observed.now_s)
         if changed:
             self.placement = replace(self.placement, unreachable_hops=self._dead_hops.withdrawn)

@@ -22,6 +22,7 @@ from ovenbird.controller.declared.store import Store
 from ovenbird.controller.election.leadership import Leadership, LeadershipLost
 from ovenbird.controller.events import DRIFT_REPAIRED, NB_COMMITTED, NB_UNREACHABLE, Events
 from ovenbird.controller.gateways.connection_copy import ConnectionCopy
+from ovenbird.controller.gateways.dead_hops import BoundPorts
 from ovenbird.controller.gateways.foreign_scheduler import ForeignScheduler, add_edits
 from ovenbird.controller.gateways.health import GatewayHealth
 from ovenbird.controller.gateways.partition_groups import partitions_in_nb
@@ -70,6 +71,7 @@ class Reconciler:
         realisation: Realisation,
         holders: Holders,
         *,
+        bound: BoundPorts,
         audit_every_s: float = AUDIT_EVERY_S,
     ) -> None:
         self.problems = Problems(events)
@@ -82,6 +84,7 @@ class Reconciler:
         self._audit_every_s = audit_every_s
         self._gateways = gateways
         self._holders = holders
+        self._bound = bound
         self._names = store.cluster.chassis_names
         self._capabilities = nb.capabilities
         self._planned_move = PlannedMove(store, leadership, gateways, events, realisation.raised)
@@ -247,9 +250,8 @@ class Reconciler:
         self.gateway_health.evaluate(self._store.state, self._checked_s, requirements_changed=requirements_changed)
         gateways, now_s = self._gateways.observe()
         unfit, measured = self.gateway_health.unhealthy, self.gateway_health.measurements
-        return Observation(
-            gateways, self._gateways.active_gateways(), now_s, unfit, self.partition_watch.partitions, measured
-        )
+        active, partitions = self._gateways.active_gateways(), self.partition_watch.partitions
+        return Observation(gateways, active, now_s, unfit, partitions, measured, self._bound)
 
     def _step_down(self) -> None:
         self._epoch = None

@@ -2,7 +2,8 @@
 
 OVN spreads flows over all routes to a prefix, so the flows of a dead next hop are lost. The active gateway probes
 external next hops, and a workload's host probes the workload. Unknown state changes nothing. A next hop is restored
-after the same hold-down as a gateway. If all next hops of a prefix are dead, all its routes stay.
+after the same hold-down as a gateway, unless it has only been waiting for its workload to start. If all next hops of a
+prefix are dead, all its routes stay.
 
 Pure; times are from any monotonic clock.
 """
@@ -34,10 +35,12 @@ class HopStatus:
     """While it is withdrawn: since when it has been responding."""
     failures_s: tuple[float, ...] = ()
     """The recent times at which it was withdrawn."""
+    is_unbound: bool = False
+    """Whether it is withdrawn only because no host has had its port, which is no failure."""
 
 
 def evaluate(
-    reported: Mapping[HopKey, State], before: Mapping[HopKey, HopStatus], now_s: float, hold_down: HoldDown
+    reported: Mapping[HopKey, State | None], before: Mapping[HopKey, HopStatus], now_s: float, hold_down: HoldDown
 ) -> dict[HopKey, HopStatus]:
     """Return the next hops that are or recently were withdrawn. `reported` has the state of all monitored ones."""
     found = {}
@@ -48,8 +51,12 @@ def evaluate(
     return found
 
 
-def _evaluate_hop(hop: HopStatus, state: State, now_s: float, hold_down: HoldDown) -> HopStatus:
+def _evaluate_hop(hop: HopStatus, state: State | None, now_s: float, hold_down: HoldDown) -> HopStatus:
+    if hop.is_unbound:
+        return replace(hop, is_withdrawn=False, is_unbound=False) if state is State.OK else hop
     if not hop.is_withdrawn:
+        if state is None:
+            return HopStatus(failures_s=hop.failures_s, is_unbound=True)
         if state is State.BAD:
             return HopStatus(failures_s=hold_down.add_failure(hop.failures_s, now_s))
         return replace(hop, failures_s=tuple(at_s for at_s in hop.failures_s if at_s > now_s - hold_down.memory_s))
@@ -111,18 +118,21 @@ def workload_hops(inventory: InventoryView) -> dict[HopKey, str]:
     return found
 
 
-def workload_state(reported: Mapping[str, State], dead: Collection[str], attached_to: str = "") -> State:
-    """Return the state of a workload that is a next hop.
+def workload_state(reported: Mapping[str, State], dead: Collection[str], host: str | None) -> State | None:
+    """Return the state of a workload that is a next hop, or None if no host has it.
 
     `reported` has the state from each host that has or last had the workload; it is unknown without a heartbeat.
+    `host` has bound its port, as for a load balancer target; "" if none has, and None if SB cannot be read.
     """
     states = {state for host, state in reported.items() if host not in dead}
     for state in (State.OK, State.UNKNOWN, State.BAD):
         if state in states:
             return state
-    if attached_to:
-        return State.BAD if attached_to in dead else State.OK
-    return State.BAD if reported else State.UNKNOWN
+    if host:
+        return State.BAD if host in dead else State.OK
+    if reported:
+        return State.BAD
+    return State.UNKNOWN if host is None else None
 
 
 def _ecmp_prefixes(spec: object) -> set[str]:
