@@ -75,7 +75,7 @@ from ovenbird.model.objects import KINDS, Key
 from ovenbird.model.schema import json_schema
 from ovenbird.operations.guards import without_conflicts
 from ovenbird.operations.raft_members import RaftMembers
-from ovenbird.operations.workload_guards import TrackingWarnings, guarded, reported_interfaces, require_no_guest
+from ovenbird.operations.workload_guards import WorkloadWarnings, guarded, reported_interfaces, require_no_guest
 from ovenbird.plan.admission.hosts import HOST_KINDS, check_remote
 from ovenbird.plan.declared.change import Admission
 from ovenbird.plan.declared.gateway_ports import router_of
@@ -105,15 +105,15 @@ class Api:
         quorum_warnings = await self._members.check_roles(documents)
         interfaces = None if force else reported_interfaces(self._service)
         apply = partial(self._store.apply, documents, dry_run=dry_run, interfaces=interfaces)
-        tracking = TrackingWarnings(self._service)
+        workloads = WorkloadWarnings(self._service)
 
         def checked(guard: Guard | None) -> Guard:
-            return tracking.after(_authorized(without_conflicts(self._service, guard)))
+            return workloads.after(_authorized(without_conflicts(self._service, guard)))
 
         outcome = await self._addresses.probing(
             lambda probed: guarded(self._service, lambda guard: apply(guard=checked(guard), probed=probed), force=force)
         )
-        warnings = (*outcome.warnings, *quorum_warnings, *tracking.found())
+        warnings = (*outcome.warnings, *quorum_warnings, *workloads.found())
         return await asyncio.to_thread(outcome_json, replace(outcome, warnings=warnings))
 
     async def restore(self, request: Request, body: Restore) -> Any:

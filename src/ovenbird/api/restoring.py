@@ -19,7 +19,7 @@ from ovenbird.model.clients import NEUTRON, read_clients
 from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.operation import Activity
 from ovenbird.operations.guards import without_conflicts
-from ovenbird.operations.workload_guards import POLL_S, SETTLE_S, TrackingWarnings, guarded
+from ovenbird.operations.workload_guards import POLL_S, SETTLE_S, WorkloadWarnings, guarded
 
 TABLES = frozenset({"Object", "Batch", "Attachment"})
 PREDECESSOR_MARK = ":restored-from"
@@ -108,10 +108,10 @@ async def revert(service: ControllerService, earlier: EarlierState, *, dry_run: 
     deadline_s = time.monotonic() + SETTLE_S
     while (guests := _guests(service, earlier.attachments)) and time.monotonic() < deadline_s:
         await asyncio.sleep(POLL_S)  # a workload that was just detached looks like a guest until it is unplugged
-    tracking = TrackingWarnings(service)
+    workloads = WorkloadWarnings(service)
 
     def checked(guard: Guard | None) -> Guard:
-        return tracking.after(without_conflicts(service, guard, Activity.RESTORE))
+        return workloads.after(without_conflicts(service, guard, Activity.RESTORE))
 
     outcome = await guarded(
         service,
@@ -119,7 +119,7 @@ async def revert(service: ControllerService, earlier: EarlierState, *, dry_run: 
         force=force,
         detaches=True,
     )
-    return replace(outcome, warnings=(*outcome.warnings, *tracking.found()))
+    return replace(outcome, warnings=(*outcome.warnings, *workloads.found()))
 
 
 def _guests(service: ControllerService, attachments: Sequence[AttachmentRecord]) -> dict[str, str]:

@@ -16,6 +16,7 @@ from ovenbird.plan.declared.change import Admission
 from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
 from ovenbird.plan.workloads.disruptions import disruptions_of
 from ovenbird.plan.workloads.first_groups import newly_tracked, tracking_warnings
+from ovenbird.plan.workloads.guest_settings import Outdated, guest_warnings, outdated_settings
 from ovenbird.plan.workloads.workload_guard import Disruptions, attach_refusal, change_refusal
 from ovenbird.plan.workloads.workload_inventory import WorkloadInventory
 
@@ -62,12 +63,13 @@ async def guarded(
     return await change(None)
 
 
-class TrackingWarnings:
-    """Collects the warnings about running connections for one apply, forced or not."""
+class WorkloadWarnings:
+    """Collects the warnings about running workloads for one apply, forced or not."""
 
     def __init__(self, service: ControllerService) -> None:
         self._service = service
         self._ports: dict[str, str] = {}
+        self._outdated: tuple[Outdated, ...] = ()
 
     def after(self, guard: Guard | None) -> Guard:
         """Return a guard that runs another one, and then inspects the change."""
@@ -75,13 +77,18 @@ class TrackingWarnings:
         def inspect(admission: Admission) -> None:
             if guard is not None:
                 guard(admission)
-            self._ports = newly_tracked(admission, self._service.store.state.inventory)
+            old = self._service.store.state.inventory
+            self._ports = newly_tracked(admission, old)
+            self._outdated = tuple(outdated_settings(admission, old, self._service.cluster.underlay_mtu))
 
         return inspect
 
     def found(self) -> tuple[Problem, ...]:
         """Return the warnings about the change that was inspected last."""
-        return tuple(tracking_warnings(self._ports, self._service.running.now())) if self._ports else ()
+        if not self._ports and not self._outdated:
+            return ()
+        running = self._service.running.now()
+        return (*tracking_warnings(self._ports, running), *guest_warnings(self._outdated, running))
 
 
 async def require_no_guest(service: ControllerService, port: str, node: str) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterator
 
@@ -141,6 +142,21 @@ def test_status_reports_duplicate_claims_unknown_ports_and_wrong_mac_addresses(
         site.lab.node("n1").run(
             ["sh", "-c", "ovs-vsctl del-port typo -- del-port wbe2; ip link del wbe2"], timeout_s=10
         )
+
+
+def test_plan_names_the_guest_that_would_keep_its_mtu(site_with_guest: Site) -> None:
+    site = site_with_guest
+    blue = site.api.get("/v1/objects/Network/blue")["spec"]
+    lower = json.dumps({"kind": "Network", "name": "blue", "spec": blue | {"mtu": 1300}})
+
+    def planned() -> str:
+        done = site.cli("plan", "-f", "-", given=lower)
+        assert done.status == 0, done
+        return " ".join((done.out + done.err).split())
+
+    assert "running guests" not in planned(), "the agent reconfigures vm1 and vm3"
+    plug(site, "n1")
+    eventually_sync(lambda: "the running guests of guest keep the MTU 1442 (now 1300)" in planned(), within_s=10)
 
 
 def binding(site: Site) -> list[dict[str, object]]:

@@ -6,8 +6,8 @@ would be recompiled whenever one is added or removed.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from dataclasses import replace
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
 
 from ovenbird.model.addresses import derived_mac, gateway_address
 from ovenbird.model.addresses6 import PREFIX_LEN, router_address6
@@ -134,6 +134,29 @@ def _untracked(declared: Declared, localnet: NbRow) -> Iterator[NbRow]:
 def router_port_mac(network: Declared) -> str:
     """Return the MAC address of the router's port in a network. Admission assigns it, to avoid conflicts."""
     return network.assigned.mac or derived_mac("router-port", network.name)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Advertised:
+    """What a network tells its workloads, by the names of OVN's options."""
+
+    ipv4: Mapping[str, str]
+    """Without DHCP, only what a workload must be given by hand in any case."""
+    ipv6: Mapping[str, str]
+
+
+def advertised(name: str, inventory: InventoryView, context: CompileContext) -> Advertised | None:
+    """Return the settings of DHCP, DHCPv6 and router advertisements; None if the network does not exist."""
+    declared = inventory.get(Key("Network", name))
+    if declared is None or not isinstance(spec := declared.spec, Network):
+        return None
+    router = inventory.spec(Router, spec.router)
+    options = _dhcp_options(declared, spec, router, context)
+    ipv4 = options if spec.dhcp else {key: value for key, value in options.items() if key in ("mtu", "router")}
+    ipv6 = _dhcpv6_options(declared, spec) if uses_dhcpv6(spec) else {}
+    if spec.cidr6 and (router or spec.dhcp6):
+        ipv6 |= {"prefix": spec.cidr6, **(_router_advertisements(spec, router, context) if router else {})}
+    return Advertised(ipv4={**ipv4, "netmask": f"/{spec.cidr.partition('/')[2]}"}, ipv6=ipv6)
 
 
 def _dhcp_options(network: Declared, spec: Network, router: Router | None, context: CompileContext) -> dict[str, str]:
