@@ -19,13 +19,14 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from signal import SIGKILL, SIGTERM
 
-from ovenbird.model.errors import Timeout
+from ovenbird.model.errors import OvenbirdError, Timeout
 from ovenbird.ovsdb import OvsdbError, unixctl
 from ovenbird.process import cpu_priority, open_files, unit
 from ovenbird.process.command import run
 
 _MAX_READ_BYTES = 64 * 1024
 START_TIMEOUT_S = 30.0
+CANCELLED_START_S = 5.0
 PIDFILE_TIMEOUT_S = 3.0
 """From detaching until the pidfile is written. Short, because a daemon that dies in that time is restarted after it."""
 STOP_TIMEOUT_S = 10.0
@@ -175,7 +176,21 @@ def exit_reason(spec: DaemonSpec, running: Running) -> str:
 
 
 async def start(spec: DaemonSpec) -> Running:
-    """Start the daemon and return when it has finished its own start-up. Raises `CommandFailed` or `Timeout`."""
+    """Start the daemon and return when it has finished its own start-up. Raises `CommandFailed` or `Timeout`.
+
+    Cancellation waits for it. A daemon that has detached would go on starting while the caller archives its file.
+    """
+    starting = asyncio.ensure_future(_start(spec))
+    try:
+        return await asyncio.shield(starting)
+    except asyncio.CancelledError:
+        with suppress(OvenbirdError, OSError):
+            async with asyncio.timeout(CANCELLED_START_S):
+                await starting
+        raise
+
+
+async def _start(spec: DaemonSpec) -> Running:
     for path in (spec.pidfile, spec.log, Path(spec.control)):
         path.parent.mkdir(parents=True, exist_ok=True)
     command = ("nice", "-n", str(spec.niceness), *spec.command_line())
