@@ -16,7 +16,7 @@ from ovenbird.model.explain import did_you_mean
 from ovenbird.model.objects import Key, Port
 from ovenbird.plan.declared.change import Change
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.port_settings import declared_settings, describe_differences
+from ovenbird.plan.declared.port_settings import declared_settings, describe_differences, ports_in
 from ovenbird.plan.declared.reachability import attachment_blocker
 
 _SHOWN = 5
@@ -99,4 +99,4 @@ def manual_change_warnings(
 def _ports_of(key: Key, view: InventoryView) -> Iterable[str]:
     if key.kind == "Port":
         return (key.name,)
-    return (user.name for user in view.users(key) if user.kind == "Port") if key.kind == "Network" else ()
+    return ports_in(key.name, view) if key.kind == "Network" else ()

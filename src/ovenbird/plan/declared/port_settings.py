@@ -71,6 +71,11 @@ def settings_for(port: Declared, network: Declared, router: Router | None, under
     )
 
 
+def ports_in(network: str, view: InventoryView) -> list[str]:
+    """Return the names of a network's ports."""
+    return [user.name for user in view.users(Key("Network", network)) if user.kind == "Port"]
+
+
 def declared_settings(port: str, view: InventoryView, underlay_mtu: int) -> PortSettings | None:
     """Return the settings of a declared port, or None if the port or its network does not exist."""
     declared = view.get(Key("Port", port))

@@ -13,7 +13,7 @@ from ovenbird.model.objects import ExternalNetwork, FloatingIP, Host, Key, Netwo
 from ovenbird.plan.declared.change import Admission, Change
 from ovenbird.plan.declared.gateway_ports import gateway_port_networks
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.port_settings import declared_settings
+from ovenbird.plan.declared.port_settings import declared_settings, ports_in
 from ovenbird.plan.declared.reachability import uplinks_needed
 from ovenbird.plan.workloads.workload_guard import Disruptions, HostDisruption, PortDisruption
 from ovenbird.plan.workloads.workload_inventory import Kind
@@ -81,7 +81,7 @@ def _readdressed(change: Change, old: InventoryView, new: InventoryView, cluster
     """Yield the ports whose guests would keep settings that no longer work."""
     if change.key.kind not in ("Port", "Network"):
         return
-    for port in [change.key.name] if change.key.kind == "Port" else _ports_in(change.key, new):
+    for port in [change.key.name] if change.key.kind == "Port" else ports_in(change.key.name, new):
         has, gets = (declared_settings(port, view, cluster.underlay_mtu) for view in (old, new))
         if has is None or gets is None:
             continue
@@ -146,13 +146,9 @@ def _without_gateways(cause: Key, old: InventoryView, new: InventoryView) -> Por
         externals = (new.spec(ExternalNetwork, network) for network in networks)
         if physnet := next((each.physnet for each in externals if each and each.physnet in lost), None):
             disruption = PortDisruption(by=cause, why=f"Router/{name} would have no gateway to {physnet}")
-            yield from ((port, disruption) for network in new.networks_of(name) for port in _ports_in(network.key, new))
+            yield from ((port, disruption) for network in new.networks_of(name) for port in ports_in(network.name, new))
 
 
 def _served(view: InventoryView) -> set[str]:
     specs = (view.spec(Host, name) for name in view.of_kind("Host"))
     return {physnet for spec in specs if spec and GATEWAY in spec.roles for physnet in _physnets(spec)}
-
-
-def _ports_in(network: Key, view: InventoryView) -> list[str]:
-    return [user.name for user in view.users(network) if user.kind == "Port"]

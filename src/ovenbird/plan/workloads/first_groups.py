@@ -6,13 +6,14 @@ packets would accept any packet, and tracking all networks would break asymmetri
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 
 from ovenbird.model.errors import Problem
-from ovenbird.model.objects import Key, Network, Port
+from ovenbird.model.objects import Network, Port
 from ovenbird.model.problems import first_few
 from ovenbird.plan.declared.change import Admission
 from ovenbird.plan.declared.inventory import InventoryView
+from ovenbird.plan.declared.port_settings import ports_in
 from ovenbird.plan.declared.reachability import groups_of
 from ovenbird.plan.workloads.workload_inventory import WorkloadInventory
 
@@ -27,9 +28,7 @@ def newly_tracked(admission: Admission, old: InventoryView) -> dict[str, str]:
         if isinstance(before, Port) and isinstance(after, Port):
             candidates.append(change.key.name)
         elif isinstance(before, Network) and isinstance(after, Network):
-            candidates += (
-                _ports_in(change.key.name, old) if after.security_groups and not before.security_groups else ()
-            )
+            candidates += ports_in(change.key.name, old) if after.security_groups and not before.security_groups else ()
     networks = {
         port: spec.network
         for port in candidates
@@ -60,14 +59,10 @@ def _is_tracked(name: str, view: InventoryView) -> bool:
     network = view.spec(Network, name)
     if network and network.router and view.load_balancers_of(network.router):
         return True
-    return any(_has_groups(port, view) for port in _ports_in(name, view))
+    return any(_has_groups(port, view) for port in ports_in(name, view))
 
 
 def _has_groups(port: str, view: InventoryView) -> bool:
     spec = view.spec(Port, port)
     network = view.spec(Network, spec.network) if spec else None
     return bool(spec and network and groups_of(spec, network))
-
-
-def _ports_in(network: str, view: InventoryView) -> Iterable[str]:
-    return (user.name for user in view.users(Key("Network", network)) if user.kind == "Port")

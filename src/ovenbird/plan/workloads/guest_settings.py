@@ -6,11 +6,11 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from ovenbird.model.errors import Problem
-from ovenbird.model.objects import Key
 from ovenbird.model.problems import first_few
 from ovenbird.plan.declared.change import Admission
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.mtu import CompileContext
+from ovenbird.plan.declared.port_settings import ports_in
 from ovenbird.plan.northbound.network import DHCP_LEASE_S, Advertised, advertised
 from ovenbird.plan.workloads.workload_inventory import Kind, WorkloadInventory
 
@@ -55,8 +55,7 @@ def outdated_settings(admission: Admission, old: InventoryView, underlay_mtu: in
     for name in sorted(networks):
         before, after = (advertised(name, view, context) for view in (old, new))
         for settings, remedy in _kept(before, after) if before and after else ():
-            ports = frozenset(key.name for key in old.users(Key("Network", name)) if key.kind == "Port")
-            yield Outdated(network=name, settings=settings, remedy=remedy, ports=ports)
+            yield Outdated(network=name, settings=settings, remedy=remedy, ports=frozenset(ports_in(name, old)))
 
 
 def _kept(before: Advertised, after: Advertised) -> Iterator[tuple[str, str]]:
@@ -71,9 +70,9 @@ def _kept(before: Advertised, after: Advertised) -> Iterator[tuple[str, str]]:
 
 def guest_warnings(outdated: Iterable[Outdated], running: WorkloadInventory) -> Iterator[Problem]:
     """Yield a warning for the outdated settings that a running guest has. `port attach` has warnings of its own."""
+    in_use = {one.port for one in running.workloads() if one.kind is Kind.GUEST}
     for each in outdated:
-        guests = {one.port for one in running.workloads() if one.kind is Kind.GUEST and one.port in each.ports}
-        if guests:
+        if guests := each.ports & in_use:
             message = f"the running guests of {first_few(sorted(guests))} keep {each.settings}"
             yield Problem(message=message, kind="Network", name=each.network, hint=each.remedy)
 
