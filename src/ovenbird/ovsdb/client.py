@@ -36,7 +36,7 @@ ENCODE_SLICE = 500
 BULK_BYTES = 128 * 1024
 """A transaction with this many characters or more is a bulk transaction, even if it has few operations."""
 HANDSHAKE_S = 5.0
-"""Time limit for one server to accept the connection and report its state."""
+"""Time limit for each step of a handshake: the connection, and each request."""
 LINGER_S = 2.0
 """How long to wait for outstanding replies when leaving a server. A deposed leader still forwards requests."""
 RETIRED_S = 10.0
@@ -393,7 +393,7 @@ class Client:
         while True:
             try:
                 return await self._open(remote, not_yet)
-            except TimeoutError:
+            except (TimeoutError, DeadlineExceeded):
                 not_yet(f"no response within {HANDSHAKE_S:g} s")
             except (OSError, OvsdbError) as error:
                 not_yet(error.details if isinstance(error, OvsdbError) else describe(error))

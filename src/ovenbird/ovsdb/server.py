@@ -14,6 +14,8 @@ from ovenbird.ovsdb.errors import NotConnected, NotLeader, ProtocolError, StaleS
 from ovenbird.ovsdb.remotes import Tls, describe, parse_remote
 
 SERVER_COLUMNS = ("name", "model", "connected", "leader", "schema", "cid", "sid", "index")
+STALE = "stale:"
+"""The beginning of the reason for rejecting a server whose log ends before an entry that the client has seen."""
 _TYPES = {"name": str, "model": str, "connected": bool, "leader": bool, "cid": str, "sid": str, "index": int}
 
 
@@ -81,7 +83,7 @@ def judge(
         raise NotLeader("a relay, not the leader" if server.model == "relay" else "not the leader")
     least = min_index.get(server.cid, 0)
     if server.index is not None and server.index < least:
-        raise StaleServer(f"stale: its log ends at index {server.index}, this client has already seen {least}")
+        raise StaleServer(f"{STALE} its log ends at index {server.index}, this client has already seen {least}")
 
 
 async def probe_server(remote: str, *, tls: Tls | None = None, timeout_s: float) -> tuple[ServerDatabase, ...]:
@@ -95,10 +97,13 @@ async def probe_server(remote: str, *, tls: Tls | None = None, timeout_s: float)
     except OSError as error:
         raise NotConnected(f"{remote}: {describe(error)}") from error
     try:
-        select = {"op": "select", "table": "Database", "where": [], "columns": list(SERVER_COLUMNS)}
-        answer = await connection.call("transact", ["_Server", select], timeout_s=timeout_s)
+        # The schemas would be 99 % of the reply.
+        select = {"op": "select", "table": "Database", "where": [], "columns": list({*SERVER_COLUMNS} - {"schema"})}
+        joined = select | {"where": [["schema", "!=", ["set", []]]], "columns": ["name"]}
+        answer = await connection.call("transact", ["_Server", select, joined], timeout_s=timeout_s)
     finally:
         await connection.close()
     with reading(f"the status of {remote}"):
-        rows = [read_row(row) for row in answer[0]["rows"]]
+        with_schema = {row["name"] for row in answer[1]["rows"]}
+        rows = [replace(read_row(row), has_schema=row["name"] in with_schema) for row in answer[0]["rows"]]
         return tuple(sorted((row for row in rows if row.name != "_Server"), key=lambda row: row.name))

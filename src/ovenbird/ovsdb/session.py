@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -26,7 +27,7 @@ _SERVER_MONITOR = "_Server"
 _SCHEMA_MONITOR = "schema"
 Judge = Callable[[ServerDatabase], None]
 PATIENCE_S = 4.0
-"""How long to wait for a server to become usable, usually by becoming the leader. It notifies us immediately."""
+"""How often to check that a server still responds while waiting for it to become usable, usually as the leader."""
 
 
 class Session:
@@ -66,22 +67,21 @@ class Session:
     ) -> Session:
         """Connect to a server and check it. Raises OvsdbError or OSError with the reason if it is not usable.
 
-        `on_wait` is called with the reason while the session waits for a server that may soon become usable.
+        `timeout_s` applies to each step, so that a slow server does not have to repeat the finished ones. `on_wait` is
+        called with the reason while the session waits for a server that may become usable.
         """
         opened: list[Connection] = []
         try:
-            async with asyncio.timeout(timeout_s):
-                connect = partial(
-                    Connection.open, remote, tls, probe_interval_ms=probe_interval_ms, timeout_s=timeout_s
-                )
-                # A server serves its clients in connection order. Opening the bulk connection first makes its replies
-                # go out before the updates on the main connection.
-                if with_bulk:
-                    opened.append(await connect())
+            connect = partial(Connection.open, remote, tls, probe_interval_ms=probe_interval_ms, timeout_s=timeout_s)
+            # A server serves its clients in connection order. Opening the bulk connection first makes its replies
+            # go out before the updates on the main connection.
+            if with_bulk:
                 opened.append(await connect())
-                session = cls(opened[-1], database, judge, bulk=opened[0] if with_bulk else None)
-                session.polls_index = polls_index
-                await session._handshake(timeout_s, on_wait)
+                await cls(opened[0], database, judge)._await_usable(timeout_s, on_wait)
+            opened.append(await connect())
+            session = cls(opened[-1], database, judge, bulk=opened[0] if with_bulk else None)
+            session.polls_index = polls_index
+            await session._handshake(timeout_s, on_wait)
         except BaseException:
             for connection in opened:
                 connection.drop("refused")  # drop all first, so that a cancellation below leaks none
@@ -128,12 +128,21 @@ class Session:
             for row in answer[0]["rows"]:
                 self._update_server(row)
 
+    async def _await_usable(self, timeout_s: float, on_wait: Callable[[str], None]) -> None:
+        """Wait for the server, and leave no monitor. Only one server is chosen, so the others need one connection."""
+        await self._be_change_aware(timeout_s)
+        await self._watch_server(timeout_s)
+        await self._accept(timeout_s, on_wait)
+        with suppress(CallError):  # a server without `_Server`
+            await self.connection.call("monitor_cancel", [_SERVER_MONITOR], timeout_s=timeout_s)
+        self.connection.unsubscribe(_SERVER_MONITOR)
+
     async def _handshake(self, timeout_s: float, on_wait: Callable[[str], None]) -> None:
         await self._be_change_aware(timeout_s)
         await self._watch_server(timeout_s)
         if self.polls_index:
             await self.ping(timeout_s)
-        await self._accept(on_wait)
+        await self._accept(timeout_s, on_wait)
         try:
             data = await self.connection.call("get_schema", [self.database], timeout_s=timeout_s)
         except CallError as error:
@@ -141,10 +150,8 @@ class Session:
         self.schema = parse_schema(data)
         await self._watch_schema(timeout_s)
 
-    async def _accept(self, on_wait: Callable[[str], None]) -> None:
+    async def _accept(self, timeout_s: float, on_wait: Callable[[str], None]) -> None:
         """Wait until the server passes the checks. A follower may be about to become the leader."""
-        loop = asyncio.get_running_loop()
-        until_s = loop.time() + PATIENCE_S
         while not self.ended.done():
             try:
                 self._judge(self.server)
@@ -152,11 +159,11 @@ class Session:
                 return
             except (NotLeader, NotConnected) as reason:
                 on_wait(reason.details)
-                try:
-                    async with asyncio.timeout_at(until_s):
-                        await self._updated.wait()
-                except TimeoutError:
-                    raise reason from None
+            try:
+                async with asyncio.timeout(PATIENCE_S):
+                    await self._updated.wait()
+            except TimeoutError:
+                await self.ping(timeout_s)
         raise NotConnected(self.ended.result())
 
     async def _watch_schema(self, timeout_s: float) -> None:
@@ -177,11 +184,10 @@ class Session:
 
     async def _be_change_aware(self, timeout_s: float) -> None:
         """Ask to stay connected when databases are added, removed or converted. The `_Server` monitor reports that."""
-        for connection in self.connections:
-            try:
-                await connection.call("set_db_change_aware", [True], timeout_s=timeout_s)
-            except CallError as error:
-                log.debug("%s has no set_db_change_aware: %s", connection.remote.text, error)
+        try:
+            await self.connection.call("set_db_change_aware", [True], timeout_s=timeout_s)
+        except CallError as error:
+            log.debug("%s has no set_db_change_aware: %s", self.connection.remote.text, error)
 
     async def _watch_server(self, timeout_s: float) -> None:
         connection = self.connection

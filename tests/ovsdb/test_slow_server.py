@@ -1,0 +1,55 @@
+"""A client does not repeat finished work on a server that is slow, or is not the leader yet."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import pytest
+from tests.ovsdb.servers import OvsdbServer, free_port
+
+from ovenbird.ovsdb import Client, DeadlineExceeded
+from ovenbird.ovsdb import client as client_module
+from ovenbird.ovsdb import session as session_module
+
+
+@asynccontextmanager
+async def proxy(server: OvsdbServer, *, delay_s: float = 0.0) -> AsyncIterator[tuple[str, list[asyncio.Task]]]:
+    """Yield a remote that delays each request, and the list of the connections that it has accepted."""
+    accepted: list[asyncio.Task] = []
+
+    async def copy(source: asyncio.StreamReader, target: asyncio.StreamWriter, delay_s: float) -> None:
+        try:
+            while data := await source.read(65536):
+                await asyncio.sleep(delay_s)
+                target.write(data)
+        finally:
+            target.close()
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        accepted.append(asyncio.current_task())
+        there, here = await asyncio.open_connection(server.host, server.port)
+        await asyncio.gather(copy(reader, here, delay_s), copy(there, writer, 0), return_exceptions=True)
+
+    port = free_port()
+    async with await asyncio.start_server(serve, "127.0.0.1", port):
+        yield f"tcp:127.0.0.1:{port}", accepted
+    await asyncio.gather(*accepted)
+
+
+async def test_handshake_may_take_longer_than_the_limit_of_each_step(server, monkeypatch) -> None:
+    monkeypatch.setattr(client_module, "HANDSHAKE_S", 1.0)
+    async with proxy(server, delay_s=0.3) as (remote, _), Client(server.database, [remote]) as client:
+        await client.wait_connected(timeout_s=15)
+        assert client.schema.tables
+
+
+async def test_waiting_for_a_follower_takes_one_connection(cluster, monkeypatch) -> None:
+    monkeypatch.setattr(session_module, "PATIENCE_S", 0.1)
+    leader = await cluster.leader()
+    follower = next(member for member in cluster.members if member is not leader)
+    async with proxy(follower) as (remote, accepted), Client(cluster.database, [remote], bulk_operations=10) as client:
+        with pytest.raises(DeadlineExceeded, match="not the leader"):
+            await client.wait_connected(timeout_s=1)
+        assert len(accepted) == 1
