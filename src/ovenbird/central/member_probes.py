@@ -124,15 +124,15 @@ async def _resolve_listed_member(
     if own is not None:
         has_moved = _ip_of(own.remote) != address
         return replace(own, why=f"about to leave its old address {address}") if has_moved else own
-    host = next((each for each in cluster.centrals if each.address == address), None)
-    if host is None:
+    # By the view and not by `cluster`, whose hosts may have changed during the probes.
+    there = next((one for one in view.members if _ip_of(one.remote) == address), None)
+    if there is None:
         found = await _probe(cluster, database, address, address)
         return replace(found, sid=listed.sid)
-    there = next(one for one in view.members if one.host == host.name)
     if not there.sid:
         return replace(there, sid=listed.sid)
     why = "its host lost the database file and rejoined as a new member"
-    return Member(host=host.name, remote=there.remote, state=MemberState.GONE, why=why, sid=listed.sid)
+    return Member(host=there.host, remote=there.remote, state=MemberState.GONE, why=why, sid=listed.sid)
 
 
 def _ip_of(remote: str) -> str:
