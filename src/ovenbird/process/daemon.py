@@ -26,6 +26,7 @@ from ovenbird.process.command import run
 
 _MAX_READ_BYTES = 64 * 1024
 START_TIMEOUT_S = 30.0
+PRIORITY_POLL_S = 0.1
 CANCELLED_START_S = 5.0
 PIDFILE_TIMEOUT_S = 3.0
 """From detaching until the pidfile is written. Short, because a daemon that dies in that time is restarted after it."""
@@ -181,6 +182,7 @@ async def start(spec: DaemonSpec) -> Running:
     Cancellation waits for it. A daemon that has detached would go on starting while the caller archives its file.
     """
     starting = asyncio.ensure_future(_start(spec))
+    priority = asyncio.ensure_future(_prioritize(spec))
     try:
         return await asyncio.shield(starting)
     except asyncio.CancelledError:
@@ -188,6 +190,15 @@ async def start(spec: DaemonSpec) -> Running:
             async with asyncio.timeout(CANCELLED_START_S):
                 await starting
         raise
+    finally:
+        priority.cancel()
+
+
+async def _prioritize(spec: DaemonSpec) -> None:
+    """Give a starting daemon its CPU priority. A database server writes its pid file before it reads its log."""
+    while (running := find(spec)) is None:
+        await asyncio.sleep(PRIORITY_POLL_S)
+    cpu_priority.set_session_niceness(running.pid, spec.session_niceness)
 
 
 async def _start(spec: DaemonSpec) -> Running:
