@@ -109,12 +109,18 @@ async def terms(site: Site, host: str) -> list[int]:
 
 
 async def raise_terms(site: Site, host: str, above: list[int]) -> None:
-    """Wait for the elections that a host without peers keeps starting."""
+    """Wait for the elections that a host without peers keeps starting. Its agent would postpone them."""
 
     async def are_higher() -> bool:
         return all(now > least for now, least in zip(await terms(site, host), above, strict=True))
 
+    async def are_running() -> bool:
+        return all(await terms(site, host))
+
+    await eventually(are_running, within_s=WITHIN_S)
+    site.stop_agent(host)
     await eventually(are_higher, within_s=WITHIN_S, every_s=0.5)
+    site.start(host)
 
 
 async def lose_changes(site: Site, *, freeze: bool = False, c1_can_win: bool = False) -> None:

@@ -116,9 +116,10 @@ class Agent:
             return ExitReason.INSTALLATION_REMOVED
         # Run every check that can refuse before starting anything.
         chassis = await Chassis.prepare(self._cluster, self._host, self._layout) if self._host.is_chassis else None
+        client = agent_client(self._cluster, self._host, Database.OVENBIRD)
         if self._host.is_central:
-            make = ActiveBackupTier if self._cluster.is_active_backup else CentralTier
-            tier = make(self._cluster, self._host, self._layout)
+            here = self._cluster, self._host, self._layout
+            tier = ActiveBackupTier(*here) if self._cluster.is_active_backup else CentralTier(*here, client)
             tier.port_filter.marks = self._marks
             await tier.port_filter.close()
             self._add_central(tier)
@@ -130,10 +131,7 @@ class Agent:
         roles = sorted(role.value for role in self._host.roles)
         took_ms = round((time.monotonic() - began) * 1000)
         _log.info(AGENT_STARTED, extra={"roles": roles, "pid": os.getpid(), "took_ms": took_ms})
-        async with (
-            agent_client(self._cluster, self._host, Database.OVENBIRD) as client,
-            self._sb_client if chassis is not None else nullcontext(),
-        ):
+        async with client, self._sb_client if chassis is not None else nullcontext():
             try:
                 # Run the slow imports while the daemons start, not before.
                 await asyncio.to_thread(

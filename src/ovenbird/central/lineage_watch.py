@@ -20,7 +20,7 @@ from pathlib import Path
 from ovenbird.central.archives import Position, archive_name, read_position, request_examination
 from ovenbird.central.inspect import other_leader
 from ovenbird.central.member_probes import probe_member
-from ovenbird.central.peer_reports import read_peer_reports, remembered_reports
+from ovenbird.central.peer_reports import remembered_reports
 from ovenbird.central.raft_log import RaftLog, read_log
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.errors import Unavailable
@@ -42,6 +42,7 @@ from ovenbird.plan.raft.lineage import (
     merged,
     read_lineage,
 )
+from ovenbird.plan.raft.peer_reports import Reports
 from ovenbird.plan.raft.quorum import majority
 from ovenbird.process import daemon
 from ovenbird.process.atomic_file import move_into_place, write_atomically
@@ -80,6 +81,7 @@ class LineageWatch:
         *,
         server: DaemonSpec,
         status: Callable[[], Awaitable[RaftStatus]],
+        peer_reports: Callable[[], Awaitable[Reports]],
     ) -> None:
         self.cluster = cluster
         self._host = host
@@ -87,6 +89,7 @@ class LineageWatch:
         self._layout = layout
         self._server = server
         self._status = status
+        self._peer_reports = peer_reports
         self._file = layout.database_file(database)
         self._lock = asyncio.Lock()
         self._log: RaftLog | None = None
@@ -262,7 +265,7 @@ class LineageWatch:
 
     async def _leader_report(self, sid: str) -> MemberReport | None:
         """Return the report of a member that is known to be the leader. A former leader may be the one that differs."""
-        reports = await read_peer_reports(self.cluster, self._database)
+        reports = await self._peer_reports()
         return next((one for one in reports.values() if one.is_leader and one.sid.startswith(sid)), None)
 
     def _compare(self, leader: MemberReport | None, *, was_read: bool) -> None:

@@ -10,6 +10,7 @@ import logging
 import time
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from ovenbird.central.archives import archive_name
@@ -30,7 +31,7 @@ from ovenbird.model.errors import OvenbirdError, Refused, Unavailable
 from ovenbird.model.facts import MemberReport, Withheld
 from ovenbird.model.layout import Layout
 from ovenbird.model.raft_status import RaftStatus, parse_raft_status
-from ovenbird.ovsdb import OvsdbError
+from ovenbird.ovsdb import Client, OvsdbError
 from ovenbird.plan.raft.bootstrap import (
     Archive,
     Create,
@@ -46,6 +47,7 @@ from ovenbird.plan.raft.bootstrap import (
 )
 from ovenbird.plan.raft.election_timer import Contact, next_contact
 from ovenbird.plan.raft.peer_reports import NO_FILE, Reports, is_listed, member_report
+from ovenbird.plan.raft.quorum import fellow_members
 from ovenbird.process import daemon
 from ovenbird.process.atomic_file import rename
 from ovenbird.process.command import CommandFailed, run
@@ -79,6 +81,8 @@ FORMER_MEMBER_TIMEOUT_S = 30.0
 REMOVED_POLL_S = 5.0
 REMOVED_CONFIRMATIONS = 3
 """Consecutive checks in which the leader must not list this member before its file is archived."""
+LEAVING_CONFIRM_S = 0.5
+"""The interval of those checks for a member that expects its removal."""
 AFTER_START_S = 60.0
 """For this long after its start, a member checks whether its cluster was replaced; later only without quorum."""
 LEAVE_POLL_S = 0.3
@@ -102,13 +106,18 @@ class _SoleMember(Exception):
 class Member:
     """One database on this host. `ready` is set once the member belongs to a cluster that has a leader."""
 
-    def __init__(self, cluster: Cluster, host: Host, database: Database, layout: Layout) -> None:
+    def __init__(
+        self, cluster: Cluster, host: Host, database: Database, layout: Layout, client: Client | None = None
+    ) -> None:
+        """`client` is the agent's client of the Ovenbird database."""
+        self._client = client
         self.database = database
         self.spec = server_spec(cluster, host, database, layout)
         self.ready = asyncio.Event()
         self.counted: frozenset[str] = frozenset()
         """Raft addresses of all members, from this member's latest status."""
         self.contact: Contact | None = None
+        self.is_candidate = False
         self._cluster = cluster
         self._host = host
         self._layout = layout
@@ -117,7 +126,9 @@ class Member:
         self.listening = Listening(self.spec, layout.database_run(database), listeners(cluster, host, database))
         self._kept = DaemonSupervisor(self.spec, before_start=self._before_start, on_up=self._apply_runtime_settings)
         self._recovery = Recovery(cluster, host, database, layout)
-        self._lineage = LineageWatch(cluster, host, database, layout, server=self.spec, status=self.status)
+        self._lineage = LineageWatch(
+            cluster, host, database, layout, server=self.spec, status=self.status, peer_reports=self._peer_reports
+        )
         self._hosts: dict[str, str] = {}
         self.follow_hosts(cluster)
         self._removal = Removal(
@@ -169,7 +180,7 @@ class Member:
                     self._kept.run,
                     self._watch_leaving,
                     self._check_cluster_replaced,
-                    self._watch_removed,
+                    partial(self._watch_removed, confirm_s=LEAVING_CONFIRM_S),
                     self._lineage.run,
                 )
             except* (_Rejoin, Withdrawn):
@@ -197,7 +208,7 @@ class Member:
         return is_inconsistent(self._layout, self.database, status.sid)
 
     async def _peer_reports(self) -> Reports:
-        return await read_peer_reports(self._cluster, self.database)
+        return await read_peer_reports(self._cluster, self.database, self._client)
 
     async def status(self) -> RaftStatus:
         """Return the server's Raft status. Raises `OvsdbError` or `OSError` if it cannot be queried."""
@@ -208,6 +219,7 @@ class Member:
         status = parse_raft_status(await daemon.appctl(self.spec, "cluster/status", self.database.value))
         self.counted = frozenset(one.address for one in status.members)
         self.contact = next_contact(self.contact, status, time.monotonic())
+        self.is_candidate = status.role == "candidate"
         return status
 
     async def _obtain_file(self) -> None:
@@ -262,7 +274,7 @@ class Member:
         """Whether the cluster that this host would join may still list a member at its address."""
         cid = next((peer.cid for peer in peers if peer.answer is PeerResponse.CLUSTER), "")
         address = self._cluster.raft_remote(self._host, self.database)
-        return bool(cid) and await may_have_member(self._cluster, self.database, cid, address)
+        return bool(cid) and await may_have_member(self._cluster, self.database, cid, address, self._client)
 
     async def _probe_peers(self) -> tuple[Peer, ...]:
         others = [host for host in self._cluster.centrals if host.name != self._host.name]
@@ -328,11 +340,11 @@ class Member:
                     await daemon.stop(self.spec)
             await asyncio.sleep(POLL_S)
 
-    async def _watch_removed(self) -> None:
+    async def _watch_removed(self, *, confirm_s: float = REMOVED_POLL_S) -> None:
         """Raise `_Rejoin` once the cluster was replaced, or its leader has not listed this member for some time."""
         times, began_s = 0, time.monotonic()
         while times < REMOVED_CONFIRMATIONS:
-            await asyncio.sleep(REMOVED_POLL_S)
+            await asyncio.sleep(confirm_s if times else REMOVED_POLL_S)
             if await self._is_cluster_replaced(is_new=time.monotonic() < began_s + AFTER_START_S):
                 break
             times = times + 1 if await self._is_out_of_cluster() and await self._is_removed() else 0
@@ -382,7 +394,7 @@ class Member:
         with suppress(OvsdbError, OSError):
             status = await self.status()
             if status.cid and (is_new or not status.is_serving or self._is_inconsistent(status)):
-                return await self._recovery.is_replaced(status.cid)
+                return await self._recovery.is_replaced(status.cid, besides=fellow_members(status))
         return False
 
     async def _is_out_of_cluster(self) -> bool:

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import time
+from contextlib import AbstractAsyncContextManager, nullcontext
 
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import MemberReport, read_facts
 from ovenbird.ovsdb import Backoff, Client, OvsdbError, Row, Transaction, parse_remote
 from ovenbird.ovsdb.connection import Connection
+from ovenbird.ovsdb.server import STALE
 from ovenbird.plan.raft.peer_reports import Reports, fresh_reports, may_be_listed, replaced_cluster_ids
 from ovenbird.process.keys import tls_of
 
@@ -21,14 +23,18 @@ FAST_BACKOFF = Backoff(first_ms=10, cap_ms=200)
 """A short backoff, so that the next host is tried immediately when one refuses the connection."""
 
 
-async def read_peer_reports(cluster: Cluster, database: Database) -> Reports:
-    """Return the recent reports of the hosts, or none if the Ovenbird database is unavailable."""
-    return fresh_reports(_report_tuples(await _reports(cluster, _leader_client(cluster)) or ()), database, time.time())
+async def read_peer_reports(cluster: Cluster, database: Database, shared: Client | None = None) -> Reports:
+    """Return the recent reports of the hosts, or none if the Ovenbird database is unavailable.
+
+    A caller that polls must pass the agent's client. After an election, its handshakes would delay all other clients.
+    """
+    rows = await _reports(cluster, _leader_client(cluster, shared))
+    return fresh_reports(_report_tuples(rows or ()), database, time.time())
 
 
-async def may_have_member(cluster: Cluster, database: Database, cid: str, address: str) -> bool:
+async def may_have_member(cluster: Cluster, database: Database, cid: str, address: str, shared: Client | None) -> bool:
     """Whether, according to the host reports, a database cluster may still have a member at this address."""
-    rows = await _reports(cluster, _leader_client(cluster))
+    rows = await _reports(cluster, _leader_client(cluster, shared))
     return rows is None or may_be_listed(_report_tuples(rows), database, cid, address, time.time())
 
 
@@ -64,7 +70,10 @@ async def remembered_reports(cluster: Cluster, host: Host, database: Database) -
     return dict(zip((peer.name for peer in peers), await asyncio.gather(*map(remembered, peers)), strict=True))
 
 
-def _leader_client(cluster: Cluster) -> Client:
+def _leader_client(cluster: Cluster, shared: Client | None) -> AbstractAsyncContextManager[Client]:
+    # A leader that has lost entries is stale for a client that saw them, but its reports reveal the loss.
+    if shared is not None and not any(reason.startswith(STALE) for reason in shared.reasons.values()):
+        return nullcontext(shared)
     remotes = cluster.remotes(Database.OVENBIRD)
     return Client(Database.OVENBIRD.value, remotes, tls=tls_of(cluster), backoff=FAST_BACKOFF)
 
@@ -73,7 +82,7 @@ def _report_tuples(rows: tuple[Row, ...]) -> list[tuple[str, int, str]]:
     return [(row["name"], row["heartbeat_s"], row["facts"]) for row in rows]
 
 
-async def _reports(cluster: Cluster, asked: Client) -> tuple[Row, ...] | None:
+async def _reports(cluster: Cluster, asked: AbstractAsyncContextManager[Client]) -> tuple[Row, ...] | None:
     """Return the reports of the central hosts, or None if they cannot be read.
 
     Database files are archived based on these reports. Any host can claim the role central in its report, but it can

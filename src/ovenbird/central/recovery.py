@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -159,14 +160,14 @@ class Recovery:
                 return True
         return False
 
-    async def is_replaced(self, cid: str) -> bool:
-        """Whether another host has replaced cluster `cid` with a new one.
+    async def is_replaced(self, cid: str, *, besides: Collection[str] = ()) -> bool:
+        """Whether another host has replaced cluster `cid` with a new one. `besides` are Raft addresses to skip.
 
         Each host that may serve a different cluster is queried separately, since the others may still be in the old
         one. A host that does not respond may do so too: the NB port is closed to a host that is no longer central.
         """
         for host in self.cluster.centrals:
-            if host.name != self._host.name:
+            if host.name != self._host.name and self.cluster.raft_remote(host, self._database) not in besides:
                 peer = await probe_peer(self.cluster, host, self._database)
                 may_be_other = peer.answer is not PeerResponse.NO_SERVER and peer.cid != cid
                 if may_be_other and cid in await replaced_clusters(self.cluster, host, self._database):

@@ -7,7 +7,7 @@ import logging
 from contextlib import suppress
 
 from ovenbird.central.disks import Disks
-from ovenbird.central.election_hold import hold_elections
+from ovenbird.central.election_hold import ElectionHold
 from ovenbird.central.election_timer import ElectionTimer
 from ovenbird.central.listening import client_listeners
 from ovenbird.central.member import Member
@@ -18,7 +18,7 @@ from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.model.raft_status import RaftStatus
-from ovenbird.ovsdb import OvsdbError
+from ovenbird.ovsdb import Client, OvsdbError
 from ovenbird.plan.raft.election_timer import client_inactivity_ms
 from ovenbird.process import daemon
 from ovenbird.process.atomic_file import move_into_place, write_atomically
@@ -48,11 +48,11 @@ async def _step_down(member: Member) -> None:
 class CentralTier:
     """One host's members and ovn-northd. Each `run_*` method is a task that can fail and restart independently."""
 
-    def __init__(self, cluster: Cluster, host: Host, layout: Layout) -> None:
+    def __init__(self, cluster: Cluster, host: Host, layout: Layout, client: Client) -> None:
         self._cluster = cluster
         self._host = host
         self._layout = layout
-        self.members = {database: Member(cluster, host, database, layout) for database in Database}
+        self.members = {database: Member(cluster, host, database, layout, client) for database in Database}
         self.disks = Disks([layout.database_file(database) for database in Database])
         self._timers = [ElectionTimer(each, self.members, layout, cluster.election_timer_ms) for each in Database]
         self.northd = DaemonSupervisor(northd_spec(cluster, layout), is_withheld=self._is_northd_withheld)
@@ -125,7 +125,7 @@ class CentralTier:
             for timer in self._timers:
                 group.create_task(timer.run())
             for member in self.members.values():
-                group.create_task(hold_elections(member, lambda: self._cluster, self._host))
+                group.create_task(ElectionHold(member, lambda: self._cluster, self._host).run())
             group.create_task(self._maintain())
             group.create_task(self.disks.run())
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import re
 import signal
+import time
 from typing import Any
 
 import pytest
@@ -13,7 +14,8 @@ from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import OvenbirdError
-from ovenbird_lab.lab.faults import Kill, Stop
+from ovenbird.model.raft_status import RaftStatus
+from ovenbird_lab.lab.faults import Kill, Partition, Stop
 from ovenbird_lab.lab.faults.database_file import raft_status
 from ovenbird_lab.lab.faults.disk_full import DiskFull
 from ovenbird_lab.lab.lab import Lab
@@ -94,6 +96,31 @@ def test_chassis_reconnects_to_another_member_when_its_member_dies(breakable: Si
         return next(one["state"] for one in done["chassis"] if one["name"] == "n1") == "done"
 
     eventually_sync(realised, within_s=60)
+
+
+def test_partitioned_member_does_not_keep_raising_its_term(breakable: Site) -> None:
+    """Without pre-vote, each election that it holds alone can cost the others one when it returns."""
+    lab = breakable.lab
+    leader = breakable.status()["databases"]["nb"]["leader"]
+    follower = lab.node(next(name for name in CENTRALS if name != leader))
+
+    def status() -> RaftStatus:
+        return eventually_sync(lambda: raft_status(follower, "nb"), within_s=20)
+
+    before = status()
+    fault = Partition(lab=lab, nodes=(follower.name,))
+    fault.inject()
+    until_s = time.monotonic() + 15 * before.election_timer_ms / 1000
+
+    def stays_low() -> bool:
+        if (term := status().term) > before.term + 3:
+            pytest.fail(f"term {before.term} became {term}")
+        return time.monotonic() > until_s
+
+    eventually_sync(stays_low, within_s=120, every_s=0.5)
+    assert not status().is_serving, "its clients must be able to tell that it is cut off"
+    fault.heal()
+    eventually_sync(lambda: status().is_serving, within_s=30)
 
 
 def northd_states(site: Site) -> dict[str, str]:

@@ -175,6 +175,20 @@ def is_in_contact(status: RaftStatus, member: Member) -> bool:
     return member.is_connected and last_ms is not None and last_ms <= max(status.election_timer_ms, 1000)
 
 
+def fellow_members(status: RaftStatus) -> frozenset[str]:
+    """Return the addresses at which a member with quorum knows that a server of its own cluster runs.
+
+    Followers exchange no messages after their first, so only the leader notices that one has stopped.
+    """
+    if not status.is_serving:
+        return frozenset()
+    return frozenset(
+        one.address
+        for one in status.members
+        if is_in_contact(status, one) or (not status.is_leader and one.is_connected and one.last_message_ms is not None)
+    )
+
+
 def _serving_members(status: RaftStatus) -> dict[str, Member]:
     """Return the member that serves at each address. Of several, that is the one with the latest message.
 

@@ -30,6 +30,8 @@ _member = partial(
     announced=PEER_LOST,
     return_timeout_s=90.0,
 )
+_five_members = partial(_member, writes_per_s=LOW_WRITE_RATE, spacing_ms=20.0)
+"""Five central hosts saturate two cores at the usual rates, which are chosen before the two hosts are added."""
 
 MEMBERS: tuple[Drill, ...] = (
     _member(
@@ -71,13 +73,12 @@ MEMBERS: tuple[Drill, ...] = (
         steps=once("new-address", "nb-leader", hold_s=5),
         announced=(*PEER_LOST, *OLD_ADDRESS),
     ),
-    _member(
+    _five_members(
         name="grow-and-shrink",
         what=("two more hosts become central for 5 s: the databases grow from three members to five and shrink again"),
         steps=once("central-role", "two-others", hold_s=5),
-        writes_per_s=LOW_WRITE_RATE,  # five central hosts and the usual rate saturate two cores
     ),
-    _member(
+    _five_members(
         name="member-added-during-partition",
         what="two more hosts join the databases while one of the three members is partitioned",
         steps=(
@@ -88,7 +89,6 @@ MEMBERS: tuple[Drill, ...] = (
             Ready(60.0),
             Heal(),
         ),
-        writes_per_s=LOW_WRITE_RATE,
     ),
     _member(
         name="quorum-lost-for-good",
