@@ -57,7 +57,7 @@ SESSION = lines(
 )
 RESULTS = reply(5, [{"uuid": ["uuid", UUID]}, {"count": 1}, {"rows": [{"_uuid": ["uuid", UUID], **ROW}]}])
 TRANSACTION = lines(*HANDSHAKE, RESULTS)
-PROBE = lines(reply(1, [{"rows": [STATUS, {"name": "_Server"}]}]))
+PROBE = lines(reply(1, [{"rows": [STATUS, {"name": "_Server"}]}, {"rows": [{"name": "db"}]}]))
 
 
 def decode(data):
