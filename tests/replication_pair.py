@@ -13,7 +13,7 @@ from ovenbird.host.chassis.kernel_conntrack import KernelConntrack, enable_event
 from ovenbird.host.gateway.replication.follower import Follower
 from ovenbird.host.gateway.replication.installer import History, Installer
 from ovenbird.host.gateway.replication.peer import Peer, Snapshot
-from ovenbird.host.gateway.replication.protocol import Round, Update, decode, encode
+from ovenbird.host.wire.replication_protocol import Round, Update, decode, encode
 from ovenbird.plan.host.announcing import Ingress
 from ovenbird.plan.host.conntrack_entries import TCP, Ends, Entry
 from ovenbird.plan.host.replicated_entries import RouterPort, Selection

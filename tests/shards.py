@@ -61,12 +61,12 @@ def _kernel(name: str, paths: tuple[str, ...], *cases: str) -> Shard:
 _FEATURES = _files(
     "lab/cluster",
     "address_conflicts announcements balanced_targets connectivity dns_boundary established failover fragments"
-    " further gateway_modes gateway_traffic guests host_filter ipv6 names outgoing ports qos routed_prefixes"
-    " rule_protocols security_groups switch_restart trace virtual_ip",
+    " further gateway_modes gateway_traffic guests host_filter ipv6 migration names outgoing path_mtu ports"
+    " qos routed_prefixes rule_protocols security_groups switch_restart trace virtual_ip",
 )
 _CLUSTER = _files(
     "lab/cluster",
-    "api_contract bundle central check encryption monitoring operations pause provider_networks routers running"
+    "api_contract bundle central check encryption floods monitoring operations pause provider_networks routers running"
     " shutdown status tunnels upgrading users vlan_networks workloads",
 )
 _FAILOVER = _files(
@@ -146,6 +146,7 @@ OTHERS = (
     _kernel("filtering", _files("lab/cluster", _FILTERING)),
     _kernel("routing", _files("lab/cluster", _ROUTING), *_ROUTING_CASES.split()),
     _kernel("neighbors", _files("lab/cluster", "traffic_without_sb"), "neighbors"),
+    _kernel("workloads", _files("lab/cluster", "floods migration path_mtu")),
     Shard(name="quiet", paths=_QUIET, is_quiet=True),
     Shard(name="drills-gateways", paths=_DRILLS, cases=("[gateways-",), is_quiet=True),
     Shard(name="drills-control", paths=_DRILLS, cases=("[control-",), is_quiet=True),

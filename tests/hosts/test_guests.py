@@ -42,6 +42,7 @@ mount -t proc proc /proc
 insmod /e1000.ko
 ip link set eth0 up
 udhcpc -i eth0 -s /lease -t 100 -T 1
+sleep 1000000 | nc 192.168.2.13 8000 > /dev/null &
 exec sleep 1000000
 END
 cat > lease << 'END'
@@ -53,7 +54,7 @@ find . | cpio --quiet -o -H newc | gzip -1 > /srv/initrd
 cp /boot/vmlinuz-* /srv/kernel
 chmod 644 /srv/kernel /srv/initrd
 """
-"""Creates a minimal guest system with Debian's kernel that only runs a DHCP client."""
+"""Creates a minimal guest system with Debian's kernel that runs a DHCP client and one download from vm3."""
 SETTINGS = """
 user = "root"
 group = "root"
@@ -117,20 +118,30 @@ def declare(trio: Trio, *hosts: str) -> None:
     trio.all[0].do("sh", "-c", f'echo "{text}" | ovenbird apply --wait -f -', timeout_s=120)
 
 
-def test_guest_keeps_its_port_and_security_group_across_a_live_migration(trio: Trio) -> None:
+def downloaded_bytes(trio: Trio) -> int:
+    shown = trio.machines["h3"].do("ip", "netns", "exec", "vm3", "ss", "-Htni", "state", "established", "sport = 8000")
+    return sum(map(int, re.findall(r"bytes_acked:(\d+)", shown)))
+
+
+def test_guest_keeps_its_port_security_group_and_download_across_a_live_migration(trio: Trio) -> None:
     h1, h2 = trio.machines["h1"], trio.machines["h2"]
     for machine in (h1, h2):
         prepare(machine)
     declare(trio)
+    server = "while sleep 0.1; do echo data; done | ip netns exec vm3 busybox nc -l -p 8000"
+    trio.machines["h3"].do("systemd-run", "--unit=download", "sh", "-c", server)
     h1.path("/srv/web1.xml").write_text(documented_domain())
     h1.do("virsh", "define", "/srv/web1.xml")
     h1.do("virsh", "start", "web1")
     eventually_sync(lambda: port_works(trio), within_s=300, every_s=1)
+    eventually_sync(lambda: downloaded_bytes(trio), within_s=60, every_s=1)
 
     declare(trio, "h1", "h2")
     with trio.no_packet_loss("vm3", ADDRESS, but=20):
         move = ("virsh", "migrate", "--live", "--persistent", "--undefinesource", "--unsafe", "web1")
         h1.do(*move, "qemu+tcp://h2/system", "tcp://h2", timeout_s=300)
+    before = downloaded_bytes(trio)
+    eventually_sync(lambda: downloaded_bytes(trio) > before + 100, within_s=20, every_s=1)
     declare(trio)
     assert "running" in h2.do("virsh", "domstate", "web1")
     assert port_works(trio)

@@ -13,7 +13,8 @@ pytestmark = pytest.mark.lab
 
 WIRE = """
 import json, select, socket, struct, subprocess
-from ovenbird.host.wire.arp_probe import MAX_FRAMES, ArpSocket
+from ovenbird.host.wire.arp_probe import ArpSocket
+from ovenbird.host.wire.packet_socket import MAX_FRAMES
 
 for line in ("link add up0 type veth peer name wire", "link set up0 up", "link set wire up"):
     subprocess.run(["ip", *line.split()], check=True)

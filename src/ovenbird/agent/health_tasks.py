@@ -34,7 +34,7 @@ def health_section(host: Host, layout: Layout, chassis: Chassis | None, client: 
     checks, upstream, grace = None, None, Grace(UNKNOWN_GRACE_S)
     if chassis is not None:
         checks = SwitchChecks(host, chassis, layout)
-        tasks["switch-checks"] = checks.run
+        tasks |= {"switch-checks": checks.run, "switch-drops": checks.drops.run}
         if host.uplinks and Role.GATEWAY not in host.roles:
             upstream = UpstreamProber(host, chassis, client)
             tasks["upstream"] = upstream.run

@@ -366,7 +366,7 @@ class Agent:
         self._add("conntrack", partial(follow_changes, self._sb_client, self._layout, self.chassis))
         self._add("neighbors", partial(learn_neighbors, self._sb_client, self._layout, self.chassis, self._host))
         given = (self._cluster, self._host, self._layout, self.chassis, client)
-        return [self._add_section(make(*given)) for make in (workload_section, tunnel_section)]
+        return [self._add_section(each) for each in (workload_section(*given, self._sb_client), tunnel_section(*given))]
 
     def _add_section(self, section: Section) -> Section:
         for name, run in section.tasks.items():

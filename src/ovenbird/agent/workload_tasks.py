@@ -5,34 +5,52 @@ from __future__ import annotations
 from dataclasses import replace
 
 from ovenbird.agent.sections import Section
+from ovenbird.host.chassis.bridged_redirect import restore_bridged_redirects
 from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.chassis.vlan_checks import VlanChecks
 from ovenbird.host.workload.attachments import Attachments
 from ovenbird.host.workload.deleted_devices import release_deleted_devices
 from ovenbird.host.workload.guests import GuestBinder
+from ovenbird.host.workload.migration import MigrationCopier
 from ovenbird.host.workload.next_hops import WorkloadHops
 from ovenbird.host.workload.unbound_guests import UnboundGuests
-from ovenbird.model.cluster import Cluster, Host
+from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.facts import HostFacts
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client
 
 
-def workload_section(cluster: Cluster, host: Host, layout: Layout, chassis: Chassis, client: Client) -> Section:
+def workload_section(
+    cluster: Cluster, host: Host, layout: Layout, chassis: Chassis, client: Client, southbound: Client
+) -> Section:
     """Return the tasks and their report."""
     hops, strays = WorkloadHops(chassis, client, cluster.underlay_mtu), UnboundGuests(chassis)
     attachments = Attachments(cluster, host.name, chassis, client, layout)
+    migrations, vlans = MigrationCopier(host.name, chassis, layout, southbound), VlanChecks(host, chassis, southbound)
     tasks = {
         "attachments": attachments.run,
         "guests": GuestBinder(layout, client).run,
         "workload-hops": hops.run,
         "stray-guests": strays.run,
         "deleted-devices": lambda: release_deleted_devices(chassis, layout),
+        "migrations": migrations.run,
     }
+    if host.uplinks:
+        tasks["vlan-checks"] = vlans.run
+    if host.uplinks and Role.GATEWAY not in host.roles:  # a gateway downloads all of SB at once
+        tasks["bridged-redirects"] = lambda: restore_bridged_redirects(chassis, southbound)
 
     def add_facts(facts: HostFacts) -> HostFacts:
-        report = strays.report and replace(strays.report, unattached=attachments.unattached(), kept=attachments.kept)
+        report = strays.report and replace(
+            strays.report, unattached=attachments.unattached(), kept=attachments.kept, not_copied=migrations.problems()
+        )
         return replace(
-            facts, workload_hops=hops.report, stray_guests=strays.ports, guest_macs=strays.macs, workloads=report
+            facts,
+            workload_hops=hops.report,
+            stray_guests=strays.ports,
+            guest_macs=strays.macs,
+            workloads=report,
+            vlans=vlans.report,
         )
 
     return Section(tasks, add_facts)

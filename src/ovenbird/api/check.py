@@ -22,8 +22,10 @@ from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.admission.review.concerns import Site
 from ovenbird.plan.admission.review.rules import stored_concerns
 from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
+from ovenbird.plan.health.floods import flood_findings
 from ovenbird.plan.health.foreign_routers import foreign_router_findings
 from ovenbird.plan.health.fragments import fragment_findings
+from ovenbird.plan.health.path_mtu import path_mtu_findings
 from ovenbird.plan.health.recirculation import recirculation_findings
 from ovenbird.plan.health.replication import replication_findings
 from ovenbird.plan.health.topology import ChassisView, Finding, GatewayPort, Severity, SwitchView, Topology, findings
@@ -64,13 +66,20 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
         next_hops=_next_hops(service),
         access=_access(service),
     )
-    site = Site(view=service.store.inventory, capabilities=service.nb.capabilities)
+    site = Site(
+        view=service.store.inventory,
+        capabilities=service.nb.capabilities,
+        underlay_mtu=service.cluster.underlay_mtu,
+        has_tls=bool(service.cluster.tls),
+    )
     userspace = [node.name for node in service.store.nodes() if node.facts.datapath == Datapath.NETDEV.value]
     gateways = [host.name for host in service.cluster.hosts if Role.GATEWAY in host.roles and host.name in userspace]
     kernel = {node.name for node in service.store.nodes() if node.facts.datapath == Datapath.SYSTEM.value}
     limits = (
         *replication_findings(service.cluster, kernel),
         *fragment_findings(site.view, userspace),
+        *path_mtu_findings(site.view, userspace),
+        *flood_findings(site.view, topology.places or {}),
         *recirculation_findings(site.view, site.capabilities, gateways, set((topology.places or {}).values())),
     )
     found = [

@@ -109,6 +109,16 @@ class RunningView:
         self._follow_bindings()
         return self._bound_to if self._is_readable else None
 
+    def bindings_on(self, host: str) -> Mapping[str, Binding] | None:
+        """Return a host's bindings by port, or None while SB cannot be read."""
+        self._follow_bindings()
+        return self._bindings.get(host, ([], {}))[1] if self._is_readable else None
+
+    async def on_bindings(self, changed: Callable[[], None]) -> None:
+        """Call a function after each change of a binding, until cancelled."""
+        async for _ in self._bound.changes():
+            changed()
+
     @property
     def _is_readable(self) -> bool:
         return self._sb.synced and self._bound.synced and self._routers.synced

@@ -29,6 +29,7 @@ from ovenbird.controller.gateways.history import GatewayHistory
 from ovenbird.controller.gateways.mac_bindings import MacBindingUpdater
 from ovenbird.controller.gateways.stale_preferences import delete_stale_preferences
 from ovenbird.controller.gateways.view import GatewayView
+from ovenbird.controller.reconcile.arrivals import Arrivals
 from ovenbird.controller.reconcile.chassis_hostnames import keep_chassis_hostnames
 from ovenbird.controller.reconcile.dead_targets import DeadTargets
 from ovenbird.controller.reconcile.holders import Holders
@@ -93,6 +94,7 @@ class ControllerService:
             self.gateway_health,
             self.realisation,
             Holders(self.store, self.nb, self.sb),
+            arrivals=Arrivals(self.store, self.nb, self.running.bindings_on),
             bound=self.running.bound,
             audit_every_s=audit_every_s,
         )
@@ -209,6 +211,7 @@ class ControllerService:
             "chassis-hostnames": lambda: keep_chassis_hostnames(self.store, self.sb, is_leader=self._may_repair),
             "heartbeat-locks": HeartbeatLocks(self.store, lambda: self.leadership.is_leader).run,
             "running": self.running.run,
+            "arrivals": lambda: self.running.on_bindings(self.reconciler.recheck_migrations),
             "upgrade": self.upgrade.run,
             "state-events": self.state_events.run,
         }

@@ -16,6 +16,8 @@ JOIN_PORT = 6660
 """TCP port of the join endpoint on central hosts."""
 REPLICATION_PORT = 6665
 """TCP port on which a gateway receives the connections of other gateways."""
+MIGRATION_PORT = 6666
+"""TCP port on which the source of a live migration serves the guest's connections."""
 KEY_FILES = ("ca.pem", "host.pem", "host-key.pem")
 """The CA certificate, the host certificate, and the host's private key."""
 CHASSIS_CERTIFICATE = "chassis.pem"

@@ -377,6 +377,8 @@ class HostFacts:
     """Checks of the flows in br-int and, on a host that is not a gateway, of the uplinks."""
     upstream: Mapping[str, Finding] = field(default_factory=dict)
     """The next hops of external networks, as probed from a host that has uplinks and is not a gateway."""
+    vlans: Mapping[str, bool] = field(default_factory=dict)
+    """`PHYSNET:VLAN` of a VLAN network that is connected to this host -> whether it hears another host there."""
     interfaces: tuple[str, ...] | None = None
     """The interfaces that could be uplinks. None if unknown or too many."""
     repairs: tuple[RepairReport, ...] = field(default_factory=tuple)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 
@@ -21,3 +22,5 @@ class WorkloadsReport:
     """Attachments that the agent has failed to set up for a long time, unless the cause is a stopped machine."""
     kept: tuple[str, ...] = field(default_factory=tuple)
     """Attachments that the agent keeps plugged in although the databases were recreated without them."""
+    not_copied: Mapping[str, str] = field(default_factory=dict)
+    """Port that migrates here, or recently did -> why its connections were not copied."""

@@ -11,8 +11,8 @@ from tests.core.parsers.playback import played
 
 from ovenbird.host.chassis.link import concerns_interfaces
 from ovenbird.host.gateway.bird_socket import PROTOCOLS, send_command
-from ovenbird.host.gateway.replication import protocol
 from ovenbird.host.wire import arp_probe, conntrack_messages, ctnetlink, echo, tunnel_probe
+from ovenbird.host.wire import replication_protocol as protocol
 from ovenbird.host.wire.echo_listener import arrival_filters, reply_filters
 from ovenbird.host.wire.icmpv6 import unsolicited_advertisement
 from ovenbird.host.wire.ip_packet import ETHERNET, frame

@@ -33,6 +33,7 @@ from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.drill.run.setup import change_controller
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, Workload
+from ovenbird_lab.lab.wiring import in_network_of
 
 FEW_HOSTS = bool(os.environ.get("OVENBIRD_FEW_HOSTS"))
 """Whether even `FULL` has only the hosts on the packet path, for a slow machine (tests/kernel)."""
@@ -256,6 +257,18 @@ class Site:
             yield
         finally:
             self.outside.run(["nft", "delete", "table", "netdev", "t"], timeout_s=10).checked(subject="nft")
+
+    @contextlib.contextmanager
+    def untrunked(self, node: str, vlan: int) -> Iterator[None]:
+        """Take a VLAN off the switch port of a node's uplink."""
+        script = "add table bridge t; add chain bridge t c { type filter hook forward priority 0; }"
+        script += "".join(f"; add rule bridge t c {way} x-{node} vlan id {vlan} drop" for way in ("iifname", "oifname"))
+        fabric = self.lab.fabric.require_init()
+        in_network_of(fabric, ["nft", script]).checked(subject="nft")
+        try:
+            yield
+        finally:
+            in_network_of(fabric, ["nft", "delete table bridge t"]).checked(subject="nft")
 
     def workload(self, name: str) -> Workload:
         """Return a workload."""

@@ -7,11 +7,13 @@ import os
 import re
 import signal
 import tempfile
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from tests.lab.cluster.site import CENTRALS, FULL, OUTSIDE, Site, ping, ping_output
+from tests.lab.guest_events import shell
 from tests.waiting import eventually_sync
 
 from ovenbird.plan.host.controller_settings import chassis_mac
@@ -143,6 +145,18 @@ def test_another_gateway_takes_over(racks: Site, breakable: Site) -> None:
     eventually_sync(lambda: ping(racks.outside, FLOATING, size=FULL_MTU), within_s=20)
 
 
+def test_outbound_traffic_resumes_after_a_restart_of_ovn_controller(racks: Site, breakable: Site) -> None:
+    def flows() -> str:
+        return shell(racks.lab.node("n1"), "ovs-ofctl dump-flows br-int table=64")
+
+    web1 = vm(racks, "rack-web1")
+    eventually_sync(lambda: ping(web1, OUTSIDE), within_s=30)
+    shell(racks.lab.node("n1"), "ovs-ofctl add-flow br-int table=64,cookie=0xdead,priority=1,metadata=0xdead,actions=")
+    Kill(lab=racks.lab, node="n1", daemon="ovn-controller").inject()
+    eventually_sync(lambda: "0xdead" not in flows(), within_s=20)  # the new process has replaced the flows
+    eventually_sync(lambda: ping(web1, OUTSIDE), within_s=5)
+
+
 def downgrade(site: Site, node: str) -> Kill:
     """Stop a host's agent and leave its switch as earlier versions did, with both names mapped to br-ext."""
     agent = Kill(lab=site.lab, node=node, daemon="agent")
@@ -244,3 +258,50 @@ def test_oversized_packet_is_rejected(racks: Site) -> None:
     status, output = ping_output(web1, OUTSIDE, size=FULL_MTU + 1)
     assert status != 0
     assert "message too long" in output.lower()
+
+
+@contextlib.contextmanager
+def physical_machine(site: Site) -> Iterator[Workload]:
+    """Yield a machine outside OVN on the VLAN of rack-web, whose default gateway is the router."""
+    script = """
+        ip netns add machine
+        ip link add machine up type veth peer name eth0 netns machine
+        ip netns exec machine ethtool -K eth0 tx off > /dev/null
+        ip -n machine link set eth0 up
+        ip -n machine address add 192.168.21.200/24 dev eth0
+        ip -n machine route add default via 192.168.21.1
+        ovs-vsctl add-port br-trunk machine tag=201
+    """
+    shell(site.outside, script)
+    try:
+        yield site.outside.workload("machine")
+    finally:
+        shell(site.outside, "ovs-vsctl del-port machine; ip link del machine; ip netns del machine")
+
+
+def test_one_host_routes_for_a_physical_machine_and_another_takes_over(racks: Site, breakable: Site) -> None:
+    def each_arrives_once() -> bool:
+        for target in (DB1, OUTSIDE, "192.168.21.1"):
+            output = machine.run(["ping", "-n", "-c3", "-i0.2", "-W1", target]).stdout
+            assert " 3 received, 0%" in output, output
+        return True
+
+    with physical_machine(racks) as machine:
+        eventually_sync(each_arrives_once, within_s=10)
+        assert ping(vm(racks, "rack-db1"), "192.168.21.200")
+        racks.lab.power_off(racks.active("rack"))
+        eventually_sync(each_arrives_once, within_s=20)
+
+
+def test_status_names_the_host_to_which_a_vlan_is_not_trunked(racks: Site, breakable: Site) -> None:
+    def reasons() -> list[str]:
+        return [each["message"] for each in racks.status()["reasons"] if each["rule"] == "host.vlan_missing"]
+
+    eventually_sync(lambda: racks.facts("n2").get("vlans") == {"ext:201": True, "ext:202": True}, within_s=30)
+    with racks.capture("outside", "eth0", "vlan 201 and ether proto 0x88b5") as beacons:
+        with racks.untrunked("n2", 202):
+            began_s = time.monotonic()
+            assert not ping(vm(racks, "rack-web1"), DB1)
+            assert eventually_sync(reasons, within_s=40, every_s=1) == ["VLAN 202 of ext does not reach n2"]
+        assert 0 < len(beacons.lines) <= (time.monotonic() - began_s) / 2 + 4, "four hosts take turns"
+    eventually_sync(lambda: not reasons(), within_s=20, every_s=1)

@@ -39,8 +39,17 @@ class Bench(Cluster):
 
     def prepare(self) -> None:
         self.declared = {}
-        script = f"sysctl -qw net.ipv4.ip_forward=0 net.ipv6.conf.all.forwarding=0; ip address add {FAR[0]} dev lo;"
-        self._shell(OUTSIDE, f"{script} ip address add {FAR[1]} dev lo nodad")
+        self._shell(OUTSIDE, "sysctl -qw net.ipv4.ip_forward=0 net.ipv6.conf.all.forwarding=0")
+        self.add_far_addresses()
+
+    def add_far_addresses(self) -> None:
+        self._shell(OUTSIDE, f"ip address add {FAR[0]} dev lo; ip address add {FAR[1]} dev lo nodad")
+
+    def is_forwarding(self, node: str) -> bool:
+        """Whether a host's ovn-controller is connected and its switch has flows and takes tunnel traffic again."""
+        flows = self.lab.node(node).run(["ovs-ofctl", "dump-flows", "br-int", "table=64"]).stdout
+        facts = self.facts(node)
+        return "actions" in flows and facts.get("held") is False and facts.get("controller") == "connected"
 
     def _shell(self, node: str, script: str) -> None:
         place = self.outside if node == OUTSIDE else self.lab.node(node)

@@ -1,7 +1,8 @@
 """The reference model, `ovenbird trace` and real packets must agree on generated sites.
 
 Each site is reached from the previous one by edits, and must have the same Northbound rows as when it is applied at
-once. For a long run, set OVENBIRD_SITES=100, and OVENBIRD_SEED for other sites.
+once. Its workloads must also outlast the generated `Events`. For a long run,
+set OVENBIRD_SITES=100, and OVENBIRD_SEED for other sites.
 """
 
 from __future__ import annotations
@@ -9,11 +10,13 @@ from __future__ import annotations
 import contextlib
 import os
 import random
+from functools import partial
 from typing import Any
 from urllib.parse import urlencode
 
 import pytest
 from tests.lab.differential.bench import Bench
+from tests.lab.differential.events import Events
 from tests.lab.differential.probes import generate, most_varied, situations
 from tests.lab.differential.reference import OUTSIDE, Outcome, Packet, Reference, within
 from tests.lab.differential.regressions import REGRESSIONS
@@ -82,9 +85,11 @@ def check_traffic(bench: Bench, site: Site, dice: random.Random) -> list[str]:
     model = Reference(site, bench.router_addresses(site))
     groups = [dice.sample(each, min(len(each), PACKETS_PER_SITUATION)) for each in situations(model).values()]
     with bench.running(model) as wire:
-        found = check_packets(bench, wire, model, [packet for group in groups for packet in group])
+        packets = [packet for group in groups for packet in group]
+        found = check_packets(bench, wire, model, packets)
         traceable = [group[0] for group in groups if group[0].source != SPOOFED and not group[0].query]
-        return found + check_traces(bench, model, dice.sample(traceable, min(len(traceable), TRACES_PER_SITE)))
+        found += check_traces(bench, model, dice.sample(traceable, min(len(traceable), TRACES_PER_SITE)))
+        return found or Events(bench, wire, model, packets, dice, partial(check_packets, bench, wire, model)).run()
 
 
 def check_traces(bench: Bench, model: Reference, packets: list[Packet]) -> list[str]:
@@ -113,7 +118,7 @@ def check_packets(bench: Bench, wire: Wire, model: Reference, packets: list[Pack
         if len(now) == len(pending):  # only the persistent losses are left
             streaks.update({p: AGREEING_ROUNDS for p in now if is_recirculation_limit(bench, wire, model, now[p])})
         wrong.update(now)
-        return min(streaks.values()) >= AGREEING_ROUNDS
+        return min(streaks.values(), default=AGREEING_ROUNDS) >= AGREEING_ROUNDS
 
     with contextlib.suppress(AssertionError):
         eventually_sync(have_settled, within_s=SETTLE_S)

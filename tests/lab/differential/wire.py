@@ -66,7 +66,8 @@ class Wire:
     """The sockets in all namespaces."""
 
     def __init__(self) -> None:
-        self._namespaces: dict[str, Path] = {}
+        self.namespaces: dict[str, Path] = {}
+        self.servers: list[socket.socket] = []
         self._sockets = contextlib.ExitStack()
         self._selector = selectors.DefaultSelector()
         self._senders: dict[tuple[str, str, str], socket.socket] = {}
@@ -78,7 +79,7 @@ class Wire:
 
     def add(self, name: str, namespace: Path, *, is_serving: bool) -> None:
         """Watch a namespace. If it is serving, it accepts TCP connections and answers UDP datagrams."""
-        self._namespaces[name] = namespace
+        self.namespaces[name] = namespace
         with entered(namespace):
             capture = self._open(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(_ETH_P_ALL))
             capture.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, 1 << 22)
@@ -87,9 +88,11 @@ class Wire:
                 listener = self._open(socket.AF_INET6, socket.SOCK_STREAM)
                 server = self._open(socket.AF_INET6, socket.SOCK_DGRAM)
                 server.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
+                listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                 listener.bind(("::", port))
                 listener.listen(4096)
                 server.bind(("::", port))
+                self.servers += (listener, server)
                 self._selector.register(server, selectors.EVENT_READ)
 
     def _open(self, family: int, kind: int, protocol: int = 0) -> socket.socket:
@@ -122,7 +125,7 @@ class Wire:
     def _sender(self, packet: Packet) -> socket.socket:
         key = (packet.sender, packet.source, packet.protocol)
         if key not in self._senders:
-            with entered(self._namespaces[packet.sender]):
+            with entered(self.namespaces[packet.sender]):
                 family = socket.AF_INET6 if packet.suffix else socket.AF_INET
                 self._senders[key] = sender = self._open(family, socket.SOCK_RAW, _protocol_number(packet))
             if packet.source == SPOOFED:

@@ -129,6 +129,7 @@ def admitted(
             gateways=gateways_by_physnet(cluster),
             zones=cluster.gateway_zones,
             routed=routed_physnets(cluster),
+            has_tls=bool(cluster.tls),
             capabilities=capabilities,
             probed=observed.probed,
         ),

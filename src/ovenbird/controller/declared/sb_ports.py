@@ -51,9 +51,9 @@ def binding_of(row: Row, chassis: Row, physnets: Mapping[str, frozenset[str]]) -
     if row["chassis"] == chassis.uuid:
         return Binding(is_up=bool(row["up"]), physnets=needed)
     options = row["options"]
-    activated = options.get("additional-chassis-activated", "").split(",")
-    is_blocked = "activation-strategy" in options and chassis["name"] not in activated
-    return Binding(is_blocked=is_blocked, has_main=bool(row["chassis"]), physnets=needed)
+    is_activated = chassis["name"] in options.get("additional-chassis-activated", "").split(",")
+    is_blocked = "activation-strategy" in options and not is_activated
+    return Binding(is_blocked=is_blocked, has_main=bool(row["chassis"]), physnets=needed, is_activated=is_activated)
 
 
 def mapped_physnets(chassis: Row) -> frozenset[str]:

@@ -30,6 +30,7 @@ from ovenbird.controller.gateways.partition_watch import PartitionWatch
 from ovenbird.controller.gateways.planned_move import PlannedMove
 from ovenbird.controller.gateways.scheduler import GatewayScheduler, Observation
 from ovenbird.controller.gateways.view import GatewayView
+from ovenbird.controller.reconcile.arrivals import Arrivals
 from ovenbird.controller.reconcile.audit import differing, drift, whole_plan
 from ovenbird.controller.reconcile.holders import Holders
 from ovenbird.controller.reconcile.nb_options import missing_options, write_options
@@ -71,6 +72,7 @@ class Reconciler:
         realisation: Realisation,
         holders: Holders,
         *,
+        arrivals: Arrivals,
         bound: BoundPorts,
         audit_every_s: float = AUDIT_EVERY_S,
     ) -> None:
@@ -84,6 +86,7 @@ class Reconciler:
         self._audit_every_s = audit_every_s
         self._gateways = gateways
         self._holders = holders
+        self._arrivals = arrivals
         self._bound = bound
         self._names = store.cluster.chassis_names
         self._capabilities = nb.capabilities
@@ -130,6 +133,11 @@ class Reconciler:
         """Schedule a placement check, because a router's active gateway may have changed."""
         self._recheck = True
         self._woken.set()
+
+    def recheck_migrations(self) -> None:
+        """Schedule an iteration if a migrating guest may have arrived."""
+        if self._arrivals.migrating:
+            self._woken.set()
 
     @property
     def has_taken_over(self) -> bool:
@@ -194,7 +202,7 @@ class Reconciler:
         if self._epoch != self._leadership.epoch:
             await self._take_over()
         self._place()
-        self._work.again(self._holders.follow())
+        self._work.again(self._holders.follow() | self._arrivals.follow())
         if self._capabilities != self._nb.capabilities:  # the schema was converted, which changes the rules for DNS
             self._capabilities = self._nb.capabilities
             self._work.again(each.key for each in self._store.inventory.of_kind("Network").values())
@@ -269,6 +277,7 @@ class Reconciler:
         self._placing.take_over(self._store.state, self._nb.index, observed)
         self._foreign.take_over(self._store.state.homes, observed)
         self._holders.take_over()
+        self._arrivals.take_over()
         self._capabilities = self._nb.capabilities
         complete = self._nb.last_control.revision == self._store.revision
         found = await self._audit()
@@ -282,6 +291,7 @@ class Reconciler:
             placement=self._placing.placement,
             underlay_mtu=self._store.cluster.underlay_mtu,
             announced=self._holders.announced,
+            arrived=self._arrivals.ports,
             capabilities=self._capabilities,
             names=self._names,
             manages_foreign_routers=self._store.cluster.manage_foreign_routers,

@@ -1,4 +1,4 @@
-"""Checks what no other task of a chassis would notice: br-int without flows, and the uplinks of a compute host."""
+"""Checks what no other task of a chassis would notice: br-int without flows, drops, and a compute host's uplinks."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import time
 from contextlib import suppress
 
 from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.chassis.switch_drops import SwitchDrops
 from ovenbird.host.chassis.uplinks import ProviderBridges, carrier
 from ovenbird.host.wire.openflow import Change, Connection
 from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
@@ -32,6 +33,7 @@ class SwitchChecks:
         self._uplinks = (
             {} if Role.GATEWAY in host.roles else host.uplinks
         )  # a gateway's health checks cover its uplinks
+        self.drops = SwitchDrops(chassis)
         self._bridges = ProviderBridges(host)
         self._flows: set[bytes] | None = None
         """None while they cannot be read."""
@@ -39,7 +41,7 @@ class SwitchChecks:
 
     def report(self) -> dict[str, Finding]:
         """Return the results for the host report."""
-        found = {FLOWS: self._flows_finding(), **self._chassis.addresses.report()}
+        found = {FLOWS: self._flows_finding(), **self._chassis.addresses.report(), **self.drops.report()}
         for physnet, interface in self._uplinks.items():
             link = carrier(interface)
             bridge = self._bridges.check(self._chassis.replica, physnet, interface)

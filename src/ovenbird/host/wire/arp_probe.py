@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import socket
 import struct
-import time
 from collections.abc import Collection
 from dataclasses import dataclass
 
@@ -33,25 +32,12 @@ from ovenbird.host.wire.frame_filter import (
 )
 from ovenbird.host.wire.icmpv6 import ICMPV6, NEIGHBOR_ADVERTISEMENT, parse_advertisement, solicitation
 from ovenbird.host.wire.ip_packet import ETH_P_IPV6
+from ovenbird.host.wire.packet_socket import ETH_P_8021Q, MIN_FRAME_BYTES, PacketSocket
 from ovenbird.plan.host.address_watch import UNSPECIFIED
 
-ETH_P_ALL = 0x0003
 ETH_P_ARP = 0x0806
-ETH_P_8021Q = 0x8100
 BROADCAST = b"\xff" * 6
 _REQUEST, _REPLY = 1, 2
-_SOL_PACKET = 263
-_PACKET_AUXDATA = 8
-_PACKET_IGNORE_OUTGOING = 23
-_SO_TIMESTAMPNS = 35
-_TIMESTAMP = struct.Struct("@qq")
-_TP_STATUS_VLAN_VALID = 0x10
-_AUXDATA = struct.Struct("=IIIHHHH")
-_MAX_FRAME_BYTES = 2048
-_ANCILLARY = socket.CMSG_SPACE(_AUXDATA.size) + socket.CMSG_SPACE(_TIMESTAMP.size)
-_MIN_FRAME = 60
-MAX_FRAMES = 512
-"""Frames read per call. More than a socket buffers, so no queued reply is missed, but bounded in case of a flood."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +60,7 @@ def request(target: Target, source: bytes, destination: bytes = BROADCAST, sende
         return solicitation(source, target.address, destination if destination != BROADCAST else None, tag)
     head = destination + source + tag + struct.pack("!H", ETH_P_ARP)
     body = struct.pack("!HHBBH", 1, 0x0800, 6, 4, _REQUEST) + source + socket.inet_aton(sender) + bytes(6)
-    return (head + body + socket.inet_aton(target.address)).ljust(_MIN_FRAME, b"\0")
+    return (head + body + socket.inet_aton(target.address)).ljust(MIN_FRAME_BYTES, b"\0")
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,7 +118,7 @@ def filter_replies_from(addresses: Collection[str]) -> list[Instruction]:
     ]
 
 
-class ArpSocket:
+class ArpSocket(PacketSocket):
     """Sends probes on one interface and receives the replies. Raises `OSError` if the interface is missing or down."""
 
     def __init__(self, interface: str, *, ipv6: bool = False, of: Collection[str] = ()) -> None:
@@ -140,32 +126,10 @@ class ArpSocket:
 
         With `ipv6`, it also receives neighbor advertisements. With `of`, it receives the replies from those addresses
         to any host, instead of the replies to this host.
-
-        The socket is bound to all protocols (packet(7)). A single-protocol socket sees frames only after Open vSwitch
-        has consumed those of its ports, and after the kernel has cleared the tag of a VLAN that has no interface.
         """
         self.ipv6 = ipv6
         self.of = frozenset(of)
-        self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, 0)
-        try:
-            self._socket.bind((interface, 0))  # receives nothing yet
-            self.own: bytes = self._socket.getsockname()[4]
-            attach_filter(self._socket, filter_replies_from(self.of) if of else filter_replies_to(self.own, ipv6=ipv6))
-            self._socket.setsockopt(_SOL_PACKET, _PACKET_AUXDATA, 1)
-            self._socket.setsockopt(socket.SOL_SOCKET, _SO_TIMESTAMPNS, 1)
-            self._socket.setsockopt(_SOL_PACKET, _PACKET_IGNORE_OUTGOING, 1)
-            self._socket.bind((interface, ETH_P_ALL))
-        except OSError:
-            self._socket.close()
-            raise
-
-    def fileno(self) -> int:
-        """Return the file descriptor, to wait for replies."""
-        return self._socket.fileno()
-
-    def close(self) -> None:
-        """Close the socket."""
-        self._socket.close()
+        super().__init__(interface, lambda own: filter_replies_from(of) if of else filter_replies_to(own, ipv6=ipv6))
 
     def send(self, target: Target, destination: bytes = BROADCAST, *, sender: str = UNSPECIFIED) -> None:
         """Send one probe."""
@@ -183,30 +147,4 @@ class ArpSocket:
 
     def replies(self) -> list[Reply]:
         """Return up to `MAX_FRAMES` replies received since the last call, for any destination."""
-        found: list[Reply] = []
-        for _ in range(MAX_FRAMES):
-            try:
-                frame, ancillary, _, _ = self._socket.recvmsg(_MAX_FRAME_BYTES, _ANCILLARY)
-            except BlockingIOError:
-                break
-            if (one := reply(frame, _vlan(ancillary), _ago_s(ancillary))) is not None:
-                found.append(one)
-        return found
-
-
-def _vlan(ancillary: list[tuple[int, int, bytes]]) -> int:
-    """Return the VLAN ID that the kernel stripped from the frame (packet(7), PACKET_AUXDATA)."""
-    for level, kind, data in ancillary:
-        if (level, kind) == (_SOL_PACKET, _PACKET_AUXDATA) and len(data) >= _AUXDATA.size:
-            status, _, _, _, _, tci, _ = _AUXDATA.unpack(data[: _AUXDATA.size])
-            return int(tci & 0xFFF) if status & _TP_STATUS_VLAN_VALID else 0
-    return 0
-
-
-def _ago_s(ancillary: list[tuple[int, int, bytes]]) -> float:
-    """Return how long ago the kernel received the frame (socket(7), SO_TIMESTAMPNS), or 0 if unknown."""
-    for level, kind, data in ancillary:
-        if (level, kind) == (socket.SOL_SOCKET, _SO_TIMESTAMPNS) and len(data) >= _TIMESTAMP.size:
-            seconds, nanoseconds = _TIMESTAMP.unpack(data[: _TIMESTAMP.size])
-            return max(0.0, time.time() - float(seconds) - float(nanoseconds) / 1e9)
-    return 0.0
+        return [one for received in self.frames() if (one := reply(*received)) is not None]

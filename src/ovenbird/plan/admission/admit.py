@@ -62,6 +62,7 @@ class AdmissionContext:
     capabilities: Capabilities = BASELINE
     probed: ProbeResults | None = None
     """Which external addresses other machines use."""
+    has_tls: bool = True
 
 
 UNKNOWN = AdmissionContext()
@@ -120,7 +121,8 @@ def admit(
         raise bad_input(file, found.problems)
     allocated = _allocate(draft, (*changing, *reassigned), found, around.probed)
     if not found.problems:
-        review(base, Site(view=draft, capabilities=around.capabilities), changing, found)
+        site = Site(view=draft, capabilities=around.capabilities, underlay_mtu=underlay_mtu, has_tls=around.has_tls)
+        review(base, site, changing, found)
     if found.problems:
         raise bad_input(file, found.problems)
     keys = dict.fromkeys((*requested, *reassigned, *_in_deletion_order(deleted)))

@@ -29,6 +29,8 @@ class CompileContext:
     underlay_mtu: int = 1500
     announced: Mapping[str, str] = field(default_factory=dict)
     """Virtual IP -> the holder that announced it last."""
+    arrived: frozenset[str] = frozenset()
+    """The ports whose guests have migrated to the second of their hosts."""
     capabilities: Capabilities = BASELINE
     """They change only when NB's schema is converted. The next audit then updates the rows."""
     names: ChassisNames = SAME_NAMES

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from enum import Enum
 
-from ovenbird.model.cluster import JOIN_PORT, REPLICATION_PORT, Database, Role
+from ovenbird.model.cluster import JOIN_PORT, MIGRATION_PORT, REPLICATION_PORT, Database, Role
 
 WITNESS_PORT = 5403
 _NB, _SB, _OWN = Database.NB, Database.SB, Database.OVENBIRD
@@ -51,6 +51,7 @@ SERVICES = (
     Service("BFD", "udp", (3784,), Group.BGP, Group.BGP),
     Service("monitoring", "tcp", (JOIN_PORT,), Group.NOT_CENTRAL, Group.CENTRAL, is_optional=True),
     Service("connection replication", "tcp", (REPLICATION_PORT,), Group.GATEWAYS, Group.GATEWAYS, is_optional=True),
+    Service("live migration", "tcp", (MIGRATION_PORT,), Group.CHASSIS, Group.CHASSIS, is_optional=True),
 )
 
 

@@ -25,6 +25,7 @@ from ovenbird.plan.health.rules.load_balancers import load_balancer_rules
 from ovenbird.plan.health.rules.operations import operation_rules
 from ovenbird.plan.health.rules.pacemaker import pacemaker_rules
 from ovenbird.plan.health.rules.tunnels import tunnel_rules
+from ovenbird.plan.health.rules.vlans import vlan_rules
 from ovenbird.plan.health.rules.workloads import workload_rules
 
 CONFIRM_STALE_S = 10.0
@@ -372,6 +373,7 @@ RULES: tuple[Callable[[Snapshot], Iterator[Reason]], ...] = (
     router_rules,
     gateway_rules,
     tunnel_rules,
+    vlan_rules,
     address_rules,
     workload_rules,
     load_balancer_rules,

@@ -15,10 +15,15 @@ _DOCS = "see `ovenbird docs connection-replication`"
 
 
 def replication_warnings(cluster: Cluster, reports: Mapping[str, Report]) -> Iterator[str]:
-    """Yield one warning for each gateway and cause."""
+    """Yield one warning for each host and cause."""
     if cluster.connection_replication == "continuous" and not cluster.replicates_connections:
         yield "connections are not replicated, because the cluster does not use TLS; see `ovenbird docs enable-tls`"
     for host, report in sorted(reports.items()):
+        for port, why in report.facts.workloads.not_copied.items() if report.facts.workloads else ():
+            yield (
+                f"a migration of {port} to {host} can break its connections, which were not copied {why}; see "
+                "`ovenbird docs workloads#live-migration`"
+            )
         if (found := report.facts.replication) is None:
             continue
         if found.problem:

@@ -13,6 +13,7 @@ from ovenbird.model.facts import NORTHD, Finding, HostFacts, State
 from ovenbird.plan.gateways.health import BRIDGE, OVN_CONTROLLER, OVS_VSWITCHD, UPLINK
 
 FLOWS = "flows"
+DROPS = "drops"
 MOVE = "move of "
 """The name prefix of the finding about an interface whose addresses belong on a bridge."""
 NOT_MEASURED = Finding(State.UNKNOWN, "not measured yet")

@@ -110,7 +110,11 @@ def _port_rows(declared: Declared, spec: Port, inventory: InventoryView, context
                 "name": declared.name,
                 "type": "",
                 "addresses": frozenset(addresses),
-                **(virtual_columns(declared, spec) if spec.holders else {"options": _chassis_options(spec, context)}),
+                **(
+                    virtual_columns(declared, spec)
+                    if spec.holders
+                    else {"options": _chassis_options(declared.name, spec, context)}
+                ),
                 "port_security": frozenset(security),
                 "dhcpv4_options": names.dhcp_options(spec.network) if network.dhcp and not spec.holders else None,
                 **(
@@ -144,9 +148,9 @@ def _outgoing_rows(declared: Declared, inside: str, network: Network, inventory:
                 yield snat_row(declared, router, f"{declared.key} {external.network}", inside, address)
 
 
-def _chassis_options(spec: Port, context: CompileContext) -> dict[str, str]:
+def _chassis_options(name: str, spec: Port, context: CompileContext) -> dict[str, str]:
     """Return the options that restrict a port to its allowed chassis (ovn-nb(5), Logical_Switch_Port.options)."""
-    hosts = dict.fromkeys(map(context.names.chassis, spec.hosts))
+    hosts = dict.fromkeys(map(context.names.chassis, spec.hosts[-1:] if name in context.arrived else spec.hosts))
     if not hosts:
         return {}
     # Without this, the guest's address would be active on both hosts while its memory is being copied.

@@ -81,6 +81,10 @@ def network_rows(
     if spec.physnet is not None:
         localnet = _localnet_row(declared, switch, names.vlan_physnet(spec.physnet), spec.vlan)
         rows += _untracked(declared, localnet) if router else (localnet,)
+        if router and router_spec and router_spec.external and not is_pinned(router_spec):
+            rows += _one_host_routes(
+                declared, spec, names.chassisredirect_port(router.name, router_spec.external.network)
+            )
     if spec.dhcp:
         options = _dhcp_options(declared, spec, router_spec, context)
         rows.append(
@@ -115,8 +119,7 @@ def _untracked(declared: Declared, localnet: NbRow) -> Iterator[NbRow]:
     Each direction is routed on its sender's host, so the VLAN may carry only the replies. Once the router has a load
     balancer, OVN tracks localnet ports and would drop them as invalid. The workloads' own ports still filter them.
     """
-    owner, group = {OWNER: str(declared.key)}, row_uuid("Port_Group", f"{declared.key} VLAN")
-    name = f"vlan_{declared.name.replace('-', '_')}"
+    owner, (group, name) = {OWNER: str(declared.key)}, _vlan_group(declared)
     yield NbRow("Port_Group", group, {"name": name, "external_ids": owner}, declared.key)
     yield replace(localnet, listed=frozenset((Parent("Port_Group", group, "ports"),)))
     for direction, port in (("from-lport", "inport"), ("to-lport", "outport")):
@@ -129,6 +132,37 @@ def _untracked(declared: Declared, localnet: NbRow) -> Iterator[NbRow]:
         }
         uuid = row_uuid("ACL", f"{declared.key} VLAN {direction}")
         yield NbRow("ACL", uuid, columns, declared.key, Parent("Port_Group", group, "acls"))
+
+
+def _one_host_routes(declared: Declared, spec: Network, gateway_port: str) -> Iterator[NbRow]:
+    """Yield the ACLs that leave the packets of a VLAN's physical machines to the router's active gateway.
+
+    No host sends from the router's MAC address, so the switches flood frames for it to all of them, and each would
+    route its copy. All must still get ARP replies and neighbor advertisements, which answer their own requests.
+    """
+    group, name = _vlan_group(declared)
+    routed = f"eth.dst == {router_port_mac(declared)}"
+    elsewhere = f'!is_chassis_resident("{gateway_port}")'
+    acls = {
+        "IP": (1, "drop", f"{routed} && ip && {elsewhere}"),
+        "ARP": (1, "drop", f"arp.op == 1 && arp.tpa == {gateway_address(spec.cidr, spec.gateway)} && {elsewhere}"),
+        **({"ND": (2, "allow-stateless", f"{routed} && nd_na")} if spec.cidr6 else {}),
+    }
+    for kind, (rank, action, match) in acls.items():
+        columns = {
+            "direction": "from-lport",
+            "priority": UNTRACKED_PRIORITY + rank,
+            "match": f"inport == @{name} && {match}",
+            "action": action,
+            "external_ids": {OWNER: str(declared.key)},
+        }
+        uuid = row_uuid("ACL", f"{declared.key} VLAN {kind}")
+        yield NbRow("ACL", uuid, columns, declared.key, Parent("Port_Group", group, "acls"))
+
+
+def _vlan_group(declared: Declared) -> tuple[str, str]:
+    """Return the UUID and the name of the port group that has a VLAN's localnet port."""
+    return row_uuid("Port_Group", f"{declared.key} VLAN"), f"vlan_{declared.name.replace('-', '_')}"
 
 
 def router_port_mac(network: Declared) -> str:

@@ -26,6 +26,8 @@ class Binding(NamedTuple):
     """Whether the main chassis has claimed the port."""
     physnets: frozenset[str] = NO_PHYSNETS
     """For a foreign port: the physical networks of its switch's localnet ports. Its host needs one of them."""
+    is_activated: bool = False
+    """Whether this is an additional chassis on which the guest has announced itself."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

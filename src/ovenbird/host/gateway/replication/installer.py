@@ -14,7 +14,7 @@ from typing import Protocol
 
 from ovenbird.host.chassis.conntrack import UNAVAILABLE, Table
 from ovenbird.host.gateway.replication.batches import batches, run_steps
-from ovenbird.host.gateway.replication.protocol import Result, Round, Update
+from ovenbird.host.wire.replication_protocol import Result, Round, Update
 from ovenbird.plan.host.conntrack_entries import Entry, Phase
 from ovenbird.plan.host.replicas import Audit, Replicas
 from ovenbird.plan.host.replicated_entries import MIN_AUDIT_S, Selection, audit_interval_s, parse_line

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from ovenbird.host.gateway.replication.batches import batches
-from ovenbird.host.gateway.replication.protocol import BROKEN, LINES_PER_UPDATE, Channel, Result, Round, Update
+from ovenbird.host.wire.replication_protocol import BROKEN, LINES_PER_UPDATE, Channel, Result, Round, Update
 from ovenbird.model.cluster import REPLICATION_PORT
 from ovenbird.model.connection_replication import PortReplication
 from ovenbird.ovsdb.remotes import describe

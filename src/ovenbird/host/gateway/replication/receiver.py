@@ -11,8 +11,8 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.conntrack import UNAVAILABLE
 from ovenbird.host.chassis.kernel_conntrack import enable_events
 from ovenbird.host.gateway.replication.installer import RECENT_S, History, Installer
-from ovenbird.host.gateway.replication.protocol import BROKEN, MAX_MESSAGE_BYTES, Channel, Round, Update
 from ovenbird.host.gateway.replication.table import PortTable
+from ovenbird.host.wire.replication_protocol import BROKEN, MAX_MESSAGE_BYTES, Channel, Round, Update
 from ovenbird.model.cluster import REPLICATION_PORT, Cluster, Host, Role
 from ovenbird.ovsdb import Tls
 from ovenbird.plan.host.switch import Datapath

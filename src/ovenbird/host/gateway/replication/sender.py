@@ -17,8 +17,8 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.conntrack import UNAVAILABLE
 from ovenbird.host.gateway.replication.follower import TICK_S, Follower
 from ovenbird.host.gateway.replication.peer import Peer, Snapshot
-from ovenbird.host.gateway.replication.protocol import connect
 from ovenbird.host.gateway.replication.table import PortTable
+from ovenbird.host.wire.replication_protocol import connect
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.connection_replication import MARK, CopyRequest, PortReplication, ReplicationReport, read_requests
 from ovenbird.ovsdb import Client, Replica, Tls

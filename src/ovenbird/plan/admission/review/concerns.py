@@ -17,6 +17,8 @@ class Site:
 
     view: InventoryView
     capabilities: Capabilities = BASELINE
+    underlay_mtu: int = 1500
+    has_tls: bool = True
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

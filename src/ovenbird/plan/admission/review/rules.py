@@ -15,6 +15,12 @@ from ovenbird.plan.admission.findings import Findings
 from ovenbird.plan.admission.review.concerns import Concern, Rule, Site
 from ovenbird.plan.admission.review.dns import domain_concerns
 from ovenbird.plan.admission.review.ignored_fields import ignored_fields
+from ovenbird.plan.admission.review.paths import (
+    migration_without_tls,
+    network_path_mtu,
+    physical_machines,
+    stateless_path_mtu,
+)
 from ovenbird.plan.admission.review.routes import route_concerns
 from ovenbird.plan.admission.review.virtual_ips import (
     differing_holders,
@@ -28,10 +34,10 @@ from ovenbird.plan.declared.reachability import outgoing_router
 
 RULES: Mapping[str, tuple[Rule, ...]] = {
     "ExternalNetwork": (ignored_fields,),
-    "Network": (ignored_fields, domain_concerns),
+    "Network": (ignored_fields, domain_concerns, physical_machines, network_path_mtu),
     "Router": (ignored_fields, route_concerns),
-    "Port": (ignored_settings, differing_holders),
-    "FloatingIP": (ipv6_to_virtual_ip,),
+    "Port": (ignored_settings, differing_holders, migration_without_tls),
+    "FloatingIP": (ipv6_to_virtual_ip, stateless_path_mtu),
     "LoadBalancer": (ipv6_to_virtual_ip,),
 }
 """The rules for each kind."""

@@ -11,7 +11,7 @@ from ovenbird.plan.health.certificates import replace_ca_hint
 from ovenbird.plan.health.observation import MemberState, Reach, Report, Snapshot
 from ovenbird.plan.health.reason import Reason, because, degraded, unknown
 from ovenbird.plan.health.rules.databases import is_overloaded
-from ovenbird.plan.host.evidence import FLOWS, MOVE
+from ovenbird.plan.host.evidence import DROPS, FLOWS, MOVE
 
 
 def host_rules(snapshot: Snapshot) -> Iterator[Reason]:
@@ -99,6 +99,9 @@ def _switch(host: str, facts: HostFacts) -> Iterator[Reason]:
         if finding.state is State.BAD and what == FLOWS:
             hint = f"On {host}, run `systemctl restart ovenbird-ovn-controller` to reinstall the flows"
             yield degraded("host.no_flows", host, f"{host}: {finding.evidence}", hint)
+        elif finding.state is State.BAD and what == DROPS:
+            hint = "Run `ovenbird check` to find the cause; see `ovenbird docs networks#size-limits`"
+            yield degraded("host.switch_limit", host, f"{host}: {finding.evidence}", hint)
         elif finding.state is State.BAD and what.startswith(MOVE):
             hint = f"On {host}, correct the cause, then run `rm /var/lib/ovenbird/*-given-up.json` to retry"
             yield degraded("host.move_given_up", host, f"{host}: {finding.evidence}", hint)

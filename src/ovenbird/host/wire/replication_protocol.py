@@ -1,7 +1,9 @@
-"""The connection between two gateways: a greeting with the version, then JSON lines over mutual TLS.
+"""The connection over which hosts copy conntrack entries: a greeting with the version, then JSON lines over mutual TLS.
 
 The active gateway sends rounds. A round has any number of `Update` messages and ends with a `Round`, which the standby
 answers with a `Result` once its switch has the entries. A new connection starts from empty sets.
+
+The destination of a live migration sends a `Round` with one port, and gets all its lines and then a `Result`.
 """
 
 from __future__ import annotations
@@ -117,17 +119,15 @@ class Channel:
             raise ValueError(f"the certificate is not the host certificate of {peer.name}")
 
 
-async def connect(cluster: Cluster, tls: Tls, own: Host, peer: Host) -> Channel:
-    """Connect to another gateway and authenticate it. Raises one of `BROKEN`."""
+async def connect(cluster: Cluster, tls: Tls, own: Host, peer: Host, port: int = REPLICATION_PORT) -> Channel:
+    """Connect to another host and authenticate it. Raises one of `BROKEN`."""
     async with asyncio.timeout(HANDSHAKE_S):
-        address = (own.address, 0)
-        streams = asyncio.open_connection(peer.address, REPLICATION_PORT, local_addr=address, limit=MAX_MESSAGE_BYTES)
+        address, role = (own.address, 0), "a gateway" if port == REPLICATION_PORT else "a host"
+        streams = asyncio.open_connection(peer.address, port, local_addr=address, limit=MAX_MESSAGE_BYTES)
         channel = Channel(*await streams)
         try:
             if (greeting := await channel.reader.readline()) != GREETING:
-                raise ValueError(
-                    "it uses another protocol" if greeting else f"it does not know {own.name} as a gateway"
-                )
+                raise ValueError("it uses another protocol" if greeting else f"it does not know {own.name} as {role}")
             await channel.writer.start_tls(tls.context())
             channel.require_identity(cluster, peer)
         except BaseException:

@@ -1,0 +1,83 @@
+"""A filtered packet socket (packet(7)) that also returns each frame's VLAN and age."""
+
+from __future__ import annotations
+
+import socket
+import struct
+import time
+from collections.abc import Callable, Iterator, Sequence
+
+from ovenbird.host.wire.frame_filter import Instruction, attach_filter
+
+ETH_P_ALL = 0x0003
+ETH_P_8021Q = 0x8100
+MIN_FRAME_BYTES = 60
+MAX_FRAMES = 512
+"""Frames read per call. More than a socket buffers, so no queued reply is missed, but bounded in case of a flood."""
+_SOL_PACKET = 263
+_PACKET_AUXDATA = 8
+_PACKET_IGNORE_OUTGOING = 23
+_SO_TIMESTAMPNS = 35
+_TIMESTAMP = struct.Struct("@qq")
+_TP_STATUS_VLAN_VALID = 0x10
+_AUXDATA = struct.Struct("=IIIHHHH")
+_MAX_FRAME_BYTES = 2048
+_ANCILLARY = socket.CMSG_SPACE(_AUXDATA.size) + socket.CMSG_SPACE(_TIMESTAMP.size)
+
+
+class PacketSocket:
+    """Sends and receives frames on one interface. Raises `OSError` if the interface is missing or down."""
+
+    def __init__(self, interface: str, filter_for: Callable[[bytes], Sequence[Instruction]]) -> None:
+        """Open the socket. `filter_for` takes the interface's MAC address.
+
+        The socket is bound to all protocols. A single-protocol socket sees frames only after Open vSwitch has consumed
+        those of its ports, and after the kernel has cleared the tag of a VLAN that has no interface.
+        """
+        self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, 0)
+        try:
+            self._socket.bind((interface, 0))  # receives nothing yet
+            self.own: bytes = self._socket.getsockname()[4]
+            attach_filter(self._socket, filter_for(self.own))
+            self._socket.setsockopt(_SOL_PACKET, _PACKET_AUXDATA, 1)
+            self._socket.setsockopt(socket.SOL_SOCKET, _SO_TIMESTAMPNS, 1)
+            self._socket.setsockopt(_SOL_PACKET, _PACKET_IGNORE_OUTGOING, 1)
+            self._socket.bind((interface, ETH_P_ALL))
+        except OSError:
+            self._socket.close()
+            raise
+
+    def fileno(self) -> int:
+        """Return the file descriptor, to wait for frames."""
+        return self._socket.fileno()
+
+    def close(self) -> None:
+        """Close the socket."""
+        self._socket.close()
+
+    def frames(self) -> Iterator[tuple[bytes, int, float]]:
+        """Yield up to `MAX_FRAMES` untagged frames, each with its VLAN and the seconds since it was received."""
+        for _ in range(MAX_FRAMES):
+            try:
+                frame, ancillary, _, _ = self._socket.recvmsg(_MAX_FRAME_BYTES, _ANCILLARY)
+            except BlockingIOError:
+                return
+            yield frame, _vlan(ancillary), _ago_s(ancillary)
+
+
+def _vlan(ancillary: list[tuple[int, int, bytes]]) -> int:
+    """Return the VLAN ID that the kernel stripped from the frame (packet(7), PACKET_AUXDATA)."""
+    for level, kind, data in ancillary:
+        if (level, kind) == (_SOL_PACKET, _PACKET_AUXDATA) and len(data) >= _AUXDATA.size:
+            status, _, _, _, _, tci, _ = _AUXDATA.unpack(data[: _AUXDATA.size])
+            return int(tci & 0xFFF) if status & _TP_STATUS_VLAN_VALID else 0
+    return 0
+
+
+def _ago_s(ancillary: list[tuple[int, int, bytes]]) -> float:
+    """Return how long ago the kernel received the frame (socket(7), SO_TIMESTAMPNS), or 0 if unknown."""
+    for level, kind, data in ancillary:
+        if (level, kind) == (socket.SOL_SOCKET, _SO_TIMESTAMPNS) and len(data) >= _TIMESTAMP.size:
+            seconds, nanoseconds = _TIMESTAMP.unpack(data[: _TIMESTAMP.size])
+            return max(0.0, time.time() - float(seconds) - float(nanoseconds) / 1e9)
+    return 0.0

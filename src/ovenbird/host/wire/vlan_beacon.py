@@ -1,0 +1,30 @@
+"""The multicast frames by which hosts hear each other on a VLAN. No machine answers or interprets them."""
+
+from __future__ import annotations
+
+import struct
+
+from ovenbird.host.wire.frame_filter import ACCEPT, HALF, WORD, only_if
+from ovenbird.host.wire.packet_socket import ETH_P_8021Q, MIN_FRAME_BYTES, PacketSocket
+
+ETHERTYPE = 0x88B5
+"""Local Experimental EtherType 1 (IEEE 802)."""
+GROUP = bytes.fromhex("036f76626972")
+"""A locally administered multicast address."""
+
+
+class BeaconSocket(PacketSocket):
+    """Sends and receives the beacons of all VLANs on one provider bridge."""
+
+    def __init__(self, bridge: str) -> None:
+        checks = [*only_if(HALF, 12, ETHERTYPE), *only_if(WORD, 2, int.from_bytes(GROUP[2:])), ACCEPT]
+        super().__init__(bridge, lambda _: checks)
+
+    def send(self, vlan: int) -> None:
+        """Send one beacon."""
+        header = GROUP + self.own + struct.pack("!HHH", ETH_P_8021Q, vlan, ETHERTYPE)
+        self._socket.send((header + b"ovenbird VLAN check").ljust(MIN_FRAME_BYTES, b"\0"))
+
+    def heard(self) -> set[int]:
+        """Return the VLANs on which another host has sent a beacon since the last call."""
+        return {vlan for frame, vlan, _ in self.frames() if frame[6:12] != self.own}

@@ -1,0 +1,42 @@
+"""Reads a live migration from a Port_Binding, and selects the conntrack entries that follow the guest. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from ovenbird.model.cluster import ChassisNames
+from ovenbird.plan.host.conntrack_entries import TCP, UDP, Entry, Phase
+
+ZONE = 1
+"""Stands for the port's zone in a line, because zone numbers are local to a chassis."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Migration:
+    """A port that is requested on two hosts."""
+
+    source: str
+    destination: str
+    has_begun: bool
+    """Whether the destination has an interface for the guest."""
+    has_arrived: bool
+    """Whether the guest has announced itself there."""
+
+
+def migration_of(options: Mapping[str, str], names: ChassisNames, *, has_begun: bool) -> Migration | None:
+    """Return the migration of a Port_Binding with these options (ovn-sb(5)), or None unless it has two chassis."""
+    match options.get("requested-chassis", "").split(","):
+        case [source, destination]:
+            return Migration(
+                source=names.host(source),
+                destination=names.host(destination),
+                has_begun=has_begun,
+                has_arrived=destination in options.get("additional-chassis-activated", "").split(","),
+            )
+    return None
+
+
+def is_copied(entry: Entry) -> bool:
+    """Whether an entry is of a connection that can go on elsewhere."""
+    return entry.protocol in (TCP, UDP) and entry.phase is Phase.ESTABLISHED

@@ -1,0 +1,164 @@
+"""A guest's connections, and everything that depends on its host, follow it through a live migration."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+from collections.abc import Iterator
+
+import pytest
+from tests.lab.cluster.site import ADDRESS as OTHERS
+from tests.lab.cluster.site import OUTSIDE, Site, ping
+from tests.lab.connections import Streams
+from tests.lab.guest_events import LiveMigration, network_namespace, shell
+from tests.waiting import eventually_sync
+
+from ovenbird.model.cluster import MIGRATION_PORT
+from ovenbird_lab.lab.faults import Kill
+
+pytestmark = pytest.mark.lab
+
+PORT, MAC, ADDRESS, VIRTUAL = "mover", "52:54:00:00:00:75", "192.168.1.75", "192.168.1.76"
+PUBLIC, VIRTUAL_PUBLIC, USED = "172.16.0.175", "172.16.0.176", "172.16.0.177"
+SERVICE = 8075
+TARGETS = f"[{{port: {SERVICE}, targets: [{{port: vm2}}]}}]"
+KEYS = (
+    ("LoadBalancer", "used"),
+    *(("FloatingIP", name) for name in (PORT, "held")),
+    *(("Port", name) for name in ("held", PORT)),
+    ("SecurityGroup", PORT),
+)
+PLUG = f"""
+ip netns add {PORT}
+ip link add {PORT} up type veth peer name eth0 netns {PORT}
+ip netns exec {PORT} ethtool -K eth0 tx off > /dev/null
+ip -n {PORT} link set eth0 address {MAC} up
+for address in {ADDRESS} {VIRTUAL}; do ip -n {PORT} address add $address/24 dev eth0; done
+ip -n {PORT} route add default via 192.168.1.1
+ovs-vsctl add-port br-int {PORT} -- set Interface {PORT} external_ids:iface-id={PORT}
+"""
+
+
+def port(*hosts: str) -> str:
+    spec = f"network: blue, address: {ADDRESS}, mac: '{MAC}', security_groups: [{PORT}]"
+    return f"{{kind: Port, name: {PORT}, spec: {{{spec}{f', hosts: {list(hosts)}' if hosts else ''}}}}}"
+
+
+DECLARED = (
+    f"{{kind: SecurityGroup, name: {PORT}, spec: {{in: [{{protocol: icmp}}, {{protocol: tcp, ports: [{SERVICE}]}}]}}}}",
+    port(),
+    f"{{kind: Port, name: held, spec: {{network: blue, address: {VIRTUAL}, holders: [{PORT}]}}}}",
+    f"kind: FloatingIP\nname: {PORT}\nspec: {{network: public, port: {PORT}, address: {PUBLIC}, distributed: true}}",
+    f"{{kind: FloatingIP, name: held, spec: {{network: public, port: held, address: {VIRTUAL_PUBLIC}}}}}",
+    f"kind: LoadBalancer\nname: used\nspec: {{network: public, address: {USED}, ports: {TARGETS}}}",
+)
+
+
+@pytest.fixture
+def migration(breakable: Site) -> Iterator[LiveMigration]:
+    site, source = breakable, breakable.lab.node("n1")
+    site.apply("\n---\n".join(DECLARED))
+    with contextlib.closing(LiveMigration(PORT, MAC, source, site.lab.node("n2"))) as made:
+        shell(source, PLUG)
+        yield made
+    shell(source, f"ovs-vsctl --if-exists del-port {PORT}; ip link del {PORT} || :; ip netns del {PORT}")
+    eventually_sync(lambda: not site.bound_to(PORT), within_s=20)
+    site.delete(*KEYS)
+
+
+@pytest.fixture
+def streams(site: Site, migration: LiveMigration) -> Iterator[Streams]:
+    """Downloads that the guest has asked for, and one upload to it."""
+    guest, outside = site.lab.node("n1").path(f"/run/netns/{PORT}"), network_namespace(site.outside)
+    eventually_sync(lambda: ping(site.outside, PUBLIC), within_s=20)
+    with Streams() as made:
+        for namespace in (guest, outside, site.lab.node("n2").path("/run/netns/vm2")):
+            made.serve(namespace, SERVICE)
+        for protocol, to in [*itertools.product(("tcp", "udp"), (OUTSIDE, OTHERS["vm2"])), ("tcp", USED)]:
+            made.open(f"{protocol} from {to}", guest, protocol, (to, SERVICE), is_download=True, source=ADDRESS)
+        made.open("upload", outside, "tcp", (PUBLIC, SERVICE), is_download=False)
+        assert made.unanswered(within_s=20) == []
+        yield made
+
+
+def declare_hosts(site: Site, *hosts: str) -> None:
+    done = site.cli("apply", "-f", "-", "--wait", given=port(*hosts))
+    assert done.status == 0, done
+
+
+@pytest.mark.ci
+def test_connections_and_addresses_follow_the_guest_before_hosts_is_removed(
+    site: Site, migration: LiveMigration, streams: Streams
+) -> None:
+    def is_held() -> bool:
+        shell(site.lab.node("n1"), f"ip netns exec {PORT} arping -q -c1 -w0 -U -I eth0 {VIRTUAL} || :")
+        return ping(site.outside, VIRTUAL_PUBLIC)
+
+    eventually_sync(is_held, within_s=20)
+    declare_hosts(site, "n1", "n2")
+    migration.begin()
+    assert streams.silent(within_s=5) == []
+
+    migration.switch()
+    assert streams.silent(within_s=10) == []
+    eventually_sync(lambda: ping(site.outside, PUBLIC), within_s=5)
+    eventually_sync(lambda: ping(site.outside, VIRTUAL_PUBLIC), within_s=5)
+    assert site.bound_to(PORT) == "n2"
+
+    declare_hosts(site)
+    assert streams.silent(within_s=5) == []
+
+
+def test_arrival_outlasts_the_controller_and_ends_when_the_guest_stops(site: Site, migration: LiveMigration) -> None:
+    def requested() -> str:
+        (row,) = site.nb("Logical_Switch_Port", "options", where=[f"name={PORT}"])
+        return row["options"]["requested-chassis"]
+
+    eventually_sync(lambda: ping(site.outside, PUBLIC), within_s=20)
+    declare_hosts(site, "n1", "n2")
+    migration.begin()
+    migration.switch()
+    eventually_sync(lambda: requested() == "n2", within_s=10)
+    agent = Kill(lab=site.lab, node="c1", daemon="agent")
+    agent.inject()
+    agent.verify_injected()
+    agent.heal()
+    site.settled()
+    assert site.cli("wait").status == 0
+    assert requested() == "n2"
+    assert ping(site.outside, PUBLIC)
+
+    migration.close()
+    eventually_sync(lambda: requested() == "n1,n2", within_s=30, every_s=0.5)
+
+
+def test_status_warns_before_the_guest_moves_if_a_firewall_blocks_the_copy(
+    site: Site, migration: LiveMigration, streams: Streams
+) -> None:
+    chain = "add table ip block; add chain ip block in { type filter hook input priority 0; }"
+    site.lab.node("n1").run(["nft", f"{chain}; add rule ip block in tcp dport {MIGRATION_PORT} drop"]).checked()
+    try:
+        declare_hosts(site, "n1", "n2")
+        migration.begin()
+        warning = f"not copied from n1: cannot connect to its TCP port {MIGRATION_PORT}"
+        eventually_sync(lambda: any(warning in each for each in site.status()["warnings"]), within_s=15, every_s=0.5)
+    finally:
+        site.lab.node("n1").run(["nft", "delete table ip block"]).checked()
+    eventually_sync(lambda: not any(warning in each for each in site.status()["warnings"]), within_s=15, every_s=0.5)
+    migration.switch()
+    assert streams.silent(within_s=10) == []
+
+
+@pytest.mark.parametrize("daemon", ["agent", "ovn-controller", "ovsdb-server", "vswitchd"])
+def test_connections_outlast_a_restart_of_their_hosts_daemons(site: Site, streams: Streams, daemon: str) -> None:
+    fault = Kill(lab=site.lab, node="n1", daemon=daemon)
+    fault.inject()
+    fault.verify_injected()
+    fault.heal()
+    eventually_sync(fault.is_back, within_s=30)
+    eventually_sync(lambda: ping(site.outside, PUBLIC), within_s=40)
+    site.settled()
+    if daemon == "vswitchd" and site.facts("n1")["datapath"] == "netdev":  # the table was in its memory
+        assert "upload" not in streams.silent(within_s=3)
+    else:
+        assert streams.silent(within_s=10) == []
