@@ -30,7 +30,7 @@ spec: {{network: blue, address: {ADDRESS}, mac: '52:54:00:00:00:30', security_gr
 """The guest's port. Its security group allows only vm3."""
 SYSTEM = """
 set -e
-mkdir -p /srv/guest/bin /srv/guest/proc
+mkdir -p /srv/guest/bin /srv/guest/proc /srv/guest/dev
 cd /srv/guest
 cp /bin/busybox bin/
 cp $(find /lib/modules -name 'e1000.ko*') .
@@ -39,9 +39,11 @@ cat > init << 'END'
 #!/bin/busybox sh
 /bin/busybox --install -s /bin
 mount -t proc proc /proc
+mount -t devtmpfs dev /dev
 insmod /e1000.ko
 ip link set eth0 up
 udhcpc -i eth0 -s /lease -t 100 -T 1
+until ping -c1 -W1 192.168.2.13; do sleep 1; done
 sleep 1000000 | nc 192.168.2.13 8000 > /dev/null &
 exec sleep 1000000
 END
@@ -134,7 +136,7 @@ def test_guest_keeps_its_port_security_group_and_download_across_a_live_migratio
     h1.do("virsh", "define", "/srv/web1.xml")
     h1.do("virsh", "start", "web1")
     eventually_sync(lambda: port_works(trio), within_s=300, every_s=1)
-    eventually_sync(lambda: downloaded_bytes(trio), within_s=60, every_s=1)
+    eventually_sync(lambda: downloaded_bytes(trio), within_s=20, every_s=1)
 
     declare(trio, "h1", "h2")
     with trio.no_packet_loss("vm3", ADDRESS, but=20):
