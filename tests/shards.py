@@ -97,6 +97,7 @@ _ROUTING_CASES = """
     tagged mtu oversized full_size chassis_mac outbound_traffic pinged
 """
 """The tests of packets. Those of the control plane do not depend on the datapath."""
+_WORKLOAD_CASES = "test_floods.py test_migration.py test_path_mtu.py physical_machine trunked"
 
 CI = (
     Shard(name="ci-core", paths=("tests/core/",), is_ci=True),
@@ -146,7 +147,7 @@ OTHERS = (
     _kernel("filtering", _files("lab/cluster", _FILTERING)),
     _kernel("routing", _files("lab/cluster", _ROUTING), *_ROUTING_CASES.split()),
     _kernel("neighbors", _files("lab/cluster", "traffic_without_sb"), "neighbors"),
-    _kernel("workloads", _files("lab/cluster", "floods migration path_mtu")),
+    _kernel("workloads", _files("lab/cluster", "floods migration path_mtu vlan_networks"), *_WORKLOAD_CASES.split()),
     Shard(name="quiet", paths=_QUIET, is_quiet=True),
     Shard(name="drills-gateways", paths=_DRILLS, cases=("[gateways-",), is_quiet=True),
     Shard(name="drills-control", paths=_DRILLS, cases=("[control-",), is_quiet=True),

@@ -146,3 +146,38 @@ def test_peer_learns_the_mtu_of_a_network_only_if_the_external_network_has_it_to
         assert "path_mtu.network" not in findings(site)
     finally:
         apply(f"{DUAL_PUBLIC}\n---\n{network % OBJECTS['Network', 'narrow']}")
+
+
+def test_error_that_returns_through_another_gateway_of_an_active_active_router(site: Site, far: Path) -> None:
+    """The load balancer makes each gateway router track connections, of which one may see only the replies."""
+    targets = f"[{{port: {SERVICE}, targets: [{{port: spread}}]}}]"
+    objects = {
+        ("Router", "spread"): "external: {network: public, address: 172.16.0.186, address6: '2001:db8::186', "
+        "snat: false}, gateways: {mode: active-active}",
+        ("Network", "spread"): "cidr: 10.81.0.0/24, cidr6: 'fd00:81::/64', router: spread",
+        ("Port", "spread"): "network: spread",
+        ("LoadBalancer", "spread"): f"network: public, address: 172.16.0.187, ports: {targets}",
+    }
+    routes = ("10.81.0.0/24 via 172.16.0.186", "fd00:81::/64 via 2001:db8::186")
+    host, stalled_versions = site.lab.node("n2"), set()
+    with contextlib.ExitStack() as stack:
+        site.apply("\n---\n".join(f"{{kind: {k}, name: {n}, spec: {{{spec}}}}}" for (k, n), spec in objects.items()))
+        stack.callback(site.delete, *objects)
+        attach(site, {"spread": "n2"})
+        stack.callback(site.api.delete, "/v1/attachments/spread")
+        shell(site.outside, "; ".join(f"ip route add {each}" for each in routes))
+        stack.callback(shell, site.outside, "; ".join(f"ip route del {each}" for each in routes))
+        for peer in FAR.values():
+            eventually_sync(lambda peer=peer: ping(host.workload("spread"), peer), within_s=30)
+        for _ in range(8):  # ECMP chooses a gateway for each connection
+            shell(host, "ip -n spread route flush cache; ip -n spread -6 route flush cache")
+            with Streams() as streams:
+                streams.serve(far, SERVICE)
+                for version in FAR.keys() - stalled_versions:
+                    workload, to = host.path("/run/netns/spread"), (FAR[version], SERVICE)
+                    streams.open(str(version), workload, "tcp", to, is_download=False)
+                assert streams.unanswered(within_s=20) == []
+                stalled_versions.update(map(int, streams.silent(within_s=4, padding=5000)))
+        is_userspace = site.facts("n2")["datapath"] == "netdev"
+        assert stalled_versions <= ({6} if is_userspace else set())
+        assert ("datapath.path_mtu" in findings(site)) == is_userspace

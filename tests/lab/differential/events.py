@@ -108,6 +108,8 @@ class Events:
         path = " ".join(feature for each in self.model.outcomes(packet) for feature in each.path)
         if "stateless" in path:
             return "path_mtu.stateless"
+        if packet.suffix and "active-active" in path and "no NAT" in path:
+            return "datapath.path_mtu"
         if not packet.suffix or packet.sender != OUTSIDE:
             return ""
         (guest,), model = self._workloads(packet), self.model
