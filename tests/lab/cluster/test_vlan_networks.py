@@ -303,5 +303,6 @@ def test_status_names_the_host_to_which_a_vlan_is_not_trunked(racks: Site, break
             began_s = time.monotonic()
             assert not ping(vm(racks, "rack-web1"), DB1)
             assert eventually_sync(reasons, within_s=40, every_s=1) == ["VLAN 202 of ext does not reach n2"]
-        assert 0 < len(beacons.lines) <= (time.monotonic() - began_s) / 2 + 4, "four hosts take turns"
+        sent = len(beacons.matching("ethertype"))
+        assert 0 < sent <= (time.monotonic() - began_s) / 2 + 1, "four hosts take turns"
     eventually_sync(lambda: not reasons(), within_s=20, every_s=1)
