@@ -113,3 +113,12 @@ def test_placement_change_dirties_the_affected_routers():
     old, new = Placement(routers={"r1": one, "r2": one}), Placement(routers={"r1": one, "r2": two, "r3": two})
     assert dirty_by_placement(old, new) == {Key("Router", "r2"), Key("Router", "r3")}
     assert dirty_by_placement(new, old) == dirty_by_placement(old, new)
+
+
+def test_migration_of_a_holder_dirties_the_floating_ip_of_its_virtual_ip():
+    held = declared("held", Port(network="blue", holders=("vm2",)), address="192.168.1.60")
+    public = replace(with_changes(FIP1, {"port": "held", "distributed": True}), name="held")
+    old, new = Inventory([*OBJECTS, held, public]), Inventory([*OBJECTS, held, public])
+    new.put(with_changes(VM2, {"hosts": ("n1", "n2")}))
+    assert compile_object(public.key, old, CONTEXT) != compile_object(public.key, new, CONTEXT)
+    assert public.key in dirty([VM2.key], old, new) & dirty([VM2.key], new, old)

@@ -14,7 +14,7 @@ from tests.lab.guest_events import LiveMigration, network_namespace, shell
 from tests.waiting import eventually_sync
 
 from ovenbird.model.cluster import MIGRATION_PORT
-from ovenbird_lab.lab.faults import Kill
+from ovenbird_lab.lab.faults import Kill, Stop
 
 pytestmark = pytest.mark.lab
 
@@ -44,12 +44,17 @@ def port(*hosts: str) -> str:
     return f"{{kind: Port, name: {PORT}, spec: {{{spec}{f', hosts: {list(hosts)}' if hosts else ''}}}}}"
 
 
+def floating_ip(name: str, address: str, *, is_distributed: bool) -> str:
+    spec = f"network: public, port: {name}, address: {address}, distributed: {str(is_distributed).lower()}"
+    return f"{{kind: FloatingIP, name: {name}, spec: {{{spec}}}}}"
+
+
 DECLARED = (
     f"{{kind: SecurityGroup, name: {PORT}, spec: {{in: [{{protocol: icmp}}, {{protocol: tcp, ports: [{SERVICE}]}}]}}}}",
     port(),
     f"{{kind: Port, name: held, spec: {{network: blue, address: {VIRTUAL}, holders: [{PORT}]}}}}",
-    f"kind: FloatingIP\nname: {PORT}\nspec: {{network: public, port: {PORT}, address: {PUBLIC}, distributed: true}}",
-    f"{{kind: FloatingIP, name: held, spec: {{network: public, port: held, address: {VIRTUAL_PUBLIC}}}}}",
+    floating_ip(PORT, PUBLIC, is_distributed=True),
+    floating_ip("held", VIRTUAL_PUBLIC, is_distributed=False),
     f"kind: LoadBalancer\nname: used\nspec: {{network: public, address: {USED}, ports: {TARGETS}}}",
 )
 
@@ -81,20 +86,26 @@ def streams(site: Site, migration: LiveMigration) -> Iterator[Streams]:
         yield made
 
 
-def declare_hosts(site: Site, *hosts: str) -> None:
-    done = site.cli("apply", "-f", "-", "--wait", given=port(*hosts))
+def declare(site: Site, text: str) -> None:
+    done = site.cli("apply", "-f", "-", "--wait", given=text)
     assert done.status == 0, done
+
+
+def declare_hosts(site: Site, *hosts: str) -> None:
+    declare(site, port(*hosts))
+
+
+def is_held(site: Site) -> bool:
+    """Have the guest announce the virtual IP, and return whether its floating IP responds."""
+    shell(site.lab.node("n1"), f"ip netns exec {PORT} arping -q -c1 -w0 -U -I eth0 {VIRTUAL} || :")
+    return ping(site.outside, VIRTUAL_PUBLIC)
 
 
 @pytest.mark.ci
 def test_connections_and_addresses_follow_the_guest_before_hosts_is_removed(
     site: Site, migration: LiveMigration, streams: Streams
 ) -> None:
-    def is_held() -> bool:
-        shell(site.lab.node("n1"), f"ip netns exec {PORT} arping -q -c1 -w0 -U -I eth0 {VIRTUAL} || :")
-        return ping(site.outside, VIRTUAL_PUBLIC)
-
-    eventually_sync(is_held, within_s=20)
+    eventually_sync(lambda: is_held(site), within_s=20)
     declare_hosts(site, "n1", "n2")
     migration.begin()
     assert streams.silent(within_s=5) == []
@@ -107,6 +118,27 @@ def test_connections_and_addresses_follow_the_guest_before_hosts_is_removed(
 
     declare_hosts(site)
     assert streams.silent(within_s=5) == []
+
+
+@pytest.mark.parametrize("source", [ADDRESS, VIRTUAL])
+def test_packets_sent_before_a_distributed_floating_ip_has_followed_do_not_reset_the_connection(
+    site: Site, migration: LiveMigration, streams: Streams, source: str
+) -> None:
+    """The gateway would translate them to the router's address, which the peer answers with a reset."""
+    declare(site, floating_ip("held", VIRTUAL_PUBLIC, is_distributed=True))
+    eventually_sync(lambda: is_held(site), within_s=20)
+    guest = site.lab.node("n1").path(f"/run/netns/{PORT}")
+    streams.open("sent", guest, "tcp", (OUTSIDE, SERVICE), is_download=False, source=source)
+    assert streams.unanswered(within_s=20) == []
+    declare_hosts(site, "n1", "n2")
+    migration.begin()
+    delay = Stop(lab=site.lab, node="c1", daemon="agent")
+    delay.inject()
+    delay.verify_injected()
+    migration.switch()
+    assert "sent" in streams.silent(within_s=1)
+    delay.heal()
+    assert streams.silent(within_s=15) == []
 
 
 def test_arrival_outlasts_the_controller_and_ends_when_the_guest_stops(site: Site, migration: LiveMigration) -> None:

@@ -16,8 +16,8 @@ from dataclasses import dataclass, field
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.conntrack import BATCH, UNAVAILABLE, Conntrack
-from ovenbird.host.chassis.pause import RECOMPUTE
 from ovenbird.host.wire.replication_protocol import BROKEN, MAX_MESSAGE_BYTES, Channel, Result, Round, Update, connect
+from ovenbird.host.workload.arrival import complete_arrival
 from ovenbird.model.cluster import MIGRATION_PORT
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.layout import Layout
@@ -26,7 +26,6 @@ from ovenbird.ovsdb.remotes import describe
 from ovenbird.plan.host.conntrack_entries import UDP, Entry
 from ovenbird.plan.host.migration import ZONE, Migration, is_copied, migration_of
 from ovenbird.plan.host.replicated_entries import line_of, parse_line
-from ovenbird.process import daemon
 from ovenbird.process.keys import tls_of
 
 COPIED, NOT_COPIED = "migration.connections_copied", "migration.connections_not_copied"
@@ -39,8 +38,6 @@ LINGER_S = 10.0
 UDP_TIMEOUT_S, RENEWAL_S = 120, 10.0
 REPORT_AFTER_S, REPORT_S = 2.0, 600.0
 """A failure is reported once it has lasted, or the guest has arrived, and then for this long."""
-RECOMPUTE_DELAYS_S = (0.05, 2.0)
-"""The second is for an ovn-controller whose SB member is behind the agent's."""
 MAX_PROBLEM = 200
 _TABLES = {"Port_Binding": ("logical_port", "options", "additional_chassis")}
 _WHERE = {"Port_Binding": [("requested_additional_chassis", "!=", frozenset[str]())]}
@@ -87,7 +84,7 @@ class MigrationCopier:
                 incoming = {port for port, each in self._migrations.items() if each.destination == self._host}
                 self._follow(replica)
                 for port in (incoming - self._migrations.keys()) & self._chassis.workloads().keys():
-                    group.create_task(self._recompute_as_main(port))
+                    group.create_task(complete_arrival(port, self._chassis, self._conntrack, self._southbound))
                 if self._readers and (serving is None or serving.done()):
                     serving = group.create_task(self._listen())
                 for port in [port for port, task in copying.items() if task.done() and not self._has_arrived(port)]:
@@ -193,27 +190,6 @@ class MigrationCopier:
         finally:
             if channel is not None:
                 channel.close()
-
-    async def _recompute_as_main(self, port: str) -> None:
-        """Have ovn-controller install the flows that need the port to be resident, once this is its main chassis.
-
-        OVN 23.03.1 omits them if another of its SB transactions is in flight when it claims the port.
-        """
-        where = {"Port_Binding": [("logical_port", "==", port)]}
-
-        def is_claimed(replica: Replica) -> bool:
-            return any(
-                row["chassis"] and not row["additional_chassis"] for row in replica.table("Port_Binding").values()
-            )
-
-        with suppress(*UNAVAILABLE):
-            async with Replica(
-                self._southbound, {"Port_Binding": ("chassis", "additional_chassis")}, where=where
-            ) as own:
-                await own.wait_until(is_claimed, timeout_s=COPY_S)
-            for delay_s in RECOMPUTE_DELAYS_S:
-                await asyncio.sleep(delay_s)
-                await daemon.appctl(self._chassis.controller_spec, RECOMPUTE, timeout_s=COPY_S)
 
     async def _connect(self, source: str) -> Channel:
         cluster = self._chassis.cluster

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
+from ipaddress import ip_address
+from typing import Any
 
 from ovenbird.model.cluster import ChassisNames
 from ovenbird.plan.host.conntrack_entries import TCP, UDP, Entry, Phase
@@ -37,6 +40,14 @@ def migration_of(options: Mapping[str, str], names: ChassisNames, *, has_begun: 
     return None
 
 
+def released_virtual_ips(bindings: Iterable[Mapping[str, Any]], port: str) -> Iterator[str]:
+    """Yield the addresses of the virtual ports that a port may hold, and that no port holds."""
+    for row in bindings:
+        if not row["virtual_parent"] and port in row["options"].get("virtual-parents", "").split(","):
+            with suppress(ValueError):  # nothing checks the rows of other systems
+                yield str(ip_address(row["options"].get("virtual-ip", "")))
+
+
 def is_copied(entry: Entry) -> bool:
-    """Whether an entry is of a connection that can go on elsewhere."""
+    """Whether an entry is of a connection that can continue elsewhere."""
     return entry.protocol in (TCP, UDP) and entry.phase is Phase.ESTABLISHED

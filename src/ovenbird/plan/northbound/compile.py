@@ -7,7 +7,7 @@
     Router           Logical_Router, static routes, Load_Balancer_Group; per gateway port: HA_Chassis_Group,
                      HA_Chassis, router port, peer port, default route; or gateway routers instead
     Port             Logical_Switch_Port; in a network with a domain: DNS
-    FloatingIP       NAT
+    FloatingIP       NAT; router policies
     LoadBalancer     Load_Balancer; in the port groups of its targets: hairpin ACLs
 
 Ports, floating IPs and gateway ports with QoS settings also have QoS rows.
@@ -44,6 +44,7 @@ from ovenbird.plan.declared.virtual_ips import peer_groups
 from ovenbird.plan.northbound.bfd_watch import BFD_WATCH, foreign_watch_rows, watch_rows
 from ovenbird.plan.northbound.dns import filter_membership, record_rows, responder_rows
 from ovenbird.plan.northbound.load_balancer import load_balancer_rows
+from ovenbird.plan.northbound.migration import arrival_policies
 from ovenbird.plan.northbound.multi_external import reroute_policy
 from ovenbird.plan.northbound.network import external_network_rows, network_rows, snat_row, uses_dhcpv6
 from ovenbird.plan.northbound.pinning import floating_ip_pin, target_address
@@ -198,7 +199,9 @@ def _floating_ip_rows(declared: Declared, spec: FloatingIP, inventory: Inventory
         )
         for identity, outside, inside in translations
     ]
-    rows += floating_ip_pin(declared, router, spec.port, (inside for _, _, inside in translations))
+    insides = [inside for _, _, inside in translations]
+    rows += floating_ip_pin(declared, router, spec.port, insides)
+    rows += arrival_policies(declared, router, port, insides, inventory) if distributed else ()
     rows += reroute_policy(declared, spec, router, port.assigned.address, inventory)
     if (
         at := gateway_port

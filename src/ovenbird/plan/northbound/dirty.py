@@ -28,6 +28,7 @@ from ovenbird.plan.declared.port_security import next_hop_ports
 from ovenbird.plan.declared.reachability import outgoing_router, router_between
 from ovenbird.plan.declared.rows import Placement
 from ovenbird.plan.declared.virtual_ips import balancers_in_group, balancers_of
+from ovenbird.plan.northbound.migration import is_migrating
 from ovenbird.plan.northbound.virtual import holder_keys
 
 
@@ -99,8 +100,7 @@ def _dependents(key: Key, before: Declared | None, after: Declared | None, view:
                     yield from (fip.key for fip in view.floating_ips_of(key.name))
                     yield from (balancer.key for balancer in view.load_balancers_of(key.name))
         case (Declared(spec=Port()), _, _):
-            # The port security of a virtual IP's holders includes its address.
-            yield from (*view.users(key), *holder_keys(before), *holder_keys(after), *balancers_of(key, view))
+            yield from _port_dependents(key, before, after, view)
         case (Declared(spec=SecurityGroup()), _, _) if _inward(before) != _inward(after):
             yield from balancers_in_group(key, view)  # their hairpin ACLs
         case (Declared(spec=FloatingIP()), _, _):
@@ -110,6 +110,13 @@ def _dependents(key: Key, before: Declared | None, after: Declared | None, view:
                 yield Key("Port", floating.port)
         case (Declared(spec=Network()), _, _):
             yield from _network_dependents(key, before, after, view)
+
+
+def _port_dependents(key: Key, before: Declared | None, after: Declared | None, view: InventoryView) -> Iterator[Key]:
+    # The port security of a virtual IP's holders includes its address.
+    yield from (*view.users(key), *holder_keys(before), *holder_keys(after), *balancers_of(key, view))
+    if is_migrating(before) != is_migrating(after):  # the floating IPs of the virtual IPs that it may hold
+        yield from (each for user in view.users(key) if user.kind == "Port" for each in view.users(user))
 
 
 def _external_dependents(key: Key, view: InventoryView) -> Iterator[Key]:
