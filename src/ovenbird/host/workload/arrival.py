@@ -12,6 +12,7 @@ from ovenbird.host.wire.arp_probe import Target, request
 from ovenbird.host.wire.openflow import PACKET_OUT, packet_out
 from ovenbird.ovsdb import Client, Replica, Transaction
 from ovenbird.plan.host.migration import released_virtual_ips
+from ovenbird.plan.host.switch import Datapath
 from ovenbird.process import daemon
 
 CLAIM_S = 60.0
@@ -32,6 +33,8 @@ async def complete_arrival(port: str, chassis: Chassis, conntrack: Conntrack, so
             # OVN 23.03.1 omits the flows that need a resident port if it claims the port during another transaction.
             await daemon.appctl(chassis.controller_spec, RECOMPUTE, timeout_s=COMMAND_S)
             await _probe_virtual_ips(port, chassis, conntrack, southbound)
+            if chassis.datapath is Datapath.NETDEV:  # in 3.1.0, a megaflow that overlaps another can keep its `drop`
+                await daemon.appctl(chassis.vswitchd_spec, "revalidator/purge", timeout_s=COMMAND_S)
 
 
 def _is_claimed(replica: Replica) -> bool:
