@@ -275,10 +275,11 @@ def test_ambiguous_strings_are_quoted(name: str):
 @given(st.builds(Written, NAMES, SPECS))
 def test_schema_accepts_valid_documents(written: Written):
     document = {"kind": written.kind, "name": written.name, "spec": written.spec.model_dump(mode="json")}
-    jsonschema.validate(document, SCHEMA)
+    VALIDATOR.validate(document)
 
 
 SCHEMA = json_schema()
+VALIDATOR = jsonschema.Draft202012Validator(SCHEMA)
 
 
 def test_schema_is_valid_and_accepts_the_examples():
@@ -287,7 +288,7 @@ def test_schema_is_valid_and_accepts_the_examples():
     jsonschema.Draft202012Validator.check_schema(SCHEMA)
     for file in ("quickstart.yaml", "vlan-provider.yaml", "ipv6.yaml", "security-groups.yaml"):
         for document in yaml.safe_load_all((EXAMPLES / file).read_text()):
-            jsonschema.validate(document, SCHEMA)
+            VALIDATOR.validate(document)
 
 
 @pytest.mark.parametrize(
@@ -304,7 +305,7 @@ def test_schema_is_valid_and_accepts_the_examples():
 )
 def test_schema_and_parser_reject_the_same_documents(document: dict[str, object]):
     with pytest.raises(jsonschema.ValidationError):
-        jsonschema.validate(document, SCHEMA)
+        VALIDATOR.validate(document)
     problems_of(json.dumps(document))
 
 

@@ -5,9 +5,8 @@ from __future__ import annotations
 import json
 from typing import Any
 
-import jsonschema
 import pytest
-from tests.core.model.test_documents import SCHEMA, problems_of
+from tests.core.model.test_documents import VALIDATOR, problems_of
 
 from ovenbird.model.cluster_file import parse_cluster
 from ovenbird.model.documents import Document, parse_documents
@@ -69,7 +68,7 @@ def test_spelling_is_stored_in_canonical_form(typed: str, canonical: str) -> Non
     assert spec_to_json(read(typed).spec) == as_json(canonical)["spec"]
     assert read(typed).warnings == ()
     assert parse_documents(json.dumps(as_json(typed)))[0].spec == read(canonical).spec
-    jsonschema.validate(as_json(typed), SCHEMA)
+    VALIDATOR.validate(as_json(typed))
 
 
 QOS = "qos: {in: {rate_kbit_s: 5, burst_kbit: 700}, dscp: 0}"
@@ -102,7 +101,7 @@ def test_quoted_scalars_and_single_items_in_every_kind(short: str) -> None:
     assert {each.split()[0] for each in FULL} == KINDS.keys()
     document = templated(as_json(short))
     assert parse_documents(json.dumps(document))[0].spec == read(short).spec
-    jsonschema.validate(document, SCHEMA)
+    VALIDATOR.validate(document)
 
 
 @pytest.mark.parametrize("short", [*FULL, BALANCER % "", PORT % ""])

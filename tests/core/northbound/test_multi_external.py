@@ -4,16 +4,15 @@ from __future__ import annotations
 
 from typing import Any
 
-import jsonschema
 import pytest
 import yaml
 from tests.core.admission.test_admission import applied, ask, document, refused, the
+from tests.core.model.test_documents import VALIDATOR
 
 from ovenbird.controller.gateways.scheduler import router_needs
 from ovenbird.model.documents import parse_documents
 from ovenbird.model.errors import UserError
 from ovenbird.model.objects import Key
-from ovenbird.model.schema import json_schema
 from ovenbird.plan.admission.admit import AdmissionContext, admit
 from ovenbird.plan.declared.gateway_ports import gateway_ports_of
 from ovenbird.plan.declared.inventory import Inventory
@@ -205,7 +204,7 @@ def test_external_list_is_shorthand_for_external_and_further():
     one = ONE.replace("{network: public}", "[{network: public}]")
     assert parse_documents(one)[0].spec == parse_documents(ONE)[0].spec
     for text in (short, long, one, ONE):
-        jsonschema.validate(yaml.safe_load(text), json_schema())
+        VALIDATOR.validate(yaml.safe_load(text))
     listed = "kind: Router\nname: r1\nspec:\n  external:\n  - network: public\n  - network: nowhere\n    snat: 3\n"
     with pytest.raises(UserError) as caught:
         parse_documents(listed)
