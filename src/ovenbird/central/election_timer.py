@@ -30,6 +30,7 @@ from ovenbird.plan.raft.election_timer import (
     wanted_timer_ms,
 )
 from ovenbird.process import daemon
+from ovenbird.process.log_files import LogFollower
 
 ELECTION_TIMER_CHANGED = "election_timer.changed"
 CHECK_INTERVAL_S = 0.5
@@ -37,8 +38,7 @@ CHECK_INTERVAL_S = 0.5
 QUERY_INTERVAL_S = 5.0
 STEP_S = 0.02
 STEP_TIMEOUT_S = 10.0
-MAX_LOG_BYTES = 256 * 1024
-_BUSY = re.compile(rb"Unreasonably long (\d+)ms poll interval")
+_BUSY = re.compile(r"Unreasonably long (\d+)ms poll interval")
 """The log message of ovsdb-server for an event loop iteration of one second or more."""
 _CELLS = re.compile(r"\bcells:(\d+)")
 
@@ -56,12 +56,12 @@ class ElectionTimer:
         self._samples: deque[Sample] = deque()
         self._sizes: dict[Path, int] = {}
         """The sizes of the upstream files whose members had caught up at the last check."""
-        self._read_to = 0
+        self._log = LogFollower(self._member.spec.log)
 
     async def run(self) -> None:
         """Adjust the timer as needed until cancelled."""
         await self._member.ready.wait()
-        self._read_to = _size(self._member.spec.log)  # loading the database was not load
+        self._log.appended()  # loading the database was not load
         asked_s = 0.0
         while True:
             if self._sample_load() or time.monotonic() - asked_s >= QUERY_INTERVAL_S:
@@ -90,14 +90,7 @@ class ElectionTimer:
 
     def _busy_ms(self) -> int:
         """Return the longest poll interval that the server has logged since the last check."""
-        size = _size(self._member.spec.log)
-        if size == self._read_to:
-            return 0
-        start = self._read_to if size > self._read_to else 0  # the log was rotated
-        self._read_to = size
-        with self._member.spec.log.open("rb") as file:
-            file.seek(max(start, size - MAX_LOG_BYTES))
-            return max(map(int, _BUSY.findall(file.read(MAX_LOG_BYTES))), default=0)
+        return max(map(int, _BUSY.findall(self._log.appended())), default=0)
 
     async def _adjust(self) -> None:
         """If this member is the leader, move the timer to the needed value, one committed step at a time."""

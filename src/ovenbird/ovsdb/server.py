@@ -97,7 +97,7 @@ async def probe_server(remote: str, *, tls: Tls | None = None, timeout_s: float)
     except OSError as error:
         raise NotConnected(f"{remote}: {describe(error)}") from error
     try:
-        # The schemas would be 99 % of the reply.
+        # The schemas would be most of the reply.
         select = {"op": "select", "table": "Database", "where": [], "columns": list({*SERVER_COLUMNS} - {"schema"})}
         joined = select | {"where": [["schema", "!=", ["set", []]]], "columns": ["name"]}
         answer = await connection.call("transact", ["_Server", select, joined], timeout_s=timeout_s)

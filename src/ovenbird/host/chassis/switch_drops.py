@@ -19,10 +19,10 @@ from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.host.evidence import DROPS
 from ovenbird.plan.host.switch import Datapath
 from ovenbird.process import daemon
+from ovenbird.process.log_files import LogFollower
 
 POLL_S = 5.0
 MEMORY_S = 120.0
-MAX_LOG_BYTES = 256 * 1024
 _LIMIT = re.compile(
     r"\|ofproto_dpif_xlate[^|]*\|WARN\|(over \d+ resubmit actions|over max translation depth \d+"
     r"|resubmits yielded over 64 kB of \w+) on bridge (\S+) while processing .*?\bin_port=(\w+)"
@@ -38,7 +38,7 @@ class SwitchDrops:
 
     def __init__(self, chassis: Chassis) -> None:
         self._chassis = chassis
-        self._read_to: int | None = None
+        self._log = LogFollower(chassis.vswitchd_spec.log)
         self._counts: dict[str, int] = {}
         self._last = -math.inf, ""
 
@@ -50,21 +50,13 @@ class SwitchDrops:
     async def run(self) -> None:
         """Poll until cancelled."""
         while True:
-            with suppress(OSError):
-                self._read_log()
+            self._read_log()
             with suppress(OvsdbError, OSError, ValueError):
                 await self._read_counters()
             await asyncio.sleep(POLL_S)
 
     def _read_log(self) -> None:
-        log = self._chassis.vswitchd_spec.log
-        start, self._read_to = self._read_to, log.stat().st_size
-        if start is None or start == self._read_to:
-            return
-        with log.open("rb") as file:
-            file.seek(max(start if start < self._read_to else 0, self._read_to - MAX_LOG_BYTES))  # 0 after a rotation
-            found = _LIMIT.findall(file.read(MAX_LOG_BYTES).decode(errors="replace"))
-        if found:
+        if found := _LIMIT.findall(self._log.appended()):
             limit, bridge, number = found[-1]
             ports = self._chassis.workloads().items() if bridge == INTEGRATION_BRIDGE else ()
             sender = next((port for port, name in ports if str(self._chassis.port_number(name)) == number), "")
