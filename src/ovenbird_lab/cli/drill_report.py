@@ -173,6 +173,7 @@ def publish(new: Mapping[str, Any], into: Path) -> tuple[Path, dict[str, Any]]:
         merged,
         data_plane=[drill.name for drill in (*GATEWAYS, *MANY)],
         control_plane=[drill.name for drill in DRILLS if drill not in (*GATEWAYS, *MANY)],
+        compared=merged.get(comparison.KEY, ()),
     )
     others = (part.markdown(merged) for part in (goals_report, kernel, upgrade, failover))
     parts = (published.TITLE, comparison.markdown(merged), drills, *others, published.OTHER_MEASUREMENTS)

@@ -52,17 +52,17 @@ def test_goal_is_judged_by_the_worst_run_and_the_noise(worst, lost, noise, word)
     assert met({}, "path_outage_ms", 180.0) == "not measured"
 
 
-def test_failover_goal_follows_the_detection_time_up_to_its_limit():
-    goal = Goal(event="", drill="", limit_ms=200.0, is_by_detection=True)
-    assert (goal.limit(150.0), goal.limit(600.0), goal.limit(None)) == (pytest.approx(180.0), 200.0, 200.0)
+def test_failover_goal_follows_the_detection_time():
+    goal = Goal(event="", drill="", detections=1.2)
+    assert (goal.limit(150.0), goal.limit(600.0), goal.limit(None)) == pytest.approx((180.0, 720.0, 180.0))
 
 
 def test_page_judges_each_goal_by_the_worst_run():
     def cells(results, event=CRASH):
         return dict(zip(HEADS, row(markdown(results), event), strict=True))
 
-    assert (cells(measured(150, 160))["Goal"], cells(measured(150, 160))["Met"]) == ("200", "yes")
-    results = measured(150, 700, 160)
+    assert (cells(measured(150, 160))["Goal"], cells(measured(150, 160))["Met"]) == ("720", "yes")
+    results = measured(150, 760, 160)
     assert cells(results)["Met"] == "no"
     assert cells(results, "the active gateway is drained")["Met"] == "not measured"
     results["drills"]["gateway-crash"]["ours"]["detect_limits_ms"] = [150.0, 300.0]

@@ -6,7 +6,7 @@ others keep their results. A failed run is never left out.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any
 
@@ -65,7 +65,8 @@ including TCP. **API writes** is the longest time between two acknowledged chang
 time between two changes that reached the Northbound database. The drill writes up to ten changes per second."""
 STOCK = """\
 Measured by `scripts/drills --baseline`, with Ovenbird's agents stopped and BFD at its default of 1000 ms x 3. Where
-BFD detects the fault, the difference from Ovenbird comes from the timers, which any OVN user can change."""
+BFD detects the fault, the difference from Ovenbird comes from the timers, which any OVN user can change. The drills
+that were compared in one lab are not repeated here."""
 
 
 def measured(runs: Sequence[tuple[Meta, Judged]]) -> dict[str, Any]:
@@ -95,14 +96,24 @@ def merge(existing: Mapping[str, Any], new: Mapping[str, Any]) -> dict[str, Any]
     return {**existing, **new, "format": FORMAT, "drills": dict(sorted(drills.items()))}
 
 
-def markdown(figures: Mapping[str, Any], *, data_plane: Sequence[str] = (), control_plane: Sequence[str] = ()) -> str:
-    """Return the tables of all drills, in the order given. Drills that neither list names count as data plane."""
+def markdown(
+    figures: Mapping[str, Any],
+    *,
+    data_plane: Sequence[str] = (),
+    control_plane: Sequence[str] = (),
+    compared: Collection[str] = (),
+) -> str:
+    """Return the tables of all drills, in the order given. Drills that neither list names count as data plane.
+
+    Stock OVN is left out for the `compared` drills, which have a section of their own.
+    """
     drills = {name: sides for name, sides in figures["drills"].items() if OURS in sides or KERNEL not in sides}
     names = [*data_plane, *sorted(set(drills) - {*data_plane, *control_plane}), *control_plane]
     ours, stock = (
         {name: drills[name][setup] for name in names if valid_runs(drills.get(name, {}).get(setup, {}))}
         for setup in (OURS, BASELINE)
     )
+    stock = {name: side for name, side in stock.items() if name not in compared}
     gateway_rows = [_data_plane_row(name, side) for name, side in ours.items() if name not in control_plane]
     control_rows = [_control_plane_row(name, side) for name, side in ours.items() if name in control_plane]
     stock_rows = [[f"`{name}`", *_outages(side), str(valid_runs(side)), side["date"]] for name, side in stock.items()]

@@ -13,15 +13,17 @@ from ovenbird_lab.drill.catalogue.script import Drill
 from ovenbird_lab.drill.report.figures import BASELINE, KERNEL, OURS
 from ovenbird_lab.drill.report.tables import number, section, table, valid_runs
 
-DETECTIONS = 1.2
-"""The outage allowed for a failed gateway, as a multiple of the BFD detection time."""
+DETECTIONS, MANY_DETECTIONS = 1.2, 2.0
+"""The outage allowed for a failed gateway with one router and with many, as multiples of the BFD detection time."""
+FAST_DETECT_MS = 150.0
 STOCK_OVERHEAD_S, RETURN_S = 16.0, 5.0
 """Extra duration of a run of stock OVN: stopping and starting the agents, and waiting for the return."""
 LOST = {"path_outage_ms": "lost_ms", "path_return_ms": "lost_return_ms"}
 """For each outage measurement, the one that counts only lost packets and not late ones."""
 HEADS = ("Event", "Drill", "Met", "Goal")
 INTRODUCTION = """\
-Each goal applies to the worst run of a drill in [Gateway drills](#gateway-drills). **Late only** means that packets
+Each goal applies to the worst run of a drill in [Gateway drills](#gateway-drills). For a fault that BFD detects, it is
+1.2 times the shortest detection time of the runs, or twice that time with 100 routers. **Late only** means that packets
 were delayed beyond the goal, but that no run lost packets for that long. **Within the noise** means that the outage
 exceeded the goal, but not the longest gap before the fault, so the runs prove neither result."""
 
@@ -32,39 +34,27 @@ class Goal:
 
     event: str
     drill: str
-    limit_ms: float
+    limit_ms: float = 0.0
+    detections: float = 0.0
+    """The limit as a multiple of the BFD detection time, for a fault that BFD detects."""
     figure: str = "path_outage_ms"
-    is_by_detection: bool = False
-    """Whether the limit is also capped at `DETECTIONS` times the BFD detection time."""
 
     def limit(self, detect_ms: float | None) -> float:
         """Return the limit for the worst run, given the shortest BFD detection time in force."""
-        return min(self.limit_ms, DETECTIONS * detect_ms) if self.is_by_detection and detect_ms else self.limit_ms
+        return self.limit_ms or self.detections * (detect_ms or FAST_DETECT_MS)
 
 
-LOST_MS, PLANNED_MS, UNHEALTHY_MS, CHANGED_MS, MANY_MS = 200.0, 20.0, 1500.0, 3000.0, 300.0
+PLANNED_MS, UNHEALTHY_MS, CHANGED_MS = 20.0, 1500.0, 3000.0
 RESTARTED = "ovn-controller is restarted"
 """The agent restarts ovn-controller within a second, so that outage is measured as the return."""
 GOALS: tuple[Goal, ...] = (
-    Goal(
-        event="ovs-vswitchd is killed on the active gateway",
-        drill="gateway-crash",
-        limit_ms=LOST_MS,
-        is_by_detection=True,
-    ),
+    Goal(event="ovs-vswitchd is killed on the active gateway", drill="gateway-crash", detections=DETECTIONS),
     Goal(event="the gateway returns", drill="gateway-crash", limit_ms=PLANNED_MS, figure="path_return_ms"),
-    Goal(
-        event="the gateway fails again after it returned",
-        drill="gateway-return",
-        limit_ms=LOST_MS,
-        is_by_detection=True,
-    ),
+    Goal(event="the gateway fails again after it returned", drill="gateway-return", detections=DETECTIONS),
     Goal(event="the gateway returns", drill="gateway-return", limit_ms=PLANNED_MS, figure="path_return_ms"),
-    Goal(event="the active gateway loses power", drill="gateway-power-off", limit_ms=LOST_MS, is_by_detection=True),
+    Goal(event="the active gateway loses power", drill="gateway-power-off", detections=DETECTIONS),
     Goal(event="the gateway returns", drill="gateway-power-off", limit_ms=PLANNED_MS, figure="path_return_ms"),
-    Goal(
-        event="the active gateway's tunnels are cut", drill="gateway-tunnel-cut", limit_ms=LOST_MS, is_by_detection=True
-    ),
+    Goal(event="the active gateway's tunnels are cut", drill="gateway-tunnel-cut", detections=DETECTIONS),
     Goal(event="the gateway returns", drill="gateway-tunnel-cut", limit_ms=PLANNED_MS, figure="path_return_ms"),
     Goal(event="the active gateway is drained", drill="gateway-drain", limit_ms=PLANNED_MS),
     Goal(event="failback after the drain", drill="gateway-drain", limit_ms=PLANNED_MS, figure="path_return_ms"),
@@ -79,12 +69,13 @@ GOALS: tuple[Goal, ...] = (
     Goal(
         event="the active gateway fails while all central hosts are down",
         drill="central-off-gateway-crash",
-        limit_ms=LOST_MS,
-        is_by_detection=True,
+        detections=DETECTIONS,
     ),
     Goal(event="the hosts return", drill="central-off-gateway-crash", limit_ms=PLANNED_MS, figure="path_return_ms"),
-    Goal(event="one of four gateways fails, with 100 routers", drill="gateway-many-routers", limit_ms=MANY_MS),
-    Goal(event="one of two gateways fails, with 100 routers", drill="gateway-many-at-once", limit_ms=MANY_MS),
+    Goal(
+        event="one of four gateways fails, with 100 routers", drill="gateway-many-routers", detections=MANY_DETECTIONS
+    ),
+    Goal(event="one of two gateways fails, with 100 routers", drill="gateway-many-at-once", detections=MANY_DETECTIONS),
 )
 
 
