@@ -15,7 +15,6 @@ from ovenbird.controller.declared.sb_seed import WireRows, has_network_objects, 
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.service import ControllerService
-from ovenbird.model.clients import NEUTRON, read_clients
 from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.operation import Activity
 from ovenbird.operations.guards import without_conflicts
@@ -60,23 +59,7 @@ async def restore(
     )
     async with seeded(service.store, service.nb, service.sb, {} if dry_run else southbound) as about_keys:
         outcome = await revert(service, earlier, dry_run=dry_run, force=force)
-    return replace(outcome, warnings=(*warnings, *outcome.warnings, *about_keys, *_not_restored(service)))
-
-
-def _not_restored(service: ControllerService) -> list[Problem]:
-    """Return a warning if this cluster has clients, or networks that they created."""
-    clients = read_clients(service.store.state.marks)
-    rows = (row for table in ("Logical_Switch", "Logical_Router") for row in service.nb.index.rows(table).values())
-    foreign = [row.columns["name"] for row in rows if row.owner is None]
-    if not (clients or foreign):
-        return []
-    hint = "have that system write them again, or see `ovenbird docs clients#backups`"
-    if any(each.system == NEUTRON for each in clients) or any(name.startswith("neutron-") for name in foreign):
-        hint = (
-            "Neutron's own database decides: run `neutron-ovn-db-sync-util --ovn-neutron_sync_mode repair`; see "
-            "`ovenbird docs neutron#backup-and-recovery`"
-        )
-    return [Problem(message="clients, and the NB rows that other systems created, are not restored", hint=hint)]
+    return replace(outcome, warnings=(*warnings, *outcome.warnings, *about_keys))
 
 
 def _check_origin(store: Store, name: str, uuid: str) -> tuple[dict[str, str], list[Problem]]:

@@ -7,6 +7,7 @@ routers, attachments and tunnels in place, and each can join like a reinstalled 
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from typing import Any
 
 from starlette.requests import Request
@@ -18,9 +19,12 @@ from ovenbird.api.schemas.objects import Outcome, RestoreHosts
 from ovenbird.controller.declared.sb_seed import has_network_objects
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Role
+from ovenbird.model.declared_cluster import objects_from_cluster
 from ovenbird.model.documents import Document
 from ovenbird.model.errors import Refused, Unavailable
 from ovenbird.model.objects import Host
+from ovenbird.operations.declared_hosts import declared_cluster
+from ovenbird.plan.transfer.restored_hosts import inherited_settings
 
 READY_S = 20.0
 CALL_S = 60.0
@@ -31,7 +35,7 @@ def restore_hosts_calls(service: ControllerService) -> list[Call]:
     store = service.store
 
     async def restore_hosts(request: Request, body: RestoreHosts) -> Any:
-        """Declare the hosts of a backup that are not central, in a cluster that has no networks yet."""
+        """Declare the hosts of a backup that are not central, and their settings, in a cluster without networks."""
         backup = await asyncio.to_thread(state_from_rows, dict(body.rows))
         await store.ready(READY_S)
         _require_new_cluster(service)
@@ -41,15 +45,17 @@ def restore_hosts_calls(service: ControllerService) -> list[Call]:
             for name, host in sorted(backup.inventory.of_kind("Host").items())
             if name not in declared and isinstance(host.spec, Host) and Role.CENTRAL.value not in host.spec.roles
         ]
-        outcome = await store.apply(documents, dry_run=body.dry_run, joining={each.name for each in documents})
-        return outcome_json(outcome)
+        joining = {each.name for each in documents}
+        settings, warnings = inherited_settings(backup.inventory, store.inventory, service.cluster.name)
+        outcome = await store.apply([*documents, *settings], dry_run=body.dry_run, joining=joining)
+        return outcome_json(replace(outcome, warnings=(*outcome.warnings, *warnings)))
 
     path = "/v1/restore/hosts"
     return [Call(path, restore_hosts, Permission.OPERATE, timeout_s=CALL_S, method="POST", response=Outcome)]
 
 
 def _require_new_cluster(service: ControllerService) -> None:
-    cluster, declared = service.cluster, service.store.inventory.of_kind("Host")
+    cluster = service.cluster
     if not cluster.declared:
         hint = "the hosts are in that file already; restore the backup without `--hosts`"
         raise Refused("this cluster is configured by a cluster file", code="described_by_file", hint=hint)
@@ -60,5 +66,5 @@ def _require_new_cluster(service: ControllerService) -> None:
             subject=cluster.name,
             hint="add each host with `ovenbird host add`",
         )
-    if declared.keys() != {host.name for host in cluster.hosts}:
+    if objects_from_cluster(declared_cluster(service)) != objects_from_cluster(cluster):
         raise Unavailable(f"the agent on {service.node} is restarting with the new hosts", hint="try again")

@@ -14,18 +14,20 @@ import tarfile
 import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 from ovenbird.central.consistency import is_inconsistent
+from ovenbird.model.clients import DatabaseClient, read_clients
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError, Refused, UserError
 from ovenbird.model.identity import UUID_MARK, as_uuid
 from ovenbird.model.layout import Layout
 from ovenbird.model.lenient_json import from_json
+from ovenbird.model.objects import Host
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import NotConnected, OvsdbError, probe_server
 from ovenbird.plan.operations.backup_retention import expired_backups, is_backup_due
@@ -207,25 +209,40 @@ async def read_desired_state(file: Path) -> tuple[BackupMetadata, Rows, Rows]:
     with tempfile.TemporaryDirectory(prefix="ovenbird-backup-") as directory:
         metadata = await _extract(file, Path(directory))
         content = Path(directory, f"{Database.OVENBIRD.short}.db")
-        rows = {table: await _select(content, table, names) for table, names in DECLARED_TABLES.items()}
-        sb = Path(directory, f"{Database.SB.short}.db")
-        southbound = {table: await _select(sb, table, ("_uuid", *names)) for table, names in SEEDED_COLUMNS.items()}
-        return replace(metadata, cluster_uuid=(await _read_cluster_row(content))[1]), rows, southbound
+        rows = await _select_tables(content, DECLARED_TABLES)
+        seeded = {table: ("_uuid", *names) for table, names in SEEDED_COLUMNS.items()}
+        southbound = await _select_tables(Path(directory, f"{Database.SB.short}.db"), seeded)
+        _, marks = await _read_cluster_row(content)
+        return replace(metadata, cluster_uuid=as_uuid(marks.get(UUID_MARK, ""))), rows, southbound
+
+
+async def read_members(file: Path) -> tuple[dict[str, Host], tuple[DatabaseClient, ...]]:
+    """Return the declared hosts and the clients of a backup's cluster. A host that cannot be read is left out."""
+    with tempfile.TemporaryDirectory(prefix="ovenbird-backup-") as directory:
+        await _extract(file, Path(directory), only=Database.OVENBIRD)
+        content, hosts = Path(directory, f"{Database.OVENBIRD.short}.db"), {}
+        for row in await _select(content, "Object", ("kind", "name", "spec")):
+            with suppress(ValueError):
+                if row["kind"] == "Host":
+                    hosts[str(row["name"])] = Host.model_validate_json(row["spec"])
+        return hosts, read_clients((await _read_cluster_row(content))[1])
 
 
 async def extract_database(file: Path, directory: Path, database: Database) -> Path:
     """Unpack a backup and return the path of one database in it. Raises UserError if the backup is bad."""
-    await _extract(file, directory)
+    await _extract(file, directory, only=database)
     return directory / f"{database.short}.db"
 
 
-async def _extract(file: Path, directory: Path, limit_mib: int | None = None) -> BackupMetadata:
+async def _extract(
+    file: Path, directory: Path, limit_mib: int | None = None, *, only: Database | None = None
+) -> BackupMetadata:
     if not file.exists():
         raise UserError(
             f"{file} does not exist", subject=str(file), hint="`ovenbird backup list` shows the backups on this host"
         )
     try:
-        return parse_metadata(await asyncio.to_thread(_unpack, file, directory, limit_mib))
+        return parse_metadata(await asyncio.to_thread(_unpack, file, directory, limit_mib, only))
     except BadArchive as error:
         raise _bad_backup_error(file, str(error)) from error
 
@@ -242,13 +259,13 @@ def parse_metadata(content: bytes) -> BackupMetadata:
     return found
 
 
-def _unpack(file: Path, directory: Path, limit_mib: int | None) -> bytes:
+def _unpack(file: Path, directory: Path, limit_mib: int | None, only: Database | None) -> bytes:
     """Extract the databases of a backup into a directory, and return its `about.json`."""
     metadata, missing = b"", set(_CONTENT)
     for member in members(file, limit_mib):
         if member.name == METADATA_FILE:
             metadata = member.read(MIB)
-        elif member.name in _CONTENT:  # ignore all other entries, whatever their paths
+        elif member.name in (_CONTENT if only is None else (f"{only.short}.db",)):  # ignore all other entries
             _write(member, directory)
         missing.discard(member.name)
     if missing:
@@ -279,33 +296,39 @@ def _bad_backup_error(file: Path, why: str) -> UserError:
 async def _read_metadata(directory: Path, cluster: str, host: str, made_s: int) -> BackupMetadata:
     """Compute the metadata of the databases in a directory."""
     files = {database: directory / f"{database.short}.db" for database in Database}
-    revision, uuid = await _read_cluster_row(files[Database.OVENBIRD])
+    revision, marks = await _read_cluster_row(files[Database.OVENBIRD])
+    uuid = as_uuid(marks.get(UUID_MARK, ""))
     rows = {
         database.short: len(await _select(files[database], table, ("_uuid",))) for database, table in COUNTED.items()
     }
     return BackupMetadata(cluster=cluster, host=host, made_s=made_s, revision=revision, rows=rows, cluster_uuid=uuid)
 
 
-async def _read_cluster_row(file: Path) -> tuple[int, str]:
-    """Return the revision and the cluster's UUID in a copy of the Ovenbird database."""
+async def _read_cluster_row(file: Path) -> tuple[int, dict[str, str]]:
+    """Return the revision and the marks in a copy of the Ovenbird database."""
     for row in await _select(file, "Cluster"):
         try:
             _, marks = row.get("marks", ("map", ()))  # older schemas lack the column
-            return int(row.get("revision", 0)), as_uuid(str(dict(marks).get(UUID_MARK, "")))
+            return int(row.get("revision", 0)), {str(key): str(value) for key, value in marks}
         except (TypeError, ValueError) as error:  # the file brings its own schema
             raise _bad_backup_error(file, f"table Cluster has a column of another type: {error}") from error
-    return 0, ""
+    return 0, {}
 
 
 async def _select(file: Path, table: str, columns: Sequence[str] = ()) -> list[dict[str, Any]]:
+    return (await _select_tables(file, {table: columns}))[table]
+
+
+async def _select_tables(file: Path, tables: Mapping[str, Sequence[str]]) -> Rows:
+    """Return these columns of the tables, or all columns if none are named. Each call loads the whole file."""
     database = next(database for database in Database if file.stem == database.short)
-    query = [
-        database.value,
-        {"op": "select", "table": table, "where": []} | ({"columns": list(columns)} if columns else {}),
+    selects = [
+        {"op": "select", "table": table, "where": []} | ({"columns": list(columns)} if columns else {})
+        for table, columns in tables.items()
     ]
     try:
-        answer = json.loads(await run("ovsdb-tool", "query", str(file), json.dumps(query), timeout_s=TOOL_S))
-        rows: list[dict[str, Any]] = answer[0]["rows"]
-    except (CommandFailed, ValueError, KeyError) as error:
+        query = json.dumps([database.value, *selects])
+        answers = json.loads(await run("ovsdb-tool", "query", str(file), query, timeout_s=TOOL_S))
+        return {table: answer["rows"] for table, answer in zip(tables, answers, strict=True)}
+    except (CommandFailed, ValueError, KeyError, TypeError) as error:
         raise _bad_backup_error(file, str(error)) from error
-    return rows

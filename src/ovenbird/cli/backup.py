@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -11,13 +12,16 @@ import click
 from ovenbird.cli.changes import as_lines, attachment_lines, say_undo, summary, warn
 from ovenbird.cli.force import force_option
 from ovenbird.cli.groups import check_global_options
-from ovenbird.cli.output import emit, output_option, say, table
+from ovenbird.cli.output import emit, output_option, say, table, visible
 from ovenbird.cli.servers import Servers
 
 if TYPE_CHECKING:
     from ovenbird.central.backups import BackupMetadata, Backups, Rows
+    from ovenbird.client.client import Client
     from ovenbird.model.cluster import Cluster, Host
+    from ovenbird.model.errors import Problem
     from ovenbird.model.layout import Layout
+    from ovenbird.operations.foreign_restore import Restored
 
 RESTORE_TIMEOUT_S = 120.0
 RETRY_S = 0.5
@@ -96,14 +100,20 @@ def list_(output: str) -> None:
 def verify(file: Path, output: str) -> None:
     """Check that a backup is intact and summarize its contents.
 
-    Opens every database in FILE. The cluster is not changed.
+    Opens every database in FILE, and shows the options of `init` and `join` for replacements of its central hosts. The
+    cluster is not changed.
     """
     import asyncio
 
     from ovenbird.central import backups
+    from ovenbird.plan.operations.succession import is_central
+    from ovenbird.plan.transfer.restored_hosts import join_options
 
     about = asyncio.run(backups.verify(file))
-    emit(_as_json(about), output, lambda: as_text(about))
+    hosts, _ = asyncio.run(backups.read_members(file))
+    options = {name: join_options(name, host) for name, host in sorted(hosts.items()) if is_central(host)}
+    lines = [visible(f"central host {name}: {text}") for name, text in options.items()]
+    emit({**_as_json(about), "central_hosts": options}, output, lambda: "\n".join([as_text(about), *lines]))
 
 
 @backup.command(epilog="Example: ovenbird backup restore FILE --dry-run")
@@ -118,39 +128,98 @@ def verify(file: Path, output: str) -> None:
 @click.option(
     "--hosts",
     is_flag=True,
-    help="Only declare the backup's gateway and compute hosts: the first step after all central hosts were lost.",
+    help="Only restore the backup's hosts and their settings: the first step after all central hosts were lost.",
+)
+@click.option(
+    "--foreign-rows",
+    type=click.Choice(["skip", "missing", "overwrite"]),
+    help="What to do with the NB rows of other systems.  [default: missing in a new NB, otherwise skip]",
 )
 @force_option
+@ROOT
+@NODE
 @output_option
 @click.pass_obj
 def restore(
-    servers: Servers, file: Path, dry_run: bool, is_others: bool, hosts: bool, force: bool, output: str
+    servers: Servers, /, file: Path, dry_run: bool, is_others: bool, hosts: bool, output: str, **options: Any
 ) -> None:
-    """Restore the declared objects from a backup.
+    """Restore the declared objects, and the NB rows of other systems, from a backup.
 
     Deleted objects are recreated with their former addresses, changed objects are reverted, and workloads are attached
     again. Objects created after the backup are kept. Hosts and cluster settings are not changed. The backup of
     another cluster is refused if this cluster already has networks, even if both have the same name.
+
+    The rows that Neutron, Incus or ovn-nbctl wrote come back with their UUIDs if NB is new, as after the loss of all
+    central hosts. In an NB that is in use, that takes --foreign-rows. Both need root on a central host.
     """
     import asyncio
+    from dataclasses import asdict
 
     from ovenbird.central import backups
+    from ovenbird.cli import foreign_rows
 
+    if hosts and options["foreign_rows"]:
+        raise click.UsageError("--hosts restores no NB rows, so it takes no --foreign-rows.")
     about, rows, southbound = asyncio.run(backups.read_desired_state(file))
     if hosts:
         return _restore_hosts(servers, rows, dry_run=dry_run, output=output)
     origin = {} if is_others else {"cluster": about.cluster, "cluster_uuid": about.cluster_uuid}
-    body = {"rows": rows, "dry_run": dry_run, "force": force, **origin}
-    answer = servers.client().post("/v1/restore", _with_southbound(body, southbound), timeout_s=RESTORE_TIMEOUT_S)
-    changes = answer["changes"]
+    body = {"rows": rows, "dry_run": dry_run, "force": options.pop("force"), **origin}
+    _, clients = asyncio.run(backups.read_members(file))
+    api = servers.client()
+    present = api.get("/v1/clients")["clients"] if clients else []
+    answer, restored, warnings = _restore_all(api, file, body, southbound, is_others=is_others, **options)
+    warnings += foreign_rows.missing_clients(clients, present)
+    answer["warnings"] += map(asdict, warnings)
     warn(answer)
-    lines = (as_lines(changes, dry_run=dry_run), *attachment_lines(answer, dry_run=dry_run))
+    lines = [as_lines(answer["changes"], dry_run=dry_run), *attachment_lines(answer, dry_run=dry_run)]
+    summaries = [summary(answer["changes"], planned=dry_run)]
+    if restored is not None:
+        answer["foreign_rows"] = foreign_rows.as_json(restored)
+        lines += foreign_rows.as_lines(restored, dry_run=dry_run)
+        summaries.append(foreign_rows.summary(restored, dry_run=dry_run))
     emit(answer, output, lambda: "\n".join(filter(None, lines)))
-    say(
-        f"{summary(changes, planned=dry_run)} (from the backup of cluster {about.cluster} of "
-        f"{_format_time(about.made_s)})"
-    )
+    say(f"{'; '.join(summaries)} (from the backup of cluster {about.cluster} of {_format_time(about.made_s)})")
     say_undo(answer)
+
+
+def _restore_all(
+    api: Client, file: Path, body: dict[str, Any], southbound: Rows, *, is_others: bool, **options: Any
+) -> tuple[dict[str, Any], Restored | None, list[Problem]]:
+    """Restore the objects, and the foreign rows if there are any and this host can. Return the API's response too."""
+    import asyncio
+    import logging
+
+    from ovenbird.central import transfer
+    from ovenbird.cli import foreign_rows
+    from ovenbird.model.cluster import Database
+    from ovenbird.model.errors import Refused
+    from ovenbird.model.layout import Layout
+    from ovenbird.operations.foreign_restore import ForeignRestore, Mode
+    from ovenbird.plan.transfer import nb_restore
+
+    def post(request: dict[str, Any]) -> dict[str, Any]:
+        return api.post("/v1/restore", request, timeout_s=RESTORE_TIMEOUT_S)
+
+    layout, asked = Layout(options["root"]), Mode(options["foreign_rows"]) if options["foreign_rows"] else None
+    northbound = None if asked is Mode.SKIP else asyncio.run(transfer.read(str(file)))
+    count = len(nb_restore.foreign_rows(northbound)) if northbound is not None else 0
+    is_local = api.servers == (layout.api_socket,) and os.access(layout.database_file(Database.NB), os.W_OK)
+    if count and asked and not is_local:
+        hint = "run the command as root on a central host, without --server, --context or --lab"
+        raise Refused("--foreign-rows needs direct access to NB; nothing was changed", code="central_only", hint=hint)
+    if northbound is None or not (count and is_local):
+        return post(_with_southbound(body, southbound)), None, [foreign_rows.not_local(count)] if count else []
+    logging.getLogger("ovenbird").addHandler(logging.NullHandler())  # our errors include what the client would log
+    steps = ForeignRestore(
+        cluster=local_central(layout, options["node"])[0],
+        layout=layout,
+        northbound=northbound,
+        southbound=southbound,
+        restore_objects=lambda dry_run: post({**body, "dry_run": dry_run}),
+    )
+    restored = asyncio.run(steps.run(asked, dry_run=body["dry_run"], is_others=is_others))
+    return restored.objects, restored, [*restored.warnings, *foreign_rows.left_out(restored)]
 
 
 def _with_southbound(body: dict[str, Any], southbound: Rows) -> dict[str, Any]:

@@ -45,11 +45,11 @@ def import_(source: str, dry_run: bool, root: Path, node: str, output: str) -> N
         theirs = await transfer.read(source)
         found = plan_import(theirs, await transfer.read_own(layout))
         if found.operations and not dry_run:
-            await transfer.commit(cluster, layout, found)
+            await transfer.commit(cluster, layout, found.operations, "import")
         return theirs.version, found
 
     version, found = asyncio.run(taken())
-    notes = missing_host_warnings(found, cluster)
+    notes = missing_host_warnings(found.operations, cluster)
     result = {
         "schema": version,
         "rows": dict(found.coming),

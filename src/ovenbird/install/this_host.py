@@ -24,6 +24,7 @@ from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.explain import did_you_mean, name_hint
 from ovenbird.model.layout import Layout
 from ovenbird.model.names import NAME_PATTERN
+from ovenbird.plan.declared.names import vlan_physnet
 from ovenbird.plan.host.switch import MARK
 
 _COMMAND_S = 10
@@ -130,6 +131,9 @@ def _uplinks_in_use(uplinks: Mapping[str, str], layout: Layout) -> Iterator[Prob
             link if _succeeds(*vsctl, "br-exists", link) else programs.output_of(*vsctl, "iface-to-br", link).strip()
         )
         is_ours = _succeeds(*vsctl, "get", "Port", link, f"external_ids:{MARK}")
+        # An adoption leaves the uplink's own port untagged, but adds this patch port to its bridge.
+        patch = f"patch-{physnet}-to-{vlan_physnet(physnet)}"
+        is_ours |= programs.output_of(*vsctl, "port-to-br", patch).strip() == bridge
         if bridge not in ("", provider_bridge(physnet)) and not is_ours:
             message = f"{link} is part of the OVS bridge {bridge}, so it cannot be the uplink of {physnet}"
             hint = f"use another interface, or a veth pair to {bridge}; see {_BRIDGE_DOCS}"

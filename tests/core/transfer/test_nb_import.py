@@ -133,9 +133,9 @@ def test_missing_hosts_and_uplinks_are_reported():
         Content({**SCHEMA, "tables": {**SCHEMA["tables"], **_with_options()}}, {}),
     )
     gateway = Host(name="gw1", address="10.0.0.1", roles=frozenset({Role.GATEWAY}), uplinks={"physnet1": "eth1"})
-    hosts, physnets = missing_host_warnings(found, Cluster(name="c", hosts=()))
+    hosts, physnets = missing_host_warnings(found.operations, Cluster(name="c", hosts=()))
     assert ("gw1" in hosts, "physnet1" in physnets) == (True, True)
-    assert missing_host_warnings(found, Cluster(name="c", hosts=(gateway,))) == ()
+    assert missing_host_warnings(found.operations, Cluster(name="c", hosts=(gateway,))) == ()
 
 
 def _with_options() -> dict[str, Any]:

@@ -8,28 +8,29 @@ with the connection, so an interrupted restore cannot leave ovn-northd inactive.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
-from typing import Any
+from typing import Any, Self
 
 from ovenbird.controller.declared.nb_watch import NbWatch
 from ovenbird.controller.declared.sb_watch import SbWatch
 from ovenbird.controller.declared.store import Store
-from ovenbird.model.cluster import Database
+from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.objects import CLUSTER_KINDS
 from ovenbird.ovsdb import Client, OvsdbError, Row, Transaction, WaitFailed
 from ovenbird.ovsdb.rows import Layout
 from ovenbird.ovsdb.schema import Schema
-from ovenbird.plan.transfer.sb_seed import RESTORED_KEY, SEEDED_COLUMNS, seed_rows
+from ovenbird.plan.transfer.sb_seed import PRESENT_COLUMNS, RESTORED_KEY, SEEDED_COLUMNS, seed_rows, still_missing
 from ovenbird.process.keys import tls_of
 
 NORTHD_LOCK = "ovn_northd"
 CONNECT_S = 5.0
-WRITE_S = 20.0
+WRITE_S = 60.0
 NB_S = 45.0
 """How long ovn-northd stays locked out after the restore. It includes the election of a controller."""
-_CONSEQUENCE = "traffic between surviving hosts stops until all of them use the new databases"
+KEYS_CONSEQUENCE = "traffic between surviving hosts stops until all of them use the new databases"
 
 WireRows = Mapping[str, Sequence[Mapping[str, Any]]]
 
@@ -48,11 +49,12 @@ async def seeded(store: Store, nb: NbWatch, sb: SbWatch, backup: WireRows) -> As
     async with AsyncExitStack() as stack:
         is_seeded = False
         try:
-            await _seed(stack, store, sb, backup)
+            seeder = await stack.enter_async_context(Seeder(store.cluster, backup))
+            await seeder.seed(only_if_empty=True)
             is_seeded = True
         except OvsdbError as error:
             why = "SB already has networks" if isinstance(error, WaitFailed) else str(error)
-            warnings.append(Problem(message=f"the tunnel keys were not restored: {why}", hint=_CONSEQUENCE))
+            warnings.append(Problem(message=f"the tunnel keys were not restored: {why}", hint=KEYS_CONSEQUENCE))
             await stack.aclose()
         yield warnings
         if is_seeded:
@@ -61,7 +63,7 @@ async def seeded(store: Store, nb: NbWatch, sb: SbWatch, backup: WireRows) -> As
                 await nb.changing.wait_for(lambda: nb.synced and nb.last_control.revision >= revision, timeout_s=NB_S)
             except TimeoutError:
                 message = f"the tunnel keys were not restored: no controller wrote to NB within {NB_S:g} s"
-                warnings.append(Problem(message=message, hint=_CONSEQUENCE))
+                warnings.append(Problem(message=message, hint=KEYS_CONSEQUENCE))
 
 
 def has_network_objects(store: Store) -> bool:
@@ -69,22 +71,48 @@ def has_network_objects(store: Store) -> bool:
     return any(not isinstance(declared.spec, CLUSTER_KINDS) for declared in store.inventory)
 
 
-async def _seed(stack: AsyncExitStack, store: Store, sb: SbWatch, backup: WireRows) -> None:
-    """Lock ovn-northd out until `stack` is closed, and insert the rows. Raises OvsdbError or UserError."""
-    cluster = store.cluster
-    client = Client(Database.SB.value, cluster.central_remotes(Database.SB), tls=tls_of(cluster))
-    await stack.enter_async_context(client)
-    await client.wait_connected(timeout_s=CONNECT_S)
-    addresses = {host.chassis_name: host.address for host in cluster.hosts if host.is_chassis}
-    registered = {row["name"]: row.uuid for row in sb.chassis().values()}
-    seeded = {row["name"] for row in sb.chassis().values() if RESTORED_KEY in row["external_ids"]}
-    txn = Transaction("ovenbird: tunnel keys and bindings of a backup")
-    txn.wait("Datapath_Binding", where=[])
-    await client.transact(txn, timeout_s=WRITE_S)  # first alone, so that an ovn-northd with networks is not disturbed
-    for table, uuid, columns in seed_rows(_decoded(client.schema, backup), addresses, registered, seeded):
-        txn.insert(table, columns, uuid=uuid)
-    await client.lock(NORTHD_LOCK).steal()
-    await client.transact(txn, timeout_s=WRITE_S)
+class Seeder:
+    """A connection to SB that locks ovn-northd out from the first `seed` until it is closed."""
+
+    def __init__(self, cluster: Cluster, backup: WireRows) -> None:
+        self._backup = backup
+        self._addresses = {host.chassis_name: host.address for host in cluster.hosts if host.is_chassis}
+        remotes = cluster.central_remotes(Database.SB)
+        # Probing is off, because the server does not respond while it processes a large transaction.
+        self._client = Client(Database.SB.value, remotes, tls=tls_of(cluster), probe_interval_ms=0)
+
+    async def __aenter__(self) -> Self:
+        await self._client.__aenter__()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._client.__aexit__(None, None, None)
+
+    async def seed(self, *, only_if_empty: bool = False) -> int:
+        """Insert the rows that SB lacks, and return how many datapaths cannot get their tunnel keys.
+
+        Raises OvsdbError or UserError.
+        """
+        client, query = self._client, Transaction()
+        txn = Transaction("ovenbird: tunnel keys and bindings of a backup")
+        await client.wait_connected(timeout_s=CONNECT_S)
+        if only_if_empty:
+            txn.wait("Datapath_Binding", where=[])
+            await client.transact(txn, timeout_s=WRITE_S)  # first alone, so that a working ovn-northd is not disturbed
+        backup = await asyncio.to_thread(_decoded, client.schema, self._backup)
+        if not client.lock(NORTHD_LOCK).held:
+            await client.lock(NORTHD_LOCK).steal()
+        for table, columns in PRESENT_COLUMNS.items():
+            query.select(table, columns=columns)
+        found = await client.transact(query, timeout_s=WRITE_S)
+        present = {table: {row.uuid: row for row in found.rows(at)} for at, table in enumerate(PRESENT_COLUMNS)}
+        registered = {row["name"]: uuid for uuid, row in present["Chassis"].items()}
+        seeded = {row["name"] for row in present["Chassis"].values() if RESTORED_KEY in row["external_ids"]}
+        missing, taken = still_missing(backup, present)
+        for table, uuid, row in seed_rows(missing, self._addresses, registered, seeded):
+            txn.insert(table, row, uuid=uuid)
+        await client.transact(txn, timeout_s=WRITE_S)
+        return taken
 
 
 def _decoded(schema: Schema, backup: WireRows) -> dict[str, dict[str, Row]]:

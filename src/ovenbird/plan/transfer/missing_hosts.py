@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from ovenbird.model.cluster import Cluster
-from ovenbird.plan.transfer.nb_import import ImportPlan, pairs
+from ovenbird.plan.gateways.foreign_lists import REMOVED_PREFIX
+from ovenbird.plan.transfer.nb_import import pairs
 
 
-def missing_host_warnings(takeover: ImportPlan, cluster: Cluster) -> tuple[str, ...]:
+def missing_host_warnings(operations: Iterable[Mapping[str, Any]], cluster: Cluster) -> tuple[str, ...]:
     """Return one warning for missing hosts and one for missing physical networks, as applicable."""
-    rows = [(one["table"], one["row"]) for one in takeover.operations if one["op"] == "insert"]
+    rows = [(one["table"], one["row"]) for one in operations if one["op"] == "insert"]
     hosts = {name for table, row in rows for name in _hosts(table, row)}
     hosts -= {name for host in cluster.hosts for name in (host.chassis_name, host.hostname or host.name)}
     physnets = {name for table, row in rows if (name := _physnet(table, row))} - cluster.physnets
@@ -30,7 +31,7 @@ def missing_host_warnings(takeover: ImportPlan, cluster: Cluster) -> tuple[str, 
 def _hosts(table: str, row: Mapping[str, Any]) -> Iterator[str]:
     """Yield the chassis that a row names (ovn-nb(5))."""
     if table in ("HA_Chassis", "Gateway_Chassis"):
-        yield row.get("chassis_name", "")
+        yield row.get("chassis_name", "").removeprefix(REMOVED_PREFIX)
     elif table == "Logical_Router" and (chassis := pairs(row, "options").get("chassis")):
         yield chassis
     elif table == "Logical_Switch_Port" and (chassis := pairs(row, "options").get("requested-chassis")):

@@ -84,7 +84,13 @@ def plan_import(theirs: Content, ours: Content) -> ImportPlan:
             coming.setdefault(table, {})[uuid] = _port(row, ours) if table == "Logical_Switch_Port" else row
     wanted = Content(ours.schema, coming)
     mutations = tuple(_link_operations(theirs, ours, wanted))
-    problems = [*_unsupported(wanted), *_name_conflicts(wanted, ours), *_missing_objects(theirs, ours, wanted)]
+    problems = [
+        *unsupported(
+            wanted, hint="clear it in the source database if it is not needed, or upgrade OVN in this cluster"
+        ),
+        *name_conflicts(wanted, ours, hint="rename one of them"),
+        *_missing_objects(theirs, ours, wanted),
+    ]
     if problems:
         raise Refused(
             f"{len(problems)} {'problem blocks' if len(problems) == 1 else 'problems block'} the import; nothing "
@@ -118,17 +124,17 @@ def _names(rows: Mapping[str, Row]) -> tuple[str, ...]:
 
 def _port(row: Row, ours: Content) -> Row:
     """Return a switch port with the values pinned that the local ovn-northd would otherwise change."""
-    return _with_mac(_with_tag_request(row) if Capabilities(ours.version).needs_tag_request else row)
+    return with_mac(with_tag_request(row) if Capabilities(ours.version).needs_tag_request else row)
 
 
-def _with_tag_request(row: Row) -> Row:
+def with_tag_request(row: Row) -> Row:
     """Copy a port's VLAN tag to `tag_request`. Use only where needed: a request overrides later writes to `tag`."""
     request = _atoms(row["tag_request"]) if "tag_request" in row else []
     is_requested = any(request) or (request and row.get("parent_name"))  # 0 requests any free tag of the parent
     return {**row, "tag_request": row["tag"]} if "tag" in row and not is_requested else row
 
 
-def _with_mac(row: Row) -> Row:
+def with_mac(row: Row) -> Row:
     """Pin a port's dynamic MAC address. The local ovn-northd would choose another one, with its own prefix."""
     mac = row.get("dynamic_addresses", "").partition(" ")[0]
     if not mac or "addresses" not in row:
@@ -170,7 +176,7 @@ def _link_operations(theirs: Content, ours: Content, wanted: Content) -> Iterato
             continue
         missing: dict[str, list[str]] = {}
         for column, target in links(row):
-            if target in wanted.tables and (column not in present or _holds_many(ours, table, column)):
+            if target in wanted.tables and (column not in present or holds_many(ours, table, column)):
                 missing.setdefault(column, []).append(target)
         for column, targets in missing.items():
             members = ["set", [["uuid", target] for target in targets]]
@@ -178,12 +184,13 @@ def _link_operations(theirs: Content, ours: Content, wanted: Content) -> Iterato
             yield {"op": "mutate", "table": table, "where": where, "mutations": [[column, "insert", members]]}
 
 
-def _holds_many(content: Content, table: str, column: str) -> bool:
+def holds_many(content: Content, table: str, column: str) -> bool:
+    """Whether a column is a set or a map that can have several members."""
     kind = content.schema["tables"][table]["columns"].get(column, {}).get("type")
     return isinstance(kind, dict) and kind.get("max", 1) != 1
 
 
-def _unsupported(wanted: Content) -> Iterator[Problem]:
+def unsupported(wanted: Content, *, hint: str) -> Iterator[Problem]:
     """Yield a problem for each table, column or value that the local schema lacks because the OVN versions differ."""
     places = Counter(place for table, _, row in wanted.each() for place in _unknown(wanted.schema, table, row))
     for place, rows in sorted(places.items()):
@@ -191,7 +198,6 @@ def _unsupported(wanted: Content) -> Iterator[Problem]:
             f"would be lost: the local NB schema {wanted.version} does not support it, and it is used in {rows} "
             "of the source rows"
         )
-        hint = "clear it in the source database if it is not needed, or upgrade OVN in this cluster"
         yield Problem(message=message, kind="NB", name=place, hint=hint)
 
 
@@ -218,7 +224,7 @@ def _atoms(value: Any) -> list[Any]:
     return value[1] if isinstance(value, list) and value[0] == "set" else [value]
 
 
-def _name_conflicts(wanted: Content, ours: Content) -> Iterator[Problem]:
+def name_conflicts(wanted: Content, ours: Content, *, hint: str) -> Iterator[Problem]:
     """Yield a problem for each name that is already in use in the local NB."""
     have = {claim: (table, uuid, row) for table, uuid, row in ours.each() for claim in _claims(ours, table, row)}
     seen: set[Claim] = set()
@@ -228,9 +234,7 @@ def _name_conflicts(wanted: Content, ours: Content) -> Iterator[Problem]:
                 seen.add(claim)
                 by = owner(*have[claim])
                 whose = f"the declared object {by}" if by else f"the existing {have[claim][0]} {have[claim][1]}"
-                yield Problem(
-                    message=f"is already used by {whose}", kind=claim.space, name=claim.name, hint="rename one of them"
-                )
+                yield Problem(message=f"is already used by {whose}", kind=claim.space, name=claim.name, hint=hint)
 
 
 def _claims(content: Content, table: str, row: Row) -> Iterable[Claim]:

@@ -16,14 +16,20 @@ SEEDED_COLUMNS: Mapping[str, tuple[str, ...]] = {
     "Port_Binding": ("logical_port", "type", "options", "datapath", "tunnel_key", "chassis", "up", "virtual_parent"),
     "MAC_Binding": ("logical_port", "ip", "mac", "datapath"),
 }
+PRESENT_COLUMNS: Mapping[str, tuple[str, ...]] = {
+    "Chassis": ("name", "external_ids"),
+    "Datapath_Binding": ("tunnel_key", "external_ids"),
+    "Port_Binding": ("logical_port", "datapath", "tunnel_key"),
+}
 RESTORED_KEY = "ovenbird-restored"
 """external_ids key of a Chassis row that a restore inserted. Its host may never return to delete it."""
 
 Columns = Mapping[str, Any]
+Tables = Mapping[str, Mapping[str, Columns]]
 
 
 def seed_rows(
-    backup: Mapping[str, Mapping[str, Columns]],
+    backup: Tables,
     addresses: Mapping[str, str],
     registered: Mapping[str, str],
     seeded: Container[str] = (),
@@ -50,3 +56,37 @@ def seed_rows(
         # A registered chassis claims its own workloads, but only this row says that it was a router's active gateway.
         bound = chassis.get(row["chassis"]) or (returned.get(row["chassis"]) if row["type"] else None)
         yield "Port_Binding", uuid, {**row, "chassis": bound, "up": row["up"] if bound else False}
+
+
+def still_missing(backup: Tables, present: Tables) -> tuple[Tables, int]:
+    """Return the backup without the bindings that SB has or has no room for, and the number of datapaths without room.
+
+    `present` has the `PRESENT_COLUMNS` of SB, which is not empty after an interrupted restore.
+    """
+    datapaths, ports = present["Datapath_Binding"], present["Port_Binding"].values()
+    keys = {_nb_uuid(row): row["tunnel_key"] for row in datapaths.values()}
+    used = set(keys.values())
+    coming = {
+        uuid: row
+        for uuid, row in backup["Datapath_Binding"].items()
+        if uuid not in datapaths and _nb_uuid(row) not in keys and row["tunnel_key"] not in used
+    }
+    lost = [
+        uuid
+        for uuid, row in backup["Datapath_Binding"].items()
+        if uuid not in coming and keys.get(_nb_uuid(row)) != row["tunnel_key"]
+    ]
+    names, port_keys = {row["logical_port"] for row in ports}, {(row["datapath"], row["tunnel_key"]) for row in ports}
+    bindings = {
+        uuid: row
+        for uuid, row in backup["Port_Binding"].items()
+        if row["datapath"] in coming or row["datapath"] in datapaths
+        if row["logical_port"] not in names and (row["datapath"], row["tunnel_key"]) not in port_keys
+    }
+    neighbors = {uuid: row for uuid, row in backup["MAC_Binding"].items() if row["datapath"] in coming}
+    return {**backup, "Datapath_Binding": coming, "Port_Binding": bindings, "MAC_Binding": neighbors}, len(lost)
+
+
+def _nb_uuid(datapath: Columns) -> str:
+    ids: Mapping[str, str] = datapath["external_ids"]
+    return ids.get("logical-switch") or ids.get("logical-router", "")
