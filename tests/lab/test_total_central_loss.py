@@ -196,7 +196,7 @@ def guest_addresses(lab: Lab) -> dict[str, list[str]]:
 
 @pytest.fixture
 def cloud(lab: Lab) -> Lab:
-    """Hosts as an adoption leaves them, with another system's guests, and its router moved off its preferred gateway."""
+    """Hosts as an adoption leaves them, with another system's guests, and its router off its preferred gateway."""
     create_central(lab, OPTIONS["c1"])
     for host, chassis in CHASSIS.items():
         enter(lab.node(host), "join", token(lab, host), *shlex.split(OPTIONS[host]), "--chassis", chassis)
@@ -226,7 +226,7 @@ def pinging(lab: Lab, target: str, *, most_lost: int) -> Iterator[None]:
     """Ping from vm1 five times a second during the block."""
     guest = lab.node("n1").workload("vm1")
     eventually_sync(lambda: ping(guest, target), within_s=30)
-    command = ["ping", "-n", "-O", "-D", "-i", "0.2", "-w", "500", target]
+    command = ["ping", "-n", "-O", "-D", "-i", "0.2", "-w", "800", target]
     with tempfile.TemporaryFile("w+") as file:
         running = guest.popen(command, stdout=file, start_new_session=True)
         try:
@@ -243,7 +243,7 @@ def pinging(lab: Lab, target: str, *, most_lost: int) -> Iterator[None]:
     assert int(counts[1]) - int(counts[2]) <= most_lost, "\n".join(unanswered)
 
 
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(900)
 @pytest.mark.topology(Topology.of(OTHERS, agents=False))
 def test_guests_of_another_system_keep_their_traffic_through_the_loss_and_the_restore(cloud: Lab) -> None:
     lab, central = cloud, cloud.node("c1")
@@ -265,6 +265,9 @@ def test_guests_of_another_system_keep_their_traffic_through_the_loss_and_the_re
         planned = asked(central, "backup", "restore", BACKUP_FILE, "--dry-run")
         assert {"outside", "inner", "edge"} <= {row["name"] for row in planned["foreign_rows"]["missing"]}
         (client,) = asked(central, "backup", "restore", BACKUP_FILE)["warnings"]
+        # For longer than the failback delay: g1 and n1 would not follow the router to the new c1.
+        lab.node("n1").workload("vm1").run(["ping", "-q", "-c75", UPSTREAM], timeout_s=100)
+        assert active_gateway(lab) == "g1"
         for host in ("g1", "n1"):
             ovenbird(lab.node(host), "host", "reset").checked(subject=host)
             enter(lab.node(host), "join", token(lab, host), *shlex.split(OPTIONS[host]))
