@@ -10,11 +10,12 @@ import tarfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from uuid import uuid4
 
 import pytest
 from tests.interfaces.central import SCHEMAS, Central, describe
 from tests.interfaces.command import PROGRAM, Done, ovenbird
-from tests.interfaces.test_transfer import BY_HAND, DECLARED, audit, child, ctl, rows
+from tests.interfaces.test_transfer import BY_HAND, DECLARED, append, audit, child, ctl, rows
 from tests.waiting import eventually_sync
 
 from ovenbird.central import transfer
@@ -23,6 +24,7 @@ from ovenbird.client.client import Client
 from ovenbird.model.cluster import Database
 from ovenbird.model.cluster_file import render_cluster
 from ovenbird.plan.declared.rows import OWNER
+from ovenbird.plan.transfer.nb_batches import BATCH_ROWS
 from ovenbird.plan.transfer.nb_restore import foreign_rows
 
 MIXED = """
@@ -92,6 +94,16 @@ def restore(tier: Central, file: Path, *options: str, status: int = 0) -> Done:
     done = ovenbird(*words(tier, file, *options))
     assert done.status == status, done
     return done
+
+
+def kill_when(tier: Central, file: Path, is_reached: Callable[[], bool]) -> None:
+    """Start a restore, kill it, and wait until ovn-northd has processed what it left."""
+    with subprocess.Popen([*PROGRAM, *words(tier, file)], stdout=subprocess.DEVNULL) as running:
+        try:
+            eventually_sync(is_reached, within_s=60, every_s=0.001)
+        finally:
+            running.kill()
+    nbctl(tier, "")
 
 
 @pytest.fixture(scope="module")
@@ -179,8 +191,8 @@ def test_refusals_change_nothing(lost: tuple, tier: Central) -> None:
     assert refused("--foreign-rows", "missing")["code"] == "other_cluster"
     assert refused("--foreign-rows", "missing", "--root", "/nowhere")["code"] == "central_only"
 
-    done = restore(tier, file, "--foreign-rows", "missing", "--from-other-cluster")
-    assert "tunnel keys of 1 switches" not in done.err  # `unrelated` has the key of the deleted switch
+    nbctl(tier, "ls-add second")  # `unrelated` has the tunnel key of the deleted switch, and this one that of `blue`
+    assert "tunnel keys of 1 switches" in restore(tier, file, "--foreign-rows", "missing", "--from-other-cluster").err
     vm1 = nbctl(tier, "get Logical_Switch_Port vm1 dynamic_addresses").strip('"')
     assert vm1 in [row.get("dynamic_addresses") for row in before["foreign"].values()], "another MAC prefix is in use"
 
@@ -196,24 +208,19 @@ def test_restore_from_elsewhere_warns_and_a_local_one_completes_it(lost: tuple, 
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("step", ["Datapath_Binding", "Object"])
-def test_killed_restore_is_finished_by_repeating_it(lost: tuple, tier: Central, step: str) -> None:
+@pytest.mark.parametrize(("database", "written"), [(Database.SB, b"tunnel keys"), (Database.OVENBIRD, b"10.1.0.0")])
+def test_killed_restore_is_finished_by_repeating_it(
+    lost: tuple, tier: Central, database: Database, written: bytes
+) -> None:
     file, before = lost
-    is_reached = {
-        "Datapath_Binding": lambda: b"tunnel keys" in tier.layout("c1").database_file(Database.SB).read_bytes(),
-        "Object": lambda: b"10.1.0.0" in tier.layout("c1").database_file(Database.OVENBIRD).read_bytes(),
-    }[step]
-    with subprocess.Popen([*PROGRAM, *words(tier, file)], stdout=subprocess.DEVNULL) as running:
-        try:
-            eventually_sync(is_reached, within_s=60, every_s=0.001)
-        finally:
-            running.kill()
-    state(tier)  # ovn-northd is active again
+    kill_when(tier, file, lambda: written in tier.layout("c1").database_file(database).read_bytes())
     restore(tier, file)
     assert state(tier) == before
 
 
-def rewritten(file: Path, directory: Path, edit: Callable[[dict], None], *operations: dict) -> Path:
+def rewritten(
+    file: Path, directory: Path, edit: Callable[[dict], None], *operations: dict, added: dict | None = None
+) -> Path:
     """Return a copy of a backup whose NB has an edited schema, and further changes."""
     with tarfile.open(file) as archive:
         archive.extractall(directory)
@@ -222,6 +229,8 @@ def rewritten(file: Path, directory: Path, edit: Callable[[dict], None], *operat
     (directory / "schema").write_text(json.dumps(schema))
     for tool in (("convert", "nb.db", "schema"), ("transact", "nb.db", json.dumps([Database.NB.value, *operations]))):
         subprocess.run(["ovsdb-tool", *tool], cwd=directory, check=True, capture_output=True, timeout=120)
+    if added:
+        append(directory / "nb.db", added)
     packed = ["tar", "-czf", "other.tar.gz", "about.json", "nb.db", "sb.db", "ovenbird.db"]
     subprocess.run(packed, cwd=directory, check=True, timeout=120)
     return directory / "other.tar.gz"
@@ -251,7 +260,6 @@ def test_rows_of_an_object_that_the_backup_does_not_declare_are_left_out(
 ) -> None:
     """A backup copies the three databases one after another, so its NB can be newer than its declared objects."""
     file, before = lost
-    assert ovenbird("backup", "verify", file).status == 0
     port = {"op": "insert", "table": "Logical_Switch_Port", "uuid-name": "port", "row": {"name": "orphan"}}
     owned = ["map", [[OWNER, "Network/late"]]]
     switch = {"name": "late", "ports": ["named-uuid", "port"], "external_ids": owned}
@@ -264,3 +272,30 @@ def test_rows_of_an_object_that_the_backup_does_not_declare_are_left_out(
     done = restore(tier, rewritten(file, tmp_path / "newer", lambda _: None, *operations))
     assert ("Network/late" in done.err, "orphan" in done.err, "orphan" in done.out) == (True, True, False)
     assert state(tier) == before
+
+
+@pytest.mark.long
+def test_large_restore_that_is_killed_between_its_transactions_is_finished_by_repeating_it(
+    lost: tuple, tier: Central, tmp_path: Path
+) -> None:
+    ports = {str(uuid4()): {"name": f"many{number}"} for number in range(8 * BATCH_ROWS)}
+    members, acl = ["set", [["uuid", port] for port in ports]], str(uuid4())
+    added = {
+        "Logical_Switch_Port": ports,
+        "Logical_Switch": {str(uuid4()): {"name": "many", "ports": members}},
+        "ACL": {acl: {"direction": "to-lport", "match": "outport == @many", "action": "drop"}},
+        "Port_Group": {str(uuid4()): {"name": "many", "ports": members, "acls": ["uuid", acl]}},
+    }
+    file = rewritten(lost[0], tmp_path / "large", lambda _: None, added=added)
+    log = tier.layout("c1").database_file(Database.NB)
+    kill_when(tier, file, lambda: b"many" in log.read_bytes())
+    some = rows(tier, "Logical_Switch_Port", "name")
+    (group,) = (members for name, members in rows(tier, "Port_Group", "name", "ports").values() if name == "many")
+    assert 0 < len(some.keys() & ports.keys()) == len(group[1]) < len(ports), "no port is outside its group"
+
+    restore(tier, file)
+    now = state(tier)
+    assert now["foreign"].keys() == lost[1]["foreign"].keys() | {uuid for table in added.values() for uuid in table}
+    assert len(nbctl(tier, "--bare --columns=ports list Port_Group many").split()) == len(ports)
+    assert now["settings"] == lost[1]["settings"]
+    assert set(now["keys"][1]) > set(lost[1]["keys"][1])

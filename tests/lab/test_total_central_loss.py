@@ -267,7 +267,7 @@ def test_guests_of_another_system_keep_their_traffic_through_the_loss_and_the_re
         (client,) = asked(central, "backup", "restore", BACKUP_FILE)["warnings"]
         # For longer than the failback delay: g1 and n1 would not follow the router to the new c1.
         lab.node("n1").workload("vm1").run(["ping", "-q", "-c75", UPSTREAM], timeout_s=100)
-        assert active_gateway(lab) == "g1"
+        assert state() == before
         for host in ("g1", "n1"):
             ovenbird(lab.node(host), "host", "reset").checked(subject=host)
             enter(lab.node(host), "join", token(lab, host), *shlex.split(OPTIONS[host]))

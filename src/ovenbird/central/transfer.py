@@ -11,7 +11,7 @@ import json
 import re
 import shutil
 import tempfile
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -29,7 +29,7 @@ from ovenbird.ovsdb import (
     ReferentialIntegrityViolation,
 )
 from ovenbird.ovsdb.transaction import read_answers
-from ovenbird.plan.transfer.nb_import import Content
+from ovenbird.plan.transfer.nb_import import Content, ImportPlan
 from ovenbird.process.archive import is_archive
 from ovenbird.process.atomic_file import make_directory, move_into_place
 from ovenbird.process.command import CommandFailed, run
@@ -77,12 +77,12 @@ async def read_own(layout: Layout) -> Content:
         raise Unavailable("cannot read this cluster's NB", subject="nb", evidence=error.evidence, hint=hint) from error
 
 
-async def commit(cluster: Cluster, layout: Layout, changes: Sequence[Mapping[str, Any]], verb: str) -> None:
-    """Write the changes of an "import" or a "restore" in one transaction.
+async def commit(cluster: Cluster, layout: Layout, takeover: ImportPlan) -> None:
+    """Write the import in one transaction.
 
     After `Refused` or `Unavailable`, nothing was written. After `Timeout`, the outcome is unknown.
     """
-    operations = [*changes, {"op": "comment", "comment": f"ovenbird {verb}"}]
+    operations = [*takeover.operations, {"op": "comment", "comment": "ovenbird import"}]
     # Probing is off, because the server does not respond while it processes a large transaction.
     async with Client(Database.NB.value, cluster.remotes(Database.NB), tls=tls_of(cluster), probe_interval_ms=0) as nb:
         try:
@@ -93,24 +93,24 @@ async def commit(cluster: Cluster, layout: Layout, changes: Sequence[Mapping[str
             answers = await nb.call("transact", [Database.NB.value, *operations], timeout_s=COMMIT_S)
             read_answers([json.dumps(one) for one in operations], answers)
         except OvsdbError as error:
-            await _check_outcome(layout, [one["uuid"] for one in changes if "uuid" in one], verb, error)
+            await _check_outcome(layout, takeover, error)
 
 
-async def _check_outcome(layout: Layout, inserted: Sequence[str], verb: str, error: OvsdbError) -> None:
-    """Return if the rows were committed after all: a server that loses leadership runs a transaction again."""
+async def _check_outcome(layout: Layout, takeover: ImportPlan, error: OvsdbError) -> None:
+    """Return if the import was committed after all: a server that loses leadership runs a transaction again."""
     with suppress(Unavailable):
         ours = await read_own(layout)
-        if inserted and all(uuid in ours.tables for uuid in inserted):
+        if all(one["uuid"] in ours.tables for one in takeover.operations if one["op"] == "insert"):
             return
     if isinstance(error, ConstraintViolation | ReferentialIntegrityViolation | DuplicateUuid):
-        message = f"NB rejected the {verb}; none of its rows was written"
-        raise Refused(message, code=f"cannot_{verb}", subject="nb", evidence=str(error)) from error
+        message = "NB rejected the imported rows; nothing was changed"
+        raise Refused(message, code="cannot_import", subject="nb", evidence=str(error)) from error
     raise Timeout(
-        f"NB did not confirm the {verb}: either all rows were written or none",
+        "NB did not confirm the import: either all rows were imported or none",
         code="outcome_unknown",
         subject="nb",
         evidence=str(error),
-        hint="run the same command again; rows that were already written are not duplicated",
+        hint="run the same command again; rows that were already imported are not duplicated",
     ) from error
 
 

@@ -11,7 +11,8 @@ from ovenbird.cli.output import visible
 from ovenbird.model.clients import DEFAULT_PROBE_S, DatabaseClient
 from ovenbird.model.errors import Problem
 from ovenbird.operations.foreign_restore import Mode, Restored
-from ovenbird.plan.transfer.nb_restore import NETWORK_TABLES, RowChange
+from ovenbird.plan.transfer.nb_batches import NETWORK_TABLES
+from ovenbird.plan.transfer.nb_restore import RowChange
 
 MAX_LINES = 50
 _DOCS = "see `ovenbird docs backup#rows-of-other-systems`"

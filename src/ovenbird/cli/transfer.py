@@ -45,7 +45,7 @@ def import_(source: str, dry_run: bool, root: Path, node: str, output: str) -> N
         theirs = await transfer.read(source)
         found = plan_import(theirs, await transfer.read_own(layout))
         if found.operations and not dry_run:
-            await transfer.commit(cluster, layout, found.operations, "import")
+            await transfer.commit(cluster, layout, found)
         return theirs.version, found
 
     version, found = asyncio.run(taken())

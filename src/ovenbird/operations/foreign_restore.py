@@ -7,11 +7,13 @@ order is SB, the declared objects, the foreign rows; each step leaves out what a
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-from contextlib import AsyncExitStack
+import json
+from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
 from enum import Enum
-from typing import Any
+from itertools import chain
+from typing import Any, TypeVar
 
 from ovenbird.central import transfer
 from ovenbird.controller.declared.sb_seed import KEYS_CONSEQUENCE, Seeder, WireRows
@@ -19,6 +21,7 @@ from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.errors import Problem, Refused, Timeout, Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Replica
+from ovenbird.ovsdb.transaction import read_answers
 from ovenbird.plan.election.controller_election import CONTROL_TABLE, CONTROL_UUID, read_control
 from ovenbird.plan.transfer import nb_restore
 from ovenbird.plan.transfer.missing_hosts import missing_host_warnings
@@ -26,10 +29,13 @@ from ovenbird.plan.transfer.nb_import import Content
 from ovenbird.plan.transfer.nb_restore import RestorePlan
 from ovenbird.process.keys import tls_of
 
-CONTROLLER_S = 120.0
+CONTROLLER_S = WRITE_S = 120.0
+ATTEMPTS = 5
+RETRY_S = 1.0
 _SKIP = "`--foreign-rows skip` restores only the declared objects"
 _AGAIN = "check `ovenbird status`, then run the same command again"
 
+T = TypeVar("T")
 RestoreObjects = Callable[[bool], dict[str, Any]]
 """Calls the API to restore the declared objects, or for a dry run, and returns the response."""
 
@@ -80,27 +86,42 @@ class ForeignRestore:
         async with AsyncExitStack() as stack:
             seeds = bool(plan.missing) and not nb_restore.is_same_database(backup, ours)
             seeder = await stack.enter_async_context(Seeder(self.cluster, self.southbound)) if seeds else None
-            await _seed(seeder)
+            taken = await _retried(seeder.seed, "sb") if seeder is not None else 0
             objects = await asyncio.to_thread(self.restore_objects, False)
             await self._await_controller(objects["revision"])
-            plan = await self._plan(await transfer.read_own(self.layout), mode, expects_declared=False)
-            warnings = await _seed(seeder)  # again, if a change of SB's leader has let ovn-northd delete the rows
-            if plan.operations:
-                await transfer.commit(self.cluster, self.layout, plan.operations, "restore")
-        return self._result(objects, mode, plan, warnings)
+            plans: list[RestorePlan] = []
+            await _retried(lambda: self._write_rows(mode, seeder, plans), "nb")
+        message = f"the tunnel keys of {taken} switches and routers were not restored: SB has assigned them otherwise"
+        return self._result(objects, mode, plans[0], [Problem(message=message, hint=KEYS_CONSEQUENCE)] if taken else [])
+
+    async def _write_rows(self, mode: Mode, seeder: Seeder | None, plans: list[RestorePlan]) -> None:
+        """Plan what NB lacks now, append that to `plans`, and write it. Raises OvsdbError."""
+        # Probing is off, because the server does not respond while it processes a large transaction.
+        async with self._client(probe_interval_ms=0) as nb:
+            await nb.wait_connected(timeout_s=WRITE_S)
+            plans.append(await self._plan(await transfer.read_own(self.layout), mode, expects_declared=False))
+            for changes in plans[-1].transactions:
+                if seeder is not None:
+                    await seeder.seed()
+                operations = [*changes, {"op": "comment", "comment": "ovenbird restore"}]
+                answers = await nb.call("transact", [Database.NB.value, *operations], timeout_s=WRITE_S)
+                read_answers([json.dumps(one) for one in operations], answers)
+
+    def _client(self, **options: Any) -> Client:
+        return Client(Database.NB.value, self.cluster.remotes(Database.NB), tls=tls_of(self.cluster), **options)
 
     async def _plan(self, ours: Content, mode: Mode, *, expects_declared: bool) -> RestorePlan:
         options = {"overwrite": mode is Mode.OVERWRITE, "expects_declared": expects_declared}
         plan = await asyncio.to_thread(nb_restore.plan_restore, self.northbound, ours, **options)
         if plan.problems and mode is not Mode.SKIP:
-            done = "nothing was changed" if expects_declared else "only the declared objects were restored"
+            done = "nothing was changed" if expects_declared else "the declared objects were restored"
             message = f"the NB rows of other systems cannot be restored; {done}"
             raise Refused(message, code="cannot_restore", problems=plan.problems, hint=_SKIP)
         return plan
 
     def _result(self, objects: dict[str, Any], mode: Mode, plan: RestorePlan, warnings: list[Problem]) -> Restored:
         if mode is not Mode.SKIP:
-            hosts = (Problem(message=text) for text in missing_host_warnings(plan.operations, self.cluster))
+            hosts = (Problem(message=text) for text in missing_host_warnings(chain(*plan.transactions), self.cluster))
             warnings = [*warnings, *plan.warnings, *hosts]
         return Restored(objects=objects, mode=mode, plan=plan, warnings=tuple(warnings))
 
@@ -111,7 +132,7 @@ class ForeignRestore:
             row = replica.table(CONTROL_TABLE).get(CONTROL_UUID)
             return row is not None and read_control(row["external_ids"]).revision >= revision
 
-        client = Client(Database.NB.value, self.cluster.remotes(Database.NB), tls=tls_of(self.cluster))
+        client = self._client()
         where = {CONTROL_TABLE: (("_uuid", "==", CONTROL_UUID),)}
         try:
             async with client, Replica(client, {CONTROL_TABLE: ("external_ids",)}, where=where) as replica:
@@ -135,12 +156,14 @@ def _check_origin(backup: Content, ours: Content) -> None:
         )
 
 
-async def _seed(seeder: Seeder | None) -> list[Problem]:
-    """Seed SB. A failure ends the restore, because the tunnel keys can be restored only before the rows."""
+async def _retried(step: Callable[[], Awaitable[T]], database: str) -> T:
+    """Run a step again if a database changes its leader, which the load of a large restore can cause."""
+    for _ in range(ATTEMPTS - 1):
+        with suppress(OvsdbError):
+            return await step()
+        await asyncio.sleep(RETRY_S)
     try:
-        taken = await seeder.seed() if seeder is not None else 0
+        return await step()
     except OvsdbError as error:
-        message = "cannot write the tunnel keys to SB, so the rows of other systems were not restored"
-        raise Unavailable(message, subject="sb", evidence=str(error), hint=_AGAIN) from error
-    message = f"the tunnel keys of {taken} switches and routers were not restored: SB has assigned them otherwise"
-    return [Problem(message=message, hint=KEYS_CONSEQUENCE)] if taken else []
+        message = "the restore is incomplete: the rows of other systems could not be written"
+        raise Unavailable(message, subject=database, evidence=str(error), hint=_AGAIN) from error

@@ -22,6 +22,7 @@ from ovenbird.model.objects import CLUSTER_KINDS
 from ovenbird.ovsdb import Client, OvsdbError, Row, Transaction, WaitFailed
 from ovenbird.ovsdb.rows import Layout
 from ovenbird.ovsdb.schema import Schema
+from ovenbird.plan.transfer.nb_batches import BATCH_ROWS
 from ovenbird.plan.transfer.sb_seed import PRESENT_COLUMNS, RESTORED_KEY, SEEDED_COLUMNS, seed_rows, still_missing
 from ovenbird.process.keys import tls_of
 
@@ -30,6 +31,7 @@ CONNECT_S = 5.0
 WRITE_S = 60.0
 NB_S = 45.0
 """How long ovn-northd stays locked out after the restore. It includes the election of a controller."""
+_COMMENT = "ovenbird: tunnel keys and bindings of a backup"
 KEYS_CONSEQUENCE = "traffic between surviving hosts stops until all of them use the new databases"
 
 WireRows = Mapping[str, Sequence[Mapping[str, Any]]]
@@ -76,6 +78,10 @@ class Seeder:
 
     def __init__(self, cluster: Cluster, backup: WireRows) -> None:
         self._backup = backup
+        self._rows: dict[str, dict[str, Row]] = {}
+        self._seeded_in: object = None
+        """The session that has held the lock ever since SB had all rows."""
+        self._taken = 0
         self._addresses = {host.chassis_name: host.address for host in cluster.hosts if host.is_chassis}
         remotes = cluster.central_remotes(Database.SB)
         # Probing is off, because the server does not respond while it processes a large transaction.
@@ -91,27 +97,36 @@ class Seeder:
     async def seed(self, *, only_if_empty: bool = False) -> int:
         """Insert the rows that SB lacks, and return how many datapaths cannot get their tunnel keys.
 
-        Raises OvsdbError or UserError.
+        Call it again to make up for a lost connection, after which ovn-northd may have deleted rows. Raises OvsdbError
+        or UserError.
         """
         client, query = self._client, Transaction()
-        txn = Transaction("ovenbird: tunnel keys and bindings of a backup")
-        await client.wait_connected(timeout_s=CONNECT_S)
+        await client.wait_connected(timeout_s=WRITE_S if self._rows else CONNECT_S)
+        if (session := client.session) is self._seeded_in:
+            return self._taken
         if only_if_empty:
-            txn.wait("Datapath_Binding", where=[])
-            await client.transact(txn, timeout_s=WRITE_S)  # first alone, so that a working ovn-northd is not disturbed
-        backup = await asyncio.to_thread(_decoded, client.schema, self._backup)
-        if not client.lock(NORTHD_LOCK).held:
-            await client.lock(NORTHD_LOCK).steal()
+            query.wait("Datapath_Binding", where=[])
+            await client.transact(
+                query, timeout_s=WRITE_S
+            )  # before the lock, so as not to disturb a working ovn-northd
+        self._rows = self._rows or await asyncio.to_thread(_decoded, client.schema, self._backup)
+        await client.lock(NORTHD_LOCK).steal()
+        first = len(query)
         for table, columns in PRESENT_COLUMNS.items():
             query.select(table, columns=columns)
         found = await client.transact(query, timeout_s=WRITE_S)
-        present = {table: {row.uuid: row for row in found.rows(at)} for at, table in enumerate(PRESENT_COLUMNS)}
+        present = {table: {row.uuid: row for row in found.rows(at)} for at, table in enumerate(PRESENT_COLUMNS, first)}
         registered = {row["name"]: uuid for uuid, row in present["Chassis"].items()}
         seeded = {row["name"] for row in present["Chassis"].values() if RESTORED_KEY in row["external_ids"]}
-        missing, taken = still_missing(backup, present)
+        missing, taken = still_missing(self._rows, present)
+        txn = Transaction(_COMMENT)
         for table, uuid, row in seed_rows(missing, self._addresses, registered, seeded):
             txn.insert(table, row, uuid=uuid)
+            if len(txn) >= BATCH_ROWS and table != "Encap":  # the server would delete it without its chassis
+                await client.transact(txn, timeout_s=WRITE_S)
+                txn = Transaction(_COMMENT)
         await client.transact(txn, timeout_s=WRITE_S)
+        self._seeded_in, self._taken = session, taken
         return taken
 
 

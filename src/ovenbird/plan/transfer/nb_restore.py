@@ -7,7 +7,7 @@ are restored here (docs/adr/0043-restoring-foreign-rows.md).
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -18,17 +18,33 @@ from ovenbird.plan.capabilities import Capabilities
 from ovenbird.plan.election.controller_election import CONTROL_UUID
 from ovenbird.plan.gateways.foreign_lists import PRIORITY_KEY, Member
 from ovenbird.plan.transfer import nb_import
+from ovenbird.plan.transfer.nb_batches import (
+    BATCH_ROWS,
+    NETWORK_TABLES,
+    PORT_TABLES,
+    Link,
+    Operation,
+    batches,
+    insertion_order,
+    key_type,
+    link_operations,
+    on_row,
+    without_links,
+)
 from ovenbird.plan.transfer.nb_import import SERVER_TABLES, Content, Row, links, owner, pairs
-from ovenbird.plan.transfer.nb_settings import GLOBAL, MAC_PREFIX, global_options, restored_settings
+from ovenbird.plan.transfer.nb_settings import (
+    GLOBAL,
+    MAC_PREFIX,
+    global_options,
+    is_unfinished,
+    marking,
+    restored_settings,
+)
 
-NETWORK_TABLES = ("Logical_Switch", "Logical_Router")
-_PORT_TABLES = ("Logical_Switch_Port", "Logical_Router_Port")
 _GATEWAY_TABLES = ("Gateway_Chassis", "HA_Chassis")
 _STATUS_COLUMNS = frozenset({"up", "status", "dynamic_addresses", "ipv6_prefix"})
 """ovn-northd writes these."""
 _DEFAULTS = {"string": "", "integer": 0, "real": 0, "boolean": False}
-
-Operation = Mapping[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,16 +59,16 @@ class RowChange:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RestorePlan:
-    """The transaction of a restore, with a summary."""
+    """The transactions of a restore, with a summary."""
 
-    operations: tuple[Operation, ...]
+    transactions: tuple[Sequence[Operation], ...]
     missing: tuple[RowChange, ...]
     changed: tuple[RowChange, ...]
     unchanged: int
     settings: tuple[str, ...]
     """What is written to NB_Global, such as `options:mac_prefix`."""
     problems: tuple[Problem, ...]
-    """If there are any, the operations must not be sent."""
+    """If there are any, the transactions must not be sent."""
     warnings: tuple[Problem, ...]
 
 
@@ -83,7 +99,7 @@ def is_continued(backup: Content, ours: Content) -> bool:
 
 def is_new_database(backup: Content, ours: Content) -> bool:
     """Whether this NB replaces a lost one, so that nobody can have deleted a missing row on purpose."""
-    return not (has_foreign_networks(ours) or is_continued(backup, ours))
+    return is_unfinished(backup, ours) or not (has_foreign_networks(ours) or is_continued(backup, ours))
 
 
 def plan_restore(backup: Content, ours: Content, *, overwrite: bool, expects_declared: bool) -> RestorePlan:
@@ -93,38 +109,49 @@ def plan_restore(backup: Content, ours: Content, *, overwrite: bool, expects_dec
     keeps_macs = f"options:{MAC_PREFIX}" in settings.names or _mac_prefix(backup) == _mac_prefix(ours)
     foreign = {uuid: _adapted(backup, ours, uuid, row, keeps_macs) for uuid, row in foreign_rows(backup).items()}
     here = ours.tables.keys() | (backup.tables.keys() - foreign.keys() if expects_declared else ())
-    coming = _reachable(backup, foreign.keys() - here, here)
-    available = here | coming
-    written = {uuid: _only_links_to(row, available) for uuid, row in foreign.items() if uuid in coming}
-    missing = [_change(backup, uuid) for uuid in written]
-    operations: list[Operation] = [
-        {"op": "insert", "table": backup.tables[uuid], "uuid": uuid, "row": row} for uuid, row in written.items()
-    ]
-    changed = []
-    for table, uuid, _ in backup.each():
-        if uuid not in ours.tables or table in SERVER_TABLES:
-            continue
-        lost = _lost_links(backup, ours, uuid, foreign, available)
-        values = (
-            dict(_old_values(backup, ours, uuid, _only_links_to(foreign[uuid], available))) if uuid in foreign else {}
-        )
+    groups = insertion_order(backup, foreign.keys() - here, here)
+    available = here.union(*groups)
+    foreign = {uuid: _only_links_to(row, available) for uuid, row in foreign.items()}
+    coming = {uuid: foreign[uuid] for group in groups for uuid in group}
+    written, added, changed, updates = dict(coming), list[Link](), list[RowChange](), list[Operation]()
+    for uuid in (uuid for uuid, table in backup.tables.items() if uuid in ours.tables and table not in SERVER_TABLES):
+        lost = list(_lost_links(backup, ours, uuid, foreign, available))
         # A reference to a missing row comes back with that row, and is no change of its own.
-        new = {column: [each for each in targets if each in coming] for column, targets in lost.items()}
-        values = {column: value for column, value in values.items() if not new.get(column)}
-        if columns := {*values, *(column for column in lost if lost[column] != new[column])}:
+        new, old = [each for each in lost if each.target in coming], [each for each in lost if each.target in here]
+        values = dict(_old_values(backup, ours, uuid, foreign[uuid])) if uuid in foreign else {}
+        values = {column: values[column] for column in values.keys() - {each.column for each in new}}
+        added += new
+        if columns := {*values, *(each.column for each in old)}:
             changed.append(_change(backup, uuid, tuple(sorted(columns))))
-        operations += _updates(table, uuid, values if overwrite else {}, lost if overwrite else new)
         if overwrite and values:
-            written[uuid] = {**ours.rows[table][uuid], **values}
+            updates.append({"op": "update", **on_row(backup, uuid), "row": values})
+            written[uuid] = {**ours.rows[backup.tables[uuid]][uuid], **values}
+        if overwrite:
+            updates += link_operations(backup, (each for each in old if each.column not in values))
+    steps = list(batches(backup, groups, coming, added))
     return RestorePlan(
-        operations=(*operations, *settings.operations),
-        missing=tuple(missing),
+        transactions=_transactions(backup, ours, steps, updates, settings.operations),
+        missing=tuple(_change(backup, uuid) for uuid in coming),
         changed=tuple(changed),
         unchanged=len((foreign.keys() & ours.tables.keys()) - {each.uuid for each in changed}),
         settings=settings.names,
         problems=tuple(_problems(backup, ours, written)),
         warnings=(*_without_objects(backup, foreign, available), *_obsolete(backup, ours, coming)),
     )
+
+
+def _transactions(
+    backup: Content, ours: Content, inserts: list[list[Operation]], updates: list[Operation], first: Iterable[Operation]
+) -> tuple[Sequence[Operation], ...]:
+    """Return one transaction if the restore is small. Otherwise a new NB is marked until the last one."""
+    steps = inserts or [[]]
+    steps[-1] += updates[:BATCH_ROWS]
+    steps += [updates[at : at + BATCH_ROWS] for at in range(BATCH_ROWS, len(updates), BATCH_ROWS)]
+    is_marked = is_unfinished(backup, ours) or (len(steps) > 1 and is_new_database(backup, ours))
+    begin, end = marking(backup) if is_marked else ((), ())
+    steps[0][:0] = [*first, *begin]
+    steps[-1] += end
+    return tuple(filter(None, steps))
 
 
 def _mac_prefix(content: Content) -> str:
@@ -153,51 +180,24 @@ def _columns(content: Content, table: str) -> Mapping[str, Any]:
     return columns
 
 
-def _key_type(content: Content, table: str, column: str) -> Mapping[str, Any]:
-    kind = _columns(content, table)[column]["type"]
-    key = kind["key"] if isinstance(kind, dict) else kind
-    return key if isinstance(key, dict) else {"type": key}
-
-
-def _reachable(backup: Content, missing: set[str], here: Container[str]) -> set[str]:
-    """Return the missing rows that the server would keep: those of root tables, and those that a row holds."""
-    found = {uuid for uuid in missing if backup.schema["tables"][backup.tables[uuid]].get("isRoot")}
-    holders = [*found, *(uuid for uuid in backup.tables if uuid in here)]
-    while holders:
-        table = backup.tables[uuid := holders.pop()]
-        for column, target in links(backup.rows[table][uuid]):
-            if target in missing and target not in found and _key_type(backup, table, column).get("refType") != "weak":
-                found.add(target)
-                holders.append(target)
-    return found
-
-
-def _references(targets: list[str]) -> list[Any]:
-    return ["set", [["uuid", target] for target in targets]]
-
-
 def _only_links_to(row: Row, available: Container[str]) -> Row:
-    broken = {column for column, target in links(row) if target not in available}
-    kept = {column: [each for _, each in links({column: row[column]}) if each in available] for column in broken}
-    return {**row, **{column: _references(targets) for column, targets in kept.items()}} if broken else row
+    return without_links(row, {target for _, target in links(row) if target not in available})
 
 
 def _lost_links(
     backup: Content, ours: Content, uuid: str, foreign: Container[str], available: Container[str]
-) -> dict[str, list[str]]:
-    """Return the references that an existing row has lost and has room for, by column."""
+) -> Iterator[Link]:
+    """Yield the references that an existing row has lost and has room for."""
     table = backup.tables[uuid]
     present = ours.rows[table][uuid]
     has = set(links(present))
-    lost: dict[str, list[str]] = {}
     for column, target in links(backup.rows[table][uuid]):
         if (column, target) in has or target not in available or not (uuid in foreign or target in foreign):
             continue
-        is_moved = table in NETWORK_TABLES and ours.tables.get(target) in _PORT_TABLES  # a port has only one parent
+        is_moved = table in NETWORK_TABLES and ours.tables.get(target) in PORT_TABLES  # a port has only one parent
         has_room = column not in present or nb_import.holds_many(ours, table, column)
         if has_room and not is_moved and column in _columns(ours, table):
-            lost.setdefault(column, []).append(target)
-    return lost
+            yield Link(uuid, column, target)
 
 
 def _old_values(backup: Content, ours: Content, uuid: str, row: Row) -> Iterator[tuple[str, Any]]:
@@ -211,7 +211,7 @@ def _old_values(backup: Content, ours: Content, uuid: str, row: Row) -> Iterator
     for column in (row.keys() | present.keys() & _columns(backup, table).keys()) - _STATUS_COLUMNS:
         if column not in _columns(ours, table):
             yield column, row[column]  # reported as unsupported
-        elif _key_type(ours, table, column)["type"] != "uuid" or not nb_import.holds_many(ours, table, column):
+        elif key_type(ours, table, column)["type"] != "uuid" or not nb_import.holds_many(ours, table, column):
             default = _default(ours, table, column)
             if row.get(column, default) != present.get(column, default):
                 yield column, row.get(column, default)
@@ -231,15 +231,7 @@ def _default(content: Content, table: str, column: str) -> Any:
     kind = _columns(content, table)[column]["type"]
     if isinstance(kind, dict) and kind.get("min", 1) == 0:
         return ["map" if "value" in kind else "set", []]
-    return _DEFAULTS.get(_key_type(content, table, column)["type"])
-
-
-def _updates(table: str, uuid: str, values: Row, added: Mapping[str, list[str]]) -> Iterator[Operation]:
-    row = {"table": table, "where": [["_uuid", "==", ["uuid", uuid]]]}
-    if values:
-        yield {"op": "update", **row, "row": values}
-    if mutations := [[column, "insert", _references(targets)] for column, targets in added.items() if targets]:
-        yield {"op": "mutate", **row, "mutations": mutations}
+    return _DEFAULTS.get(key_type(content, table, column)["type"])
 
 
 def _problems(backup: Content, ours: Content, written: Mapping[str, Row]) -> Iterator[Problem]:
@@ -282,7 +274,7 @@ def _without_objects(backup: Content, foreign: Mapping[str, Row], available: Con
         )
 
 
-def _obsolete(backup: Content, ours: Content, coming: set[str]) -> Iterator[Problem]:
+def _obsolete(backup: Content, ours: Content, coming: Container[str]) -> Iterator[Problem]:
     if is_older(backup.version, ours.version):
         used = {(table, column) for table, uuid, row in backup.each() if uuid in coming for column in row}
         for table, column in sorted(used):

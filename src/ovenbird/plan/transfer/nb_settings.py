@@ -10,6 +10,8 @@ from ovenbird.plan.host.adoption import DIGEST_KEY
 from ovenbird.plan.transfer.nb_import import Content, Row, pairs
 
 GLOBAL = "NB_Global"
+RESTORING_KEY = "ovenbird-restoring"
+"""external_ids key while a new NB has only a part of the rows: the UUID of the backup's NB_Global."""
 MAC_PREFIX = "mac_prefix"
 _MAC_OPTIONS = frozenset({MAC_PREFIX, "svc_monitor_mac"})
 """A new ovn-northd chooses these at random, and would then give every dynamic port another MAC address."""
@@ -54,6 +56,23 @@ def restored_settings(backup: Content, ours: Content, *, replaces: bool, has_mac
     if mutations:
         operations.append({"op": "mutate", "table": GLOBAL, "where": [], "mutations": mutations})
     return Settings(tuple(operations), tuple(names))
+
+
+def is_unfinished(backup: Content, ours: Content) -> bool:
+    """Whether a restore of this NB's backup into a new NB was interrupted between its transactions."""
+    return pairs(_global_row(ours), "external_ids").get(RESTORING_KEY) == _identity(backup)
+
+
+def marking(backup: Content) -> tuple[list[Mapping[str, Any]], list[Mapping[str, Any]]]:
+    """Return the operations that set `RESTORING_KEY`, and those that remove it."""
+    row = {"op": "mutate", "table": GLOBAL, "where": []}
+    remove = {**row, "mutations": [["external_ids", "delete", ["set", [RESTORING_KEY]]]]}
+    insert = {**row, "mutations": [["external_ids", "insert", ["map", [[RESTORING_KEY, _identity(backup)]]]]]}
+    return [remove, insert], [remove]
+
+
+def _identity(content: Content) -> str:
+    return next(iter(content.rows.get(GLOBAL, ())), "")
 
 
 def _global_row(content: Content) -> Row:

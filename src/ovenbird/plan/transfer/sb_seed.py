@@ -20,6 +20,7 @@ PRESENT_COLUMNS: Mapping[str, tuple[str, ...]] = {
     "Chassis": ("name", "external_ids"),
     "Datapath_Binding": ("tunnel_key", "external_ids"),
     "Port_Binding": ("logical_port", "datapath", "tunnel_key"),
+    "MAC_Binding": ("logical_port", "ip"),
 }
 RESTORED_KEY = "ovenbird-restored"
 """external_ids key of a Chassis row that a restore inserted. Its host may never return to delete it."""
@@ -83,7 +84,13 @@ def still_missing(backup: Tables, present: Tables) -> tuple[Tables, int]:
         if row["datapath"] in coming or row["datapath"] in datapaths
         if row["logical_port"] not in names and (row["datapath"], row["tunnel_key"]) not in port_keys
     }
-    neighbors = {uuid: row for uuid, row in backup["MAC_Binding"].items() if row["datapath"] in coming}
+    learned = {(row["logical_port"], row["ip"]) for row in present["MAC_Binding"].values()}
+    neighbors = {
+        uuid: row
+        for uuid, row in backup["MAC_Binding"].items()
+        if row["datapath"] in coming or row["datapath"] in datapaths
+        if (row["logical_port"], row["ip"]) not in learned
+    }
     return {**backup, "Datapath_Binding": coming, "Port_Binding": bindings, "MAC_Binding": neighbors}, len(lost)
 
 
