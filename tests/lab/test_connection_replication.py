@@ -283,6 +283,7 @@ def test_overfull_table_suspends_replication_and_keeps_the_replicas(site: Site) 
 
 FOREIGN = """
 -- lr-add {name} -- lrp-add {name} {name}-gw 0a:00:00:00:77:{n} 172.16.0.{n}/24
+-- set Logical_Router {name} options:always_learn_from_arp_request=false options:dynamic_neigh_routers=true
 -- lr-route-add {name} 0.0.0.0/0 172.16.0.254 -- lr-nat-add {name} snat 172.16.0.{n} 10.{n}.0.0/24
 -- lrp-add {name} {name}-in 0a:00:00:00:78:{n} 10.{n}.0.1/24 -- ls-add {name}-net
 -- lsp-add provider {name}-up -- lsp-set-type {name}-up router -- lsp-set-addresses {name}-up router
@@ -290,6 +291,8 @@ FOREIGN = """
 -- lsp-add {name}-net {name}-down -- lsp-set-type {name}-down router -- lsp-set-addresses {name}-down router
 -- lsp-set-options {name}-down router-port={name}-in
 -- lsp-add {name}-net {name}-vm -- lsp-set-addresses {name}-vm '0a:00:00:00:79:{n} 10.{n}.0.2'
+-- acl-add {name}-net from-lport 1002 'inport == "{name}-vm" && ip' allow-related
+-- acl-add {name}-net to-lport 1001 'outport == "{name}-vm" && ip' drop
 """
 FOREIGN_ROWS = f"""
 ls-add provider -- lsp-add provider uplink -- lsp-set-type uplink localnet -- lsp-set-addresses uplink unknown
@@ -309,22 +312,43 @@ ip netns exec {name} ping -c1 -w20 -i0.2 172.16.0.254
 
 
 @pytest.mark.destructive
-def test_connections_of_neutron_and_incus_routers_survive_a_drain(site: Site) -> None:
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("mode", ["planned", "continuous"])
+def test_connections_of_foreign_routers_survive_a_drain_the_power_off_and_the_failback(site: Site, mode: str) -> None:
+    """The upstream server speaks first on each connection, so no packet of a guest can restore its translation."""
     (cluster,) = site.api.get("/v1/objects", query={"kind": "Cluster"})["objects"]
-    settings = {"manage_foreign_routers": True, "connection_replication": "planned"}
+    settings = {"manage_foreign_routers": True, "connection_replication": mode}
     site.apply(document("Cluster", cluster["name"], cluster["spec"] | settings))
     central, compute = site.lab.node("c1"), site.lab.node(COMPUTE)
     central.run(["ovn-nbctl", *shlex.split(FOREIGN_ROWS)]).checked()
-    eventually_sync(lambda: ovenbird(central, "gateway", "list").stdout.count("foreign") >= 2, within_s=40, every_s=1)
+
+    def are_on(gateway: str) -> bool:
+        listed = json.loads(ovenbird(central, "gateway", "list", "-o", "json").stdout or "{}").get("routers", ())
+        return [each["active"] for each in listed if each["mode"] == "foreign"] == [gateway, gateway]
+
+    eventually_sync(partial(are_on, "g1"), within_s=60, every_s=1)
     with site.endpoints() as endpoints, contextlib.ExitStack() as stack:
+        guests = {}
         for name, number in (("neutron", 71), ("incus", 72)):
             compute.run(["sh", "-ec", GUEST.format(name=name, n=number)]).checked(subject=name)
-            guest = stack.enter_context(contextlib.closing(Endpoint(compute.workload(name))))
-            guest.open(name, UPSTREAM, 3, first_port=10_000)
+            guests[name] = stack.enter_context(contextlib.closing(Endpoint(compute.workload(name))))
+
+        def connect(stage: str, first_port: int) -> None:
+            for name, guest in guests.items():
+                guest.open(f"{name}-{stage}-idle", UPSTREAM, 3, first_port=first_port)
+                guest.open(f"{name}-{stage}-receiving", UPSTREAM, 3, first_port=first_port + 10)
+                guest.open(f"{name}-{stage}-udp", UPSTREAM, 3, first_port=first_port + 20, protocol="udp")
+
+        connect("before", 10_000)
         site.wait_healthy()
-        moves = json.loads(ovenbird(central, "gateway", "drain", "g1", "--wait", "-o", "json").checked().stdout)[
-            "moves"
-        ]
-        assert {"neutron", "incus"} <= {each["router"] for each in moves}
+        ovenbird(central, "gateway", "drain", "g1", "--wait").checked()
+        site.lab.power_off("g1")
+        assert lost(endpoints) == {}
+        assert are_on("g2")
+
+        connect("drained", 11_000)
+        site.lab.up()
+        ovenbird(central, "gateway", "undrain", "g1").checked()
+        eventually_sync(partial(are_on, "g1"), within_s=180, every_s=1)
         site.wait_handed_over()
         assert lost(endpoints) == {}
