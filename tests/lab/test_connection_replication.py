@@ -341,7 +341,7 @@ def test_connections_of_foreign_routers_survive_a_drain_the_power_off_and_the_fa
 
         connect("before", 10_000)
         site.wait_healthy()
-        ovenbird(central, "gateway", "drain", "g1", "--wait").checked()
+        ovenbird(central, "gateway", "drain", "g1", "--require-safe").checked()
         site.lab.power_off("g1")
         assert lost(endpoints) == {}
         assert are_on("g2")

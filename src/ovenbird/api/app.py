@@ -63,6 +63,7 @@ from ovenbird.api.schemas.objects import (
 )
 from ovenbird.api.schemas.status import Status
 from ovenbird.api.schemas.workloads import Attach, Attachment, Attachments, Guests
+from ovenbird.api.switch_off import switch_off_json
 from ovenbird.api.trace import CALL_S, Tracer
 from ovenbird.api.upgrade import upgrade_calls
 from ovenbird.api.web_ui import WebUi, web_ui_calls
@@ -211,7 +212,8 @@ class Api:
         """Move all routers off a gateway."""
         refuse_paused(self._service)
         outcome = await self._gateways.drain(body.node, force=body.force, dry_run=body.dry_run)
-        return outcome.to_json() | foreign_routers(self._service.running.now(), body.node)
+        verdict = await switch_off_json(self._service, self._reporter, body.node, dry_run=body.dry_run)
+        return outcome.to_json() | foreign_routers(self._service.running.now(), body.node) | verdict
 
     async def undrain(self, request: Request, body: Undrain) -> Any:
         """Return a drained gateway to service."""

@@ -14,11 +14,11 @@ import click
 from ovenbird.cli.completion import complete_gateways, complete_kind
 from ovenbird.cli.output import ago, emit, output_option, say, table
 from ovenbird.cli.servers import Servers
+from ovenbird.cli.switch_off import settled_verdict, unsafe_error, verdict_lines
 from ovenbird.cli.tables import WIDE, wide_output_option, wrapped_table
 from ovenbird.cli.words import WORD
 from ovenbird.client.client import Client, path_to
 from ovenbird.model.errors import Timeout
-from ovenbird.model.problems import first_few
 
 POLL_S = 0.2
 F = TypeVar("F", bound=Callable[..., Any])
@@ -49,24 +49,45 @@ def list_(servers: Servers, output: str) -> None:
     """List the gateways, their health and their routers."""
     answer = servers.client().get("/v1/gateways")
     emit(answer, output, lambda: as_table(answer))
-    _say_unknown(answer)
+    if why := answer.get("foreign_routers_unknown"):
+        say(f"warning: the gateways of other systems' routers are unknown: SB cannot be read ({why})")
 
 
-@gateway.command(epilog="Example: ovenbird gateway drain g1 --dry-run")
+@gateway.command(epilog="Example: ovenbird gateway drain g1 --require-safe")
 @click.argument("node", type=WORD, shell_complete=complete_gateways)
 @click.option(
     "--force", is_flag=True, help="Drain even if a router has no other healthy gateway; that router stays on NODE."
 )
+@click.option(
+    "--require-safe", is_flag=True, help="Exit with 4 unless NODE is safe to switch off afterwards. Implies --wait."
+)
 @_change_options
-@click.pass_obj
-def drain(servers: Servers, /, node: str, force: bool, **options: Any) -> None:
+@click.pass_context
+def drain(ctx: click.Context, /, node: str, force: bool, require_safe: bool, output: str, **options: Any) -> None:
     """Move all routers off gateway NODE for maintenance.
 
     The routers move to other healthy gateways and do not fail back until you run `ovenbird gateway undrain`. NODE
     remains their gateway of last resort. The command is refused if a router has no other healthy gateway. Routers that
-    other systems created move only with `manage_foreign_routers`; those that stay are listed in a warning.
+    other systems created move only with `manage_foreign_routers`.
+
+    The command says whether NODE is safe to switch off, and lists what still depends on it. That affects the exit
+    status only with --require-safe. NODE stays drained in either case.
     """
-    _change(servers, "drain", {"node": node, "force": force}, **options)
+    client, dry_run, wait_ = ctx.obj.client(), options["dry_run"], options["wait_"] or require_safe
+    answer = client.post("/v1/gateways/drain", {"node": node, "force": force, "dry_run": dry_run})
+    if wait_ and not dry_run:
+        deadline_s = time.monotonic() + options["timeout_s"]
+        wait_moved(client, answer["moves"], options["timeout_s"])
+        answer |= settled_verdict(client, node, deadline_s)
+    error = unsafe_error(node, answer, dry_run=dry_run) if require_safe else None
+    emit({**answer, "error": error.to_json()} if error else answer, output, lambda: as_moves(answer))
+    _say_moves(answer, dry_run=dry_run, wait_=wait_)
+    for line in verdict_lines(node, answer, dry_run=dry_run):
+        say(line)
+    if error and output == "table":
+        raise error
+    if error:
+        ctx.exit(error.exit_status)
 
 
 @gateway.command(epilog="Example: ovenbird gateway undrain g1")
@@ -155,20 +176,15 @@ def _change(
     if wait_ and not dry_run:
         wait_moved(client, answer["moves"], timeout_s)
     emit(answer, output, lambda: as_moves(answer))
+    _say_moves(answer, dry_run=dry_run, wait_=wait_)
+
+
+def _say_moves(answer: Mapping[str, Any], *, dry_run: bool, wait_: bool) -> None:
     count = len(answer["moves"])
     if dry_run:
         say(f"{count} to move; nothing was changed")
     else:
         say(f"{count} moved" if wait_ else f"{count} to move; the controller moves them in the background")
-    if staying := sorted({one["name"] for one in answer.get("foreign_routers", ())}):
-        say(f"warning: routers that other systems created are still active on {body['node']}: {first_few(staying)}")
-        say("move them in the system that created them, or see `ovenbird docs foreign-routers`")
-    _say_unknown(answer)
-
-
-def _say_unknown(answer: Mapping[str, Any]) -> None:
-    if why := answer.get("foreign_routers_unknown"):
-        say(f"warning: the gateways of other systems' routers are unknown: SB cannot be read ({why})")
 
 
 def as_table(answer: Mapping[str, Any]) -> str:

@@ -25,6 +25,7 @@ from ovenbird.model.errors import Unavailable
 from ovenbird.model.facts import HostFacts
 from ovenbird.model.operation import read_operations
 from ovenbird.ovsdb import Transaction
+from ovenbird.plan.declared.rows import Placement
 from ovenbird.plan.gateways.failback import Cause, Gateways, RouterState
 from ovenbird.plan.gateways.moves import PendingFailback, drain_moves, rebalancing, single_move, undrain_moves
 from ovenbird.plan.gateways.readiness import Readiness
@@ -135,6 +136,10 @@ class GatewayOperations:
         await self._store.ready(READY_TIMEOUT_S)
         return self._view()
 
+    def bfd_pairs(self) -> dict[str, frozenset[str]]:
+        """Return the gateway ports that the loss of either of two gateways interrupts; none while NB is unreadable."""
+        return self._service.gateways.bfd_pairs(self._placement()) if self._service.nb.synced else {}
+
     async def drain(self, node: str, *, force: bool = False, dry_run: bool = False) -> MovePlan:
         """Move all routers off a gateway. Raises `Refused` (`last_gateway`) if one has nowhere to go, unless forced."""
 
@@ -223,6 +228,9 @@ class GatewayOperations:
         await self._store.ready(READY_TIMEOUT_S)
         return await self._store.write(propose)
 
+    def _placement(self) -> Placement:
+        return placement_in_nb(self._store.inventory, self._service.nb.index, self._store.cluster.chassis_names)
+
     def _view(self) -> GatewayOverview:
         service = self._service
         if not service.nb.synced:
@@ -234,7 +242,7 @@ class GatewayOperations:
             )
         view = service.gateways
         seen, _ = view.observe()
-        placement = placement_in_nb(self._store.inventory, service.nb.index, self._store.cluster.chassis_names)
+        placement = self._placement()
         readiness = {name: view.readiness(name) for name in view.names}
         failed = service.failed_checks()
         latest = latest_changes(self._store.state.gateway_changes)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from typing import Self
@@ -23,8 +23,9 @@ from ovenbird.model.cluster import Host
 from ovenbird.model.facts import NO_FACTS, HostFacts
 from ovenbird.ovsdb import Row
 from ovenbird.plan.declared.reachability import uplinks_needed
-from ovenbird.plan.workloads.host_workloads import Binding, Evidence, workloads_on
-from ovenbird.plan.workloads.workload_inventory import GatewayPort, Workload, WorkloadInventory
+from ovenbird.plan.declared.rows import OWNER
+from ovenbird.plan.workloads.host_workloads import NO_PHYSNETS, Binding, Evidence, workloads_on
+from ovenbird.plan.workloads.workload_inventory import ExternalPort, GatewayPort, Workload, WorkloadInventory
 
 Needs = Mapping[str, frozenset[str]]
 REFRESH_INTERVAL_S = 1.0
@@ -51,6 +52,7 @@ class RunningView:
         self._bound_key: object = None
         self._bindings: dict[str, tuple[list[Row], dict[str, Binding]]] = {}
         self._bound_to: dict[str, str] = {}
+        self._external: list[Row] = []
         self._needs: Needs = {}
         self._changed: set[str] | None = None
         """Ports whose declarations changed since the last read, or None if there are too many to list."""
@@ -90,6 +92,7 @@ class RunningView:
         return WorkloadInventory(
             by_host={name: there for name, (_, there) in self._hosts.items() if there},
             gateway_ports=tuple(self._foreign_gateway_ports(now_s)),
+            external_ports=tuple(self._external_ports(chassis.keys() - down.keys())),
             bound=self._bound_to,
             down=down,
             plugged={name: one.workloads.plugged for name, one in facts.items() if one.workloads and name not in down},
@@ -103,6 +106,29 @@ class RunningView:
         for each in self._gateway_ports:
             unclaimed_s = now_s - self._unclaimed_since_s.get(each.port, now_s)
             yield replace(each, unclaimed_s=unclaimed_s, managed_as=managed.get(each.port, ""))
+
+    def _external_ports(self, up: Collection[str]) -> Iterator[ExternalPort]:
+        managed = self.foreign.managed().values() if self._external else ()
+        routers = {group.uuid: port for port in managed for group in port.network_groups}
+        for row in self._external:
+            name = row["logical_port"]
+            in_nb = next((each.columns for each in self._nb.index.named("Logical_Switch_Port", name)), {})
+            if name not in self._bound_to or OWNER in in_nb.get("external_ids", ()):
+                continue
+            found = ExternalPort(
+                port=name,
+                host=self._bound_to[name],
+                is_l2gateway=row["type"] == "l2gateway",
+                physnets=self._physnets.get(row["datapath"], NO_PHYSNETS),
+            )
+            if group := self.foreign.group(in_nb.get("ha_chassis_group")):
+                peers = [host for host in group.order if host != found.host and host in up]
+                found = replace(found, only_peer=peers[0] if len(peers) == 1 else "")
+            if group and (router := routers.get(group.uuid)):
+                shared = tuple(host for host in router.gateways.order if host in group.owner_order)
+                standbys, is_in_step = frozenset(shared) - {found.host}, shared[:1] == group.order[:1]
+                found = replace(found, follows=router.name, standbys=standbys, is_in_step=is_in_step)
+            yield found
 
     def bound(self) -> Mapping[str, str] | None:
         """Return only `Running.bound`, or None while SB cannot be read."""
@@ -149,7 +175,7 @@ class RunningView:
         self._bound_key, before, self._bindings = key, self._bindings, {}
         names, ports = key[1], self._bound.table(sb_ports.BINDINGS).values()
         self._bound_to = {row["logical_port"]: names[row["chassis"]] for row in ports if row["chassis"] in names}
-        claimed = sb_ports.by_chassis(self._bound)
+        claimed, self._external = sb_ports.by_chassis(self._bound), sb_ports.external_ports(self._bound)
         for name, chassis in self._sb.chassis().items():
             rows = claimed.get(chassis.uuid, [])
             if name in before and before[name][0] == rows:

@@ -259,7 +259,7 @@ class HostUpgrade(Procedure):
             active = {router.name: router.active for router in (await GatewayOperations(service).view()).routers}
         except OvenbirdError:
             active = {}  # NB is unreadable, which blocks the upgrade of every gateway
-        running = service.running.now()
+        running, pairs = service.running.now(), GatewayOperations(service).bfd_pairs()
         return [
             HostUpgradeState(
                 host=host,
@@ -270,6 +270,8 @@ class HostUpgrade(Procedure):
                 active_routers=tuple(sorted(router for router, gateway in active.items() if gateway == host.name)),
                 workloads=tuple(each.port for each in running.on(host.name)),
                 foreign_routers=running.unmanaged_routers_on(host.name),
+                external_ports=running.external_ports_needing(host.name),
+                paired_routers=tuple(name for name, pair in pairs.items() if host.name in pair),
                 is_listed=not (running.unreadable and host.is_chassis),
             )
             for host in service.cluster.hosts

@@ -119,8 +119,23 @@ class Moves(Reply):
     later: list[DelayedMove]
 
 
+class Dependent(Reply):
+    """Something that switching a drained gateway's host off would interrupt."""
+
+    kind: str
+    name: str
+    """Empty unless it is a router, a port or a workload."""
+    reason: str
+    moving: bool
+    """Whether the drain ends this dependency without further action."""
+
+
 class Drained(Moves, ForeignRouters):
-    """The routers that move, and the routers of other systems that stay."""
+    """The routers that move, and what still depends on the host."""
+
+    safe_to_switch_off: bool | None
+    """Now, or in a dry run after the moves; null if that is unknown."""
+    dependents: list[Dependent]
 
 
 class GatewayChange(RouterMove):

@@ -45,6 +45,12 @@ def by_chassis(bound: Replica) -> dict[str, list[Row]]:
     return found
 
 
+def external_ports(bound: Replica) -> list[Row]:
+    """Return the claimed ports that serve machines outside OVN, by name."""
+    rows = (row for row in bound.table(BINDINGS).values() if row["type"] in ("external", "l2gateway"))
+    return sorted(rows, key=lambda row: str(row["logical_port"]))
+
+
 def binding_of(row: Row, chassis: Row, physnets: Mapping[str, frozenset[str]]) -> Binding:
     """Return a row's binding on one of its chassis. `physnets` is the result of `localnets`."""
     needed = physnets.get(row["datapath"], NO_PHYSNETS)
@@ -97,4 +103,5 @@ def foreign_gateway_ports(routers: Replica, chassis: Mapping[str, Row], names: C
                 host=names.host(there["name"]) if there else "",
                 physnet=physnet,
                 is_mapped=there is None or not physnet or physnet in mapped_physnets(there),
+                is_pinned=row["type"] != "chassisredirect",
             )

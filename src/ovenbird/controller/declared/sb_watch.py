@@ -92,14 +92,18 @@ class SbWatch(Watch[[]]):
 
     def senders(self, groups: Collection[str]) -> frozenset[str]:
         """Return the chassis whose workloads may send through these HA chassis groups (ovn-sb(5), ref_chassis)."""
+        return frozenset[str]().union(*self.senders_by_group(groups).values())
+
+    def senders_by_group(self, groups: Collection[str]) -> dict[str, frozenset[str]]:
+        """Return the `senders` of each of these groups that exists."""
         chassis = self.replica.table("Chassis")
-        refs = {
-            ref
+        return {
+            row["name"]: frozenset(
+                self.names.host(chassis[ref]["name"]) for ref in row["ref_chassis"] if ref in chassis
+            )
             for row in self.replica.table("HA_Chassis_Group").values()
             if row["name"] in groups
-            for ref in row["ref_chassis"]
         }
-        return frozenset(self.names.host(chassis[ref]["name"]) for ref in refs if ref in chassis)
 
     def confirmed(self, chassis: Collection[str], nb_cfg: int) -> bool:
         """Whether all these chassis have installed their flows up to this nb_cfg value."""

@@ -9,7 +9,16 @@ from ovenbird.controller.declared.store import Store
 from ovenbird.model.errors import UserError
 from ovenbird.model.problems import first_few
 from ovenbird.plan.declared.gateway_ports import gateway_ports_of
-from ovenbird.plan.gateways.foreign_lists import TABLES, ForeignPort, foreign_ports
+from ovenbird.plan.gateways.foreign_lists import (
+    TABLES,
+    Edit,
+    ForeignPort,
+    GatewayList,
+    Tables,
+    foreign_ports,
+    read_list,
+    unlinked_group_edits,
+)
 
 NO_PORTS: Mapping[str, ForeignPort] = {}
 
@@ -26,6 +35,7 @@ class ForeignPorts:
         self._physnets = physnets
         self._read: object = None
         self._ports = NO_PORTS
+        self._unlinked: tuple[int | None, tuple[Edit, ...]] = (None, ())
 
     @property
     def is_known(self) -> bool:
@@ -38,7 +48,7 @@ class ForeignPorts:
         if self._nb.synced and self._read != (read := (self._nb.routers_version, self._store.revision, physnets)):
             self._read = read
             found = self.everything() if physnets else {}
-            found = {name: port for name, port in found.items() if self.is_on or port.gateways.is_edited}
+            found = {name: port for name, port in found.items() if self.is_on or port.is_edited}
             if found != self._ports:
                 self._ports = found
         return self._ports
@@ -46,6 +56,21 @@ class ForeignPorts:
     def managed(self) -> Mapping[str, ForeignPort]:
         """Return the ports that fail over and move like those of declared routers."""
         return self.tracked() if self.is_on else NO_PORTS
+
+    def unlinked_group_edits(self) -> tuple[Edit, ...]:
+        """Return the edits that restore the network groups that no longer follow a router."""
+        if self._nb.synced and self._unlinked[0] != self._nb.routers_version:
+            self._unlinked = self._nb.routers_version, unlinked_group_edits(self._tables(), self._names)
+        return self._unlinked[1]
+
+    def group(self, uuid: str | None) -> GatewayList | None:
+        """Return a foreign HA chassis group."""
+        tables = self._tables()
+        return (
+            read_list("HA_Chassis_Group", uuid, tables, self._names)
+            if uuid and uuid in tables["HA_Chassis_Group"]
+            else None
+        )
 
     def resolve(self, text: str) -> str:
         """Return the name of the managed port that a user means, or else the text. Raises UserError if ambiguous."""
@@ -61,5 +86,7 @@ class ForeignPorts:
         """Return all foreign gateway ports that have a list, whether or not they are managed."""
         routers = self._store.inventory.of_kind("Router")
         taken = {*routers, *(port.name for declared in routers.values() for port in gateway_ports_of(declared))}
-        tables = {table: self._nb.replica.table(table) for table in TABLES}
-        return foreign_ports(tables, self._physnets() or {}, self._names, taken)
+        return foreign_ports(self._tables(), self._physnets() or {}, self._names, taken)
+
+    def _tables(self) -> Tables:
+        return {table: self._nb.replica.table(table) for table in TABLES}

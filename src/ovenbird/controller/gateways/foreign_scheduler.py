@@ -1,6 +1,7 @@
 """Orders the gateway lists of foreign routers in the active controller, by the rules for declared routers.
 
 It never adds a gateway to a list. With `manage_foreign_routers` off, it only restores the lists that it has edited.
+Neutron's network groups change in the same transaction as the list that they copy.
 """
 
 from __future__ import annotations
@@ -17,8 +18,16 @@ from ovenbird.controller.gateways.waiting_moves import WaitingMoves
 from ovenbird.model.cluster import Cluster
 from ovenbird.model.objects import Key
 from ovenbird.ovsdb import Transaction
-from ovenbird.plan.gateways.failback import PENDING_S, Cause, FailbackState, RouterState, decide, merge_group
-from ovenbird.plan.gateways.foreign_lists import PRIORITY_KEY, Edit, ForeignPort, GatewayList, applied, edits
+from ovenbird.plan.gateways.failback import PENDING_S, Cause, FailbackState, Gateways, RouterState, decide, merge_group
+from ovenbird.plan.gateways.foreign_lists import (
+    PRIORITY_KEY,
+    Edit,
+    ForeignPort,
+    GatewayList,
+    applied,
+    edits,
+    network_group_edits,
+)
 from ovenbird.plan.gateways.foreign_states import FOREIGN_KIND, MAX_OVERWRITES, Dispute, gateway_physnets, router_state
 from ovenbird.plan.gateways.partition import format_partitions
 from ovenbird.plan.gateways.rebalance import Move
@@ -40,6 +49,8 @@ class _Tracked:
     """Port -> the last operator request that was carried out."""
     memory: FailbackState
     dispute: Dispute = field(default_factory=Dispute)
+    group_disputes: dict[str, Dispute] = field(default_factory=dict)
+    """By network group. A dispute over one of them never keeps the router from moving."""
     written: GatewayList | None = None
     """The list as Ovenbird has left it, until NB shows something else."""
     inputs: object = None
@@ -55,6 +66,7 @@ class ForeignScheduler:
         self._ports = NO_PORTS
         self._lists: dict[str, _Tracked] = {}
         self._edits: dict[str, tuple[Edit, ...]] = {}
+        """List -> its edits, and those of its network groups."""
         self._moves: dict[str, tuple[str, Cause, float]] = {}
         self._began_s = 0.0
         self.waiting_moves = WaitingMoves()
@@ -89,7 +101,7 @@ class ForeignScheduler:
         if self.has_news:
             self._follow_ports(homes, observed.now_s)
         before, seen = dict(self.troubles), observed.gateways
-        shared = (seen.last, seen.dead, set(seen.healthy_since_s), format_partitions(observed.partitions))
+        shared = (seen.last, seen.drained, seen.dead, set(seen.healthy_since_s), format_partitions(observed.partitions))
         by_port: tuple[Mapping[str, object], ...] = (observed.active_gateways, observed.unhealthy, homes)
         for each in self._lists.values():
             own = [[known.get(port.name) for known in by_port] for port in each.ports]
@@ -102,13 +114,20 @@ class ForeignScheduler:
     def pending_edits(self) -> tuple[Edit, ...]:
         """Return the edits to write now. A list whose planned move has not begun is left as it is."""
         waiting = {self._ports[name].gateways.uuid for name in self.waiting_moves.ports if name in self._ports}
-        return tuple(edit for uuid, found in self._edits.items() if uuid not in waiting for edit in found)
+        due = (edit for uuid, found in self._edits.items() if uuid not in waiting for edit in found)
+        return (*due, *self._view.unlinked_group_edits())
 
-    def note_written(self, written: Iterable[Edit]) -> None:
+    def note_written(self, written: Iterable[Edit], now_s: float) -> None:
         """Record a commit, which does not tell whether its conditions held. The next `update` finds that out."""
-        for uuid in {edit.gateways.uuid for edit in written}:
-            each = self._lists[uuid]
-            each.written, each.inputs = applied(each.gateways, self._edits.pop(uuid)), None
+        changed = {edit.gateways.uuid for edit in written}
+        for uuid in [uuid for uuid, found in self._edits.items() if found[0].gateways.uuid in changed]:
+            each, found = self._lists[uuid], self._edits.pop(uuid)
+            each.inputs = None
+            if uuid in changed:
+                each.written = applied(each.gateways, found)
+            # Another write of a group for the same order is needed only if its owner has undone this one.
+            for group in {edit.gateways.uuid for edit in found if edit.changes_list} - {uuid}:
+                each.group_disputes[group] = each.group_disputes[group].overwritten(now_s)
 
     def _follow_ports(self, homes: Homes, now_s: float) -> None:
         self._ports, by_list = self._view.tracked(), dict[str, list[ForeignPort]]()
@@ -161,7 +180,7 @@ class ForeignScheduler:
         # The standbys follow the owner's order again as soon as nothing speaks against it.
         others = (host for host in each.gateways.owner_order if host in decision.order[1:])
         wanted = (first, *sorted(others, key=lambda host: host in avoided))
-        if not self._plan(each, wanted):
+        if not self._plan(each, wanted, observed.gateways):
             return True
         each.memory = decision.memory
         if not router.requested or decision.preferred != router.requested or first == router.requested:
@@ -192,23 +211,27 @@ class ForeignScheduler:
         if not is_ready and observed.now_s - self._began_s < RESTORE_WAIT_S:
             return False
         is_moving = order[0] != each.order[0]
-        if self._plan(each, order) and is_moving and is_ready:
+        if self._plan(each, order, None) and is_moving and is_ready:
             self._note_move(each, order[0], Cause.MOVE, observed)
         return True
 
-    def _plan(self, each: _Tracked, order: tuple[str, ...]) -> bool:
+    def _plan(self, each: _Tracked, order: tuple[str, ...], seen: Gateways | None) -> bool:
         """Plan the edits for an order. Return False if the list is left to an owner that keeps undoing them."""
         gateways = each.gateways
         found = edits(gateways, order)
         is_left = each.dispute.is_lost and any(edit.changes_list for edit in found)
+        if is_left:
+            found = ()
+        else:
+            each.order = order
+        following, problems = _plan_network_groups(each, applied(gateways, found), seen)
+        if is_left and order[:1] != gateways.order[:1]:
+            problems = (_disputed(f"should be on {order[0]}", "its gateway priorities"), *problems)
         for port in each.ports:
             self.troubles.pop(Key(FOREIGN_KIND, port.name), None)
-            if is_left and order[:1] != gateways.order[:1]:
-                self.troubles[Key(FOREIGN_KIND, port.name)] = (_disputed(order[0]),)
+            self.troubles.update({Key(FOREIGN_KIND, port.name): problems} if problems else {})
         self._edits.pop(gateways.uuid, None)
-        if not is_left:
-            each.order = order
-            self._edits.update({gateways.uuid: found} if found else {})
+        self._edits.update({gateways.uuid: (*found, *following)} if found or following else {})
         return not is_left
 
     def _note_move(self, each: _Tracked, to: str, cause: Cause, observed: Observation) -> None:
@@ -219,9 +242,27 @@ class ForeignScheduler:
                 self.waiting_moves.add(Move(port.name, active, to))
 
 
-def _disputed(wanted: str) -> ObjectProblem:
-    why = f"the system that created it has overwritten its gateway priorities {MAX_OVERWRITES} times"
-    return ObjectProblem("disputed", f"should be on {wanted}, but {why}")
+def _plan_network_groups(
+    each: _Tracked, after: GatewayList, seen: Gateways | None
+) -> tuple[list[Edit], tuple[ObjectProblem, ...]]:
+    """Return the edits that order a list's network groups like `after`, and a problem for each that is disputed."""
+    groups = {group.uuid: group for port in each.ports for group in port.network_groups}
+    reason = (after.order, after.owner_order, each.dispute.reason, seen and seen.dead.intersection(after.order))
+    each.group_disputes = {uuid: each.group_disputes.get(uuid, Dispute()).about(reason) for uuid in groups}
+    due, problems = list[Edit](), list[ObjectProblem]()
+    for uuid, group in groups.items():
+        found = network_group_edits(group, after, seen)
+        if not (each.group_disputes[uuid].is_lost and any(edit.changes_list for edit in found)):
+            due += found
+        else:
+            wish = f"should have its external ports on {applied(group, found).order[0]}"
+            problems.append(_disputed(wish, f"the HA chassis group {group.sb_name}"))
+    return due, tuple(problems)
+
+
+def _disputed(wish: str, what: str) -> ObjectProblem:
+    why = f"the system that created it has overwritten {what} {MAX_OVERWRITES} times"
+    return ObjectProblem("disputed", f"{wish}, but {why}")
 
 
 def add_edits(txn: Transaction, found: Iterable[Edit]) -> None:

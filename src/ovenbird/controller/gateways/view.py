@@ -30,6 +30,7 @@ from ovenbird.plan.gateways.partition import seen_by
 from ovenbird.plan.gateways.readiness import HEARTBEAT_TIMEOUT_S, GatewayFacts, Readiness, ReadinessWatch
 from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
 from ovenbird.plan.health.silence import MAX_GAP_S
+from ovenbird.plan.health.switch_off import bfd_pair
 
 REQUIRED_DAEMONS = ("ovs-vswitchd", "ovn-controller")
 """A gateway cannot serve routers without these daemons."""
@@ -187,6 +188,16 @@ class GatewayView:
         groups = {foreign[port].gateways.sb_name if port in foreign else port for port in ports}
         found = self._sb.senders(groups) if self._sb.synced else frozenset[str]()
         return frozenset(name for name in found if self.has_heartbeat(name))
+
+    def bfd_pairs(self, placement: Placement) -> dict[str, frozenset[str]]:
+        """Return the gateway ports whose two gateways are each other's only BFD peer, with those gateways."""
+        pinned = self.pinned
+        lists = {name: (name, tuple(dict(listed))) for name, listed in placement.routers.items() if name not in pinned}
+        lists |= {name: (one.gateways.sb_name, one.gateways.order) for name, one in self.foreign.everything().items()}
+        senders = self._sb.senders_by_group({group for group, _ in lists.values()}) if self._sb.synced else {}
+        up = self._sb.chassis().keys() - self.dead().keys()
+        found = {name: bfd_pair(listed, senders.get(group, ()), up) for name, (group, listed) in lists.items()}
+        return {name: pair for name, pair in sorted(found.items()) if pair}
 
     def distributed_ports(self) -> dict[str, str]:
         """Return the logical router port of each gateway port that is not a gateway router."""

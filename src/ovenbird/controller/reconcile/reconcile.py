@@ -355,7 +355,7 @@ class Reconciler:
         started_s = time.monotonic()
         comment = f"{self._leadership.name} epoch {self._leadership.epoch} revision {revision}"
         await self._leadership.commit(comment, fill, rows=len(plan.steps) + len(edits), revision=revision)
-        self._foreign.note_written(edits)
+        self._foreign.note_written(edits, time.monotonic())
         self._leadership.watchdog.mark()
         took_ms = round(1000 * (time.monotonic() - started_s))
         self._events.emit(NB_COMMITTED, revision=revision, steps=len(plan.steps) + len(edits), took_ms=took_ms)

@@ -2,6 +2,9 @@
 
 A list is the `Gateway_Chassis` rows of a router port, or an `HA_Chassis_Group`. Each edited row records its owner's
 priority beside the written one, so any other value is the owner's new wish (docs/adr/0034-foreign-routers.md).
+
+A *network group* is Neutron's copy of a router's list for the external ports of one network, which reach the router
+only on its active gateway.
 """
 
 from __future__ import annotations
@@ -13,6 +16,7 @@ from functools import cached_property
 
 from ovenbird.model.cluster import ChassisNames
 from ovenbird.plan.declared.rows import OWNER, VACANT, Columns
+from ovenbird.plan.gateways.failback import Gateways
 from ovenbird.plan.gateways.placement import MAX_PRIORITY
 
 PRIORITY_KEY = "ovenbird-priority"
@@ -22,7 +26,12 @@ REMOVED_PREFIX = f"{VACANT}-"
 TABLES = ("Logical_Router", "Logical_Router_Port", "Gateway_Chassis", "HA_Chassis_Group", "HA_Chassis")
 Tables = Mapping[str, Mapping[str, Columns]]
 """The NB rows of `TABLES`, by table and UUID."""
-_ROUTER_LABEL = "neutron:router_name"
+_ROUTER_LABEL, _ROUTER_ID, _NETWORK_ID = "neutron:router_name", "neutron:router_id", "neutron:network_id"
+_NEUTRON_PREFIX = "neutron-"
+_MEMBERS = {
+    "Logical_Router_Port": ("gateway_chassis", "Gateway_Chassis"),
+    "HA_Chassis_Group": ("ha_chassis", "HA_Chassis"),
+}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,7 +66,7 @@ class Member:
 
 @dataclass(frozen=True, kw_only=True)
 class GatewayList:
-    """The gateways of one or more router ports."""
+    """The gateways of one or more router ports, or of the external ports of a network."""
 
     uuid: str
     """Of the row that has the list."""
@@ -103,6 +112,12 @@ class ForeignPort:
     gateways: GatewayList
     is_shared: bool = False
     """Whether other ports have the same list."""
+    network_groups: tuple[GatewayList, ...] = ()
+
+    @property
+    def is_edited(self) -> bool:
+        """Whether anything remains to be restored in its list or its network groups."""
+        return any(each.is_edited for each in (self.gateways, *self.network_groups))
 
     @property
     def binding(self) -> str:
@@ -111,7 +126,8 @@ class ForeignPort:
 
     def is_named(self, text: str) -> bool:
         """Whether a user may mean this port. Neutron's router ID is the name in NB without its prefix."""
-        return text in {self.name, self.router, self.label, self.port, self.router.removeprefix("neutron-")} - {""}
+        router_id = self.router.removeprefix(_NEUTRON_PREFIX)
+        return text in {self.name, self.router, self.label, self.port, router_id} - {""}
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,13 +159,13 @@ def foreign_ports(
 
 
 def _ports(tables: Tables, physnets: Mapping[str, str], names: ChassisNames) -> Iterator[ForeignPort]:
-    ports = tables["Logical_Router_Port"]
+    groups = _network_groups(tables, names)
     for router in tables["Logical_Router"].values():
-        if OWNER in router["external_ids"] or "chassis" in router["options"]:
-            continue
-        for uuid in (uuid for uuid in router["ports"] if uuid in ports):
-            port = ports[uuid]
-            if (physnet := physnets.get(f"cr-{port['name']}")) and (gateways := _list_of(uuid, port, tables, names)):
+        listed = list(_listed_ports(router, tables, names))
+        lists = [gateways for _, gateways in listed]
+        for port, gateways in listed:
+            if physnet := physnets.get(f"cr-{port['name']}"):
+                linked = groups.get(router["name"], ())
                 yield ForeignPort(
                     name="",
                     router=router["name"],
@@ -159,15 +175,62 @@ def _ports(tables: Tables, physnets: Mapping[str, str], names: ChassisNames) -> 
                     networks=tuple(sorted(port["networks"])),
                     physnet=physnet,
                     gateways=gateways,
+                    network_groups=tuple(each for each in linked if _original(each, lists) is gateways),
                 )
+
+
+def _listed_ports(router: Columns, tables: Tables, names: ChassisNames) -> Iterator[tuple[Columns, GatewayList]]:
+    """Yield the ports of a foreign router that have a list, with that list, in a stable order."""
+    if OWNER not in router["external_ids"] and "chassis" not in router["options"]:
+        for uuid in sorted(router["ports"]):
+            if (port := tables["Logical_Router_Port"].get(uuid)) and (gateways := _list_of(uuid, port, tables, names)):
+                yield port, gateways
+
+
+def _network_groups(tables: Tables, names: ChassisNames) -> dict[str, list[GatewayList]]:
+    """Return the groups of Neutron's networks by the name of the router to which each is linked, or by ""."""
+    found: dict[str, list[GatewayList]] = {}
+    for uuid, row in tables["HA_Chassis_Group"].items():
+        ids = row["external_ids"]
+        if _NETWORK_ID in ids and (group := read_list("HA_Chassis_Group", uuid, tables, names)):
+            found.setdefault(_NEUTRON_PREFIX + ids[_ROUTER_ID] if ids.get(_ROUTER_ID) else "", []).append(group)
+    return {router: sorted(groups, key=lambda each: each.uuid) for router, groups in found.items()}
+
+
+def _original(group: GatewayList, lists: Sequence[GatewayList]) -> GatewayList | None:
+    """Return the list of which a network group is a copy. Neutron copies any one of a router's lists."""
+
+    def likeness(other: GatewayList) -> tuple[int, int, int]:
+        pairs = [(ours, theirs) for ours in group.members for theirs in other.members if ours.host == theirs.host]
+        return (
+            sum(ours.priority == theirs.priority for ours, theirs in pairs),
+            sum(ours.owner_priority == theirs.owner_priority for ours, theirs in pairs),
+            len(pairs),
+        )
+
+    return None if any(each.uuid == group.uuid for each in lists) else max(lists, key=likeness)
+
+
+def unlinked_group_edits(tables: Tables, names: ChassisNames) -> tuple[Edit, ...]:
+    """Return the edits that restore the network groups that have lost their router, or its gateway port."""
+    groups = _network_groups(tables, names)
+    edited = {router: found for router, there in groups.items() if (found := [one for one in there if one.is_edited])}
+    for router in tables["Logical_Router"].values() if edited else ():
+        if router["name"] and router["name"] in edited and any(_listed_ports(router, tables, names)):
+            del edited[router["name"]]
+    return tuple(edit for found in edited.values() for group in found for edit in edits(group, group.owner_order))
 
 
 def _list_of(uuid: str, port: Columns, tables: Tables, names: ChassisNames) -> GatewayList | None:
     """Return a port's list. OVN ignores `gateway_chassis` if the port also has a group (ovn-nb(5))."""
-    holder, table, column, member_table = port, "Logical_Router_Port", "gateway_chassis", "Gateway_Chassis"
-    if group := tables["HA_Chassis_Group"].get(port["ha_chassis_group"] or ""):
-        uuid, holder = port["ha_chassis_group"], group
-        table, column, member_table = "HA_Chassis_Group", "ha_chassis", "HA_Chassis"
+    if port["ha_chassis_group"] in tables["HA_Chassis_Group"]:
+        return read_list("HA_Chassis_Group", port["ha_chassis_group"], tables, names)
+    return read_list("Logical_Router_Port", uuid, tables, names)
+
+
+def read_list(table: str, uuid: str, tables: Tables, names: ChassisNames) -> GatewayList | None:
+    """Return the list that a row has; None if it is empty or Ovenbird's own."""
+    holder, (column, member_table) = tables[table][uuid], _MEMBERS[table]
     members = tuple(
         Member(
             table=member_table,
@@ -209,6 +272,37 @@ def edits(gateways: GatewayList, order: Sequence[str]) -> tuple[Edit, ...]:
         if after != each:
             found.append(Edit(gateways, each, after))
     return tuple(found)
+
+
+def network_group_edits(group: GatewayList, router: GatewayList, seen: Gateways | None = None) -> tuple[Edit, ...]:
+    """Return the edits that give a network group the order of its router's list. Without `seen`, all members stay.
+
+    A group that Neutron wrote while the list was edited has Ovenbird's values, which must not be restored. Wherever the
+    two owner's orders disagree, the list's priorities therefore count as the owner's, as in Neutron's next copy.
+    """
+    shared = [host for host in router.owner_order if host in group.owner_order]
+    owned = group
+    if shared != [host for host in group.owner_order if host in shared]:
+        owners = {each.host: each.owner_priority for each in router.members if not router.is_superseded(each)}
+        copies = (replace(each, priority=owners.get(each.host, each.owner_priority), mark="") for each in group.members)
+        owned = replace(group, members=tuple(copies))
+    order = [host for host in router.order if host in shared]
+    order += [host for host in owned.owner_order if host not in shared]
+    order = order if order and router.is_edited else list(owned.owner_order)
+    after = applied(owned, edits(owned, _without_last_peer(order, group, seen) if seen else order))
+    wanted = {each.uuid: each for each in after.members}
+    return tuple(Edit(group, each, wanted.get(each.uuid)) for each in group.members if wanted.get(each.uuid) != each)
+
+
+def _without_last_peer(order: Sequence[str], group: GatewayList, seen: Gateways) -> Sequence[str]:
+    """Return only the first live gateway if all others are dead or may be switched off, or else the whole order.
+
+    ovn-controller releases an external port when it has no BFD session with another member of the group, unless there
+    is no other member. Hosts with workloads do not count as peers, as they do for a router.
+    """
+    alive = [host for host in order if host not in seen.dead]
+    peers = (host for host in alive[1:] if host in group.order or host in seen.healthy_since_s)
+    return alive[:1] if alive and seen.drained.issuperset(peers) else order
 
 
 def _priorities(order: Sequence[str], owners: Mapping[str, int]) -> dict[str, int]:

@@ -32,7 +32,11 @@ class Consequence:
 
 def consequences(snapshot: Snapshot, host: str) -> tuple[Consequence, ...]:
     """Return the consequences of a host's failure, worst first."""
-    found = [*_databases(snapshot.databases, host), *_routers(snapshot, host), *_running(snapshot.running, host)]
+    found = [
+        *database_consequences(snapshot.databases, host),
+        *_routers(snapshot, host),
+        *_running(snapshot.running, host),
+    ]
     if not found:
         found.append(Consequence(Impact.CONTINUES, "everything: no service depends on this host"))
     return tuple(sorted(found, key=lambda each: list(Impact).index(each.fate)))
@@ -47,13 +51,17 @@ def _running(running: WorkloadInventory, host: str) -> Iterator[Consequence]:
             Impact.STOPS,
             f"{what}; unless the system that created them has configured a standby for OVN to fail over to",
         )
+    if ports := running.external_ports_needing(host):
+        what = f"{_count(ports, 'external port')}: {first_few(ports)}"
+        yield Consequence(Impact.STOPS, f"{what}; unless their HA chassis group has two other members that are up")
     if running.unreadable:
         yield Consequence(
             Impact.STOPS, f"possibly guests and foreign routers: SB cannot be read ({running.unreadable})"
         )
 
 
-def _databases(views: Sequence[DatabaseView], host: str) -> Iterator[Consequence]:
+def database_consequences(views: Sequence[DatabaseView], host: str) -> Iterator[Consequence]:
+    """Yield the consequences for the databases of which a host is a member."""
     by_fate: dict[Consequence, list[str]] = {}
     for view in views:
         if any(one.host == host for one in view.members):

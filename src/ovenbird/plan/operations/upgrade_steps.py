@@ -32,6 +32,10 @@ class HostUpgradeState:
     workloads: tuple[str, ...] = ()
     foreign_routers: tuple[str, ...] = ()
     """Foreign routers whose gateway ports are active on it."""
+    external_ports: tuple[str, ...] = ()
+    """Those that depend on it even after a drain."""
+    paired_routers: tuple[str, ...] = ()
+    """Routers whose other gateway has no BFD peer but this host."""
     is_listed: bool = True
     """Whether `workloads` and `foreign_routers` are known to be complete."""
 
@@ -114,6 +118,10 @@ def reboot_impact(one: HostUpgradeState) -> Iterator[str]:
         yield f"{first_few(one.workloads)}: unreachable while the host reboots"
     if one.foreign_routers:
         yield (f"{first_few(one.foreign_routers)}: foreign routers are not drained, and lose traffic during the reboot")
+    if one.external_ports:
+        yield f"{first_few(one.external_ports)}: external ports that depend on it lose traffic during the reboot"
+    if one.paired_routers:
+        yield f"{first_few(one.paired_routers)}: interrupted, as this host is the only BFD peer of the other gateway"
     if not one.is_listed:
         yield "possibly guests and foreign routers: SB cannot be read"
 

@@ -118,7 +118,7 @@ def _port_problems(
 
 
 def _describe_affected(running: WorkloadInventory, host: str, disruption: HostDisruption) -> str:
-    """Describe the workloads and foreign routers that a host disruption affects; "" if there are none."""
+    """Describe the workloads, foreign routers and external ports that a host disruption affects; "" for none."""
     workloads = [
         each.port
         for each in running.on(host)
@@ -127,8 +127,14 @@ def _describe_affected(running: WorkloadInventory, host: str, disruption: HostDi
     ]
     ports = running.gateway_ports_on(host)
     routers = sorted({each.router for each in ports if disruption.gateway or each.physnet in disruption.uplinks})
+    external = [
+        each.port
+        for each in running.external_ports_on(host)
+        if disruption.gateway or each.physnets & disruption.uplinks
+    ]
     found = [f"workloads: {first_few(workloads)}"] if workloads else []
     found += [f"gateway ports of foreign routers: {first_few(routers)}"] if routers else []
+    found += [f"external ports: {first_few(external)}"] if external else []
     return "; and ".join(found)
 
 

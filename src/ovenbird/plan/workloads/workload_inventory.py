@@ -79,6 +79,8 @@ class GatewayPort:
     """Empty if the port does not lead to a physical network."""
     is_mapped: bool = True
     """Whether its host has a bridge mapping for that physical network."""
+    is_pinned: bool = False
+    """Whether its router is a gateway router, which `options:chassis` binds to one chassis."""
     unclaimed_s: float = 0.0
     """How long it has been seen without a chassis."""
     managed_as: str = ""
@@ -86,12 +88,32 @@ class GatewayPort:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class ExternalPort:
+    """A port of another system through which a host serves machines outside OVN, such as SR-IOV guests."""
+
+    port: str
+    host: str
+    is_l2gateway: bool = False
+    """Whether its type is `l2gateway` instead of `external`."""
+    physnets: frozenset[str] = frozenset()
+    only_peer: str = ""
+    """The other member of its HA chassis group if just one is up. OVN releases the port when that one stops."""
+    follows: str = ""
+    """The router with which Ovenbird moves it, by its name in `ovenbird gateway` commands; "" for none."""
+    standbys: frozenset[str] = frozenset()
+    """The other gateways that it shares with that router."""
+    is_in_step: bool = True
+    """Whether its group prefers the same gateway as that router's list."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class WorkloadInventory:
-    """The workloads and foreign gateway ports on all hosts."""
+    """The workloads, foreign gateway ports and external ports on all hosts."""
 
     by_host: Mapping[str, tuple[Workload, ...]] = field(default_factory=dict)
     """Sorted by port; hosts without workloads are absent."""
     gateway_ports: tuple[GatewayPort, ...] = ()
+    external_ports: tuple[ExternalPort, ...] = ()
     bound: Mapping[str, str] = field(default_factory=dict)
     """Port of any type, virtual ones included -> the host that SB sends its packets to."""
     down: Mapping[str, str] = field(default_factory=dict)
@@ -123,6 +145,15 @@ class WorkloadInventory:
     def unmanaged_routers_on(self, host: str) -> tuple[str, ...]:
         """Return the foreign routers that stay on a host when it is drained."""
         return tuple(sorted({each.router for each in self.gateway_ports_on(host) if not each.managed_as}))
+
+    def external_ports_on(self, host: str) -> tuple[ExternalPort, ...]:
+        """Return the external ports that a host has claimed."""
+        return tuple(each for each in self.external_ports if each.host == host)
+
+    def external_ports_needing(self, host: str) -> tuple[str, ...]:
+        """Return the external ports that still depend on a host when it is drained."""
+        needing = (each for each in self.external_ports if host in (each.host, each.only_peer))
+        return tuple(each.port for each in needing if not (each.standbys and each.is_in_step))
 
     def gateway_ports_on(self, host: str) -> tuple[GatewayPort, ...]:
         """Return the foreign gateway ports that a host has claimed."""
