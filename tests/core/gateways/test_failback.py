@@ -48,6 +48,7 @@ def test_delayed_failback_waits_until_the_preferred_gateway_has_been_healthy_lon
     assert decide(away, LONG_AGO, good, 159.9).cause is None
     decision = decide(away, LONG_AGO, good, 160.0)
     assert (decision.order, decision.cause) == (NAMES, Cause.FAILBACK)
+    assert decide(away, LONG_AGO, replace(good, awaited=frozenset({"n1"})), 160.0).cause is None
     # At most one move per delay, however long the preferred gateway has been healthy.
     assert decide(away, replace(LONG_AGO, changed_s=110.0), good, 169.0).cause is None
 

@@ -31,6 +31,7 @@ from ovenbird.plan.gateways.readiness import HEARTBEAT_TIMEOUT_S, GatewayFacts, 
 from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
 from ovenbird.plan.health.silence import MAX_GAP_S
 from ovenbird.plan.health.switch_off import bfd_pair
+from ovenbird.plan.transfer.sb_seed import RESTORED_KEY
 
 REQUIRED_DAEMONS = ("ovs-vswitchd", "ovn-controller")
 """A gateway cannot serve routers without these daemons."""
@@ -73,6 +74,7 @@ class GatewayView:
         nodes = self._store.state.nodes
         leaving = {name for name in self.names if name in nodes and nodes[name].facts.leaving}
         seen = seen_by(self.hosts())
+        restored = {name for name, row in self._sb.chassis().items() if RESTORED_KEY in row["external_ids"]}
         known = Gateways(
             drained=frozenset(self._store.state.drained | leaving),
             healthy_since_s=healthy_since_s,
@@ -80,6 +82,7 @@ class GatewayView:
             seen_by=seen,
             weights={host.name: host.weight for host in self._store.cluster.hosts if host.weight != 1},
             lost=self._watch.lost(now_s),
+            awaited=frozenset(restored - nodes.keys()),
         )
         return known, now_s
 

@@ -71,6 +71,8 @@ class Gateways:
 
     They get the lowest priority, which moves no other router.
     """
+    awaited: frozenset[str] = frozenset()
+    """Hosts that have survived the loss of all central hosts and have not joined again. They cannot follow a move."""
 
     @property
     def last(self) -> frozenset[str]:
@@ -241,7 +243,7 @@ def _follow_or_fail_back(
         return leader, None
     if router.failback is Failback.DELAYED and preferred != leader and _is_healthy(router, preferred, gateways):
         waited_s = now_s - max(gateways.healthy_since_s[preferred], memory.changed_s)
-        if waited_s >= router.delay_s:
+        if waited_s >= router.delay_s and not gateways.awaited:
             return preferred, Cause.FAILBACK
     return leader, None
 
