@@ -315,7 +315,7 @@ ip netns exec {name} ping -c1 -w20 -i0.2 172.16.0.254
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("mode", ["planned", "continuous"])
 def test_connections_of_foreign_routers_survive_a_drain_the_power_off_and_the_failback(site: Site, mode: str) -> None:
-    """The upstream server speaks first on each connection, so no packet of a guest can restore its translation."""
+    """The upstream server speaks first, so no packet of a guest can restore the translation of an idle connection."""
     (cluster,) = site.api.get("/v1/objects", query={"kind": "Cluster"})["objects"]
     settings = {"manage_foreign_routers": True, "connection_replication": mode}
     site.apply(document("Cluster", cluster["name"], cluster["spec"] | settings))

@@ -242,6 +242,7 @@ def test_drain_names_all_that_stays_and_fails_only_with_the_flag(lab: Lab) -> No
     nbctl(lab, NETWORK.format(name="b", vlan=202, g1=2, g2=1).replace("""'external_ids:"neutron:router_id"=r'""", ""))
     await_on(lab, "g1", "metal-b", "bridged", "pinned-gw", "cr-single-gw")
     eventually_sync(lambda: drain(lab, "--dry-run")[0] == Refused.exit_status, within_s=10)
+    assert "give single a second gateway" in drain(lab)[1]["error"]["hint"]
 
     status, answer = drain(lab, "--force", "--wait")
     expected = {("foreign_router", "pinned"), ("foreign_router", "single")}

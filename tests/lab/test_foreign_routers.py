@@ -184,9 +184,10 @@ def test_describe_and_trace_accept_the_names_that_the_owner_uses(lab: Lab) -> No
     assert "edge" in str(json.loads(traced.stdout)["hops"]), traced.stdout
 
 
-def test_restore_says_that_neutron_must_restore_its_own_rows(lab: Lab) -> None:
+def test_backup_has_the_rows_of_the_owners(lab: Lab) -> None:
     run(lab, "backup", "create", "/run/backup.tar.gz")
-    assert "neutron-ovn-db-sync-util" in run(lab, "backup", "restore", "/run/backup.tar.gz", "--dry-run").stderr
+    preview = run(lab, "backup", "restore", "/run/backup.tar.gz", "--dry-run").stderr
+    assert "rows of other systems: 13 unchanged" in preview
 
 
 def test_host_fields_reach_the_chassis_and_its_name_cannot_be_changed(lab: Lab) -> None:

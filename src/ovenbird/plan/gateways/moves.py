@@ -45,15 +45,16 @@ def drain_moves(
         else:
             moves.append(Move(router.name, node, first))
     if (stuck or not left) and not force:
+        single = [each.name for each in affected if each.mode == FOREIGN and each.count == 1]
+        remedy = "see `ovenbird gateway list` for unhealthy gateways"
+        if single:
+            remedy = f"give {_abbreviate(single)} a second gateway in the system that created it"
         raise Refused(
             f"{node} cannot be drained: {_drain_blocker(stuck, left)}",
             code="last_gateway",
             subject=node,
             evidence=_abbreviate(stuck) or f"drained or unhealthy: {_abbreviate(sorted(gateways.excluded)) or 'none'}",
-            hint=(
-                "see `ovenbird gateway list` for unhealthy gateways; with --force, routers that cannot move stay "
-                "on this one"
-            ),
+            hint=f"{remedy}; with --force, routers that cannot move stay on this one",
         )
     return tuple(sorted(moves))
 
