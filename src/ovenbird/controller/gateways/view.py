@@ -82,7 +82,7 @@ class GatewayView:
             seen_by=seen,
             weights={host.name: host.weight for host in self._store.cluster.hosts if host.weight != 1},
             lost=self._watch.lost(now_s),
-            awaited=frozenset(restored - nodes.keys()),
+            awaited=frozenset(restored - self._sb.chassis_private().keys()),
         )
         return known, now_s
 
