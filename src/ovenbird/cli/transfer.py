@@ -49,7 +49,7 @@ def import_(source: str, dry_run: bool, root: Path, node: str, output: str) -> N
         return theirs.version, found
 
     version, found = asyncio.run(taken())
-    notes = missing_host_warnings(found, cluster)
+    notes = missing_host_warnings(found.operations, cluster)
     result = {
         "schema": version,
         "rows": dict(found.coming),
