@@ -280,9 +280,10 @@ def test_large_restore_that_is_killed_between_its_transactions_is_finished_by_re
 ) -> None:
     ports = {str(uuid4()): {"name": f"many{number}"} for number in range(8 * BATCH_ROWS)}
     members, acl = ["set", [["uuid", port] for port in ports]], str(uuid4())
+    key = ["map", [["requested-tnl-key", "99"]]]  # the backup's SB lacks this switch
     added = {
         "Logical_Switch_Port": ports,
-        "Logical_Switch": {str(uuid4()): {"name": "many", "ports": members}},
+        "Logical_Switch": {str(uuid4()): {"name": "many", "ports": members, "other_config": key}},
         "ACL": {acl: {"direction": "to-lport", "match": "outport == @many", "action": "drop"}},
         "Port_Group": {str(uuid4()): {"name": "many", "ports": members, "acls": ["uuid", acl]}},
     }
