@@ -85,6 +85,12 @@ def state(tier: Central) -> dict:
     }
 
 
+def keys_by_name(tier: Central) -> set[str]:
+    tables = (("Datapath_Binding", "external_ids"), ("Port_Binding", "logical_port"))
+    listed = (("--format=csv", f"--columns={name},tunnel_key", "list", table) for table, name in tables)
+    return {line for each in listed for line in ctl(tier, Database.SB, *each).splitlines()}
+
+
 def words(tier: Central, file: Path, *options: str) -> list[str]:
     local = ["--root", str(tier.layout("c1").root), "--node", "c1"]
     return ["--server", f"unix:{tier.socket()}", "backup", "restore", str(file), *local, *options]
@@ -107,11 +113,11 @@ def kill_when(tier: Central, file: Path, is_reached: Callable[[], bool]) -> None
 
 
 @pytest.fixture(scope="module")
-def lost(tmp_path_factory) -> tuple[Path, dict]:
-    """The backup of a cluster that no longer exists, and its state."""
+def lost(tmp_path_factory) -> tuple[Path, dict, set[str]]:
+    """The backup of a cluster that no longer exists, its state, and its tunnel keys."""
     directory = tmp_path_factory.mktemp("lost")
     with cluster(directory) as tier:
-        return populate(tier, directory / "backup.tar.gz"), state(tier)
+        return populate(tier, directory / "backup.tar.gz"), state(tier), keys_by_name(tier)
 
 
 @pytest.fixture
@@ -121,7 +127,7 @@ def tier(tmp_path: Path) -> Iterator[Central]:
 
 
 def test_new_cluster_gets_the_foreign_rows_once_with_their_uuids_and_tunnel_keys(lost: tuple, tier: Central) -> None:
-    (file, before), empty = lost, state(tier)
+    (file, before, _), empty = lost, state(tier)
     planned = restore(tier, file, "--dry-run", "-o", "json").json["foreign_rows"]
     assert {row["uuid"] for row in planned["missing"]} == before["foreign"].keys()
     assert state(tier) == empty
@@ -175,7 +181,7 @@ def test_newer_rows_in_a_live_cluster_are_overwritten_only_on_request(tier: Cent
 
 @pytest.mark.long
 def test_refusals_change_nothing(lost: tuple, tier: Central) -> None:
-    file, before = lost
+    file, before, _ = lost
 
     def refused(*options: str) -> dict:
         was = state(tier)
@@ -199,7 +205,7 @@ def test_refusals_change_nothing(lost: tuple, tier: Central) -> None:
 
 @pytest.mark.long
 def test_restore_from_elsewhere_warns_and_a_local_one_completes_it(lost: tuple, tier: Central) -> None:
-    file, before = lost
+    file, before, _ = lost
     done = ovenbird("backup", "restore", file, server=tier.socket())
     assert (done.status, "as root on a central host" in done.err) == (0, True), done
     assert state(tier)["foreign"] == {}
@@ -212,7 +218,7 @@ def test_restore_from_elsewhere_warns_and_a_local_one_completes_it(lost: tuple, 
 def test_killed_restore_is_finished_by_repeating_it(
     lost: tuple, tier: Central, database: Database, written: bytes
 ) -> None:
-    file, before = lost
+    file, before, _ = lost
     kill_when(tier, file, lambda: written in tier.layout("c1").database_file(database).read_bytes())
     restore(tier, file)
     assert state(tier) == before
@@ -259,7 +265,7 @@ def test_rows_of_an_object_that_the_backup_does_not_declare_are_left_out(
     lost: tuple, tier: Central, tmp_path: Path
 ) -> None:
     """A backup copies the three databases one after another, so its NB can be newer than its declared objects."""
-    file, before = lost
+    file, before, _ = lost
     port = {"op": "insert", "table": "Logical_Switch_Port", "uuid-name": "port", "row": {"name": "orphan"}}
     owned = ["map", [[OWNER, "Network/late"]]]
     switch = {"name": "late", "ports": ["named-uuid", "port"], "external_ids": owned}
@@ -294,9 +300,14 @@ def test_large_restore_that_is_killed_between_its_transactions_is_finished_by_re
     (group,) = (members for name, members in rows(tier, "Port_Group", "name", "ports").values() if name == "many")
     assert 0 < len(some.keys() & ports.keys()) == len(group[1]) < len(ports), "no port is outside its group"
 
+    # If the last transaction reaches ovn-northd after its lock, it allocates new keys. Make that certain.
+    for table in ("Datapath_Binding", "Port_Binding"):
+        for uuid in ctl(tier, Database.SB, "--bare", "--columns=_uuid", "find", table, "tunnel_key=2").split():
+            ctl(tier, Database.SB, "set", table, uuid, "tunnel_key=9000")
+
     restore(tier, file)
     now = state(tier)
     assert now["foreign"].keys() == lost[1]["foreign"].keys() | {uuid for table in added.values() for uuid in table}
     assert len(nbctl(tier, "--bare --columns=ports list Port_Group many").split()) == len(ports)
     assert now["settings"] == lost[1]["settings"]
-    assert set(now["keys"][1]) > set(lost[1]["keys"][1])
+    assert keys_by_name(tier) > lost[2]

@@ -30,6 +30,8 @@ from ovenbird.plan.transfer.nb_restore import RestorePlan
 from ovenbird.process.keys import tls_of
 
 CONTROLLER_S = WRITE_S = 120.0
+NORTHD_S = 3.0
+"""Time for the inactive ovn-northd to receive the last rows. It reports no progress, and would delete their keys."""
 ATTEMPTS = 5
 RETRY_S = 1.0
 _SKIP = "`--foreign-rows skip` restores only the declared objects"
@@ -84,13 +86,18 @@ class ForeignRestore:
             return self._result(await asyncio.to_thread(self.restore_objects, dry_run), mode, plan, [])
         await asyncio.to_thread(self.restore_objects, True)  # a refusal must come before the first write
         async with AsyncExitStack() as stack:
-            seeds = bool(plan.missing) and not nb_restore.is_same_database(backup, ours)
-            seeder = await stack.enter_async_context(Seeder(self.cluster, self.southbound)) if seeds else None
+            seeder = None
+            if plan.missing and not nb_restore.is_same_database(backup, ours):
+                corrects_keys = nb_restore.is_new_database(backup, ours) and not is_others
+                seeder = await stack.enter_async_context(
+                    Seeder(self.cluster, self.southbound, corrects_keys=corrects_keys)
+                )
             taken = await _retried(seeder.seed, "sb") if seeder is not None else 0
             objects = await asyncio.to_thread(self.restore_objects, False)
             await self._await_controller(objects["revision"])
             plans: list[RestorePlan] = []
             await _retried(lambda: self._write_rows(mode, seeder, plans), "nb")
+            await asyncio.sleep(NORTHD_S if seeder is not None else 0)
         message = f"the tunnel keys of {taken} switches and routers were not restored: SB has assigned them otherwise"
         return self._result(objects, mode, plans[0], [Problem(message=message, hint=KEYS_CONSEQUENCE)] if taken else [])
 

@@ -23,7 +23,14 @@ from ovenbird.ovsdb import Client, OvsdbError, Row, Transaction, WaitFailed
 from ovenbird.ovsdb.rows import Layout
 from ovenbird.ovsdb.schema import Schema
 from ovenbird.plan.transfer.nb_batches import BATCH_ROWS
-from ovenbird.plan.transfer.sb_seed import PRESENT_COLUMNS, RESTORED_KEY, SEEDED_COLUMNS, seed_rows, still_missing
+from ovenbird.plan.transfer.sb_seed import (
+    PRESENT_COLUMNS,
+    RESTORED_KEY,
+    SEEDED_COLUMNS,
+    seed_rows,
+    still_missing,
+    wrong_keys,
+)
 from ovenbird.process.keys import tls_of
 
 NORTHD_LOCK = "ovn_northd"
@@ -76,8 +83,9 @@ def has_network_objects(store: Store) -> bool:
 class Seeder:
     """A connection to SB that locks ovn-northd out from the first `seed` until it is closed."""
 
-    def __init__(self, cluster: Cluster, backup: WireRows) -> None:
+    def __init__(self, cluster: Cluster, backup: WireRows, *, corrects_keys: bool = False) -> None:
         self._backup = backup
+        self._corrects_keys = corrects_keys
         self._rows: dict[str, dict[str, Row]] = {}
         self._seeded_in: object = None
         """The session that has held the lock ever since SB had all rows."""
@@ -111,11 +119,13 @@ class Seeder:
             )  # before the lock, so as not to disturb a working ovn-northd
         self._rows = self._rows or await asyncio.to_thread(_decoded, client.schema, self._backup)
         await client.lock(NORTHD_LOCK).steal()
-        first = len(query)
-        for table, columns in PRESENT_COLUMNS.items():
-            query.select(table, columns=columns)
-        found = await client.transact(query, timeout_s=WRITE_S)
-        present = {table: {row.uuid: row for row in found.rows(at)} for at, table in enumerate(PRESENT_COLUMNS, first)}
+        present = await self._present(query)
+        if self._corrects_keys and (wrong := list(wrong_keys(self._rows, present))):
+            txn = Transaction(_COMMENT)
+            for table, uuid, key in wrong:
+                txn.update(table, {"tunnel_key": key}, uuid=uuid)
+            await client.transact(txn, timeout_s=WRITE_S)
+            present = await self._present(Transaction())
         registered = {row["name"]: uuid for uuid, row in present["Chassis"].items()}
         seeded = {row["name"] for row in present["Chassis"].values() if RESTORED_KEY in row["external_ids"]}
         missing, taken = still_missing(self._rows, present)
@@ -128,6 +138,13 @@ class Seeder:
         await client.transact(txn, timeout_s=WRITE_S)
         self._seeded_in, self._taken = session, taken
         return taken
+
+    async def _present(self, query: Transaction) -> dict[str, dict[str, Row]]:
+        first = len(query)
+        for table, columns in PRESENT_COLUMNS.items():
+            query.select(table, columns=columns)
+        found = await self._client.transact(query, timeout_s=WRITE_S)
+        return {table: {row.uuid: row for row in found.rows(at)} for at, table in enumerate(PRESENT_COLUMNS, first)}
 
 
 def _decoded(schema: Schema, backup: WireRows) -> dict[str, dict[str, Row]]:

@@ -6,7 +6,8 @@ zones after its datapath's UUID, and selects the rows that it monitors by UUID.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
+from operator import itemgetter
 from typing import Any
 
 SEEDED_COLUMNS: Mapping[str, tuple[str, ...]] = {
@@ -59,39 +60,60 @@ def seed_rows(
         yield "Port_Binding", uuid, {**row, "chassis": bound, "up": row["up"] if bound else False}
 
 
+def wrong_keys(backup: Tables, present: Tables) -> Iterator[tuple[str, str, int]]:
+    """Yield the table, UUID and former tunnel key of each binding that ovn-northd has created with another key.
+
+    That happens if it becomes active before it has seen all that an interrupted restore wrote to NB.
+    """
+    wanted = {_nb_uuid(row): row["tunnel_key"] for row in backup["Datapath_Binding"].values()}
+    yield from _rekeyed("Datapath_Binding", present["Datapath_Binding"], wanted, _nb_uuid)
+    wanted = {row["logical_port"]: row["tunnel_key"] for row in backup["Port_Binding"].values()}
+    by_datapath: dict[str, dict[str, Columns]] = {}
+    for uuid, row in present["Port_Binding"].items():
+        by_datapath.setdefault(row["datapath"], {})[uuid] = row
+    for ports in by_datapath.values():
+        yield from _rekeyed("Port_Binding", ports, wanted, itemgetter("logical_port"))
+
+
+def _rekeyed(
+    table: str, rows: Mapping[str, Columns], wanted: Mapping[str, int], name: Callable[[Columns], str]
+) -> list[tuple[str, str, int]]:
+    """Return the changes for rows whose keys must be unique, or none if a newer row has one of the keys."""
+    keys = {uuid: wanted.get(name(row), row["tunnel_key"]) for uuid, row in rows.items()}
+    changes = [(table, uuid, key) for uuid, key in keys.items() if key != rows[uuid]["tunnel_key"]]
+    return changes if len(set(keys.values())) == len(keys) else []
+
+
 def still_missing(backup: Tables, present: Tables) -> tuple[Tables, int]:
     """Return the backup without the bindings that SB has or has no room for, and the number of datapaths without room.
 
     `present` has the `PRESENT_COLUMNS` of SB, which is not empty after an interrupted restore.
     """
     datapaths, ports = present["Datapath_Binding"], present["Port_Binding"].values()
-    keys = {_nb_uuid(row): row["tunnel_key"] for row in datapaths.values()}
-    used = set(keys.values())
-    coming = {
-        uuid: row
+    by_nb_uuid = {_nb_uuid(row): uuid for uuid, row in datapaths.items()}
+    by_key = {row["tunnel_key"]: uuid for uuid, row in datapaths.items()}
+    # The datapath that has, or will get, the key of each datapath of the backup.
+    places = {
+        uuid: by_key.get(row["tunnel_key"], uuid)
         for uuid, row in backup["Datapath_Binding"].items()
-        if uuid not in datapaths and _nb_uuid(row) not in keys and row["tunnel_key"] not in used
+        if by_nb_uuid.get(_nb_uuid(row)) == by_key.get(row["tunnel_key"])
     }
-    lost = [
-        uuid
-        for uuid, row in backup["Datapath_Binding"].items()
-        if uuid not in coming and keys.get(_nb_uuid(row)) != row["tunnel_key"]
-    ]
+    coming = {uuid: backup["Datapath_Binding"][uuid] for uuid, place in places.items() if place not in datapaths}
+
+    def placed(table: str) -> Iterator[tuple[str, Columns]]:
+        rows = ((uuid, row) for uuid, row in backup[table].items() if row["datapath"] in places)
+        return ((uuid, {**row, "datapath": places[row["datapath"]]}) for uuid, row in rows)
+
     names, port_keys = {row["logical_port"] for row in ports}, {(row["datapath"], row["tunnel_key"]) for row in ports}
     bindings = {
         uuid: row
-        for uuid, row in backup["Port_Binding"].items()
-        if row["datapath"] in coming or row["datapath"] in datapaths
+        for uuid, row in placed("Port_Binding")
         if row["logical_port"] not in names and (row["datapath"], row["tunnel_key"]) not in port_keys
     }
     learned = {(row["logical_port"], row["ip"]) for row in present["MAC_Binding"].values()}
-    neighbors = {
-        uuid: row
-        for uuid, row in backup["MAC_Binding"].items()
-        if row["datapath"] in coming or row["datapath"] in datapaths
-        if (row["logical_port"], row["ip"]) not in learned
-    }
-    return {**backup, "Datapath_Binding": coming, "Port_Binding": bindings, "MAC_Binding": neighbors}, len(lost)
+    neighbors = {uuid: row for uuid, row in placed("MAC_Binding") if (row["logical_port"], row["ip"]) not in learned}
+    missing = {**backup, "Datapath_Binding": coming, "Port_Binding": bindings, "MAC_Binding": neighbors}
+    return missing, len(backup["Datapath_Binding"]) - len(places)
 
 
 def _nb_uuid(datapath: Columns) -> str:
