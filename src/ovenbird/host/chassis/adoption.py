@@ -76,7 +76,8 @@ async def take_over(layout: Layout, *, is_first: bool) -> None:
             await _seed(layout, database)
     if (layout.adoption / "conf.db").exists():
         setting = f"external_ids:{_KEEP_FLOWS}={FLOWS_KEPT_MS}"
-        await run("ovs-vsctl", "--timeout=5", "--no-wait", f"--db={layout.ovs_socket}", "set", "Open", ".", setting)
+        vsctl = ("ovs-vsctl", "--timeout=5", "--no-wait", f"--db={layout.ovs_socket}")
+        await run(*vsctl, "set", "Open", ".", setting, "--", "del-ssl")  # the row overrides ovn-controller's options
     write_atomically(layout.managed_flag, "")  # otherwise the agent's unit would restart Open vSwitch
     (layout.adoption / _PENDING).unlink()
 
@@ -153,6 +154,7 @@ def _switch_rollback(found: ExistingOvn, cluster: Cluster, host: Host) -> list[s
         before = found.settings.get(key)
         restore = ["set", "Open_vSwitch", ".", f"external_ids:{key}={json.dumps(before)}"]
         commands.append(["remove", "Open_vSwitch", ".", "external_ids", key] if before is None else restore)
+    commands.append(["set-ssl", *found.tls_files] if found.tls_files else ["del-ssl"])
     for bridge in wanted.bridges:
         if (there := found.switch.bridges.get(bridge.name)) is None:
             commands.append(["--if-exists", "del-br", bridge.name])

@@ -33,10 +33,13 @@ async def inspect_ovn(layout: Layout) -> ExistingOvn:
     if not (layout.ovs_run / "db.sock").exists():
         return found
     with suppress(OvsdbError, TimeoutError):
-        async with Client(DATABASE, [layout.ovs_socket], leader_only=False) as client, Replica(client, TABLES) as rows:
+        tables = {**TABLES, "SSL": ("private_key", "certificate", "ca_cert")}
+        async with Client(DATABASE, [layout.ovs_socket], leader_only=False) as client, Replica(client, tables) as rows:
             await rows.ready(timeout_s=READ_S)
             switch, ports = view_of(rows), {row["name"] for row in rows.table("Port").values()}
             nics = {row["name"] for row in rows.table("Interface").values() if row["type"] in ("", "system")}
+            files = tuple(row[column] for row in rows.table("SSL").values() for column in tables["SSL"])
+            found = replace(found, tls_files=files)
             return replace(found, switch=switch, nics=nics & ports) if "ovn-remote" in switch.external_ids else found
     return found
 

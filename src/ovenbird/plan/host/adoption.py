@@ -31,6 +31,8 @@ class ExistingOvn:
     nics: Collection[str] = ()
     """The Open vSwitch ports that consist of one Linux interface."""
     has_databases: bool = False
+    tls_files: tuple[str, ...] = ()
+    """The key, certificate and CA certificate in Open vSwitch's SSL table."""
 
     @property
     def settings(self) -> Mapping[str, str]:
