@@ -143,6 +143,8 @@ OTHERS = (
     _hosts("adopt", "adopt"),
     _hosts("neutron", "neutron"),
     _hosts("incus", "incus_ovn"),
+    _hosts("adopt-neutron", "adopted_clouds", "[neutron"),
+    _hosts("adopt-incus", "adopted_clouds", "[incus"),
     Shard(name="kernel", paths=("tests/kernel/",), packages=uml_kernel.PACKAGES, is_in_guest=True),
     _kernel("replication", _files("lab", "connection_replication")),
     _kernel("filtering", _files("lab/cluster", _FILTERING)),

@@ -44,7 +44,7 @@ systemctl start ovn-controller
 _GATEWAY = """
 ip link set eth1 up
 ovs-vsctl add-br br-ex -- set Bridge br-ex datapath_type=netdev -- add-port br-ex eth1
-ovs-vsctl set Open . external_ids:ovn-bridge-mappings=$1:br-ex \
+ovs-vsctl set Open . external_ids:ovn-bridge-mappings=physnet_1:br-ex \
     external_ids:ovn-cms-options='"enable-chassis-as-gw,availability-zones=east"'
 """
 _NETWORK = f"""
@@ -108,15 +108,16 @@ def _server_options(site: Site, databases: tuple[str, ...], host: str, *, has_tl
     return " ".join(options) if host in databases else ""
 
 
-def start_ovn(site: Site, databases: tuple[str, ...], physnet: str, *, has_tls: bool = False) -> None:
-    """Start an OVN without networks on running machines. `databases` are the hosts of NB and SB."""
+def start_ovn(site: Site, databases: tuple[str, ...], chassis: tuple[str, ...], *, has_tls: bool = False) -> None:
+    """Start an OVN without networks or provider bridges on running machines. `databases` are the hosts of NB and SB."""
     first = site["h1"]
     if has_tls:
         first.do("sh", "-ec", _CA, "sh", PKI)
         for name in CENTRAL:
             issue_certificate(site, name)
-    for name in CENTRAL:
+    for name in chassis:
         site[name].do("sh", "-ec", _UNDERLAY, "sh", site[name].address)
+    for name in CENTRAL:
         options = _server_options(site, databases, name, has_tls=has_tls)
         site[name].do("sh", "-ec", _DATABASES, "sh", options, timeout_s=180)
     for name, port in _PORTS.items() if has_tls else ():
@@ -127,16 +128,16 @@ def start_ovn(site: Site, databases: tuple[str, ...], physnet: str, *, has_tls: 
     # ovn-controller crashes until ovn-northd has created SB_Global.
     eventually_sync(lambda: first.run("ovn-sbctl", "--no-leader-only", "list", "SB_Global").stdout, within_s=60)
     southbound = remotes(site, databases, "sb", has_tls=has_tls)
-    for name in CENTRAL:
+    for name in chassis:
         if has_tls:
             site[name].do("ovs-vsctl", "set-ssl", *keys_of(name))
         site[name].do("sh", "-ec", _CHASSIS, "sh", site[name].address, southbound, chassis_name(name))
-        if name != "h1":
-            site[name].do("sh", "-ec", _GATEWAY, "sh", physnet)
 
 
 def build_by_hand(site: Site, databases: tuple[str, ...], *, has_tls: bool = False) -> None:
     """Boot the machines and start an OVN with one router, whose workload on h1 answers at `FLOATING`."""
     site.boot_new(*CENTRAL, root=root_with_all("trixie"))
-    start_ovn(site, databases, "physnet_1", has_tls=has_tls)
+    start_ovn(site, databases, CENTRAL, has_tls=has_tls)
+    for name in ("h2", "h3"):
+        site[name].do("sh", "-ec", _GATEWAY)
     site["h1"].do("sh", "-ec", _NETWORK, "sh", chassis_name("h2"), chassis_name("h3"))

@@ -100,10 +100,10 @@ class Site:
         for name in names:
             self.machines.pop(name).remove()
 
-    def follow(self, page: str, heading: str, *, only_on: str = "") -> None:
-        """Run the commands of a section, or those for one host, without any pause between them."""
+    def follow(self, page: str, heading: str, *, only_on: str = "", matching: str = "") -> None:
+        """Run the commands of a section without any pause: all, those for one host, or those that match a pattern."""
         for command in commands(page, heading):
-            if not only_on or only_on in command.hosts:
+            if (not only_on or only_on in command.hosts) and re.search(matching, command.text):
                 self._run(command)
 
     def copy(self, source: str, target: str, *paths: str) -> None:

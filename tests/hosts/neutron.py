@@ -5,7 +5,10 @@ from __future__ import annotations
 import json
 from typing import Any
 
+from tests.hosts import foreign_routers
 from tests.hosts.machine import Machine
+from tests.hosts.manual import Site
+from tests.hosts.wires import OUTSIDE
 from tests.waiting import eventually_sync
 
 _FILES = {
@@ -71,9 +74,13 @@ class Neutron:
         self.machine.do("mariadb", "--execute", f"{_DATABASE} grant all on neutron.* to neutron@localhost")
         self.machine.do("neutron-db-manage", *_OPTIONS, "upgrade", "heads", timeout_s=900)
 
+    def stop(self) -> None:
+        """Stop the server if it runs."""
+        self.machine.run("systemctl", "stop", "api")
+
     def restart(self) -> None:
         """Start the server as its own user, and wait until it responds."""
-        self.machine.run("systemctl", "stop", "api")
+        self.stop()
         unit = ("--collect", "--property=TimeoutStopSec=3", "--uid=neutron", "--unit=api")
         self.machine.do("systemd-run", *unit, "neutron-server", *_OPTIONS)
         eventually_sync(lambda: self.call("GET", "agents")["agents"], within_s=120, every_s=2)
@@ -95,6 +102,20 @@ class Neutron:
         (found,) = self.call("GET", f"{kind}s?name={name}")[f"{kind}s"]
         return str(found["id"])
 
+    def create_networks(self) -> str:
+        """Create the router "edge" between the networks "inner" and "outer", and return the ID of the latter."""
+        provider = {"provider__network_type": "flat", "provider__physical_network": "UPLINK"}
+        outer = self.create("network", name="outer", router__external=True, **provider)["id"]
+        pool = [{"start": "172.16.0.20", "end": "172.16.0.49"}]
+        addresses = {"cidr": "172.16.0.0/24", "gateway_ip": OUTSIDE, "allocation_pools": pool, "enable_dhcp": False}
+        self.create("subnet", network_id=outer, ip_version=4, **addresses)
+        inner = self.create("network", name="inner")["id"]
+        subnet = self.create("subnet", network_id=inner, ip_version=4, cidr="192.168.50.0/24")["id"]
+        gateway = {"network_id": outer, "external_fixed_ips": [{"ip_address": "172.16.0.20"}]}
+        router = self.create("router", name="edge", external_gateway_info=gateway)["id"]
+        self.call("PUT", f"routers/{router}/add_router_interface", {"subnet_id": subnet})
+        return str(outer)
+
     def start_instance(self, name: str, network: str, host: Machine) -> Any:
         """Bind a port to a host, connect a namespace to it as Nova would a VM, and return the port."""
         binding = {"device_owner": "compute:nova", "device_id": name, "binding__host_id": host.name}
@@ -105,3 +126,12 @@ class Neutron:
         host.do("sh", "-ec", _PLUG, "sh", name, port["id"], port["mac_address"], port["fixed_ips"][0]["ip_address"])
         eventually_sync(lambda: self.call("GET", f"ports/{port['id']}")["port"]["status"] == "ACTIVE", within_s=60)
         return port
+
+
+def boot_server(site: Site) -> Neutron:
+    """Boot the machine ctl, and configure Neutron on it."""
+    others = ("haproxy", "bird", "openvswitch-switch", "ovn-central", "ovn-host", "incus-startup")
+    site.boot_new("ctl", root=foreign_routers.root(), masked=others)
+    neutron = Neutron(site["ctl"])
+    neutron.configure()
+    return neutron

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from tests.hosts import foreign_routers
 from tests.hosts.debs import Packages
+from tests.hosts.incus import form_cluster, incus, restart_incus
 from tests.hosts.manual import Site
 from tests.hosts.wires import Wires
 from tests.waiting import eventually_sync
@@ -16,29 +17,6 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600), pytest.mark.usefixture
 
 PAGE = "how-to/incus.md"
 FORWARD = "172.16.0.60"
-IMAGE = r"""
-set -e
-mkdir -p /srv/image && cd /srv/image
-for each in bin sbin dev proc sys run etc tmp; do mkdir -p rootfs/$each; done
-cp /bin/busybox rootfs/bin/
-cat > rootfs/sbin/init << 'END'
-#!/bin/busybox sh
-/bin/busybox --install -s /bin
-ip link set eth0 up
-udhcpc -s /lease -t 100 -T 1
-exec sleep 99999
-END
-cat > rootfs/lease << 'END'
-#!/bin/busybox sh
-[ $1 = bound ] && ip address add $ip/$mask dev eth0 && ip route add default via $router
-END
-chmod +x rootfs/sbin/init rootfs/lease
-echo '{architecture: x86_64, creation_date: 1}' > metadata.yaml
-tar czf ../image.tgz metadata.yaml rootfs
-incus storage create default dir
-incus profile device add default root disk path=/ pool=default
-incus image import ../image.tgz --alias small
-"""
 THIRD_MEMBER = """
 switch=$(ovenbird db exec ovn-nbctl ls-list | grep -o 'incus-net[0-9]*-ls-int')
 ovenbird db exec ovn-nbctl lsp-add $switch third
@@ -56,20 +34,11 @@ def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Site]:
         site.remove()
 
 
-def incus(site: Site, command: str, host: str = "h3") -> str:
-    return site[host].do("sh", "-c", f"incus --quiet {command} < /dev/null", timeout_s=180)
-
-
 @pytest.fixture(scope="module")
 def members(site: Site) -> None:
     """h2 and h3 are an Incus cluster."""
     foreign_routers.create_cluster(site)
-    site["h3"].do("sh", "-c", IMAGE, timeout_s=180)
-    incus(site, f"config set core.https_address={site['h3'].address}:8443")
-    incus(site, "cluster enable h3")
-    token = incus(site, "cluster add h2").split()[-1]
-    preseed = f"cluster: {{enabled: true, server_address: '{site['h2'].address}:8443', cluster_token: '{token}'}}"
-    site["h2"].do("sh", "-c", 'echo "$1" | incus admin init --preseed', "sh", preseed, timeout_s=180)
+    form_cluster(site)
 
 
 def test_two_hosts_form_an_incus_cluster(site: Site) -> None:
@@ -115,11 +84,6 @@ def test_restart_of_incus_does_not_undo_a_drain(site: Site, wires: Wires) -> Non
     with foreign_routers.drained(site, wires, FORWARD):
         for host in ("h2", "h3"):
             restart_incus(site, host)
-
-
-def restart_incus(site: Site, host: str) -> None:
-    site[host].do("systemctl", "restart", "incus.service", timeout_s=300)
-    site[host].do("incus", "admin", "waitready", "--timeout=120", timeout_s=180)
 
 
 @pytest.mark.usefixtures("third_chassis")

@@ -12,7 +12,7 @@ from tests.hosts import foreign_routers
 from tests.hosts.debs import Packages
 from tests.hosts.images import CHECKOUT
 from tests.hosts.manual import Site
-from tests.hosts.neutron import Neutron
+from tests.hosts.neutron import Neutron, boot_server
 from tests.hosts.wires import OUTSIDE, Wires
 from tests.waiting import eventually_sync
 
@@ -63,10 +63,7 @@ def nbctl(site: Site, *words: str, host: str = "h1") -> str:
 def server(site: Site) -> None:
     """The cluster, and Neutron on a machine outside it."""
     foreign_routers.create_cluster(site)
-    others = ("haproxy", "bird", "openvswitch-switch", "ovn-central", "ovn-host", "incus-startup")
-    site.boot_new("ctl", root=foreign_routers.root(), masked=others)
-    neutron = Neutron(site["ctl"])
-    neutron.configure()
+    neutron = boot_server(site)
     site.follow(PAGE, "Steps", only_on="h1")
     site.copy("h1", "ctl", "/etc/ovn/clients/neutron", "/etc/ovn/neutron-ovn.conf")
     site.follow(PAGE, "Steps", only_on="ctl")
@@ -83,16 +80,7 @@ def test_manual_connects_a_server_outside_the_cluster(site: Site) -> None:
 def port(site: Site, wires: Wires, server: None) -> str:
     """The port of an instance on h3, which the upstream host reaches through a floating IP."""
     neutron = Neutron(site["ctl"])
-    provider = {"provider__network_type": "flat", "provider__physical_network": "UPLINK"}
-    outer = neutron.create("network", name="outer", router__external=True, **provider)["id"]
-    pool = [{"start": "172.16.0.20", "end": "172.16.0.49"}]
-    addresses = {"cidr": "172.16.0.0/24", "gateway_ip": OUTSIDE, "allocation_pools": pool, "enable_dhcp": False}
-    neutron.create("subnet", network_id=outer, ip_version=4, **addresses)
-    inner = neutron.create("network", name="inner")["id"]
-    subnet = neutron.create("subnet", network_id=inner, ip_version=4, cidr="192.168.50.0/24")["id"]
-    gateway = {"network_id": outer, "external_fixed_ips": [{"ip_address": "172.16.0.20"}]}
-    router = neutron.create("router", name="edge", external_gateway_info=gateway)["id"]
-    neutron.call("PUT", f"routers/{router}/add_router_interface", {"subnet_id": subnet})
+    outer = neutron.create_networks()
     port = neutron.start_instance("web", "inner", site["h3"])["id"]
     neutron.create("floatingip", floating_network_id=outer, floating_ip_address=FLOATING, port_id=port)
     await_reply(wires, FLOATING)

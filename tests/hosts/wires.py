@@ -91,6 +91,11 @@ class Wires:
         """Undo `add_underlay_address`."""
         ip("-n", self._name, "address", "delete", f"{address}/24", "dev", "under")
 
+    @property
+    def outside_namespace(self) -> Path:
+        """The network namespace of the upstream host."""
+        return _NAMESPACES / self._name
+
     def outside(self, *words: str, given: str = "", timeout_s: float = 60) -> subprocess.CompletedProcess[str]:
         """Run a command on the upstream host."""
         inside = ["ip", "netns", "exec", self._name, *words]
