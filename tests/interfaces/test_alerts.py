@@ -239,6 +239,7 @@ def test_catch_all_is_suppressed_by_faults_and_planned_work_but_not_by_reminders
         (reasons("host.no_upstream"), {"DataPath"}),
         (reasons("host.vlan_missing"), {"DataPath"}),
         (reasons("host.switch_limit"), {"DataPath"}),
+        (reasons("host.switch_setting"), {"DataPath"}),
         (reasons("host.move_given_up"), {"DataPath"}),
     ]
     check([case(20, series, firing) for series, firing in found], tmp_path)

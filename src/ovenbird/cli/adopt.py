@@ -4,19 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from ovenbird.cli.output import say
+from ovenbird.cli.output import say, visible
 from ovenbird.host.chassis import adoption, existing_ovn
-from ovenbird.install.address_moves import is_userspace
+from ovenbird.install.address_moves import future_bridges, is_userspace
 from ovenbird.install.this_host import ThisHost
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.layout import Layout
 from ovenbird.model.preflight import preflight_error
-from ovenbird.plan.host.adoption import ExistingOvn, adoption_of
+from ovenbird.plan.host.adoption import ExistingOvn, adoption_of, cluster_settings
+from ovenbird.plan.host.adoption_inventory import Subject, writes
 from ovenbird.plan.host.switch import Datapath
 
 _MIGRATE = "see `ovenbird docs migrate` for how to move an OVN's networks into an existing cluster"
@@ -42,7 +43,14 @@ class Adopter:
             if why := asyncio.run(existing_ovn.why_stale(self._layout, database)):
                 message = f"this host may not have the current content of {database.short.upper()}: {why}"
                 problems.append(Problem(message=message, hint="repair that, or start on another database host"))
+        if not problems:
+            self.found = asyncio.run(existing_ovn.with_databases(self.found, self._layout))
         return self._adopted(host, roles, problems)
+
+    @property
+    def cluster_settings(self) -> dict[str, Any]:
+        """The fields of the new Cluster. Call `first_host` first."""
+        return cluster_settings(self.found)
 
     def joining_host(
         self, host: ThisHost, roles: Sequence[str], greeting: Mapping[str, Any]
@@ -67,26 +75,38 @@ class Adopter:
             problems.append(Problem(message=message, hint="omit --address"))
         if host.fields:
             problems.append(Problem(message="an adopted host keeps its chassis name", hint="omit --chassis"))
+        adopted = replace(host, uplinks=plan.uplinks, fields=plan.fields, is_adopted=True)
+        if self.found.is_chassis and not plan.problems:
+            moves = future_bridges(host.interface, adopted.with_roles(()), self.found.datapath)
+            problems += (
+                Problem(
+                    message=f"the agent would move the IP addresses of {name} to {bridge}, and no rollback undoes that",
+                    hint=f"remove them, or put them on an Open vSwitch bridge that has {name} as a port",
+                )
+                for name, bridge in moves.items()
+            )
         if problems or plan.problems:
             raise preflight_error([*problems, *plan.problems])
         for warning in plan.warnings:
             say(f"warning: {warning}")
-        return replace(host, uplinks=plan.uplinks, fields=plan.fields, is_adopted=True), plan.roles
+        return adopted, plan.roles
 
     def begin(self, cluster: Cluster, host: Host, *, dry_run: bool) -> None:
         """Show what changes on this host and, unless this is a dry run, back it up."""
         will = "would" if dry_run else "will"
         lines = [f"{host.name} {will} be adopted as {', '.join(role.value for role in Role if role in host.roles)}"]
-        if self.found.switch is not None:
+        if self.found.is_chassis:
             lines.append(f"  it keeps the chassis name {host.chassis_name}; Open vSwitch {will} keep running")
         lines += [f"  {net}: uplink {name} in {host.bridge(net)}" for net, name in host.uplinks.items()]
         if self.found.has_databases:
             lines.append(f"  its NB and SB servers {will} stop, and their files {will} be archived")
-        for key, (before, after) in adoption.new_settings(self.found, cluster, host).items():
-            lines.append(f"  {key}: {before or '(none)'} -> {after or '(none)'}")
-        say("\n".join(lines))
+        subject = Subject(self.found.values, cluster, host)
+        lines += [f"  {visible(str(each))}" for each in writes(subject) if each.is_change]
+        if host.uplinks:
+            lines.append(f"  an uplink's bridge without an IP address {will} pass only ICMP to this host's IP stack")
+        say("\n".join([*lines, "  all other settings are kept; see `ovenbird docs adopt#inventory`"]))
         if not dry_run:
-            asyncio.run(adoption.back_up(self.found, cluster, host, self._layout))
+            asyncio.run(adoption.back_up(subject, self._layout))
             say(f"saved the current state; to return to it, run {self._layout.adoption / adoption.ROLLBACK}")
 
 
@@ -95,19 +115,20 @@ def adopter_for(layout: Layout, *, adopt: bool) -> Adopter | None:
     if adopt and os.geteuid() != 0:
         raise UserError("this command requires root", hint="run it with sudo")
     if not adopt and adoption.is_pending(layout):
-        hint = f"repeat the command with --adopt, or delete {layout.adoption}"
+        hint = f"repeat the command with --adopt, or run {layout.adoption / adoption.ROLLBACK}"
         raise UserError("an adoption of this host was interrupted", code="adoption_pending", hint=hint)
     return Adopter(layout) if adopt else None
 
 
-def finish_adoption(layout: Layout, adopted_digest: str = "", *, dry_run: bool) -> bool:
+def finish_adoption(layout: Layout, greet: Callable[[], Mapping[str, Any]] = dict, *, dry_run: bool) -> bool:
     """Replace the existing OVN if that is pending, also after an interruption, and return whether it was.
 
-    `adopted_digest` identifies the content that the cluster began with, if that is known.
+    `greet` returns the greeting of the cluster that this host has joined.
     """
     if dry_run or not adoption.is_pending(layout):
         return False
     is_first = layout.bootstrap_flag.exists()
+    adopted_digest = greet().get("adopted")
     asyncio.run(adoption.take_over(layout, is_first=is_first))
     if is_first:
         say("changes to the existing OVN are no longer carried over; adopt every other host with `join --adopt`")

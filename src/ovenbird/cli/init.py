@@ -171,7 +171,7 @@ def init(
         settings = (active_backup if databases != "raft" else {}) | new_cluster_settings()
         if adopter is not None:
             host, roles = adopter.first_host(host, roles, databases)
-            settings = {"datapath": adopter.found.datapath}
+            settings = adopter.cluster_settings
         wanted = roles or ("central", *(["gateway"] if uplinks else []), "compute")
         if Role.CENTRAL.value not in wanted:
             raise UserError("the first host must be a central host", hint="add central to --roles")
@@ -251,7 +251,7 @@ def join(
         _prepare_system(missing, yes=yes, dry_run=dry_run)
         if adopter is not None:
             own, known = expected_cluster(join_token, greeting, host, roles)
-            adopter.begin(replace(known, tls=str(layout.keys)), own, dry_run=dry_run)
+            adopter.begin(replace(known, hosts=(*known.hosts, own), tls=str(layout.keys)), own, dry_run=dry_run)
         if dry_run:
             say(f"{host.name} can join {join_token.cluster}; nothing was changed")
             result = {"cluster": join_token.cluster, "host": host.name, "address": host.address}
@@ -266,7 +266,7 @@ def join(
         is_new = not is_certified(layout, client, replace_ca=replace_ca)
         _prepare_system(missing, yes=yes, dry_run=dry_run)
         cluster = _rejoin(cluster, client, layout, needs_certificate=is_new, dry_run=dry_run)
-    is_new |= finish_adoption(layout, str(greeting.get("adopted", "")), dry_run=dry_run)
+    is_new |= finish_adoption(layout, lambda: greeting or client.verify_cluster(), dry_run=dry_run)
     _finish(cluster, join_token.host, changed=is_new or bool(missing), dry_run=dry_run, output=output)
 
 

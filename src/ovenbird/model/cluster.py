@@ -20,6 +20,8 @@ MIGRATION_PORT = 6666
 """TCP port on which the source of a live migration serves the guest's connections."""
 KEY_FILES = ("ca.pem", "host.pem", "host-key.pem")
 """The CA certificate, the host certificate, and the host's private key."""
+SB_PROBE_MS = 5000
+"""ovn-controller detects an unresponsive SB member after twice this time, and then tries the next one."""
 CHASSIS_CERTIFICATE = "chassis.pem"
 """For a host with another chassis name: the certificate of its key under that name, which SB's RBAC requires."""
 
@@ -173,6 +175,12 @@ class Host:
     bridge_mappings: Mapping[str, str] = field(default_factory=dict)
     """Physical network -> a bridge that the operator manages."""
     cms_options: tuple[str, ...] = ()
+    chassis_macs: Mapping[str, str] = field(default_factory=dict)
+    """Physical network -> the chassis MAC address, if that is not the derived one."""
+    monitor_all: bool = False
+    """Whether ovn-controller monitors all of SB even if this host is not a gateway."""
+    sb_probe_ms: int = SB_PROBE_MS
+    wait_before_clear_ms: int = 0
 
     @property
     def chassis_name(self) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from ovenbird.model.bridge_names import INTEGRATION_BRIDGE, provider_bridge
-from ovenbird.model.cluster import Host
+from ovenbird.model.cluster import SB_PROBE_MS, Host
 from ovenbird.model.cluster_fields import HostFields
 from ovenbird.model.explain import did_you_mean
 from ovenbird.model.located_yaml import Path
@@ -24,8 +24,12 @@ def ovn_settings(host: Host) -> dict[str, Any]:
         "bridges": dict(host.bridges),
         "bridge_mappings": dict(host.bridge_mappings),
         "cms_options": list(host.cms_options),
+        "chassis_macs": dict(host.chassis_macs),
+        "monitor_all": host.monitor_all,
+        "wait_before_clear_ms": host.wait_before_clear_ms,
     }
-    return {name: value for name, value in fields.items() if value}
+    probe = {"sb_probe_ms": host.sb_probe_ms} if host.sb_probe_ms != SB_PROBE_MS else {}
+    return {name: value for name, value in fields.items() if value} | probe
 
 
 def bridge_problems(at: int, host: HostFields) -> Iterator[Found]:

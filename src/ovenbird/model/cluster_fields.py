@@ -10,11 +10,13 @@ from typing import Annotated, Any, Literal
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field
 
-from ovenbird.model.addresses import parse_address
-from ovenbird.model.cluster import GATEWAY_TIME_BOUNDS_S, Bfd, GatewayTimes
+from ovenbird.model.addresses import parse_address, parse_mac
+from ovenbird.model.cluster import GATEWAY_TIME_BOUNDS_S, SB_PROBE_MS, Bfd, GatewayTimes
 from ovenbird.model.names import Name, Physnet
 from ovenbird.model.spellings import Spelling
 
+MAX_TIMER_MS = 2**31 - 1
+"""ovn-controller reads its timers as C integers."""
 _INTERFACE = re.compile(r"[^\s/]{1,15}")
 _DIRECTORY = re.compile(r"(/(?!\.\.?(/|$))[\w.+-]+)+")
 _PASSWORD = re.compile(r"[ !#-~]{0,80}")
@@ -58,7 +60,7 @@ def _checked_cms_option(text: str) -> str:
 
 def _if_used(default: Any, **limits: Any) -> Any:
     """Return a field that is stored only if it is set, because hosts of older versions reject unknown fields."""
-    return Field(default=default, exclude_if=lambda value: not value, **limits)
+    return Field(default=default, exclude_if=lambda value: value == default, **limits)
 
 
 def _checked_directory(text: str) -> str:
@@ -169,6 +171,14 @@ class HostSettings(Fields):
     """Additional entries for `ovn-bridge-mappings`. Ovenbird neither creates nor checks these bridges."""
     cms_options: tuple[Annotated[str, AfterValidator(_checked_cms_option)], ...] = _if_used(())
     """Additional entries for `ovn-cms-options`, e.g. [enable-chassis-as-extport-host]."""
+    chassis_macs: dict[Physnet, Annotated[str, AfterValidator(parse_mac)]] = _if_used({})
+    """Entries for `ovn-chassis-mac-mappings`. They replace the addresses that Ovenbird derives."""
+    monitor_all: bool = _if_used(False)
+    """`ovn-monitor-all`. It is always on for a gateway."""
+    sb_probe_ms: int = _if_used(SB_PROBE_MS, ge=0, le=MAX_TIMER_MS)
+    """`ovn-remote-probe-interval`: ovn-controller's inactivity probe for SB. 0 disables it."""
+    wait_before_clear_ms: int = _if_used(0, ge=0, le=MAX_TIMER_MS)
+    """`ovn-ofctrl-wait-before-clear`: how long a restarted ovn-controller keeps the existing flows."""
 
 
 class HostFields(HostSettings):

@@ -30,6 +30,12 @@ OLD = Host.model_validate(
     | {"underlay_interface": "bond0", "zone": "east", "weight": 7, "bgp": BGP}
     | {"chassis": "1f3a", "hostname": "h3.example.org", "cms_options": ["enable-chassis-as-extport-host"]}
     | {"bridges": {"ext": "br-ex"}, "bridge_mappings": {"storage": "br-storage"}}
+    | {
+        "chassis_macs": {"ext": "02:00:00:00:00:03"},
+        "monitor_all": True,
+        "sb_probe_ms": 0,
+        "wait_before_clear_ms": 8000,
+    }
 )
 NEW = Host(address="10.0.0.4", roles=OLD.roles, uplinks={"ext": "eno2"})
 COMPUTE = Host(address="10.0.0.4", roles=("compute",))
@@ -86,8 +92,11 @@ def test_successor_inherits_every_setting_that_is_not_tied_to_the_machine() -> N
     assert OLD.model_fields_set == set(Host.model_fields), "decide whether a new setting is inherited"
     successor = inherit(OLD, NEW)
     own = {"address": NEW.address, "uplinks": NEW.uplinks, "underlay_interface": ""}
-    assert successor == OLD.model_copy(update=own | {"chassis": "", "hostname": ""})
-    assert inherited(OLD, successor) == ["zone", "weight", "bgp", "bridges", "bridge_mappings", "cms_options"]
+    assert successor == OLD.model_copy(update=own | {"chassis": "", "hostname": "", "chassis_macs": {}})
+    assert inherited(OLD, successor) == [
+        *("zone", "weight", "bgp", "bridges", "bridge_mappings", "cms_options"),
+        *("monitor_all", "sb_probe_ms", "wait_before_clear_ms"),
+    ]
 
 
 @pytest.mark.parametrize(

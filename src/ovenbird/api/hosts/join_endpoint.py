@@ -63,7 +63,7 @@ from ovenbird.pki.membership import PATH as MEMBERSHIP_PATH
 from ovenbird.pki.membership import installation_of
 from ovenbird.pki.renewal import REJOIN_HINT
 from ovenbird.pki.token import Purpose, Scope, hash_secret
-from ovenbird.plan.host.adoption import DIGEST_KEY
+from ovenbird.plan.host.adoption_inventory import DIGEST_KEY
 
 HOST_JOINED = "host.joined"
 HOST_CERTIFIED = "host.certified"

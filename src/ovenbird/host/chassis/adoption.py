@@ -1,7 +1,7 @@
 """Takes a host over from an OVN that was set up by hand (docs/adr/0036-adoption.md).
 
-`back_up` runs before the host enters the cluster, and `take_over` after that and before the agent starts. If the
-command is interrupted in between, running it again continues.
+`back_up` runs before the host enters the cluster, and `take_over` after that and before the agent starts. If either
+is interrupted, even by a power loss, running the command again continues, and the rollback script undoes it.
 """
 
 from __future__ import annotations
@@ -12,21 +12,29 @@ import os
 import shlex
 import time
 from pathlib import Path
+from typing import Any
 
-from ovenbird.host.chassis import existing_ovn
+from ovenbird.host.chassis import existing_ovn, networkd
 from ovenbird.host.chassis.existing_ovn import OVN_DATABASES
-from ovenbird.model.cluster import Cluster, Database, Host
+from ovenbird.host.wire.bridge_flows import ANY_OPENFLOW
+from ovenbird.model.cluster import Database
 from ovenbird.model.layout import Layout
-from ovenbird.plan.host.adoption import DIGEST_KEY, ExistingOvn, changed_settings, content_digest
-from ovenbird.plan.host.switch import FLOWS_KEPT_MS, Datapath, wanted_switch
-from ovenbird.process.atomic_file import EXECUTABLE, move_into_place, rename, write_atomically
+from ovenbird.plan.host.adoption import content_digest
+from ovenbird.plan.host.adoption_inventory import DIGEST_KEY, Subject, to_apply, to_restore, writes
+from ovenbird.plan.host.ovsdb_settings import FLOWS, ROOT, Setting, vsctl_commands
+from ovenbird.plan.host.switch import FLOWS_KEPT_MS, KEEP_FLOWS
+from ovenbird.process.atomic_file import EXECUTABLE, move_into_place, rename, sync, write_atomically
 from ovenbird.process.command import run
 
 ROLLBACK = "rollback"
-_PENDING = "pending"
-_KEEP_FLOWS = "ovn-ofctrl-wait-before-clear"
+_PENDING, _STOPPING = "pending", "stopping\n"
+"""The file of an unfinished adoption, and its content once the existing OVN may have been stopped."""
+_CHANGES = "changes.json"
+"""The changes of the preview: ovs-vsctl commands, and the operations for the copies of NB and SB."""
+_VSCTL_S = 30
+_RELOAD_NETWORKD = "! systemctl --quiet is-active systemd-networkd || networkctl reload"
 _OWN_UNITS = ("ovn-controller", "ovn-northd", "ovnnb_db", "ovnsb_db", "ovenbird_db", "ovnsb_relay", "ovnsb_copy")
-_TABLES = ("ovenbird_central", "ovenbird")
+_TABLES = ("inet ovenbird_central", "inet ovenbird", "inet ovenbird_tunnels", "netdev ovenbird")
 
 
 def is_pending(layout: Layout) -> bool:
@@ -34,28 +42,32 @@ def is_pending(layout: Layout) -> bool:
     return os.access(layout.adoption / _PENDING, os.F_OK)  # only root can tell
 
 
-def new_settings(found: ExistingOvn, cluster: Cluster, host: Host) -> dict[str, tuple[str, str]]:
-    """Return the old and the new value of each setting of ovn-controller that the agent will change."""
-    if found.switch is None:
-        return {}
-    return changed_settings(found.settings, wanted_switch(cluster, host, _datapath(found)).external_ids)
-
-
-async def back_up(found: ExistingOvn, cluster: Cluster, host: Host, layout: Layout) -> None:
-    """Save the databases and the switch's configuration, and write the script that undoes the adoption."""
-    directory = layout.adoption
-    if directory.exists() and not is_pending(layout):  # from an adoption that was rolled back
-        rename(directory, directory.with_name(f"{directory.name}-{time.strftime('%Y%m%d-%H%M%S')}"))
+async def back_up(subject: Subject, layout: Layout) -> None:
+    """Save the databases and the switch's configuration, the planned changes, and the script that undoes them."""
+    directory, archives = layout.adoption, (_archived(layout.database_file(each)) for each in OVN_DATABASES)
+    for earlier in (*archives, *(() if is_pending(layout) else (directory,))):
+        _move_aside(earlier)
     directory.mkdir(parents=True, exist_ok=True, mode=0o700)
-    write_atomically(directory / _PENDING, "")
-    if found.switch is not None:
+    if subject.host.is_chassis:
         await existing_ovn.save_switch(layout, directory / "conf.db")
     await _save_databases(layout)
-    write_atomically(
-        directory / ROLLBACK,
-        _rollback(found, cluster, host, layout, await existing_ovn.active_units()),
-        mode=EXECUTABLE,
-    )
+    write_atomically(directory / _CHANGES, json.dumps(_changes(subject)))
+    script = _rollback(subject, layout, await existing_ovn.active_units())
+    write_atomically(directory / ROLLBACK, script, mode=EXECUTABLE)
+    write_atomically(directory / _PENDING, "")
+
+
+def _changes(subject: Subject) -> dict[str, list[Any]]:
+    planned = writes(subject)
+    assigned = dict(to_apply(planned, is_central=False))
+    if subject.host.is_chassis and not subject.switch.external_ids[KEEP_FLOWS]:
+        # Only for the first start of ovn-controller: the agent removes it again.
+        assigned[Setting("Open_vSwitch", ROOT, "external_ids", KEEP_FLOWS)] = str(FLOWS_KEPT_MS)
+    changes: dict[str, list[Any]] = {"switch": vsctl_commands(assigned, subject.found), "nb": [], "sb": []}
+    for setting in to_apply(planned, is_central=True):  # all of them remove a reference
+        cleared = {"op": "update", "table": setting.table, "where": [], "row": {setting.column: ["set", []]}}
+        changes["nb" if setting.table == "NB_Global" else "sb"].append(cleared)
+    return changes
 
 
 def saved_digest(layout: Layout) -> str:
@@ -66,20 +78,36 @@ def saved_digest(layout: Layout) -> str:
 
 async def take_over(layout: Layout, *, is_first: bool) -> None:
     """Stop the existing OVN, and archive its database files. The first host's copies become the cluster's content."""
-    await _save_databases(layout)  # again, to miss as few changes as possible
+    pending, planned = layout.adoption / _PENDING, layout.adoption / _CHANGES
+    changes = json.loads(planned.read_text("utf-8")) if planned.exists() else {}  # earlier versions wrote none
+    files = [layout.database_file(database) for database in OVN_DATABASES]
+    if pending.read_text("utf-8") != _STOPPING and not any(_archived(file).exists() for file in files):
+        await _save_databases(layout)  # again, to miss as few changes as possible
+    write_atomically(pending, _STOPPING)
+    # From now on a reboot must not start the distribution's units, which would create empty databases.
+    write_atomically(layout.managed_flag, "")
     await existing_ovn.stop_ovn(layout)
-    for database in OVN_DATABASES:
-        file = layout.database_file(database)
-        if file.exists():
+    for database, file in zip(OVN_DATABASES, files, strict=True):
+        if _archived(file).exists():
+            _move_aside(file)
+        elif file.exists():
             rename(file, _archived(file))
         if is_first:
-            await _seed(layout, database)
-    if (layout.adoption / "conf.db").exists():
-        setting = f"external_ids:{_KEEP_FLOWS}={FLOWS_KEPT_MS}"
-        vsctl = ("ovs-vsctl", "--timeout=5", "--no-wait", f"--db={layout.ovs_socket}")
-        await run(*vsctl, "set", "Open", ".", setting, "--", "del-ssl")  # the row overrides ovn-controller's options
-    write_atomically(layout.managed_flag, "")  # otherwise the agent's unit would restart Open vSwitch
-    (layout.adoption / _PENDING).unlink()
+            await _seed(layout, database, changes.get(database.short, []))
+    if commands := changes.get("switch"):
+        await run(*_vsctl(layout), *(word for command in commands for word in ("--", *command)), timeout_s=_VSCTL_S + 5)
+        sync(layout.conf_db)  # ovsdb-server does not
+    pending.unlink()
+    sync(layout.adoption)
+
+
+def _vsctl(layout: Layout) -> tuple[str, ...]:
+    return "ovs-vsctl", f"--timeout={_VSCTL_S}", f"--db={layout.ovs_socket}"
+
+
+def _move_aside(path: Path) -> None:
+    if path.exists():
+        rename(path, path.with_name(f"{path.name}-{time.strftime('%Y%m%d-%H%M%S')}"))
 
 
 async def _save_databases(layout: Layout) -> None:
@@ -89,7 +117,7 @@ async def _save_databases(layout: Layout) -> None:
             await existing_ovn.save(layout, database, _saved(layout, database))
 
 
-async def _seed(layout: Layout, database: Database) -> None:
+async def _seed(layout: Layout, database: Database, operations: list[Any]) -> None:
     seed = layout.initial_content(database)
     unfinished = seed.with_suffix(".unfinished")
     unfinished.touch(mode=0o600)
@@ -99,9 +127,9 @@ async def _seed(layout: Layout, database: Database) -> None:
             ["external_ids", "delete", ["set", [DIGEST_KEY]]],
             ["external_ids", "insert", ["map", [[DIGEST_KEY, saved_digest(layout)]]]],
         ]
-        mutate = {"op": "mutate", "table": "NB_Global", "where": [], "mutations": mutations}
-        timeout_s = existing_ovn.SNAPSHOT_S
-        await run("ovsdb-tool", "transact", str(unfinished), json.dumps([database.value, mutate]), timeout_s=timeout_s)
+        operations = [*operations, {"op": "mutate", "table": "NB_Global", "where": [], "mutations": mutations}]
+    transaction = json.dumps([database.value, *operations])
+    await run("ovsdb-tool", "transact", str(unfinished), transaction, timeout_s=existing_ovn.SNAPSHOT_S)
     await asyncio.to_thread(move_into_place, unfinished, seed)
 
 
@@ -113,12 +141,8 @@ def _archived(file: Path) -> Path:
     return file.with_name(f"{file.name}.before-adoption")
 
 
-def _datapath(found: ExistingOvn) -> Datapath:
-    return Datapath.NETDEV if found.datapath == Datapath.NETDEV.value else Datapath.SYSTEM
-
-
-def _rollback(found: ExistingOvn, cluster: Cluster, host: Host, layout: Layout, units: list[str]) -> str:
-    """Return the script that gives this host back to the existing OVN, without stopping Open vSwitch."""
+def _rollback(subject: Subject, layout: Layout, units: list[str]) -> str:
+    """Return the script that gives this host back to the existing OVN. It may be interrupted and run again."""
     aside = f'{shlex.quote(str(layout.adoption))}/"rolled-back-$now"'
     state = [layout.cached_cluster_file, layout.bootstrap_flag, layout.keys, layout.database_file(Database.OVENBIRD)]
     state += [layout.southbound_cluster, *map(layout.northd_cluster, OVN_DATABASES)]
@@ -129,37 +153,33 @@ def _rollback(found: ExistingOvn, cluster: Cluster, host: Host, layout: Layout, 
         f"cd {shlex.quote(str(layout.adoption))}",
         '[ ! -e undone ] || { echo "this adoption was already rolled back" >&2; exit 1; }',
         "now=$(date +%Y%m%d-%H%M%S)",
-        f"mkdir {aside}",
+        f"mkdir -p {aside}",
         "systemctl disable --quiet --now ovenbird",
         f"systemctl stop {' '.join(f'ovenbird-{name}' for name in _OWN_UNITS)}",
-        *(f"nft delete table inet {table} 2> /dev/null || true" for table in _TABLES),
+        *(f"nft delete table {table} 2> /dev/null || true" for table in _TABLES),
         *(f"[ ! -e {name} ] || mv {name} {aside}" for name in map(shlex.quote, map(str, state))),
     ]
     for file in map(layout.database_file, OVN_DATABASES):
         name, before = shlex.quote(str(file)), shlex.quote(str(_archived(file)))
-        lines.append(f"[ -e {_PENDING} -a ! -e {before} -o ! -e {name} ] || mv {name} {aside}")
-        lines.append(f"[ ! -e {before} ] || mv {before} {name}")
-    lines += _switch_rollback(found, cluster, host)
-    lines += [shlex.join(["rm", "-f", str(layout.managed_flag), _PENDING]), "touch undone"]
+        clear = f"[ ! -e {name} ] || mv {name} {aside}"
+        lines += [] if file.exists() else [clear]
+        lines.append(f"if [ -e {before} ]; then {clear}; mv {before} {name}; fi")
+    lines += switch_rollback(subject, layout)
+    unmanaged = shlex.quote(str(layout.root / networkd.FILE))
+    lines.append(f"if [ -e {unmanaged} ]; then rm {unmanaged}; {_RELOAD_NETWORKD}; fi")
+    lines += ["sync", shlex.join(["rm", "-f", str(layout.managed_flag), _PENDING])]
     lines.append(f"systemctl start {' '.join(units)}" if units else 'echo "now start the daemons of the existing OVN"')
-    return "\n".join(lines) + "\n"
+    return "\n".join([*lines, "touch undone", "sync"]) + "\n"
 
 
-def _switch_rollback(found: ExistingOvn, cluster: Cluster, host: Host) -> list[str]:
-    if found.switch is None:
+def switch_rollback(subject: Subject, layout: Layout) -> list[str]:
+    """Return the shell commands that restore the configuration of the running Open vSwitch."""
+    commands = vsctl_commands(to_restore(writes(subject)), subject.found)
+    if not commands:
         return []
-    wanted = wanted_switch(cluster, host, _datapath(found))
-    commands = [["remove", "Open_vSwitch", ".", "other_config", "flow-restore-wait"]]
-    for key in sorted({*wanted.external_ids, _KEEP_FLOWS}):
-        before = found.settings.get(key)
-        restore = ["set", "Open_vSwitch", ".", f"external_ids:{key}={json.dumps(before)}"]
-        commands.append(["remove", "Open_vSwitch", ".", "external_ids", key] if before is None else restore)
-    commands.append(["set-ssl", *found.tls_files] if found.tls_files else ["del-ssl"])
-    for bridge in wanted.bridges:
-        if (there := found.switch.bridges.get(bridge.name)) is None:
-            commands.append(["--if-exists", "del-br", bridge.name])
-        else:
-            commands += [
-                ["--if-exists", "del-port", port.name] for port in bridge.ports if port.name not in there.ports
-            ]
-    return [" \\\n    -- ".join(["ovs-vsctl --timeout=30", *map(shlex.join, commands)])]
+    lines = [" \\\n    -- ".join(map(shlex.join, (_vsctl(layout), *commands))) + " > /dev/null"]
+    for bridge in subject.bridges:  # a change of fail_mode deletes the flows
+        flows = subject.found.get(Setting("Bridge", bridge, FLOWS), "").splitlines()
+        target = f"unix:{layout.ovs_run / bridge}.mgmt"
+        lines += (shlex.join(["ovs-ofctl", ANY_OPENFLOW, "add-flow", target, flow]) for flow in flows)
+    return lines

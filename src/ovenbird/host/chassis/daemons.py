@@ -26,6 +26,8 @@ main thread, which forwards.
 With the kernel datapath, the main thread would starve forwarding instead (ksoftirqd is an ordinary thread). Threads
 whose load grows with workload traffic (handler, revalidator) or that never sleep (pmd) are excluded.
 """
+MANAGERS = "--remote=db:Open_vSwitch,Open_vSwitch,manager_options"
+"""Serves the `Manager` table, as ovs-ctl does. Nova and Neutron's metadata agent connect there."""
 USERSPACE_ONLY = "--disable-system"
 """The ovs-vswitchd option that disables the kernel datapath.
 
@@ -39,7 +41,7 @@ def ovs_database(layout: Layout) -> DaemonSpec:
     """Return the specification of the conf.db server. Its control socket has the name that ovs-appctl expects."""
     return DaemonSpec(
         name="ovsdb-server",
-        argv=("ovsdb-server", str(layout.conf_db), f"--remote=punix:{layout.ovs_run / 'db.sock'}"),
+        argv=("ovsdb-server", str(layout.conf_db), f"--remote=punix:{layout.ovs_run / 'db.sock'}", MANAGERS),
         pidfile=layout.ovs_run / "ovsdb-server.pid",
         control=str(layout.ovs_run / "ovsdb-server.{pid}.ctl"),
         log=layout.ovs_log / "ovsdb-server.log",

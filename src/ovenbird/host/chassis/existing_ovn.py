@@ -3,16 +3,23 @@
 from __future__ import annotations
 
 import asyncio
+import socket
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from ovenbird.host.chassis.switch import DATABASE, TABLES, view_of
+from ovenbird.host.chassis.switch import DATABASE
+from ovenbird.host.wire.bridge_flows import ANY_OPENFLOW
 from ovenbird.model.cluster import Database
-from ovenbird.model.errors import OvenbirdError
+from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout
+from ovenbird.model.raft_status import parse_raft_status
 from ovenbird.ovsdb import Client, OvsdbError, Replica, probe_server
 from ovenbird.plan.host.adoption import ExistingOvn
+from ovenbird.plan.host.adoption_inventory import CENTRAL_TABLES
+from ovenbird.plan.host.ovsdb_settings import FLOWS, Setting, flattened
+from ovenbird.plan.host.switch import MAPPINGS, parse_mappings
 from ovenbird.process import daemon
 from ovenbird.process.atomic_file import move_into_place
 from ovenbird.process.command import run
@@ -24,24 +31,63 @@ UNITS = ("ovn-central", "ovn-ovsdb-server-nb", "ovn-ovsdb-server-sb", "ovn-north
 """The distribution's units, in the order in which they start."""
 READ_S = 5.0
 SNAPSHOT_S = 300.0
+_SWITCH_TABLES = ("Open_vSwitch", "SSL", "Manager", "Controller", "Bridge", "Port", "Interface")
+_OVN_TABLES = {
+    Database.NB: ("NB_Global", "Connection", "SSL"),
+    Database.SB: ("SB_Global", "Connection", "SSL", "Chassis", "Encap"),
+}
 _SYSTEMD = Path("/run/systemd/system")
 
 
 async def inspect_ovn(layout: Layout) -> ExistingOvn:
-    """Return what runs on this host."""
-    found = ExistingOvn(has_databases=all(daemon.find(_server(layout, each)) for each in OVN_DATABASES))
+    """Return what runs on this host. Raises `Unavailable` if that cannot be read."""
+    override = layout.root / "etc/ovn/system-id-override"
+    found = ExistingOvn(
+        has_databases=all(daemon.find(_server(layout, each)) for each in OVN_DATABASES),
+        hostname=socket.gethostname(),
+        system_id_override=override.read_text("utf-8", "replace").strip() if override.exists() else "",
+    )
     if not (layout.ovs_run / "db.sock").exists():
         return found
-    with suppress(OvsdbError, TimeoutError):
-        tables = {**TABLES, "SSL": ("private_key", "certificate", "ca_cert")}
-        async with Client(DATABASE, [layout.ovs_socket], leader_only=False) as client, Replica(client, tables) as rows:
+    chassis = replace(found, values=await _read(layout.ovs_socket, DATABASE, _SWITCH_TABLES))
+    if not chassis.is_chassis:
+        return found
+    return replace(chassis, values={**chassis.values, **await _flows_of_secure_bridges(layout, chassis)})
+
+
+async def with_databases(found: ExistingOvn, layout: Layout) -> ExistingOvn:
+    """Add the settings of NB and SB. Raises `Unavailable`."""
+    values, timers_ms = dict(found.values), [0]
+    for database, tables in _OVN_TABLES.items():
+        read = await _read(_remote(layout, database), database.value, tables)
+        values |= {setting: value for setting, value in read.items() if setting.table in CENTRAL_TABLES}
+        with suppress(OvsdbError):  # a standalone server lacks the command
+            status = await daemon.appctl(_server(layout, database), "cluster/status", database.value)
+            timers_ms.append(parse_raft_status(status).election_timer_ms)
+    return replace(found, values=values, election_timer_ms=max(timers_ms))
+
+
+async def _read(remote: str, database: str, tables: Sequence[str]) -> dict[Setting, str]:
+    try:
+        async with (
+            Client(database, [remote], leader_only=False) as client,
+            Replica(client, dict.fromkeys(tables)) as rows,
+        ):
             await rows.ready(timeout_s=READ_S)
-            switch, ports = view_of(rows), {row["name"] for row in rows.table("Port").values()}
-            nics = {row["name"] for row in rows.table("Interface").values() if row["type"] in ("", "system")}
-            files = tuple(row[column] for row in rows.table("SSL").values() for column in tables["SSL"])
-            found = replace(found, tls_files=files)
-            return replace(found, switch=switch, nics=nics & ports) if "ovn-remote" in switch.external_ids else found
-    return found
+            return flattened({table: rows.table(table) for table in tables})
+    except (OvsdbError, TimeoutError) as error:
+        hint = "start its server, or delete the socket if that server is no longer used"
+        raise Unavailable(f"cannot read {database} at {remote}", evidence=str(error), hint=hint) from error
+
+
+async def _flows_of_secure_bridges(layout: Layout, found: ExistingOvn) -> Mapping[Setting, str]:
+    flows = {}
+    for bridge in parse_mappings(found.settings.get(MAPPINGS, "")).values():
+        if found.values.get(Setting("Bridge", bridge, "fail_mode")) == "secure":
+            target = f"unix:{layout.ovs_run / bridge}.mgmt"
+            dumped = await run("ovs-ofctl", ANY_OPENFLOW, "--no-stats", "dump-flows", target)
+            flows[Setting("Bridge", bridge, FLOWS)] = "\n".join(line.strip() for line in dumped.splitlines())
+    return flows
 
 
 async def why_stale(layout: Layout, database: Database) -> str:

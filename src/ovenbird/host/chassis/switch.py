@@ -27,9 +27,10 @@ from ovenbird.plan.host.switch import (
 DATABASE = "Open_vSwitch"
 TABLES: Mapping[str, tuple[str, ...]] = {
     "Open_vSwitch": ("bridges", "external_ids", "other_config", "cur_cfg", "next_cfg", "ovs_version"),
-    "Bridge": ("name", "ports", "datapath_type", "fail_mode", "other_config", "external_ids"),
+    "Bridge": ("name", "ports", "datapath_type", "fail_mode", "protocols", "other_config", "external_ids"),
     "Port": ("name", "interfaces", "external_ids"),
     "Interface": ("name", "type", "external_ids", "bfd_status", "error", "mac_in_use", "ofport"),
+    "SSL": ("private_key",),
 }
 """The monitored columns. Interface.statistics is omitted because it changes constantly."""
 
@@ -60,6 +61,7 @@ def view_of(replica: Replica) -> SwitchView:
                 secure=bridge["fail_mode"] == "secure",
                 mac=bridge["other_config"].get("hwaddr", ""),
                 ports=_ports(replica, bridge),
+                protocols=bridge["protocols"],
             )
             for bridge in (bridges[uuid] for uuid in root["bridges"] if uuid in bridges)
         },
@@ -111,8 +113,8 @@ def transaction_of(steps: tuple[SwitchStep, ...], view: SwitchView) -> Transacti
 
 def _add_step(txn: Transaction, step: SwitchStep, root: str) -> None:
     match step:
-        case SetBridge(uuid, bridge):
-            txn.update("Bridge", _bridge_columns(bridge), uuid=uuid)
+        case SetBridge(uuid, bridge, protocols):
+            txn.update("Bridge", {**_bridge_columns(bridge), "protocols": protocols}, uuid=uuid)
             gone = () if bridge.mac else ("hwaddr",) if bridge.not_mac else ()
             _set_keys(txn, "Bridge", "other_config", _bridge_config(bridge), uuid=uuid, remove=gone)
         case AddPort(bridge_uuid, port):

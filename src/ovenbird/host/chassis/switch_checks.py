@@ -1,9 +1,10 @@
-"""Checks what no other task of a chassis would notice: br-int without flows, drops, and a compute host's uplinks."""
+"""Checks what no other task of a chassis would notice: flows, drops, harmful settings, and a compute host's uplinks."""
 
 from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Iterator
 from contextlib import suppress
 
 from ovenbird.host.chassis.chassis import Chassis
@@ -15,7 +16,9 @@ from ovenbird.model.cluster import Host, Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import Finding, State
 from ovenbird.model.layout import Layout
-from ovenbird.plan.host.evidence import FLOWS, uplink_name
+from ovenbird.plan.host.evidence import FLOWS, OPENFLOW_VERSION, TLS_KEYS, uplink_name
+from ovenbird.plan.host.switch import OPENFLOW, usable_protocols, vlan_bridge
+from ovenbird.process.keys import tls_of
 
 RECONNECT_S = 0.5
 EMPTY_S = 10.0
@@ -29,6 +32,7 @@ class SwitchChecks:
 
     def __init__(self, host: Host, chassis: Chassis, layout: Layout) -> None:
         self._chassis = chassis
+        self._managed = {INTEGRATION_BRIDGE, *map(host.bridge, host.physnets), *map(vlan_bridge, host.uplinks)}
         self._socket = layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt"
         self._uplinks = (
             {} if Role.GATEWAY in host.roles else host.uplinks
@@ -46,7 +50,19 @@ class SwitchChecks:
             link = carrier(interface)
             bridge = self._bridges.check(self._chassis.replica, physnet, interface)
             found[uplink_name(physnet)] = bridge if link.state is State.OK else link
-        return found
+        return found | {name: Finding(State.BAD, why) for name, why in self._harmful_settings()}
+
+    def _harmful_settings(self) -> Iterator[tuple[str, str]]:
+        replica, tls = self._chassis.replica, tls_of(self._chassis.cluster)
+        if replica is None or not replica.synced:
+            return
+        bridges = (row for row in replica.table("Bridge").values() if row["name"] in self._managed)
+        if names := sorted(row["name"] for row in bridges if usable_protocols(row["protocols"]) != row["protocols"]):
+            why = f"OpenFlow version negotiation with {', '.join(names)} fails, because `protocols` lacks {OPENFLOW}"
+            yield OPENFLOW_VERSION, why
+        for row in replica.table("SSL").values():
+            if tls is not None and row["private_key"] != str(tls.private_key):
+                yield TLS_KEYS, f"Open vSwitch's SSL table makes ovn-controller use the key {row['private_key']}"
 
     def _flows_finding(self) -> Finding:
         if self._flows is None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from ovenbird.host.wire.bridge_flows import ANY_OPENFLOW
 from ovenbird.process.command import run
 from ovenbird.process.ruleset import ManagedTable
 
@@ -29,11 +30,11 @@ class FlowBlock:
         flows += [
             f"{match},priority=65001,{field}={one},actions=NORMAL" for one in but for field in ("nw_src", "nw_dst")
         ]
-        await run("ovs-ofctl", "add-flows", self.bridge, "-", stdin="\n".join(flows) + "\n", timeout_s=5)
+        await run("ovs-ofctl", ANY_OPENFLOW, "add-flows", self.bridge, "-", stdin="\n".join(flows) + "\n", timeout_s=5)
 
     async def open(self) -> None:
         """Remove the block. Raises `OvenbirdError`."""
-        await run("ovs-ofctl", "del-flows", self.bridge, f"cookie={COOKIE}/-1", timeout_s=5)
+        await run("ovs-ofctl", ANY_OPENFLOW, "del-flows", self.bridge, f"cookie={COOKIE}/-1", timeout_s=5)
 
 
 class FilterBlock:

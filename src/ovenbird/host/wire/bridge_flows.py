@@ -14,6 +14,8 @@ from ovenbird.model.layout import Layout
 from ovenbird.process.command import run
 
 TRY_TIMEOUT_S = 0.5
+ANY_OPENFLOW = "--protocols=" + ",".join(f"OpenFlow1{minor}" for minor in range(6))
+"""The option of ovs-ofctl for a bridge whose `protocols` the agent does not manage."""
 
 _log = logging.getLogger(__name__)
 

@@ -23,6 +23,7 @@ VERSION = 1
 _HELLO, _ERROR, _ECHO_REQUEST, _ECHO_REPLY, VENDOR, PACKET_OUT = 0, 1, 2, 3, 4, 13
 _STATS_REQUEST, _STATS_REPLY, _BARRIER_REQUEST, _BARRIER_REPLY = 16, 17, 18, 19
 _HEADER = struct.Struct("!BBHI")
+_VERSIONS, _VERSION_BITMAP = struct.Struct("!HHI"), 1
 _VENDOR_STATS, NICIRA, _AGGREGATE, _FLOW_MONITOR = 0xFFFF, 0x2320, 1, 2
 _STATS = struct.Struct("!HHII4x")
 """The body of a vendor statistics message: type, flags, vendor, subtype."""
@@ -134,9 +135,10 @@ class Connection:
             self._reader, self._writer = await asyncio.open_unix_connection(str(self._path))
             try:
                 self._send(_HELLO)
-                kind, _, _ = await self._receive()
-                if kind != _HELLO:
-                    raise Unavailable(f"{self._path} does not support OpenFlow 1.0", subject=str(self._path))
+                kind, _, body = await self._receive()
+                if kind != _HELLO or not _offers_version(body):
+                    message = f"OpenFlow version negotiation with {self._path} failed: it does not allow OpenFlow10"
+                    raise Unavailable(message, subject=str(self._path))
             except BaseException:  # `__aexit__` is not called, and callers retry for as long as ovs-vswitchd hangs
                 self._writer.close()
                 raise
@@ -220,6 +222,14 @@ class Connection:
 
     def _write(self, kind: int, number: int, body: bytes) -> None:
         self._writer.write(_framed(kind, number, body))
+
+
+def _offers_version(hello: bytes) -> bool:
+    """Return whether a hello allows `VERSION`. One without a version bitmap allows every version up to its own."""
+    if len(hello) < _VERSIONS.size:
+        return True
+    kind, _length, bitmap = _VERSIONS.unpack_from(hello)
+    return kind != _VERSION_BITMAP or bool(bitmap >> VERSION & 1)
 
 
 def _framed(kind: int, number: int, body: bytes) -> bytes:

@@ -6,17 +6,23 @@ import hashlib
 import json
 import re
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
-from ovenbird.model.bridge_names import INTEGRATION_BRIDGE, UNDERLAY_BRIDGE, provider_bridge
-from ovenbird.model.cluster import Role
-from ovenbird.model.errors import Problem
+from ovenbird.model.bridge_names import INTEGRATION_BRIDGE, provider_bridge
+from ovenbird.model.cluster import SB_PROBE_MS, Bfd, Cluster, Host, Role
+from ovenbird.model.cluster_fields import MAX_TIMER_MS
+from ovenbird.model.cluster_file import parse_cluster, render_cluster
+from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.names import NAME_PATTERN
-from ovenbird.plan.host.switch import MAPPINGS, Datapath, SwitchView, parse_mappings
+from ovenbird.plan.host.adoption_inventory import BFD_KEYS, Subject, refusals
+from ovenbird.plan.host.ovsdb_settings import NAME, ROOT, Setting, Values
+from ovenbird.plan.host.switch import KEEP_FLOWS, MAPPINGS, Datapath, parse_mappings
 
-DIGEST_KEY = "ovenbird-adopted"
-"""external_ids key of NB_Global in an adopted cluster: the `content_digest` of the NB that it began with."""
+_REQUIRED_KEYS = ("system-id", "ovn-encap-type", "ovn-encap-ip")
+_OVS_BFD = Bfd(min_rx_ms=1000, min_tx_ms=100, mult=3)
+"""The defaults of Open vSwitch (ovs-vswitchd.conf.db(5))."""
+_MIN_BFD, _MAX_BFD = (10, 10, 1), (60000, 60000, 255)
 _GATEWAY_OPTION, _ZONES_OPTION = "enable-chassis-as-gw", "availability-zones="
 _SERVER_TABLES = frozenset({"NB_Global", "Connection", "SSL", "BFD"})
 _STATUS_COLUMNS = frozenset({"up", "status"})
@@ -26,18 +32,25 @@ _STATUS_COLUMNS = frozenset({"up", "status"})
 class ExistingOvn:
     """What runs on this host."""
 
-    switch: SwitchView | None = None
-    """None if the host is not a chassis."""
-    nics: Collection[str] = ()
-    """The Open vSwitch ports that consist of one Linux interface."""
+    values: Values = field(default_factory=dict)
+    """The settings of Open vSwitch if the host is a chassis, and on the first host those of NB and SB."""
     has_databases: bool = False
-    tls_files: tuple[str, ...] = ()
-    """The key, certificate and CA certificate in Open vSwitch's SSL table."""
+    election_timer_ms: int = 0
+    """The longer one of NB and SB, if they are Raft clusters."""
+    hostname: str = ""
+    """The kernel's, which ovn-controller uses by default."""
+    system_id_override: str = ""
 
     @property
-    def settings(self) -> Mapping[str, str]:
+    def settings(self) -> dict[str, str]:
         """The settings of ovn-controller."""
-        return self.switch.external_ids if self.switch is not None else {}
+        place = ("Open_vSwitch", "external_ids")
+        return {each.key: value for each, value in self.values.items() if (each.table, each.column) == place}
+
+    @property
+    def is_chassis(self) -> bool:
+        """Whether ovn-controller is configured."""
+        return any(key.startswith("ovn-remote") for key in self.settings)
 
     @property
     def address(self) -> str:
@@ -47,8 +60,9 @@ class ExistingOvn:
     @property
     def datapath(self) -> str:
         """The datapath of the integration bridge, or "auto" if there is none."""
-        bridge = self.switch.bridges.get(INTEGRATION_BRIDGE) if self.switch is not None else None
-        return "auto" if bridge is None else bridge.datapath_type or Datapath.SYSTEM.value
+        if Setting("Bridge", INTEGRATION_BRIDGE, NAME) not in self.values:
+            return "auto"
+        return self.values.get(Setting("Bridge", INTEGRATION_BRIDGE, "datapath_type"), Datapath.SYSTEM.value)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -71,9 +85,9 @@ def adoption_of(found: ExistingOvn, name: str, roles: Collection[str], uplinks: 
     options = [each.strip() for each in found.settings.get("ovn-cms-options", "").split(",") if each.strip()]
     zones = (each.removeprefix(_ZONES_OPTION) for each in options if each.startswith(_ZONES_OPTION))
     zone = next((each for each in zones if re.fullmatch(NAME_PATTERN, each)), "")
-    fields = {
+    fields: dict[str, Any] = {
         "chassis": found.settings.get("system-id", ""),
-        "hostname": found.settings.get("hostname", ""),
+        "hostname": found.settings.get("hostname") or (found.hostname if found.is_chassis else ""),
         "zone": zone,
         "bridges": {net: each for net, each in mappings.items() if net in chosen and each != provider_bridge(net)},
         "bridge_mappings": {net: each for net, each in mappings.items() if net not in chosen},
@@ -82,17 +96,20 @@ def adoption_of(found: ExistingOvn, name: str, roles: Collection[str], uplinks: 
     detected = {
         Role.CENTRAL: found.has_databases,
         Role.GATEWAY: _GATEWAY_OPTION in options,
-        Role.COMPUTE: found.switch is not None,
+        Role.COMPUTE: found.is_chassis,
     }
     own = tuple(role.value for role, is_so in detected.items() if is_so)
+    fields = {key: value for key, value in fields.items() if value and (key == "zone" or value != name)}
+    fields.update(_tuning(found.settings, is_gateway=Role.GATEWAY.value in (roles or own)))
+    host = Host(name=name, address=found.address, roles=frozenset(map(Role, roles or own)), uplinks=chosen, **fields)
     return Adoption(
         roles=tuple(roles) or own,
         uplinks=chosen,
-        fields={key: value for key, value in fields.items() if value and (key == "zone" or value != name)},
+        fields=fields,
         problems=(
             *_role_problems(found, own, roles, is_connected=bool(mappings)),
             *_uplink_problems(mappings, nics, uplinks),
-            *_chassis_problems(found),
+            *(_setting_problems(found, host) or _field_problems(found, host)),
         ),
         warnings=tuple(
             f"{mappings[net]} does not have exactly one plain interface, so it stays yours to manage, and gateway "
@@ -103,9 +120,40 @@ def adoption_of(found: ExistingOvn, name: str, roles: Collection[str], uplinks: 
     )
 
 
+def _tuning(settings: Mapping[str, str], *, is_gateway: bool) -> Iterator[tuple[str, Any]]:
+    """Yield the Host fields that keep the operator's tuning of ovn-controller."""
+    if macs := parse_mappings(settings.get("ovn-chassis-mac-mappings", "")):
+        yield "chassis_macs", macs
+    if settings.get("ovn-monitor-all", "").lower() == "true" and not is_gateway:
+        yield "monitor_all", True
+    timers = (("sb_probe_ms", "ovn-remote-probe-interval", SB_PROBE_MS), ("wait_before_clear_ms", KEEP_FLOWS, 0))
+    for name, key, default in timers:
+        if (value := _number(settings.get(key, ""), default, 0, MAX_TIMER_MS)) != default:
+            yield name, value
+
+
+def cluster_settings(found: ExistingOvn) -> dict[str, Any]:
+    """Return the fields of the Cluster that keep the datapath and the timers of the existing OVN."""
+    kept: dict[str, Any] = {"datapath": found.datapath}
+    if found.election_timer_ms > Cluster(name="", hosts=()).election_timer_ms:
+        kept["election_timer_ms"] = found.election_timer_ms
+    texts = [found.values.get(Setting("NB_Global", ROOT, "options", key), "") for key in BFD_KEYS]
+    if any(texts):
+        defaults = (_OVS_BFD.min_rx_ms, _OVS_BFD.min_tx_ms, _OVS_BFD.mult)
+        min_rx_ms, min_tx_ms, mult = map(_number, texts, defaults, _MIN_BFD, _MAX_BFD)
+        kept["own_bfd"] = Bfd(min_rx_ms=min_rx_ms, min_tx_ms=min_tx_ms, mult=mult)
+    return kept
+
+
+def _number(text: str, default: int, least: int, most: int) -> int:
+    return min(max(int(text), least), most) if re.fullmatch("[0-9]{1,18}", text) else default
+
+
 def _nics_of(found: ExistingOvn, bridge: str) -> list[str]:
-    there = found.switch.bridges.get(bridge) if found.switch is not None else None
-    return sorted(name for name in (there.ports if there is not None else ()) if name in found.nics)
+    """Return the ports of a bridge that consist of one Linux interface."""
+    ports = found.values.get(Setting("Bridge", bridge, "ports"), "").split(",")
+    single = (name for name in ports if found.values.get(Setting("Port", name, "interfaces")) == name)
+    return [name for name in single if found.values.get(Setting("Interface", name, "type"), "system") == "system"]
 
 
 def _role_problems(
@@ -121,7 +169,10 @@ def _role_problems(
             hint=f"give --roles {','.join((*detected, gateway))} if routers may be active on it, "
             f"otherwise --roles {','.join(detected)}",
         )
-    elif given and found.switch is not None and not {gateway, compute} & set(given):
+    elif compute not in detected and {gateway, compute} & set(given):
+        message = "ovn-controller is not configured on this host, so a rollback could not undo a chassis role"
+        yield Problem(message=message, hint="give --roles central, and add other roles after the adoption")
+    elif given and found.is_chassis and not {gateway, compute} & set(given):
         message = "ovn-controller is configured on this host, but would be stopped"
         yield Problem(message=message, hint="add compute or gateway to --roles")
     elif given and gateway in detected and gateway not in given:
@@ -143,27 +194,28 @@ def _uplink_problems(
             )
 
 
-def _chassis_problems(found: ExistingOvn) -> Iterator[Problem]:
-    if found.switch is None:
-        return
-    settings, rename = found.settings, "Ovenbird cannot adopt this chassis until you have changed that"
-    if settings.get("ovn-encap-type") != "geneve":
-        yield Problem(message=f"ovn-encap-type is {settings.get('ovn-encap-type')!r}, not geneve", hint=rename)
-    if not found.address or "," in found.address or ":" in found.address:
-        yield Problem(message=f"ovn-encap-ip is {found.address!r}, not a single IPv4 address", hint=rename)
-    if settings.get("ovn-bridge", INTEGRATION_BRIDGE) != INTEGRATION_BRIDGE:
-        message = f"the integration bridge is {settings['ovn-bridge']}, not {INTEGRATION_BRIDGE}"
-        yield Problem(message=message, hint=rename)
-    if not settings.get("system-id"):
-        yield Problem(message="Open vSwitch has no external_ids:system-id, which names the chassis", hint=rename)
-    if UNDERLAY_BRIDGE in found.switch.bridges and UNDERLAY_BRIDGE not in settings.get(MAPPINGS, ""):
-        yield Problem(message=f"this host has a bridge {UNDERLAY_BRIDGE}, a name that Ovenbird reserves", hint=rename)
+def _setting_problems(found: ExistingOvn, host: Host) -> list[Problem]:
+    problems = list(refusals(Subject(found.values, Cluster(name="", hosts=()), host)))
+    if not found.is_chassis:
+        return problems
+    missing = [f"external_ids:{key}" for key in _REQUIRED_KEYS if key not in found.settings]
+    missing += [f"bridge {INTEGRATION_BRIDGE}"] if found.datapath == "auto" else []
+    hint = "only a working chassis can be adopted"
+    problems += (Problem(message=f"Open vSwitch has no {each}", hint=hint) for each in missing)
+    if found.system_id_override not in ("", host.chassis_name):
+        message = f"the file system-id-override names this chassis {found.system_id_override!r}, unlike system-id"
+        problems.append(Problem(message=message, hint="put that name into external_ids:system-id and system-id.conf"))
+    return problems
 
 
-def changed_settings(before: Mapping[str, str], wanted: Mapping[str, str | None]) -> dict[str, tuple[str, str]]:
-    """Return the old and the new value of each setting of ovn-controller that changes; "" is no value."""
-    pairs = {key: (before.get(key, ""), value or "") for key, value in sorted(wanted.items())}
-    return {key: pair for key, pair in pairs.items() if pair[0] != pair[1]}
+def _field_problems(found: ExistingOvn, host: Host) -> list[Problem]:
+    """Return why the settings do not fit into a Host, which the cluster would say only after the preview."""
+    try:
+        if found.is_chassis:
+            parse_cluster(render_cluster(Cluster(name="adopted", hosts=(replace(host, roles=frozenset(Role)),))))
+    except UserError as error:
+        return [replace(problem, file="", line=0) for problem in error.problems]
+    return []
 
 
 def content_digest(snapshot: str) -> str:

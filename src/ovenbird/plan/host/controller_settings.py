@@ -6,9 +6,6 @@ from ovenbird.model.addresses import derived_mac
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.plan.declared.names import vlan_physnet
 
-SB_PROBE_MS = 5000
-"""ovn-controller detects an unresponsive SB member after twice this time, and then tries the next one."""
-
 
 def chassis_mac(host: str, physnet: str) -> str:
     """Return the chassis MAC address: the source of routed traffic that a host sends into a physical network."""
@@ -30,8 +27,8 @@ def controller_settings(cluster: Cluster, host: Host) -> dict[str, str | None]:
         "ovn-cms-options": _cms_options(host),
         # A standby gateway monitors everything so that it is ready to take over. Other hosts monitor only their own
         # data.
-        "ovn-monitor-all": "true" if Role.GATEWAY in host.roles else "false",
-        "ovn-remote-probe-interval": str(SB_PROBE_MS),
+        "ovn-monitor-all": "true" if Role.GATEWAY in host.roles or host.monitor_all else "false",
+        "ovn-remote-probe-interval": str(host.sb_probe_ms),
     }
 
 
@@ -43,6 +40,7 @@ def _chassis_macs(host: Host) -> str | None:
     """
     also = () if Role.GATEWAY in host.roles else tuple(host.uplinks)
     macs = {name: chassis_mac(host.name, name) for name in (*map(vlan_physnet, host.uplinks), *also)}
+    macs |= host.chassis_macs
     return ",".join(f"{name}:{mac}" for name, mac in sorted(macs.items())) or None
 
 

@@ -14,6 +14,8 @@ from ovenbird.plan.gateways.health import BRIDGE, OVN_CONTROLLER, OVS_VSWITCHD, 
 
 FLOWS = "flows"
 DROPS = "drops"
+OPENFLOW_VERSION, TLS_KEYS = "OpenFlow version", "TLS keys"
+"""Findings that are reported only if they are bad."""
 MOVE = "move of "
 """The name prefix of the finding about an interface whose addresses belong on a bridge."""
 NOT_MEASURED = Finding(State.UNKNOWN, "not measured yet")

@@ -25,8 +25,11 @@ TO_VLANS, FROM_VLANS = "to-vlan-bridge", "to-provider-bridge"
 STATIC_MARKS = frozenset({"uplink", "underlay", TO_VLANS})
 """The tags of ports that depend only on the cluster configuration."""
 MAPPINGS = "ovn-bridge-mappings"
+KEEP_FLOWS = "ovn-ofctrl-wait-before-clear"
 FLOWS_KEPT_MS = 500
-"""`ovn-ofctrl-wait-before-clear`. Without it, packets were lost for 130 to 300 ms at each ovn-controller start."""
+"""Without `KEEP_FLOWS`, packets were lost for 130 to 300 ms at each ovn-controller start."""
+OPENFLOW = "OpenFlow10"
+"""The version that the agent speaks."""
 
 
 class Datapath(Enum):
@@ -96,6 +99,7 @@ class BridgeView:
     secure: bool
     mac: str
     ports: Mapping[str, PortView]
+    protocols: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -129,6 +133,7 @@ class SetBridge:
 
     uuid: str
     bridge: WantedBridge
+    protocols: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
@@ -216,6 +221,12 @@ def remapped(mappings: str, bridges: Mapping[str, str]) -> str:
     return ",".join(f"{name}:{bridges.get(name, bridge)}" for name, _, bridge in pairs)
 
 
+def usable_protocols(protocols: Iterable[str]) -> frozenset[str]:
+    """Return a bridge's `protocols` with the agent's version. An empty set allows all versions."""
+    allowed = frozenset(protocols)
+    return allowed | {OPENFLOW} if allowed else allowed
+
+
 def wanted_switch(
     cluster: Cluster,
     host: Host,
@@ -277,8 +288,8 @@ def keeping_flows(wanted: WantedSwitch, host: Host, *, has_flows: bool | None) -
     """
     if has_flows is None:
         return wanted
-    is_partial = Role.GATEWAY not in host.roles
-    kept = {"ovn-ofctrl-wait-before-clear": str(FLOWS_KEPT_MS) if has_flows and is_partial else None}
+    wait_ms = max(host.wait_before_clear_ms, 0 if Role.GATEWAY in host.roles else FLOWS_KEPT_MS)
+    kept = {KEEP_FLOWS: str(wait_ms) if has_flows and wait_ms else None}
     return replace(wanted, external_ids={**wanted.external_ids, **kept})
 
 
@@ -374,8 +385,9 @@ def _bridge_steps(bridge: WantedBridge, present: BridgeView) -> list[SwitchStep]
     wrong_mac = (bridge.mac and present.mac != bridge.mac) or (bridge.not_mac and present.mac == bridge.not_mac)
     # ovn-controller replaces an empty value with "system", so reverting that would cause an endless loop.
     wrong_datapath = (present.datapath_type or Datapath.SYSTEM.value) != bridge.datapath.value
-    if wrong_datapath or present.secure != bridge.secure or wrong_mac:
-        steps.append(SetBridge(present.uuid, bridge))
+    protocols = usable_protocols(present.protocols)
+    if wrong_datapath or present.secure != bridge.secure or wrong_mac or protocols != present.protocols:
+        steps.append(SetBridge(present.uuid, bridge, protocols))
     for port in bridge.ports:
         there = present.ports.get(port.name)
         if there is None:

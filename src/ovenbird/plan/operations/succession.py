@@ -13,7 +13,7 @@ from ovenbird.model.problems import first_few
 
 JOIN_OPTIONS = ("address", "roles", "uplinks")
 """The settings that `ovenbird join` determines."""
-MACHINE_SETTINGS = ("underlay_interface", "chassis", "hostname")
+MACHINE_SETTINGS = ("underlay_interface", "chassis", "hostname", "chassis_macs")
 """Other settings that are valid for one machine only."""
 INHERITED = tuple(name for name in Host.model_fields if name not in (*JOIN_OPTIONS, *MACHINE_SETTINGS))
 

@@ -11,6 +11,7 @@ from ovenbird.model.facts import State
 from ovenbird.plan.gateways.partition import PairFault, parse_partitions
 from ovenbird.plan.health.observation import Report, Snapshot
 from ovenbird.plan.health.reason import UNKNOWN_GRACE_S, Reason, degraded, unknown
+from ovenbird.plan.host.evidence import OPENFLOW_VERSION
 
 
 def gateway_findings(snapshot: Snapshot) -> Iterator[Reason]:
@@ -106,6 +107,9 @@ def _separated_pairs(snapshot: Snapshot) -> Iterator[Reason]:
 
 def _unlearned_addresses(snapshot: Snapshot) -> Iterator[Reason]:
     for one in snapshot.unlearned:
+        report = snapshot.reports.get(one.gateway)
+        if report is not None and OPENFLOW_VERSION in report.facts.switch:
+            continue  # the announcements never left the gateway
         message = (
             f"the upstream network has not learned that {one.address} ({one.mac}) is on gateway {one.gateway}: "
             f"{one.next_hop} replies to other addresses there, but not to this one"

@@ -11,7 +11,12 @@ from ovenbird.plan.health.certificates import replace_ca_hint
 from ovenbird.plan.health.observation import MemberState, Reach, Report, Snapshot
 from ovenbird.plan.health.reason import Reason, because, degraded, unknown
 from ovenbird.plan.health.rules.databases import is_overloaded
-from ovenbird.plan.host.evidence import DROPS, FLOWS, MOVE
+from ovenbird.plan.host.evidence import DROPS, FLOWS, MOVE, OPENFLOW_VERSION, TLS_KEYS
+
+_SETTING_HINTS = {
+    OPENFLOW_VERSION: "run `ovs-vsctl add Bridge BRIDGE protocols OpenFlow10`, and stop whatever removes it",
+    TLS_KEYS: "run `ovs-vsctl del-ssl`, and stop whatever sets these keys",
+}
 
 
 def host_rules(snapshot: Snapshot) -> Iterator[Reason]:
@@ -102,6 +107,10 @@ def _switch(host: str, facts: HostFacts) -> Iterator[Reason]:
         elif finding.state is State.BAD and what == DROPS:
             hint = "Run `ovenbird check` to find the cause; see `ovenbird docs networks#size-limits`"
             yield degraded("host.switch_limit", host, f"{host}: {finding.evidence}", hint)
+        elif finding.state is State.BAD and what in _SETTING_HINTS:
+            yield degraded(
+                "host.switch_setting", host, f"{host}: {finding.evidence}", f"On {host}, {_SETTING_HINTS[what]}"
+            )
         elif finding.state is State.BAD and what.startswith(MOVE):
             hint = f"On {host}, correct the cause, then run `rm /var/lib/ovenbird/*-given-up.json` to retry"
             yield degraded("host.move_given_up", host, f"{host}: {finding.evidence}", hint)
