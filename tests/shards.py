@@ -115,6 +115,7 @@ OTHERS = (
     Shard(name="lab-cluster", paths=_CLUSTER),
     Shard(name="lab-failover", paths=_FAILOVER),
     Shard(name="lab-gateways", paths=_GATEWAYS),
+    Shard(name="lab-foreign", paths=_files("lab", "foreign_drain")),
     Shard(name="lab-membership", paths=_MEMBERSHIP),
     Shard(name="lab-recovery", paths=_RECOVERY),
     Shard(name="lab-certificates", paths=_CERTIFICATES),

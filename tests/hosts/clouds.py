@@ -29,7 +29,10 @@ ovs-vsctl set Open . external_ids:ovn-chassis-mac-mappings=\\"UPLINK:0e:00:00:00
     external_ids:ovn-monitor-all=true
 ovs-vsctl set-manager ptcp:6640:127.0.0.1
 """
-_NEUTRON_GATEWAY = ("external_ids:ovn-bridge-mappings=UPLINK:br-ex", "external_ids:ovn-cms-options=enable-chassis-as-gw")
+_NEUTRON_GATEWAY = (
+    "external_ids:ovn-bridge-mappings=UPLINK:br-ex",
+    "external_ids:ovn-cms-options=enable-chassis-as-gw",
+)
 
 
 @dataclass(frozen=True)
@@ -130,6 +133,8 @@ class IncusCloud(Cloud):
         self.site.follow(self.PAGE, "Adopt an existing installation")
 
     def connect(self) -> None:
+        for name in CHASSIS:  # a member finishes starting only when the cluster's database has a leader
+            self.site[name].do("systemctl", "start", "--no-block", "incus.service")
         self.site.follow(self.PAGE, "Connect Incus", only_on="h1")
         self.site.copy("h1", "h2", "/etc/ovn/clients/incus", "/etc/ovn/incus-ovn.sh")
         self.site.follow(self.PAGE, "Connect Incus", only_on="h2")

@@ -23,6 +23,8 @@ _PACKAGES = (
     *("python3-neutron", "neutron-common", "python3-pymysql", "mariadb-server", "haproxy", "iptables"),
     *("incus-base", "busybox-static", "curl"),
 )
+MASKED = ("mariadb", "haproxy")
+"""Services of the image that the hosts of a cluster do not need."""
 OURS = "172.16.0.101"
 _DECLARED = f"""
 {{kind: Router, name: r1, spec: {{external: {{network: public}}}}}}
@@ -47,7 +49,7 @@ def root() -> Path:
 
 def create_cluster(site: Site) -> None:
     """Make h1 a central host, and h2 and h3 the only chassis."""
-    site.boot_new(*CENTRAL, root=root(), masked=("mariadb", "haproxy"))
+    site.boot_new(*CENTRAL, root=root(), masked=MASKED)
     site.install(*CENTRAL)
     site["h1"].do("ovenbird", "init", "--roles", "central", timeout_s=300)
     for name in CENTRAL[1:]:

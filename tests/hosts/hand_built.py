@@ -18,7 +18,7 @@ _CERTIFICATE = """
 openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=$2 -addext basicConstraints=CA:FALSE \
     -CA $1/ca.pem -CAkey /root/ca/key.pem -keyout $1/$2-key.pem -out $1/$2.pem
 """
-_DATABASES = """
+SERVERS = """
 systemctl stop ovn-central ovn-northd ovn-ovsdb-server-nb ovn-ovsdb-server-sb
 rm -f /var/lib/ovn/*.db
 echo "OVN_CTL_OPTS='$1'" > /etc/default/ovn-central
@@ -119,7 +119,7 @@ def start_ovn(site: Site, databases: tuple[str, ...], chassis: tuple[str, ...], 
         site[name].do("sh", "-ec", _UNDERLAY, "sh", site[name].address)
     for name in CENTRAL:
         options = _server_options(site, databases, name, has_tls=has_tls)
-        site[name].do("sh", "-ec", _DATABASES, "sh", options, timeout_s=180)
+        site[name].do("sh", "-ec", SERVERS, "sh", options, timeout_s=180)
     for name, port in _PORTS.items() if has_tls else ():
         tool = (f"ovn-{name}ctl", "--no-leader-only", "--timeout=30")
         listen = (*tool, "--inactivity-probe=60000", "set-connection", f"pssl:{port}")

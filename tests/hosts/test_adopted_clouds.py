@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -15,6 +16,7 @@ from tests.hosts.debs import Packages
 from tests.hosts.hand_built import chassis_name
 from tests.hosts.manual import CENTRAL, Site
 from tests.hosts.wires import OUTSIDE, Wires
+from tests.lab.cluster.site import OUTAGE_DETECTIONS
 from tests.lab.connections import Streams
 from tests.waiting import eventually_sync
 
@@ -24,7 +26,7 @@ RECOVERY = ("troubleshooting/disaster-recovery.md", "All central hosts are lost"
 CLOUDS = {"incus": IncusCloud, "neutron": NeutronCloud}
 MAX_OUTAGE_S = 1.0
 DOWNLOADS, PORT = 5, 7300
-NB_FILE = "/run/ovn/ovnnb_db.sock"
+NB_SOCKET = "unix:/run/ovn/ovnnb_db.sock"
 
 
 @dataclass(frozen=True)
@@ -68,12 +70,15 @@ class Scene:
 
 
 def northbound(site: Site) -> dict[str, str]:
-    """Return the table of each row in NB by its UUID, apart from the rows that configure the servers."""
+    """Return the table of each row in NB by its UUID, apart from Ovenbird's and those that configure the servers."""
     found = {}
-    dump = site["h1"].do("ovsdb-client", "--format=json", "dump", f"unix:{NB_FILE}", "OVN_Northbound")
+    dump = site["h1"].do("ovsdb-client", "--format=json", "dump", NB_SOCKET, "OVN_Northbound")
     for table in map(json.loads, dump.splitlines()):
-        name, column = table["caption"].split()[0], table["headings"].index("_uuid")
-        found |= {row[column][1]: name for row in table["data"] if name not in ("NB_Global", "Connection", "SSL")}
+        name = table["caption"].split()[0]
+        for row in (dict(zip(table["headings"], values, strict=True)) for values in table["data"]):
+            if name not in ("NB_Global", "Connection", "SSL") and not re.search("ovenbird-(owner|epoch)", str(row)):
+                found[row["_uuid"][1]] = name
+    assert "Logical_Router" in found.values()
     return found
 
 
@@ -89,11 +94,13 @@ def await_flows(site: Site) -> None:
 
 def start(cloud: Cloud, wires: Wires) -> Scene:
     site = cloud.site
-    site.boot_new(*CENTRAL, root=foreign_routers.root(), masked=("mariadb", "haproxy"))
+    site.boot_new(*CENTRAL, root=foreign_routers.root(), masked=foreign_routers.MASKED)
     cloud.install()
 
     def active() -> list[str]:
-        bound = site["h1"].do("ovn-sbctl", "--bare", "--columns=chassis", "find", "Port_Binding", "type=chassisredirect")
+        bound = site["h1"].do(
+            "ovn-sbctl", "--bare", "--columns=chassis", "find", "Port_Binding", "type=chassisredirect"
+        )
         return site["h1"].do("ovn-sbctl", "get", "Chassis", bound.strip(), "hostname").split()
 
     (gateway,) = eventually_sync(active, within_s=30, every_s=1)
@@ -103,54 +110,121 @@ def start(cloud: Cloud, wires: Wires) -> Scene:
     return Scene(cloud, wires, gateway, web, cloud.launch("client", home))
 
 
-def adopt(scene: Scene) -> None:
-    site = scene.site
+@pytest.fixture(scope="module", params=CLOUDS)
+def running(request: pytest.FixtureRequest, packages: Packages, disks: Path, wires: Wires) -> Iterator[Scene]:
+    """The cloud, without Ovenbird."""
+    site = Site(packages(foreign_routers.RELEASE), disks / request.param, wires)
+    try:
+        yield start(CLOUDS[request.param](site), wires)
+    finally:
+        site.remove()
+
+
+@pytest.fixture
+def adopted(running: Scene) -> Scene:
+    """The cloud on Ovenbird."""
+    if not running.site["h1"].run("systemctl", "is-active", "ovenbird").ok:
+        adopt_hosts(running)
+        connect_manager(running)
+    running.site.await_verdict("healthy")
+    return running
+
+
+def adopt_hosts(scene: Scene) -> None:
+    scene.site.install(*CENTRAL)
+    scene.cloud.adopt()
+    await_flows(scene.site)
+
+
+def connect_manager(scene: Scene) -> None:
+    scene.cloud.connect()
+    scene.site.follow("how-to/foreign-routers.md", "Steps")
+
+
+def assert_settings_are_kept(scene: Scene) -> None:
+    for name in CHASSIS:
+        host = scene.site[name]
+        settings = host.do("ovs-vsctl", "--db=tcp:127.0.0.1:6640", "get", "Open", ".", "external_ids")
+        for kept in (chassis_name(name), f"UPLINK:0e:00:00:00:00:0{name[1]}", 'ovn-remote-probe-interval="60000"'):
+            assert kept in settings
+        assert "OpenFlow13" in host.do("ovs-vsctl", "get", "Bridge", scene.cloud.bridge, "protocols")
+
+
+def is_on(site: Site, host: str) -> bool:
+    return list(foreign_routers.active_gateways(site).values()) == [host]
+
+
+@pytest.mark.before("adopted")
+def test_adoption_with_tls_keeps_traffic_rows_and_settings(running: Scene) -> None:
+    site = running.site
     rows, pids = northbound(site), switch_pids(site)
-    with scene.traffic("adoption") as pings:
-        site.install(*CENTRAL)
-        scene.cloud.adopt()
-        await_flows(site)
-        assert rows.items() <= northbound(site).items()
-        scene.cloud.connect()
-        site.follow("how-to/foreign-routers.md", "Steps")
+    with running.traffic("adoption") as pings:
+        adopt_hosts(running)
+        assert northbound(site) == rows
+        connect_manager(running)
     assert pings.outage_s <= MAX_OUTAGE_S
     assert switch_pids(site) == pids
+    assert_settings_are_kept(running)
+    running.assert_manager_works("adopted")
 
 
-def drain(scene: Scene) -> None:
-    site = scene.site
-    site.await_verdict("healthy")
-    assert list(foreign_routers.active_gateways(site).values()) == [scene.gateway]
-    with scene.traffic("drain and power off") as pings:
-        site["h1"].do("ovenbird", "gateway", "drain", scene.gateway, "--wait", timeout_s=120)
-        site[scene.gateway].pull_the_plug()
-    assert pings.lost <= foreign_routers.MAX_LOST
-    with scene.traffic("return") as pings:
-        site[scene.gateway].boot()
-        site["h1"].do("ovenbird", "gateway", "undrain", scene.gateway)
-        is_back = lambda: scene.gateway in foreign_routers.active_gateways(site).values()  # noqa: E731
-        eventually_sync(is_back, within_s=180, every_s=1)
+def test_connections_survive_a_drain_the_power_off_and_the_failback(adopted: Scene) -> None:
+    site, gateway = adopted.site, adopted.gateway
+    eventually_sync(lambda: is_on(site, gateway), within_s=60, every_s=1)
+    with adopted.traffic("drain") as pings:
+        site["h1"].do("ovenbird", "gateway", "drain", gateway, "--require-safe", timeout_s=120)
+        assert is_on(site, adopted.web.host)
     assert pings.lost <= foreign_routers.MAX_LOST
 
+    # The other gateway loses its only BFD peer, so OVN pauses the router until the agent has taken it over.
+    limit_s = OUTAGE_DETECTIONS * site.status()["bfd_detect_ms"] / 1000
+    with adopted.traffic("power off") as pings:
+        site[gateway].pull_the_plug()
+        eventually_sync(lambda: site.status().get("verdict") == "degraded", within_s=30, every_s=1)
+    assert pings.outage_s <= limit_s
 
-def lose_and_restore(scene: Scene) -> None:
-    site = scene.site
-    with scene.traffic("loss and restore") as pings:
-        scene.cloud.stop()
-        rows = northbound(site)
-        site["h1"].do("sh", "-c", "ovenbird backup create - > /root/off-site")
-        backup = site["h1"].path("/root/off-site").read_bytes()
-        site.lose("h1")
-        site.boot_new("h1", root=foreign_routers.root(), masked=("mariadb", "haproxy"))
-        site.install("h1")
-        site["h1"].path("/root/backup.tar.gz").write_bytes(backup)
-        site["h1"].do("ovenbird", "init", "--roles", "central", timeout_s=300)
-        site.follow(*RECOVERY, only_on="h1", matching=r"backup\.tar\.gz")
-        for name in (scene.gateway, scene.web.host):
-            join = site["h1"].do("ovenbird", "host", "add", name, "--roles", "gateway,compute").split()
-            site[name].do("ovenbird", "host", "reset", timeout_s=120)
-            site[name].do(*join, "--uplink", "UPLINK=eth1", timeout_s=300)
-        await_flows(site)
-    assert not scene.cloud.is_running()
-    assert rows.items() <= northbound(site).items()
+    with adopted.traffic("failback") as pings:
+        site[gateway].boot()
+        site["h1"].do("ovenbird", "gateway", "undrain", gateway)
+        eventually_sync(lambda: is_on(site, gateway), within_s=180, every_s=1)
     assert pings.outage_s <= MAX_OUTAGE_S
+    assert_settings_are_kept(adopted)
+
+
+def replace_central_host(site: Site) -> None:
+    """Destroy h1, and restore its backup on a new one. The manual's other commands are for three central hosts."""
+    site["h1"].do("sh", "-c", "ovenbird backup create - > /root/off-site")
+    backup = site["h1"].path("/root/off-site").read_bytes()
+    site.lose("h1")
+    site.boot_new("h1", root=foreign_routers.root(), masked=foreign_routers.MASKED)
+    site.install("h1")
+    site["h1"].path("/root/backup.tar.gz").write_bytes(backup)
+    site["h1"].do("ovenbird", "init", "--roles", "central", timeout_s=300)
+    site.follow(*RECOVERY, matching=r"backup\.tar\.gz")
+
+
+def rejoin(site: Site, host: str) -> None:
+    join = site["h1"].do("ovenbird", "host", "add", host, "--roles", "gateway,compute").split()
+    site[host].do("ovenbird", "host", "reset", timeout_s=120)
+    site[host].do(*join, "--uplink", "UPLINK=eth1", timeout_s=300)
+
+
+def test_restore_after_the_loss_of_all_central_hosts_needs_no_help_from_the_manager(adopted: Scene) -> None:
+    site = adopted.site
+    adopted.cloud.stop()
+    rows = northbound(site)
+    with adopted.traffic("loss and restore") as pings:
+        replace_central_host(site)
+        for name in (adopted.gateway, adopted.web.host):
+            rejoin(site, name)
+        await_flows(site)
+    assert pings.outage_s <= MAX_OUTAGE_S
+    assert northbound(site) == rows
+    assert_settings_are_kept(adopted)
+
+    with adopted.traffic("return of the manager") as pings:  # new connections, through the new flows
+        assert not adopted.cloud.is_running()
+        adopted.cloud.connect()
+        adopted.assert_manager_works("restored")
+    assert pings.outage_s <= MAX_OUTAGE_S
+    site.await_verdict("healthy")

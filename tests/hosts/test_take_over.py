@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 from tests.hosts.debs import Packages
+from tests.hosts.hand_built import SERVERS
 from tests.hosts.images import root_of
 from tests.hosts.machine import Machine
-from tests.hosts.test_adopt import DATABASES
 from tests.hosts.trio import PACKAGE
 from tests.hosts.wires import Wires
 from tests.waiting import eventually_sync
@@ -57,7 +57,7 @@ def test_existing_ovn_keeps_running_until_its_networks_are_deleted(host: Machine
 
 def test_cluster_file_does_not_take_over_a_raft_member(host: Machine) -> None:
     options = f"--db-nb-cluster-local-addr={host.address} --db-sb-cluster-local-addr={host.address}"
-    host.do("sh", "-ec", DATABASES, "sh", options, timeout_s=180)
+    host.do("sh", "-ec", SERVERS, "sh", options, timeout_s=180)
     install(host, PACKAGE)
     cluster_file = f"{{name: one, hosts: [{{name: h1, address: {host.address}, roles: [central]}}]}}"
     host.do("sh", "-c", 'echo "$1" > /etc/ovenbird/cluster.yaml; touch /etc/ovenbird/bootstrap', "sh", cluster_file)
