@@ -172,11 +172,12 @@ def test_connections_survive_a_drain_the_power_off_and_the_failback(adopted: Sce
     site, gateway = adopted.site, adopted.gateway
     eventually_sync(lambda: is_on(site, gateway), within_s=60, every_s=1)
     with adopted.traffic("drain") as pings:
-        site["h1"].do("ovenbird", "gateway", "drain", gateway, "--require-safe", timeout_s=120)
+        answer = site["h1"].do("ovenbird", "gateway", "drain", gateway, "--wait", "-o", "json", timeout_s=120)
         assert is_on(site, adopted.web.host)
     assert pings.lost <= foreign_routers.MAX_LOST
 
     # The other gateway loses its only BFD peer, so OVN pauses the router until the agent has taken it over.
+    assert json.loads(answer)["safe_to_switch_off"] is False
     limit_s = OUTAGE_DETECTIONS * site.status()["bfd_detect_ms"] / 1000
     with adopted.traffic("power off") as pings:
         site[gateway].pull_the_plug()

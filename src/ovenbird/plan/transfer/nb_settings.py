@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from ovenbird.plan.host.adoption import DIGEST_KEY
+from ovenbird.plan.host.adoption_inventory import DIGEST_KEY
 from ovenbird.plan.transfer.nb_import import Content, Row, pairs
 
 GLOBAL = "NB_Global"
