@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import secrets
 import shutil
+import time
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -91,6 +92,8 @@ def write_host(directory: Path, *, key: str, certificate: str, trusted: str, cha
     write_secret(directory / key_file, key)
     for name, text in certificates.items():
         write_atomically(directory / name, text)
+    # An ovn-controller that has outlived a reset looks at the certificate only when the key's timestamp changes.
+    os.utime(directory / key_file, ns=(time.time_ns(),) * 2)
 
 
 def _replace_pair(directory: Path, key: str, certificates: Mapping[str, str]) -> None:

@@ -53,6 +53,11 @@ def test_delayed_failback_waits_until_the_preferred_gateway_has_been_healthy_lon
     assert decide(away, replace(LONG_AGO, changed_s=110.0), good, 169.0).cause is None
 
 
+def test_claim_while_bfd_comes_up_is_no_failover_from_a_gateway_that_has_not_joined_a_restored_cluster():
+    restored = replace(ALL_HEALTHY, awaited=frozenset({"g1"}))
+    assert decide(replace(R1, active="g2"), LONG_AGO, restored, 100.0).order == NAMES
+
+
 def test_manual_policy_never_fails_back_and_preempt_never_reorders():
     away = replace(R1, order=("g2", "g1", "g3"), active="g2")
     assert decide(replace(away, failback=Failback.MANUAL), LONG_AGO, ALL_HEALTHY, 1e9).cause is None
