@@ -16,7 +16,7 @@ from io import StringIO
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
 from tests.waiting import eventually_sync
 
@@ -27,7 +27,7 @@ from ovenbird.host.chassis.switch import DATABASE, TABLES, transaction_of, view_
 from ovenbird.host.chassis.tunnel_block import FlowBlock
 from ovenbird.host.wire.bridge_flows import ANY_OPENFLOW
 from ovenbird.host.wire.openflow import Connection
-from ovenbird.model.cluster import Cluster, Host, Role
+from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.layout import Layout
@@ -36,6 +36,7 @@ from ovenbird.plan.host.adoption import adoption_of
 from ovenbird.plan.host.adoption_inventory import Subject
 from ovenbird.plan.host.switch import Datapath, keeping_flows, parse_mappings, plan_switch, wanted_switch
 from ovenbird.process import daemon
+from ovenbird.process.atomic_file import write_atomically
 
 pytestmark = pytest.mark.daemons
 
@@ -216,7 +217,14 @@ def differences(before: dict[str, Any], after: dict[str, Any]) -> set[str]:
     return rows | {name for name in names if " ".join(name.split()[:2]) not in added}
 
 
-@settings(max_examples=20, deadline=None, derandomize=True, database=None)
+TUNED = {"system-id": "5d2c", "ovn-remote": "tcp:10.0.0.9:6642", "ovn-encap-type": "geneve", "ovn-encap-ip": "10.0.0.2"}
+TUNED |= {"ovn-remote-probe-interval": "60000", "ovn-ofctrl-wait-before-clear": "60000", "ovn-monitor-all": "true"}
+TUNED_HOST = [("add-br", "br-int"), ("set", *ROOT, *pairs("external_ids", TUNED), "other_config:vlan-limit=0")]
+
+
+@example(commands=TUNED_HOST, role="compute")
+@example(commands=TUNED_HOST, role="gateway")
+@settings(max_examples=15, deadline=None, derandomize=True, database=None, phases=[Phase.explicit, Phase.generate])
 @given(commands=hosts(), role=st.sampled_from(["gateway", "compute"]))
 def test_adoption_changes_what_the_preview_shows_and_the_rollback_restores_it(switch, commands, role):
     switch.configure(commands)
@@ -263,6 +271,15 @@ def test_bridge_without_openflow_10_is_named_as_such_but_can_block_tunnels(switc
     assert "drop" in switch.flows("br-own")
     asyncio.run(block.open())
     assert "drop" not in switch.flows("br-own")
+
+
+def test_adoption_that_an_earlier_version_began_is_finished_without_losing_its_archive(switch):
+    layout = Layout(switch.layout.root / "earlier")
+    file, archive = layout.database_file(Database.NB), layout.root / "var/lib/ovn/ovnnb_db.db.before-adoption"
+    for path, text in ((layout.adoption / "pending", ""), (archive, "networks"), (file, "created at boot")):
+        write_atomically(path, text)
+    assert finish_adoption(layout, dry_run=False)
+    assert (archive.read_text("utf-8"), file.exists(), adoption.is_pending(layout)) == ("networks", False, False)
 
 
 def test_managers_are_served(switch):

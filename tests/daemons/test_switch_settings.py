@@ -59,6 +59,12 @@ def test_the_agent_and_ovn_controller_agree_on_the_datapath(switch: Switch) -> N
     assert switch.vsctl("get", "Bridge", "br-int", "datapath_type") == "system"
 
 
+def test_the_agent_adds_its_openflow_version_to_those_of_a_bridge(switch: Switch) -> None:
+    switch.vsctl("set", "Bridge", "br-int", "protocols=OpenFlow15")
+    allowed = ("get", "Bridge", "br-int", "protocols")
+    eventually_sync(lambda: switch.vsctl(*allowed) == "[OpenFlow10, OpenFlow15]", within_s=10)
+
+
 def test_operator_settings_are_kept_when_the_agent_corrects_its_own(switch: Switch) -> None:
     theirs = (
         ("Open_vSwitch", ".", "external_ids", "rack"),

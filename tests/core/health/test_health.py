@@ -42,6 +42,7 @@ from ovenbird.plan.health.observation import (
     Report,
     RouterView,
     Snapshot,
+    UnlearnedAddress,
 )
 from ovenbird.plan.health.reason import UNKNOWN_GRACE_S
 
@@ -370,6 +371,16 @@ def test_every_rule_is_documented_and_has_an_example_and_a_near_miss():
     assert set().union(*rules.values(), TRIGGERS) - documented == set()
     here = rules["assessment"] | rules["databases"] | rules["hosts"] | rules["gateways"]
     assert here - {"gateway.not_learnt"} <= set(TRIGGERS) == set(NEAR_MISSES)
+
+
+def test_upstream_network_is_not_blamed_for_announcements_that_the_bridge_rejects():
+    def rules(**switch):
+        unlearned = (
+            UnlearnedAddress(gateway="g1", address="172.16.0.1", mac="02:00:00:00:00:01", next_hop="172.16.0.254"),
+        )
+        return {one.rule for one in evaluate_health(replace(reporting(switch=switch), unlearned=unlearned)).reasons}
+
+    assert rules(**{"OpenFlow version": Finding(State.BAD)}) ^ rules() == {"host.switch_setting", "gateway.not_learnt"}
 
 
 def test_unused_next_hop_may_stay_unknown():

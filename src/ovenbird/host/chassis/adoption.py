@@ -48,6 +48,7 @@ async def back_up(subject: Subject, layout: Layout) -> None:
     for earlier in (*archives, *(() if is_pending(layout) else (directory,))):
         _move_aside(earlier)
     directory.mkdir(parents=True, exist_ok=True, mode=0o700)
+    layout.bootstrap_flag.unlink(missing_ok=True)  # of an interrupted `init`; this may be a `join`
     if subject.host.is_chassis:
         await existing_ovn.save_switch(layout, directory / "conf.db")
     await _save_databases(layout)
