@@ -53,14 +53,17 @@ class OldSite(Site):
         return Client([self.layout(host).api_socket])
 
 
-async def test_rolling_upgrade_from_the_first_version(tmp_path: Path) -> None:
-    code = tmp_path / "first"
-    code.mkdir()
-    packed = subprocess.run(["git", "archive", FIRST, "src"], capture_output=True, check=False, timeout=60)
+def source_of(commit: str, directory: Path) -> Path:
+    """Unpack an earlier version, and return the folder to import it from."""
+    packed = subprocess.run(["git", "archive", commit, "src"], capture_output=True, check=False, timeout=60)
     if packed.returncode:
-        pytest.skip(f"commit {FIRST} is missing: the git history was not fetched")
-    subprocess.run(["tar", "-x", "-C", str(code)], input=packed.stdout, check=True, timeout=60)
-    site = OldSite(tmp_path / "site", code / "src")
+        pytest.skip(f"commit {commit} is missing: the git history was not fetched")
+    subprocess.run(["tar", "-x", "-C", str(directory)], input=packed.stdout, check=True, timeout=60)
+    return directory / "src"
+
+
+async def test_rolling_upgrade_from_the_first_version(tmp_path: Path) -> None:
+    site = OldSite(tmp_path / "site", source_of(FIRST, tmp_path))
     try:
         site.start()
         declared = await site.declare_everywhere("before")
