@@ -192,7 +192,7 @@ INVENTORY = (
          "Bridge.mirrors Bridge.sflow", "", "not written"),
     Rule(_KEPT, "Port.tag Port.trunks Port.vlan_mode Port.bond_mode Port.lacp Port.qos Interface.options "
          "Interface.mtu_request Interface.external_ids", "", "not written. A bridge with a bond stays yours to manage"),
-    Rule(_CHANGED, _IDS, "ovn-remote", "follows the central hosts; a gateway uses its local relay",
+    Rule(_CHANGED, _IDS, "ovn-remote", "follows the central hosts as they join",
          _agents_value, is_deferred=True),
     Rule(_CHANGED, _IDS, "ovn-bridge-datapath-type", "set only for the userspace datapath", _agents_value),
     Rule(_CHANGED, "Open_vSwitch.ssl", "", "removed, because it would override the host's new keys", _removed),
