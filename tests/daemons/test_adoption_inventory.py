@@ -64,7 +64,8 @@ class Switch:
         self.vsctl(("clear", *ROOT, "bridges", "external_ids", "other_config", "ssl", "manager_options"))
         self.vsctl(*commands)
         for _, _, bridge, _ in (each for each in commands if each[-1] == "fail_mode=secure"):
-            output_of("ovs-ofctl", ANY_OPENFLOW, "add-flow", self.socket(bridge), "priority=7,actions=NORMAL")
+            flow = "cookie=5,reset_counts,priority=7,actions=NORMAL"  # OpenFlow 1.0 implies that flag
+            output_of("ovs-ofctl", ANY_OPENFLOW, "add-flow", self.socket(bridge), flow)
 
     def dump(self) -> dict[str, Any]:
         """Return every setting under the name that the preview has for it, read without the product's code."""

@@ -34,7 +34,7 @@ DIGEST_KEY = "ovenbird-adopted"
 """external_ids key of NB_Global in an adopted cluster: the `content_digest` of the NB that it began with."""
 BFD_KEYS = ("bfd-min-rx", "bfd-min-tx", "bfd-mult")
 _IDS = "Open_vSwitch.external_ids"
-_PLAIN_SWITCHING = re.compile(r"(cookie=\w+, )?(priority=\d+ )?actions=NORMAL")
+_PLAIN_SWITCHING = re.compile(r"(cookie=\w+, )?(reset_counts )?(priority=\d+ )?actions=NORMAL")
 
 
 class Treatment(Enum):
