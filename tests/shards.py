@@ -77,7 +77,8 @@ _GATEWAYS = _files(
     "connection_replication database_outage first_packet foreign_routers four_gateways idle_pair load_balancer"
     " routed status",
 )
-_MEMBERSHIP = _files("lab", "joining many_hosts total_central_loss")
+_MEMBERSHIP = _files("lab", "joining many_hosts")
+_FOREIGN = _files("lab", "foreign_drain total_central_loss")
 _RECOVERY = _files("lab", "host_operations member_drills recovered")
 _CERTIFICATES = _files("lab", "certificates encrypting rotating")
 _DATABASES = _files("lab", "clients converting pacemaker")
@@ -103,7 +104,11 @@ CI = (
     Shard(name="ci-core", paths=("tests/core/",), is_ci=True),
     Shard(name="ci-daemons", paths=("tests/daemons/", "tests/ovsdb/"), is_ci=True),
     Shard(name="ci-interfaces", paths=("tests/interfaces/",), is_ci=True),
-    Shard(name="ci-labs", paths=_GATEWAYS + _MEMBERSHIP + _RECOVERY + _CERTIFICATES + _DATABASES + _LABS, is_ci=True),
+    Shard(
+        name="ci-labs",
+        paths=_GATEWAYS + _FOREIGN + _MEMBERSHIP + _RECOVERY + _CERTIFICATES + _DATABASES + _LABS,
+        is_ci=True,
+    ),
     Shard(name="ci-features", paths=_FEATURES + _DIFFERENTIAL, is_ci=True),
     Shard(name="ci-cluster", paths=_CLUSTER + _FAILOVER, is_ci=True),
     Shard(name="ci-drill", paths=_QUIET, is_ci=True, is_quiet=True),
@@ -115,7 +120,7 @@ OTHERS = (
     Shard(name="lab-cluster", paths=_CLUSTER),
     Shard(name="lab-failover", paths=_FAILOVER),
     Shard(name="lab-gateways", paths=_GATEWAYS),
-    Shard(name="lab-foreign", paths=_files("lab", "foreign_drain")),
+    Shard(name="lab-foreign", paths=_FOREIGN),
     Shard(name="lab-membership", paths=_MEMBERSHIP),
     Shard(name="lab-recovery", paths=_RECOVERY),
     Shard(name="lab-certificates", paths=_CERTIFICATES),
