@@ -147,7 +147,7 @@ OTHERS = (
     _hosts("failover-times", "failover_times"),
     _hosts("guests", "containers guests"),
     _hosts("adopt", "adopt", "built_by_hand", "loses_power", "keeps_traffic", "rollback_returns"),
-    _hosts("adopt-killed", "adopt", "killed_at_any_step"),
+    _hosts("adopt-killed", "adopt", "killed_at_any_step", "claims_no_router"),
     _hosts("neutron", "neutron"),
     _hosts("incus", "incus_ovn"),
     _hosts("adopt-neutron", "adopted_clouds", "[neutron"),

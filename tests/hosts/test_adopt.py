@@ -233,3 +233,23 @@ def test_rollback_returns_to_a_working_ovn_and_a_second_adoption_fails_over_and_
     eventually_sync(lambda: '"active": "h2"' in site["h1"].do("ovenbird", "gateway", "list", "-o", "json"), within_s=60)
     with pinging(wires, "after the reboot", FLOATING):
         pass
+
+
+@pytest.mark.destructive
+@pytest.mark.before("adopted")
+@pytest.mark.usefixtures("installed")
+@with_raft
+def test_adopted_standby_that_loses_power_claims_no_router_of_a_gateway_that_is_not_adopted_yet(
+    site: Site, wires: Wires
+) -> None:
+    """The active gateway has the other SB, so it would not notice the claim, nor announce its addresses again."""
+    standby = site["h3"]
+    standby.do("ovenbird", "init", "--adopt", timeout_s=300)
+    with pinging(wires, "reboots of the standby", FLOATING) as (pings,):
+        for _ in range(3):  # the order in which BFD sessions come up is random
+            standby.pull_the_plug()
+            boot(standby)
+            eventually_sync(lambda: standby.do("ovs-appctl", "bfd/show").count("Forwarding: true") == 2, within_s=90)
+            standby.do("ovenbird", "db", "exec", "ovn-nbctl", "--timeout=60", "--wait=sb", "sync", timeout_s=90)
+            assert "Claiming lport cr-" not in standby.read("/var/log/ovn/ovn-controller.log")
+    assert pings.outage_s <= MAX_OUTAGE_S

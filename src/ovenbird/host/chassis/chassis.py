@@ -218,6 +218,7 @@ class Chassis:
             await replica.ready(timeout_s=SETTLE_TIMEOUT_S)
             self.replica = replica
             underlay_bridge = await self._underlay_bridge(replica)
+            is_gateway = Role.GATEWAY in self._host.roles
             self._gate = StartupGate(
                 client,
                 replica,
@@ -225,6 +226,7 @@ class Chassis:
                 self.controller_spec,
                 underlay_bridge=underlay_bridge,
                 gateways=self._other_gateways,
+                declared=(lambda: {host.chassis_name for host in self.cluster.hosts}) if is_gateway else None,
                 has_host_addresses=bool(self.addresses.bridges),
             )
             async with asyncio.TaskGroup() as group:

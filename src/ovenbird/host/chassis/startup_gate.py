@@ -9,7 +9,8 @@ only the tunnels are blocked instead (`host.chassis.tunnel_block`). A boot never
 A gateway is released in two steps: first the tunnels to the other gateways open, then all others. If it saw a compute
 host before a router's current active gateway, it would consider itself the best live gateway and answer for the router
 too. The same would happen if it saw only some of the other gateways. Their sessions come up one at a time within a
-second, so ovn-controller is paused until all are up.
+second, so ovn-controller is paused until all are up. A chassis that is not a host of this cluster may be a gateway too:
+during an adoption it has the other SB, and would never notice that its addresses were announced elsewhere.
 
 A gateway without flows is useless, so it waits for them indefinitely. A host that has its own workloads, or no other
 gateways, waits only a few seconds.
@@ -25,11 +26,11 @@ import logging
 import math
 import re
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 
 from ovenbird.host.chassis.pause import paused
-from ovenbird.host.chassis.switch import remote_chassis, root_row
+from ovenbird.host.chassis.switch import remote_address, remote_chassis, root_row
 from ovenbird.host.chassis.tunnel_block import FilterBlock, FlowBlock
 from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
 from ovenbird.model.errors import OvenbirdError
@@ -65,8 +66,8 @@ class StartupGate:
     """The startup gate of one host's ovs-vswitchd.
 
     `underlay_bridge` is the bridge with the host's cluster address, or "". `gateways` maps the other gateways' names to
-    their addresses, and is empty if this host is not a gateway. `has_host_addresses` means that some host address is on
-    a bridge, possibly the one that SSH uses.
+    their addresses, and is empty if this host is not a gateway. On a gateway, `declared` returns the chassis of all
+    hosts. `has_host_addresses` means that some host address is on a bridge, possibly the one that SSH uses.
     """
 
     def __init__(
@@ -78,8 +79,10 @@ class StartupGate:
         *,
         underlay_bridge: str,
         gateways: Mapping[str, str],
+        declared: Callable[[], Collection[str]] | None = None,
         has_host_addresses: bool = False,
     ) -> None:
+        self._declared = declared
         self._has_host_addresses = has_host_addresses
         self._gateways = dict(gateways)
         self._renewed_s = 0.0
@@ -155,10 +158,10 @@ class StartupGate:
         last = await self._wait_for_flows(held, longest_s=math.inf if is_spare else MAX_WAIT_S)
         if not _is_running(held):
             return
-        if self._gateways and self._is_held:
+        if self._is_held and (first := self._undeclared_peers() | self._gateways):
             async with paused(self._controller):
-                await (self._try_to_block(self._gateways.values()) if self._tunnels_blocked else self._open())
-                await self._wait_for_gateways()
+                await (self._try_to_block(first.values()) if self._tunnels_blocked else self._open())
+                await self._wait_for_gateways(first)
         await self._open()
         took_ms = round((time.monotonic() - began) * 1000)
         _log.info(SWITCH_RELEASED, extra={"flows": last, "took_ms": took_ms})
@@ -176,19 +179,27 @@ class StartupGate:
             await asyncio.sleep(POLL_S)
         return last
 
-    async def _wait_for_gateways(self) -> None:
+    def _undeclared_peers(self) -> dict[str, str]:
+        """Return the tunnel endpoints of the chassis that may be gateways, although they are not declared."""
+        if self._declared is None:
+            return {}
+        declared = self._declared()
+        peers = {remote_chassis(port): remote_address(port) for port in self._replica.table("Port").values()}
+        return {peer: address for peer, address in peers.items() if address and peer not in declared}
+
+    async def _wait_for_gateways(self, gateways: Collection[str]) -> None:
         """Wait until BFD is up with all other gateways, or until the timeout."""
         deadline_s = time.monotonic() + GATEWAYS_FIRST_S
-        while self._gateways_down() and time.monotonic() < deadline_s:
+        while self._gateways_down(gateways) and time.monotonic() < deadline_s:
             await asyncio.sleep(POLL_S)
 
-    def _gateways_down(self) -> frozenset[str]:
+    def _gateways_down(self, gateways: Collection[str]) -> frozenset[str]:
         """Return the other gateways whose BFD session is enabled but not up."""
         interfaces = self._replica.table("Interface")
         unseen = set()
         for port in self._replica.table("Port").values():
             peer = remote_chassis(port)
-            for uuid in port["interfaces"] if peer in self._gateways else ():
+            for uuid in port["interfaces"] if peer in gateways else ():
                 status = row["bfd_status"] if (row := interfaces.get(uuid)) is not None else {}
                 if status and status.get("state") != "up":
                     unseen.add(peer)

@@ -45,6 +45,11 @@ def remote_chassis(port: Row) -> str:
     return str(port["external_ids"].get("ovn-chassis-id", "").partition("@")[0])
 
 
+def remote_address(port: Row) -> str:
+    """Return the address at the other end of a tunnel port, which ovn-controller marks CHASSIS@REMOTE[%LOCAL]."""
+    return str(port["external_ids"].get("ovn-chassis-id", "").partition("@")[2].partition("%")[0])
+
+
 def view_of(replica: Replica) -> SwitchView:
     """Return the current Open vSwitch configuration."""
     root = root_row(replica)

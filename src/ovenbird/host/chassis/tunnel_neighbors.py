@@ -17,6 +17,7 @@ from contextlib import closing, suppress
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.marked_routes import copy_routes
+from ovenbird.host.chassis.switch import remote_address
 from ovenbird.host.wire.arp_probe import BROADCAST, ETH_P_ARP, ArpSocket
 from ovenbird.ovsdb import OvsdbError, UnixctlError
 from ovenbird.plan.host.switch import Datapath
@@ -50,11 +51,9 @@ async def keep_tunnel_neighbors(chassis: Chassis) -> None:
 
 
 def _remotes(chassis: Chassis) -> set[str]:
-    """Return the remote IPv4 addresses of the tunnels, which ovn-controller marks CHASSIS@REMOTE[%LOCAL]."""
+    """Return the remote IPv4 addresses of the tunnels."""
     ports = chassis.replica.table("Port").values() if chassis.replica is not None else ()
-    marks = (port["external_ids"].get("ovn-chassis-id", "") for port in ports)
-    remotes = (mark.partition("@")[2].partition("%")[0] for mark in marks)
-    return {remote for remote in remotes if remote and ":" not in remote}
+    return {remote for remote in map(remote_address, ports) if remote and ":" not in remote}
 
 
 async def _resolve(vswitchd: daemon.DaemonSpec, next_hops: dict[str, str]) -> bool:
