@@ -251,5 +251,5 @@ def test_adopted_standby_that_loses_power_claims_no_router_of_a_gateway_that_is_
             boot(standby)
             eventually_sync(lambda: standby.do("ovs-appctl", "bfd/show").count("Forwarding: true") == 2, within_s=90)
             standby.do("ovenbird", "db", "exec", "ovn-nbctl", "--timeout=60", "--wait=sb", "sync", timeout_s=90)
-            assert "Claiming lport cr-" not in standby.read("/var/log/ovn/ovn-controller.log")
+            assert "cr-outer-port: Claiming" not in standby.read("/var/log/ovn/ovn-controller.log")
     assert pings.outage_s <= MAX_OUTAGE_S
