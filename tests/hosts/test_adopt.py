@@ -239,7 +239,7 @@ def test_rollback_returns_to_a_working_ovn_and_a_second_adoption_fails_over_and_
 @pytest.mark.before("adopted")
 @pytest.mark.usefixtures("installed")
 @with_raft
-def test_adopted_standby_that_loses_power_claims_no_router_of_a_gateway_that_is_not_adopted_yet(
+def test_adopted_standby_that_boots_claims_no_router_of_a_gateway_that_is_not_adopted_yet(
     site: Site, wires: Wires
 ) -> None:
     """The active gateway has the other SB, so it would not notice the claim, nor announce its addresses again."""
