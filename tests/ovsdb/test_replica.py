@@ -325,3 +325,23 @@ def test_loads_may_overlap_and_be_interrupted():
     first.end()
     first.end()
     assert gc.isenabled()
+
+
+async def test_conditions_can_change_while_connected_and_while_disconnected(client):
+    rows = {name: await add_switch(client, name) for name in "abc"}
+
+    async def select(wanted: str) -> set[str]:
+        where = {"Logical_Switch": [("_uuid", "==", rows[name]) for name in wanted]}
+        replica.set_where(where)
+        await replica.wait_until(lambda _: replica.where == where, timeout_s=15)
+        return names(replica)
+
+    async with Replica(client, SWITCHES, where={"Logical_Switch": [("_uuid", "==", rows["a"])]}) as replica:
+        assert await select("a") == {"a"}
+        session = client.session
+        assert await select("bc") == {"b", "c"}
+        assert await select("") == {"a", "b", "c"}
+        assert await select("c") == {"c"}
+        assert client.session is session
+        session.end("test")
+        assert await select("ab") == {"a", "b"}

@@ -49,7 +49,11 @@ class Replica:
     ) -> None:
         self._client = client
         self._wanted = {table: None if columns is None else tuple(columns) for table, columns in tables.items()}
-        self._conditions = dict(where or {})
+        self._conditions = self._content_conditions = dict(where or {})
+        """The conditions that are wanted, and those that the content reflects."""
+        self._is_between_conditions = False
+        """Whether a change of the conditions is unconfirmed, so that the content may reflect either."""
+        self._conditions_changed = Signal()
         self._tables: Tables = {table: {} for table in tables}
         self._layouts: dict[str, Layout] = {}
         self._last_id = ZERO_UUID
@@ -127,6 +131,17 @@ class Replica:
             subscriber.start_with(self._tables)
         return subscriber
 
+    def set_where(self, where: Mapping[str, Sequence[Condition]]) -> None:
+        """Replace the conditions (`monitor_cond_change`). Subscribers see the rows that this adds and removes."""
+        if where != self._conditions:
+            self._conditions = dict(where)
+            self._conditions_changed.fire()
+
+    @property
+    def where(self) -> Mapping[str, Sequence[Condition]] | None:
+        """The conditions that the content reflects, which lag behind `set_where`. None while it is being loaded."""
+        return self._content_conditions if self._loaded and not self._is_between_conditions else None
+
     # --- following the server ---
 
     async def _run(self) -> None:
@@ -147,17 +162,44 @@ class Replica:
         layouts = self._choose_layouts(session.schema)
         if {t: v.types for t, v in layouts.items()} != {t: v.types for t, v in self._layouts.items()}:
             self._last_id = ZERO_UUID  # the columns changed, so a delta would not apply to our content
+        if self._is_between_conditions or self._conditions != self._content_conditions:
+            self._last_id = ZERO_UUID
         key = f"replica-{id(self):x}"
         monitor = _SessionMonitor(self, session, layouts)
         session.connection.subscribe(key, monitor.on_update, monitor.converter_for)
         try:
             await self._monitor(session, key, layouts, monitor)
-            await asyncio.shield(session.ended)
+            await self._follow_conditions(session, key, layouts, monitor)
         finally:
             monitor.load.end()
             session.connection.unsubscribe(key)
             if not session.is_over:
                 await self._cancel_monitor(session, key)
+
+    async def _follow_conditions(
+        self, session: Session, key: str, layouts: dict[str, Layout], monitor: _SessionMonitor
+    ) -> None:
+        """Send each change of the conditions, until the session ends."""
+
+        def on_end(_ended: object) -> None:
+            self._conditions_changed.fire()
+
+        session.ended.add_done_callback(on_end)
+        try:
+            while not session.ended.done():
+                if self._conditions == monitor.conditions:
+                    await self._conditions_changed.wait()
+                    continue
+                monitor.conditions = self._conditions
+                request = {table: [{"where": self._where(session.schema, table) or [True]}] for table in layouts}
+                self._is_between_conditions = True
+                await session.connection.call("monitor_cond_change", [key, key, request], timeout_s=DUMP_S)
+                # The server sends the rows before its reply. Its history may be older than the new conditions.
+                self._content_conditions, self._last_id = monitor.conditions, ZERO_UUID
+                self._is_between_conditions = False
+                self._changed.fire()
+        finally:
+            session.ended.remove_done_callback(on_end)
 
     async def _monitor(self, session: Session, key: str, layouts: dict[str, Layout], monitor: _SessionMonitor) -> None:
         request = {table: [self._request(session.schema, layout)] for table, layout in layouts.items()}
@@ -199,11 +241,12 @@ class Replica:
 
     def _request(self, schema: Schema, layout: Layout) -> dict[str, Any]:
         request: dict[str, Any] = {"columns": list(layout.columns)}
-        conditions = self._conditions.get(layout.table)
-        if conditions:
-            table = schema.table(layout.table)
-            request["where"] = [encode_condition(table, condition) for condition in conditions]
+        if where := self._where(schema, layout.table):
+            request["where"] = where
         return request
+
+    def _where(self, schema: Schema, table: str) -> list[Any]:
+        return [encode_condition(schema.table(table), condition) for condition in self._conditions.get(table, ())]
 
     # --- applying changes; these methods never await ---
 
@@ -229,6 +272,8 @@ class _SessionMonitor:
         self._replica, self._session, self._layouts = replica, session, layouts
         self.load = BulkLoad()
         self.method = ""
+        self.conditions = replica._conditions
+        """The conditions that were last sent to the server."""
 
     def converter_for(self, table: str) -> Converter | None:
         """Return the function that converts a table's new rows while the message is still being read."""
@@ -248,6 +293,7 @@ class _SessionMonitor:
         if not found:
             delta = await differences(replica._tables, delta)
         replica._adopt(self._session, self._layouts, last_id)
+        replica._content_conditions, replica._is_between_conditions = self.conditions, False
         replica._commit(delta, resync=not found)
         self.load.end(rows)
 
