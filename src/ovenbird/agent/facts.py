@@ -60,7 +60,7 @@ async def gather_facts(
 ) -> HostFacts:
     """Return the host report. Sections that do not apply to the host's roles are empty."""
     specs: list[DaemonSpec] = []
-    facts, answered = HostFacts(), set[str]()
+    facts, answered = HostFacts(reads_schema=packaged_version(Database.OVENBIRD)), set[str]()
     if tier is not None:
         northd = [tier.northd.spec] if tier.northd_is_wanted else []
         specs += [member.spec for member in tier.members.values()] + northd
@@ -71,7 +71,7 @@ async def gather_facts(
         state = await _northd_state(tier.northd.spec) if northd else NorthdState.STANDBY
         facts = replace(facts, databases=members, northd=state, disks=tier.disks.troubles())
         facts = replace(facts, clients=access_digest(tier.served_clients) or None)
-        facts = replace(facts, reads_schema=packaged_version(Database.OVENBIRD), heartbeat_locks=WATCHED)
+        facts = replace(facts, heartbeat_locks=WATCHED)
         answered |= {member.spec.name for db, member in tier.members.items() if members[db.short].term is not None}
         if northd and facts.northd is not NorthdState.UNKNOWN:
             answered.add(tier.northd.spec.name)

@@ -342,7 +342,7 @@ class HostFacts:
     certificate: CertificateReport | None = None
     """None if the databases use plain TCP, and from agents of 0.1."""
     reads_schema: str | None = None
-    """The newest Ovenbird database schema that a central host's agent supports. None from older agents."""
+    """The newest Ovenbird database schema that the agent supports. Before 1.9.0, only central hosts report it."""
     access: AccessReport | None = None
     """None on a host that is not central, in a cluster without per-host certificates, and from older agents."""
     acting: ActiveControllerReport | None = None

@@ -6,7 +6,7 @@ It must never write or wait. The store's pump task feeds it one complete change 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -34,6 +34,7 @@ from ovenbird.controller.declared.records import (
 )
 from ovenbird.model.heartbeat_locks import HELD
 from ovenbird.model.identity import UUID_MARK
+from ovenbird.model.marks import reads_tables
 from ovenbird.model.objects import Declared, Key
 from ovenbird.plan.declared.inventory import Inventory
 
@@ -66,7 +67,9 @@ class StateChange:
 class DeclaredState:
     """The inventory, nodes, attachments and other records of the cluster."""
 
-    def __init__(self, version: int = 0) -> None:
+    def __init__(self, version: int = 0, has_table: Callable[[str], bool] = lambda _: False) -> None:
+        self.has_table = has_table
+        """Whether the database's current schema has a table."""
         self.inventory = Inventory()
         self.version = version
         """Increases with every change set."""
@@ -87,6 +90,10 @@ class DeclaredState:
         """By user."""
         self.events: list[EventRecord] = []
         """The latest events, in order of arrival."""
+        self.requests: dict[str, str] = {}
+        """The values of the table `Request`, by key."""
+        self._records: dict[str, str] = {}
+        """The values of the table `Record`, by key."""
         self.unreadable: dict[Key, str] = {}
         """Stored objects that this version cannot read, with the reason."""
         self.batches = Batches()
@@ -113,6 +120,11 @@ class DeclaredState:
         """The cluster's UUID, or "" until a cluster created by an older version has been given one."""
         return self.marks.get(UUID_MARK, "")
 
+    def hosts_read_tables(self, hosts: Iterable[str]) -> bool:
+        """Whether `Record` and `Request` exist, and none of these hosts has last reported a version without them."""
+        known = (self.nodes[host] for host in hosts if host in self.nodes)
+        return self.has_table("Record") and all(reads_tables(node.facts.reads_schema) for node in known)
+
     def expect(self, writing: Mapping[Key, tuple[Declared, Mapping[str, Any]]], batches: Iterable[Batch] = ()) -> None:
         """Register the objects and rows being written, so that they need no parsing when the server sends them back."""
         self._expected = dict(writing)
@@ -123,12 +135,15 @@ class DeclaredState:
         change = StateChange()
         self.version += 1
         batches = list[tuple[Mapping[str, Any] | None, Mapping[str, Any] | None]]()
+        keyed = list[RowChange]()
         for table, old, new in changes:
             match table:
                 case "Object":
                     self._feed_object(old, new, change)
                 case "Batch":
                     batches.append((old, new))
+                case "Record" | "Request":
+                    keyed.append((table, old, new))
                 case "Node":
                     self._feed_node(old, new, change)
                 case "Invitation" | "Access" | "Event":
@@ -141,7 +156,18 @@ class DeclaredState:
                     self.cluster = read_cluster(new) if new is not None else None
                     change.cluster = True
         self._feed_batches(batches, change)
+        self._feed_keyed(keyed)
         return change
+
+    def _feed_keyed(self, rows: list[RowChange]) -> None:
+        """Apply rows of `Record` and `Request`. Deletions go first, because a key may have moved to a new row."""
+        values = {"Record": self._records, "Request": self.requests}
+        for table, old, _ in rows:
+            if old is not None:
+                values[table].pop(old["key"], None)
+        for table, _, new in rows:
+            if new is not None:
+                values[table][new["key"]] = new["value"]
 
     def _feed_object(self, old: Mapping[str, Any] | None, new: Mapping[str, Any] | None, change: StateChange) -> None:
         if new is None or (old is not None and _key(old) != _key(new)):

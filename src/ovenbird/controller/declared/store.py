@@ -48,7 +48,7 @@ from ovenbird.process.keys import tls_of
 _WHOLE_TABLES: Mapping[str, None] = dict.fromkeys(
     (
         *("Cluster", "Object", "Batch", "Node", "Attachment", "Gateway", "Home", "Handover", "GatewayChange"),
-        *("Invitation", "Access", event_log.TABLE, *RBAC_TABLES),
+        *("Invitation", "Access", "Record", "Request", event_log.TABLE, *RBAC_TABLES),
     )
 )
 TABLES = {**_WHOLE_TABLES, history.TABLE: history.REPLICATED_COLUMNS}
@@ -92,11 +92,11 @@ class Store:
             backoff=FAST_BACKOFF,
             bulk_operations=BULK_OPERATIONS,
         )
-        self.state = DeclaredState()
         self.reception = Reception()
         self.still = asyncio.Lock()
         self._writer = Writer(self)
         self._replica = Replica(self.client, TABLES)
+        self.state = DeclaredState(has_table=self._replica.has)
         self._subscribers: list[Callable[[StateChange], None]] = []
         self._changing = ChangeNotifier()
         self._failure: OvenbirdError | None = None
@@ -164,6 +164,11 @@ class Store:
     def keeps_history(self) -> bool:
         """Whether the schema has the History table. Older schemas do not."""
         return self._replica.has(history.TABLE)
+
+    @property
+    def keeps_requests(self) -> bool:
+        """Whether the schema has the Request table. Older schemas do not."""
+        return self._replica.has("Request")
 
     @property
     def has_rbac(self) -> bool:
@@ -370,7 +375,7 @@ class Store:
 
     async def _pump(self) -> None:
         # Start from scratch: the first change set is the full content.
-        self.state, session = DeclaredState(version=self.state.version), None
+        self.state, session = DeclaredState(self.state.version, self._replica.has), None
         async for changes in self._replica.changes():
             if (is_new := self.client.session is not session) or any(row.table == "Node" for row in changes.rows):
                 self.reception = self.reception.heard(time.monotonic(), is_new_session=is_new)
