@@ -10,13 +10,13 @@ from ovenbird.agent.sections import Section
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.gateway.address_probing import AddressProbing
 from ovenbird.host.gateway.announcer import Announcer
-from ovenbird.model.address_facts import SURVEY_MARK
+from ovenbird.host.workload.request_handler import MarkWatch
 from ovenbird.model.cluster import Host
-from ovenbird.ovsdb import Client, Replica
+from ovenbird.model.marks import ADDRESSES_MARK
 
 
 def address_section(
-    host: Host, chassis: Chassis, client: Client, announcer: Announcer, may_probe: Callable[[], bool]
+    host: Host, chassis: Chassis, marks: MarkWatch, announcer: Announcer, may_probe: Callable[[], bool]
 ) -> Section:
     """Return the tasks that probe external addresses, with their report. Routed networks have no link to probe."""
     if not host.uplinks:
@@ -25,10 +25,8 @@ def address_section(
     survey = AddressSurvey(host, chassis.news)
 
     async def run_surveys() -> None:
-        async with Replica(client, {"Cluster": ("marks",)}) as replica:
-            async for _ in replica.changes():
-                rows = replica.table("Cluster").values() if replica.has("Cluster", "marks") else ()
-                await survey.handle(next((row["marks"].get(SURVEY_MARK, "") for row in rows), ""))
+        async for values in marks.changes():
+            await survey.handle(values.get(ADDRESSES_MARK, ""))
 
     return Section(
         {"address-probes": probing.run, "address-surveys": run_surveys},

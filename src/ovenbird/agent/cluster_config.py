@@ -3,13 +3,17 @@
 A host needs the configuration before it can connect to any database, so it keeps a copy of the last one it saw. `run`
 watches the database, and returns after it has saved a change that needs a restart. Changes of other compute hosts and
 Raft members are applied in place.
+
+A host that only computes is not told of the other such hosts (ADR 0044). Its copy has them as of the last change that
+concerned it.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+import math
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -23,14 +27,18 @@ from ovenbird.model.declared_cluster import cluster_from_objects
 from ovenbird.model.decoding import decoded
 from ovenbird.model.errors import OvenbirdError, UserError
 from ovenbird.model.layout import Layout
+from ovenbird.model.marks import REMOVED_MARK, SHARED_HOSTS_MARK, all_marks
 from ovenbird.model.membership import Standing
 from ovenbird.model.objects import KINDS, Key, Spec
 from ovenbird.model.removed_hosts import removal_time_s
+from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import Client, Replica, Transaction
+from ovenbird.ovsdb.transaction import Condition
 from ovenbird.pki.ca import BACKDATE
 from ovenbird.pki.key_files import write_secret
 from ovenbird.pki.membership import installation_of
 from ovenbird.pki.renewal import fetch_membership
+from ovenbird.plan.declared.rows import row_uuid
 from ovenbird.process.cluster_uuid import read_cluster_uuid
 from ovenbird.process.tasks import first_of
 
@@ -44,7 +52,6 @@ MAX_JOIN_WAITS = 5
 REMOVAL_CONFIRMATIONS = 2
 """Consecutive responses that must confirm that this host was removed."""
 _TABLES = {"Object": ("kind", "name", "spec")}
-_WHERE = {"Object": [("kind", "==", "Host"), ("kind", "==", "Cluster")]}
 
 _log = logging.getLogger(__name__)
 
@@ -160,17 +167,38 @@ class ConfigWatcher:
         return found.fixed_part(self._host) != self._cluster.fixed_part(self._host)
 
     async def _watch_database(self) -> None:
-        async with Replica(self._client, _TABLES, where=_WHERE) as replica:
+        own, seen = self._cluster.host(self._host), None
+        tables = {**_TABLES, "Cluster": ("marks",)} if own is not None and own.is_compute_only else _TABLES
+        everything = _where({self._host}, "Host")
+        async with Replica(self._client, tables, where=everything) as replica:
             async for _ in replica.changes():
-                found = await self._read_after_joins(replica)
-                if found is None:
+                if self._concerning(replica) == seen:
                     continue
-                if found.host(self._host) is not None:
+                if _host_uuid(self._host) in replica.table("Object"):  # a removed host may be shut out at any moment
+                    replica.set_where(everything)
+                    await replica.wait_until(lambda _: replica.where == everything, timeout_s=math.inf)
+                found, seen = await self._read_after_joins(replica), None
+                if found is not None and found.host(self._host) is not None:
                     if self._save_if_changed(found):
                         return
-                elif await self._is_removal_recorded():
+                    seen = self._concerning(replica)
+                    if shared := _shared_hosts(_shared_mark(replica)):
+                        replica.set_where(_where({self._host, *shared}))
+                    continue
+                replica.set_where(everything)
+                if found is not None and await self._is_removal_recorded():
                     self.has_host, self.is_name_free = False, True
                     return
+
+    def _concerning(self, replica: Replica) -> tuple[str, set[tuple[str, str]]]:
+        """Return the part of the replica that concerns this host, which is the same under any of its conditions."""
+        mark = _shared_mark(replica)
+        shared, rows = _shared_hosts(mark), replica.table("Object").values()
+        return mark, {
+            (row.uuid, row["spec"])
+            for row in rows
+            if not shared or row["kind"] != "Host" or row["name"] == self._host or row["name"] in shared
+        }
 
     async def _read_after_joins(self, replica: Replica) -> Cluster | None:
         """Return the declared configuration: at once, unless its only change is that hosts keep joining."""
@@ -191,8 +219,12 @@ class ConfigWatcher:
         """Whether the database has removed this host. An old copy of it, from before the join, merely lacks it."""
         own, txn = self._cluster.host(self._host), Transaction()
         txn.select("Cluster")
-        rows = (await self._client.transact(txn, timeout_s=POLL_S)).rows(0)
-        removed_s = removal_time_s(rows[0].get("marks", {}), own.address) if own is not None and rows else None
+        has_records = "Record" in (await self._client.session_after(None)).schema.tables
+        if has_records:
+            txn.select("Record", where=[("key", "==", REMOVED_MARK)])
+        result = await self._client.transact(txn, timeout_s=POLL_S)
+        marks = all_marks(result.rows(0), result.rows(1) if has_records else ())
+        removed_s = removal_time_s(marks, own.address) if own is not None else None
         if removed_s is None or not self._cluster.tls:
             return removed_s is not None
         # The record may be of an earlier installation at this address.
@@ -214,3 +246,24 @@ class ConfigWatcher:
         except (ValueError, UserError) as error:  # pydantic's errors are ValueErrors
             _log.error(CONFIG_INVALID, extra={"error": str(error)})
             return None
+
+
+def _host_uuid(name: str) -> str:
+    return row_uuid("Object", str(Key("Host", name)))
+
+
+def _where(hosts: Collection[str], *kinds: str) -> dict[str, list[Condition]]:
+    """Return the monitor conditions for the cluster's settings, some hosts, and all objects of some kinds."""
+    by_kind: list[Condition] = [("kind", "==", kind) for kind in ("Cluster", *kinds)]
+    return {"Object": [*by_kind, *(("_uuid", "==", _host_uuid(name)) for name in sorted(hosts))]}
+
+
+def _shared_mark(replica: Replica) -> str:
+    rows = replica.table("Cluster").values() if replica.has("Cluster", "marks") else ()
+    return all_marks(rows, ()).get(SHARED_HOSTS_MARK, "")
+
+
+def _shared_hosts(mark: str) -> frozenset[str]:
+    """Return the hosts whose changes concern every host; none if that is unknown, so that all must be monitored."""
+    names = read_object(mark).get("hosts")
+    return frozenset(map(str, names)) if isinstance(names, list) else frozenset()

@@ -30,6 +30,7 @@ from ovenbird.host.gateway.replication.receiver import Receiver
 from ovenbird.host.gateway.replication.sender import Sender
 from ovenbird.host.gateway.replication.table import PortTable
 from ovenbird.host.gateway.stale_flows import StaleFlows
+from ovenbird.host.workload.request_handler import MarkWatch
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client
@@ -60,6 +61,7 @@ def gateway_tasks(
     southbound: Southbound,
     gateway_health: GatewayHealthChecks,
     client: Client,
+    marks: MarkWatch,
     bird: Bird | None,
 ) -> GatewayTasks:
     """Return the tasks that announce active gateway ports, hand them over without an outage, and release them."""
@@ -99,14 +101,14 @@ def gateway_tasks(
         peer = next(each for each in cluster.hosts if each.name in gateways and each.name != host.name)
         tasks["responder"] = partial(run_responder, host, chassis, layout)
         tasks["peer-watch"] = PeerWatch(cluster, host, peer, chassis, southbound, rows, announcer, gateway_health).run
-    addresses = address_section(host, chassis, client, announcer, lambda: is_ours() and not isolated.is_blocked)
+    addresses = address_section(host, chassis, marks, announcer, lambda: is_ours() and not isolated.is_blocked)
     found = GatewayTasks(
         tasks, outside, lambda: len(rows.claimed_by(host.chassis_name)) + moves.holding, (addresses,), lambda: False
     )
     if (tls := tls_of(cluster)) is None or not cluster.replicates_connections:
         return found
     table = PortTable(Conntrack(chassis, layout), rows, announcer, cluster.chassis_names)
-    sender, receiver = Sender(cluster, host, tls, chassis, table, client), Receiver(cluster, host, tls, chassis, table)
+    sender, receiver = Sender(cluster, host, tls, chassis, table, marks), Receiver(cluster, host, tls, chassis, table)
     replication = Section(
         {"replication-ports": table.run, "replication-sender": sender.run, "replication-receiver": receiver.run},
         lambda facts: replace(facts, replication=sender.report()),

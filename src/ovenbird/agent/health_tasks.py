@@ -13,11 +13,11 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.link import possible_uplinks, watch_links
 from ovenbird.host.chassis.switch_checks import SwitchChecks
 from ovenbird.host.chassis.uplinks import in_other_bridges
+from ovenbird.host.workload.declared_port import ObjectWatch
 from ovenbird.host.workload.upstream import UpstreamProber
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.facts import HostFacts
 from ovenbird.model.layout import Layout
-from ovenbird.ovsdb import Client
 from ovenbird.plan.health.reason import UNKNOWN_GRACE_S
 from ovenbird.plan.host.evidence import Grace, missing_evidence
 from ovenbird.process.task_health import task_health
@@ -27,7 +27,7 @@ CLUSTER_FILE_IGNORED = "cluster_file.ignored"
 _log = logging.getLogger(__name__)
 
 
-def health_section(host: Host, layout: Layout, chassis: Chassis | None, client: Client, news: asyncio.Event) -> Section:
+def health_section(host: Host, layout: Layout, chassis: Chassis | None, objects: ObjectWatch, news: asyncio.Event) -> Section:
     """Return the tasks and their report. This section must come last, because it evaluates the others."""
     # Report a new interface at once, before the script that created it refers to it in an `apply`.
     tasks: dict[str, Callable[[], Awaitable[None]]] = {"links": lambda: watch_links(news)}
@@ -36,7 +36,7 @@ def health_section(host: Host, layout: Layout, chassis: Chassis | None, client: 
         checks = SwitchChecks(host, chassis, layout)
         tasks |= {"switch-checks": checks.run, "switch-drops": checks.drops.run}
         if host.uplinks and Role.GATEWAY not in host.roles:
-            upstream = UpstreamProber(host, chassis, client)
+            upstream = UpstreamProber(host, chassis, objects)
             tasks["upstream"] = upstream.run
 
     stray_file = _StrayClusterFile(layout)

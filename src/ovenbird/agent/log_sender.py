@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
+from pathlib import Path
 
 from ovenbird.host.workload.request_handler import RequestHandler
-from ovenbird.model.errors import OvenbirdError
+from ovenbird.model.cluster import Cluster
+from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout
-from ovenbird.model.log_requests import LogReport, LogRequest, pack
+from ovenbird.model.log_requests import MAX_PACKED_CHARS, PATH, LogReport, LogRequest, pack
 from ovenbird.model.redaction import redacted
 from ovenbird.process.command import run
 from ovenbird.process.local_secrets import local_secrets
 from ovenbird.process.log_files import SYSTEMD, journalctl_command, log_files, read_tail
 
-MAX_PACKED_CHARS = 64 * 1024
-"""The limit is low because every central host stores all host reports."""
 MAX_LOG_BYTES = 64 * 1024
 """Per log. It is halved until all logs together fit `MAX_PACKED_CHARS`."""
 JOURNAL = "journal.txt"
@@ -24,9 +25,10 @@ JOURNAL_LINES = 1000
 class LogSender(RequestHandler[LogRequest, LogReport]):
     """Responds to the log requests for one host."""
 
-    def __init__(self, node: str, layout: Layout, news: asyncio.Event) -> None:
+    def __init__(self, node: str, cluster: Callable[[], Cluster], layout: Layout, news: asyncio.Event) -> None:
         super().__init__(LogRequest, news)
         self._node = node
+        self._cluster = cluster
         self._layout = layout
 
     async def _execute(self, request: LogRequest) -> LogReport | None:
@@ -34,9 +36,25 @@ class LogSender(RequestHandler[LogRequest, LogReport]):
             return None
         try:
             journal_text = await run(*journalctl_command(JOURNAL_LINES)) if SYSTEMD.exists() else ""
-            return LogReport(id=request.id, packed=await asyncio.to_thread(packed_logs, self._layout, journal_text))
+            packed = await asyncio.to_thread(packed_logs, self._layout, journal_text)
+            if not request.send_to:
+                return LogReport(id=request.id, packed=packed)
+            await asyncio.to_thread(self._send, request, packed)
+            return LogReport(id=request.id)
         except (OvenbirdError, OSError) as error:
             return LogReport(id=request.id, trouble=str(error) or type(error).__name__)
+
+    def _send(self, request: LogRequest, packed: str) -> None:
+        from ovenbird.pki.renewal import post_to_central  # noqa: PLC0415 - slow to import, and only needed with TLS
+
+        cluster = self._cluster()
+        central = next((host for host in cluster.centrals if host.name == request.send_to), None)
+        if central is None:
+            raise Unavailable(f"it does not know {request.send_to} as a central host")
+        try:
+            post_to_central(cluster, central, Path(cluster.tls), PATH, {"id": request.id, "packed": packed})
+        except Unavailable as error:
+            raise Unavailable(f"cannot send its logs to {central.name}: {error.evidence or error.message}") from error
 
 
 def packed_logs(layout: Layout, journal_text: str) -> str:

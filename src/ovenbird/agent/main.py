@@ -52,6 +52,8 @@ if TYPE_CHECKING:
     from ovenbird.host.gateway.cpu_pressure import CpuPressureMonitor
     from ovenbird.host.gateway.health_checks import GatewayHealthChecks
     from ovenbird.host.gateway.next_hop_confirmation import NextHopConfirmation
+    from ovenbird.host.workload.declared_port import ObjectWatch
+    from ovenbird.host.workload.request_handler import MarkWatch
     from ovenbird.model.facts import HostFacts
 
 AGENT_STARTED = "agent.started"
@@ -85,7 +87,7 @@ class Agent:
         self._tasks: list[asyncio.Task[None]] = []
         self.tier: CentralTier | ActiveBackupTier | None = None
         self._marks: dict[str, str] = {}
-        """The cluster-wide flags and requests (`Cluster.marks`)."""
+        """The marks that this host monitors (`model.marks`)."""
         self.chassis: Chassis | None = None
         self.southbound: Southbound | None = None
         self._sb_client = agent_client(cluster, host, Database.SB)
@@ -293,15 +295,19 @@ class Agent:
         from ovenbird.agent.health_tasks import health_section
         from ovenbird.agent.repairs import repairs
         from ovenbird.agent.reporter import REPORTER, Reporter
+        from ovenbird.host.workload.declared_port import ObjectWatch
+        from ovenbird.host.workload.request_handler import MarkWatch
 
         logging.getLogger("ovenbird").addHandler(repairs)
         news = self.chassis.news if self.chassis else asyncio.Event()
         shutdown = Shutdown(self._layout, self.tier, news, is_urgent=not self._host.is_compute_only)
         bird = self._bird()
         gateway_health = self._add_gateway_health(client, bird)
-        sections = self._add_sections(client)
+        marks, objects = MarkWatch(client, self._host), ObjectWatch(client)
+        self._add("marks", marks.run)
+        sections = self._add_sections(objects)
         outside = (
-            self._add_gateway_tasks(gateway_health, client, bird, shutdown, sections)
+            self._add_gateway_tasks(gateway_health, client, marks, bird, shutdown, sections)
             if gateway_health is not None
             else None
         )
@@ -316,9 +322,9 @@ class Agent:
 
             self.access = AccessMigration(self._cluster, self._host, self._marks, self._layout, news)
 
-        requests = ClusterRequests(self._host.name, self.chassis, self._layout, client, self._marks, news)
+        requests = ClusterRequests(self._host.name, lambda: self._cluster, self.chassis, self._layout, marks, self._marks, news)
         self._add("orders", requests.run)
-        own_health = self._add_section(health_section(self._host, self._layout, self.chassis, client, news))
+        own_health = self._add_section(health_section(self._host, self._layout, self.chassis, objects, news))
 
         async def gather() -> HostFacts:
             sources = (self.tier, self.chassis, gateway_health, self.southbound, cpu_pressure, outside, bird)
@@ -354,7 +360,7 @@ class Agent:
         if self._cluster.tls:
             self._add("monitors", monitored.run_port)
 
-    def _add_sections(self, client: Client) -> list[Section]:
+    def _add_sections(self, objects: ObjectWatch) -> list[Section]:
         """Add the tasks for this chassis' workloads, tunnels and conntrack table."""
         if self.chassis is None:
             return []
@@ -365,8 +371,9 @@ class Agent:
 
         self._add("conntrack", partial(follow_changes, self._sb_client, self._layout, self.chassis))
         self._add("neighbors", partial(learn_neighbors, self._sb_client, self._layout, self.chassis, self._host))
-        given = (self._cluster, self._host, self._layout, self.chassis, client)
-        return [self._add_section(each) for each in (workload_section(*given, self._sb_client), tunnel_section(*given))]
+        given = (self._cluster, self._host, self._layout, self.chassis)
+        sections = workload_section(*given, objects, self._sb_client), tunnel_section(*given)
+        return [self._add_section(each) for each in sections]
 
     def _add_section(self, section: Section) -> Section:
         for name, run in section.tasks.items():
@@ -424,6 +431,7 @@ class Agent:
         self,
         gateway_health: GatewayHealthChecks,
         client: Client,
+        marks: MarkWatch,
         bird: Bird | None,
         shutdown: Shutdown,
         sections: list[Section],
@@ -433,7 +441,7 @@ class Agent:
 
         assert self.chassis is not None
         assert self.southbound is not None
-        sources = (self.chassis, self.southbound, gateway_health, client, bird)
+        sources = (self.chassis, self.southbound, gateway_health, client, marks, bird)
         found = gateway_tasks(self._cluster, self._host, self._layout, *sources)
         for name, run in found.tasks.items():
             self._add(name, run)

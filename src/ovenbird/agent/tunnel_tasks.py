@@ -9,10 +9,9 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.tunnels import TunnelProbes
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.layout import Layout
-from ovenbird.ovsdb import Client
 
 
-def tunnel_section(cluster: Cluster, host: Host, layout: Layout, chassis: Chassis, client: Client) -> Section:
+def tunnel_section(cluster: Cluster, host: Host, layout: Layout, chassis: Chassis) -> Section:
     """Return the tasks and their report."""
     probes = TunnelProbes(host, chassis, layout, cluster.underlay_mtu)
     return Section({"tunnel-probes": probes.run}, lambda facts: replace(facts, tunnels=probes.report()))

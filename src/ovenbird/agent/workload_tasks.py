@@ -9,6 +9,7 @@ from ovenbird.host.chassis.bridged_redirect import restore_bridged_redirects
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.vlan_checks import VlanChecks
 from ovenbird.host.workload.attachments import Attachments
+from ovenbird.host.workload.declared_port import ObjectWatch
 from ovenbird.host.workload.deleted_devices import release_deleted_devices
 from ovenbird.host.workload.guests import GuestBinder
 from ovenbird.host.workload.migration import MigrationCopier
@@ -21,15 +22,17 @@ from ovenbird.ovsdb import Client
 
 
 def workload_section(
-    cluster: Cluster, host: Host, layout: Layout, chassis: Chassis, client: Client, southbound: Client
+    cluster: Cluster, host: Host, layout: Layout, chassis: Chassis, objects: ObjectWatch, southbound: Client
 ) -> Section:
     """Return the tasks and their report."""
-    hops, strays = WorkloadHops(chassis, client, cluster.underlay_mtu), UnboundGuests(chassis)
-    attachments = Attachments(cluster, host.name, chassis, client, layout)
-    migrations, vlans = MigrationCopier(host.name, chassis, layout, southbound), VlanChecks(host, chassis, southbound)
+    hops, strays = WorkloadHops(chassis, objects, cluster.underlay_mtu), UnboundGuests(chassis)
+    attachments = Attachments(cluster, host.name, chassis, objects, layout)
+    migrations = MigrationCopier(host.name, chassis, layout, southbound, objects.client)
+    vlans = VlanChecks(host, chassis, southbound)
     tasks = {
+        "objects": objects.run,
         "attachments": attachments.run,
-        "guests": GuestBinder(layout, client).run,
+        "guests": GuestBinder(layout, objects).run,
         "workload-hops": hops.run,
         "stray-guests": strays.run,
         "deleted-devices": lambda: release_deleted_devices(chassis, layout),

@@ -20,7 +20,8 @@ from ovenbird.api.ports import attachments_json
 from ovenbird.api.schemas.diagnosis import Probe
 from ovenbird.api.trace import Tracer
 from ovenbird.controller.service import ControllerService
-from ovenbird.model.echoes import CLOSED, MARK, OPEN, Echo, EchoBatchRequest, EchoReport
+from ovenbird.model.echoes import CLOSED, OPEN, Echo, EchoBatchRequest, EchoReport
+from ovenbird.model.marks import ECHOES_MARK
 from ovenbird.model.errors import OvenbirdError, Refused, UserError
 from ovenbird.model.objects import Key
 from ovenbird.plan.declared.mtu import CompileContext
@@ -96,7 +97,7 @@ class Connectivity:
         echoes = tuple(_echo(at, ping, places) for at, ping in enumerate(pings))
         order = partial(EchoBatchRequest, echoes=echoes)
         kind = RequestKind(
-            mark=MARK,
+            mark=ECHOES_MARK,
             started_text=f"started a connectivity check with {len(echoes)} probes",
             finished_text="finished the connectivity check",
             busy_message=BUSY,
@@ -152,7 +153,7 @@ class Connectivity:
             return {}
         order = partial(EchoBatchRequest, echoes=(), tunnels=peers, underlay_mtu=self._service.cluster.underlay_mtu)
         kind = RequestKind(
-            mark=MARK,
+            mark=ECHOES_MARK,
             started_text="started tunnel probes",
             finished_text="finished the tunnel probes",
             busy_message=BUSY,

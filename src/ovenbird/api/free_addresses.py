@@ -17,7 +17,6 @@ from ovenbird.controller.declared.proposals import ApplyOutcome
 from ovenbird.controller.declared.store import Store
 from ovenbird.model.address_facts import (
     MAX_SURVEY_ADDRESSES,
-    SURVEY_MARK,
     SURVEY_PASSES,
     SURVEY_PROBES_PER_S,
     SurveyedNetwork,
@@ -26,6 +25,7 @@ from ovenbird.model.address_facts import (
 )
 from ovenbird.model.addresses import Range, format_address
 from ovenbird.model.cluster import Role
+from ovenbird.model.marks import ADDRESSES_MARK
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import HostFacts, State
 from ovenbird.plan.admission.probed import Candidates, ProbeRequired, ProbeResults
@@ -38,7 +38,7 @@ RESPONSE_TIMEOUT_S = 2.0
 """How long a gateway may take to respond, in addition to the time for sending its probes."""
 BUSY_S = 0.1
 SURVEY = RequestKind(
-    mark=SURVEY_MARK,
+    mark=ADDRESSES_MARK,
     started_text="probed external addresses",
     finished_text="finished probing external addresses",
     busy_message="addresses are being probed for another change",

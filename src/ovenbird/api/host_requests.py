@@ -1,6 +1,7 @@
 """Sends a request to several hosts at once and collects their responses.
 
-The request is a record in `Cluster.marks` that the agents watch. Each agent responds in its host report.
+Only the addressed hosts receive it (`controller.declared.addressing`).
+Each agent responds in its host report.
 """
 
 from __future__ import annotations
@@ -13,12 +14,13 @@ from typing import Protocol, TypeVar
 from uuid import uuid4
 
 from ovenbird.controller.declared.event_log import current_requester
-from ovenbird.controller.declared.marks import drop_mark, put_mark
+from ovenbird.controller.declared.addressing import request_text, require_same_request, set_request
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.model.errors import Refused
 from ovenbird.model.facts import HostFacts
 from ovenbird.model.host_requests import HostRequest, read_request
+from ovenbird.ovsdb import Transaction
 
 
 class Report(Protocol):
@@ -69,7 +71,7 @@ async def request_from_hosts(
         mine = {host: each for host, each in found.items() if each is not None and each.id == order.id}
         return {host: mine.get(host) for host in hosts}
 
-    await store.write(lambda: _propose_request(store, kind, order))
+    await store.write(lambda: _propose_request(store, kind, order, hosts))
     current_requester.set(None)  # the cleanup below is not the user's change
     try:
         async with asyncio.timeout(timeout_s):
@@ -78,16 +80,34 @@ async def request_from_hosts(
         pass
     finally:
         found = reports()
-        await asyncio.shield(store.write(lambda: drop_mark(store.state, kind.mark, kind.finished_text)))
+        await asyncio.shield(store.write(lambda: _propose_withdrawal(store, kind, order)))
     return found
 
 
-def _propose_request(store: Store, kind: RequestKind, order: HostRequest) -> Proposal[None]:
-    marks = store.state.cluster.marks if store.state.cluster is not None else None
-    if marks is None:
+def running_request(store: Store, kind: RequestKind) -> HostRequest | None:
+    """Return the request of this kind that some central host is waiting for."""
+    found = read_request(HostRequest, request_text(store.state, kind.mark))
+    return found if found is not None and found.until_s > time.time() else None
+
+
+def _propose_request(store: Store, kind: RequestKind, order: HostRequest, hosts: Collection[str]) -> Proposal[None]:
+    if not store.state.keeps_marks:
         message = "the schema of this cluster's Ovenbird database is too old to store requests to hosts"
         raise Refused(message, code="older_database", hint="upgrade Ovenbird on all central hosts")
-    running = read_request(HostRequest, marks.get(kind.mark, ""))
-    if running is not None and running.id != order.id and running.until_s > time.time():
+    running = running_request(store, kind)
+    if running is not None and running.id != order.id:
         raise Refused(kind.busy_message, code="busy", hint="try again in a moment")
-    return put_mark(store.state, kind.mark, order.to_text(), kind.started_text)
+    return _propose(store, kind.mark, order.to_text(), hosts, kind.started_text)
+
+
+def _propose_withdrawal(store: Store, kind: RequestKind, order: HostRequest) -> Proposal[None]:
+    """Propose to delete a request, unless it has expired and another has replaced it."""
+    is_there = request_text(store.state, kind.mark) == order.to_text()
+    return _propose(store, kind.mark, "", (), kind.finished_text) if is_there else Proposal(None, None)
+
+
+def _propose(store: Store, key: str, text: str, hosts: Collection[str], comment: str) -> Proposal[None]:
+    txn = Transaction(comment)
+    require_same_request(txn, store.state, key)
+    set_request(txn, store.state, key, text, hosts)
+    return Proposal(None, txn, lambda: request_text(store.state, key) == text)

@@ -7,7 +7,6 @@ flow's UUID. Counts are not stored: a flow that is reinstalled starts at 0.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections import defaultdict
 from collections.abc import Mapping
 from contextlib import suppress
@@ -17,13 +16,13 @@ from typing import Any
 from starlette.requests import Request
 
 from ovenbird.api.boundary import NOT_FOUND
-from ovenbird.api.host_requests import RequestKind, request_from_hosts
+from ovenbird.api.host_requests import RequestKind, request_from_hosts, running_request
 from ovenbird.api.objects import similar_name_hint
 from ovenbird.controller.declared.event_log import current_requester
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Unavailable, UserError
-from ovenbird.model.flow_counts import MARK, FlowCountReport, FlowCountRequest
-from ovenbird.model.host_requests import HostRequest, read_request
+from ovenbird.model.flow_counts import FlowCountReport, FlowCountRequest
+from ovenbird.model.marks import FLOW_COUNTS_MARK
 from ovenbird.model.objects import Key, SecurityGroup
 from ovenbird.ovsdb import OvsdbError, Transaction
 from ovenbird.plan.northbound.hairpin import hairpin_rules_by_acl
@@ -98,13 +97,8 @@ class RuleCounts:
     ) -> Mapping[str, FlowCountReport | None]:
         """Request the counters from the hosts, after briefly waiting for a request from another central host."""
         store = self._service.store
-
-        def is_free() -> bool:
-            running = read_request(HostRequest, store.state.marks.get(MARK, ""))
-            return running is None or running.until_s <= time.time()
-
         with suppress(TimeoutError):
-            await store.wait_for(is_free, timeout_s=QUEUE_TIMEOUT_S)
+            await store.wait_for(lambda: running_request(store, COUNT_REQUEST) is None, timeout_s=QUEUE_TIMEOUT_S)
         order = partial(FlowCountRequest, cookies=cookies)
         return await request_from_hosts(
             store, COUNT_REQUEST, order, hosts, lambda facts: facts.flow_counts, timeout_s=RESPONSE_TIMEOUT_S
@@ -112,7 +106,7 @@ class RuleCounts:
 
 
 COUNT_REQUEST = RequestKind(
-    mark=MARK,
+    mark=FLOW_COUNTS_MARK,
     started_text="requested security group counters from the hosts",
     finished_text="collected security group counters",
     busy_message="another request for security group counters is running",

@@ -14,6 +14,7 @@ from types import TracebackType
 from typing import Self
 
 from ovenbird.controller.declared.active_report import problems_in, read_active_report, report_of
+from ovenbird.controller.declared.addressing import keep_shared_hosts
 from ovenbird.controller.declared.heartbeat_locks import HeartbeatLocks
 from ovenbird.controller.declared.nb_watch import NbWatch
 from ovenbird.controller.declared.problems import ObjectProblem
@@ -210,6 +211,7 @@ class ControllerService:
             "stale-preferences": lambda: delete_stale_preferences(self.store, self._gateway_ports),
             "chassis-hostnames": lambda: keep_chassis_hostnames(self.store, self.sb, is_leader=self._may_repair),
             "heartbeat-locks": HeartbeatLocks(self.store, lambda: self.leadership.is_leader).run,
+            "shared-hosts": lambda: keep_shared_hosts(self.store, lambda: self.leadership.is_leader),
             "running": self.running.run,
             "arrivals": lambda: self.running.on_bindings(self.reconciler.recheck_migrations),
             "upgrade": self.upgrade.run,

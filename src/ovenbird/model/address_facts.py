@@ -7,8 +7,6 @@ from dataclasses import dataclass, field
 
 from ovenbird.model.host_requests import HostRequest
 
-SURVEY_MARK = ":addresses"
-"""Key in `Cluster.marks`. The colon keeps it distinct from the keys that are host names."""
 MAX_SURVEY_ADDRESSES = 1280
 """Maximum number of addresses in one request."""
 SURVEY_PASSES = 2

@@ -12,8 +12,6 @@ from dataclasses import dataclass, field
 from ovenbird.model.lenient_json import from_json, to_json
 from ovenbird.model.untrusted_json import read_object
 
-MARK = ":connection-copy"
-"""Key in `Cluster.marks` while planned moves wait. The colon keeps it distinct from the keys that are host names."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, order=True)
@@ -37,13 +35,13 @@ class _Requests:
 
 
 def format_requests(requests: Iterable[CopyRequest]) -> str:
-    """Serialize requests for `Cluster.marks`; "" if there are none."""
+    """Serialize requests; "" if there are none."""
     copies = tuple(sorted(requests))
     return json.dumps(to_json(_Requests(copies)), separators=(",", ":")) if copies else ""
 
 
 def read_requests(text: str) -> tuple[CopyRequest, ...]:
-    """Return the valid requests in a value of `Cluster.marks`."""
+    """Return the valid requests in a stored value."""
     return (from_json(_Requests, read_object(text)) or _Requests()).copies
 
 

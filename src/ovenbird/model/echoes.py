@@ -8,8 +8,6 @@ from dataclasses import dataclass, field
 from ovenbird.model.host_requests import HostRequest
 from ovenbird.model.tunnel_facts import TunnelFault
 
-MARK = ":echoes"
-"""Key in `Cluster.marks`. The colon keeps it distinct from the keys that are host names."""
 CLOSED, OPEN = 1, 2
 """Results of a TCP probe. Agents that support only pings report a packet size instead, which is larger."""
 

@@ -7,8 +7,6 @@ from dataclasses import dataclass, field
 
 from ovenbird.model.host_requests import HostRequest
 
-MARK = ":flow-counts"
-"""Key in `Cluster.marks`. The colon keeps it distinct from the keys that are host names."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,6 +1,6 @@
-"""One-time requests to hosts, stored as records in `Cluster.marks`.
+"""One-time requests to hosts, stored in the table `Request`, or in `Cluster.marks` for older hosts.
 
-A record exists only while a client waits for the results, which hosts return in their host reports.
+A request exists only while a client waits for the results, which hosts return in their host reports.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ class HostRequest:
     """Unix time in seconds at which the request expires."""
 
     def to_text(self) -> str:
-        """Serialize the request for `Cluster.marks`."""
+        """Serialize the request for the database."""
         return json.dumps(to_json(self), separators=(",", ":"))
 
 
 def read_request(kind: type[O], text: str) -> O | None:
-    """Parse a request from `Cluster.marks`. Return None if the text is not a valid request."""
+    """Parse a stored request. Return None if the text is not a valid request."""
     return from_json(kind, read_object(text))

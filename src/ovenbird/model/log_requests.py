@@ -10,8 +10,9 @@ from dataclasses import dataclass
 
 from ovenbird.model.host_requests import HostRequest
 
-MARK = ":logs"
-"""Key in `Cluster.marks`. The colon keeps it distinct from the keys that are host names."""
+PATH = "/v1/logs"
+"""Where a host sends its logs on a central host's API."""
+MAX_PACKED_CHARS = 64 * 1024
 MAX_UNPACKED_BYTES = 16 * 1024 * 1024
 """Limit on the decompressed size of one host's response, which guards against a decompression bomb."""
 
@@ -21,6 +22,8 @@ class LogRequest(HostRequest):
     """A request for the logs of some hosts."""
 
     hosts: tuple[str, ...]
+    send_to: str = ""
+    """The central host that receives the logs. Without one, and from older agents, they are in the host report."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -29,12 +32,13 @@ class LogReport:
 
     id: str
     packed: str = ""
+    """Empty if they were sent to `LogRequest.send_to`."""
     trouble: str = ""
     """Why the logs could not be collected."""
 
 
 def pack(logs: Mapping[str, str]) -> str:
-    """Compress and encode logs for a host report."""
+    """Compress and encode logs."""
     return b85encode(zlib.compress(json.dumps(logs, ensure_ascii=False).encode(errors="replace"), 9)).decode()
 
 

@@ -143,6 +143,12 @@ def fetch_membership(cluster: Cluster, host: str, keys: Path) -> tuple[bool, Clu
     return bool(response.get("is_removed")), parse_cluster(description).cluster if description else None
 
 
+def post_to_central(cluster: Cluster, central: Host, keys: Path, path: str, body: Mapping[str, Any]) -> None:
+    """Send a request to one central host, authenticating with this host's certificate. Raises an OvenbirdError."""
+    context = _own_context(keys)
+    request_central(cluster.name, [central.address], context, "POST", path, body, timeout_s=_RESPONSE_TIMEOUT_S)
+
+
 def _own_context(keys: Path) -> ssl.SSLContext:
     trusted, certificate_file, key_file = (keys / name for name in KEY_FILES)
     try:

@@ -110,12 +110,23 @@ def await_configuration(nodes: Sequence[Node]) -> None:
         for node in nodes:
             require_agent(node)
         known = {node: node.path(str(Layout().cached_cluster_file)).read_text("utf-8") for node in nodes}
-        behind = [node for node, text in known.items() if text != known[nodes[0]]]
+        behind = [node for node, text in known.items() if _is_behind(node.name, text, known[nodes[0]])]
         if not behind:
             return
         if time.monotonic() > deadline_s:
             raise _timeout(f"{behind[0].name} does not have the current cluster configuration", behind[0])
         time.sleep(POLL_S)
+
+
+def _is_behind(name: str, text: str, current_text: str) -> bool:
+    """Whether a node's configuration lacks a change. A compute host is not told of the other compute hosts."""
+    if text == current_text:
+        return False
+    own, current = parse_cluster(text).cluster, parse_cluster(current_text).cluster
+    host = current.host(name)
+    if host is None or not host.is_compute_only:
+        return True
+    return (own.fixed_part(name), own.centrals) != (current.fixed_part(name), current.centrals)
 
 
 def _run(node: Node, *words: str, stdin: str = "") -> str:

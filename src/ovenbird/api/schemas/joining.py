@@ -7,6 +7,7 @@ from typing import Any, ClassVar, NotRequired
 from pydantic import Field
 
 from ovenbird.api.schemas.base import Body, Reply
+from ovenbird.model.log_requests import MAX_PACKED_CHARS
 from ovenbird.model.names import Name
 
 MAX_BODY_BYTES = 64 * 1024
@@ -42,6 +43,17 @@ class Certify(HostBody):
     """The secret of a join token; empty if the host presents its current certificate."""
     request: str
     """A certificate signing request in PEM format."""
+
+
+class SendLogs(HostBody):
+    """The logs that a central host has requested from the calling host."""
+
+    max_bytes: ClassVar[int] = MAX_PACKED_CHARS + 1024
+
+    id: str
+    """The ID of the request."""
+    packed: str
+    """Base85 of the zlib-compressed JSON object that maps file names to their text."""
 
 
 class Leave(HostBody):

@@ -10,12 +10,13 @@ import time
 from collections.abc import Collection
 
 from ovenbird.controller.declared.fence import begin_in_store
-from ovenbird.controller.declared.records import CLUSTER_UUID
+from ovenbird.controller.declared.addressing import request_text, set_request
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.election.leadership import Leadership
 from ovenbird.controller.events import CONNECTIONS_NOT_COPIED, Events
 from ovenbird.controller.gateways.view import GatewayView
-from ovenbird.model.connection_replication import MARK, CopyRequest, format_requests
+from ovenbird.model.connection_replication import CopyRequest, format_requests
+from ovenbird.model.marks import CONNECTION_COPY_MARK
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.gateways.rebalance import Move
 
@@ -49,7 +50,7 @@ class ConnectionCopy:
                     self._events.emit(CONNECTIONS_NOT_COPIED, router=move.router, why="timed out")
         self._deadlines_s = held
         try:
-            await self._write(format_requests(self._requests.values()))
+            await self._write(self._requests.values())
         except OvsdbError as error:
             for move in held:
                 self._events.emit(CONNECTIONS_NOT_COPIED, router=move.router, why=str(error))
@@ -59,7 +60,7 @@ class ConnectionCopy:
     def _request(self, moves: Collection[Move]) -> None:
         ports, number = self._view.distributed_ports(), time.time_ns() // 1_000_000
         for move in moves:
-            if move.router in ports and self._store.state.cluster and self._store.state.cluster.marks is not None:
+            if move.router in ports and self._store.state.keeps_marks:
                 port = ports[move.router]
                 self._requests[move] = CopyRequest(port=port, source=move.before, target=move.after, number=number)
                 self._deadlines_s[move] = time.monotonic() + COPY_TIMEOUT_S
@@ -71,11 +72,10 @@ class ConnectionCopy:
             return False
         return self._view.is_working(move.router, move.before)
 
-    async def _write(self, text: str) -> None:
-        if self._store.state.marks.get(MARK, "") == text:
+    async def _write(self, requests: Collection[CopyRequest]) -> None:
+        state, text = self._store.state, format_requests(requests)
+        if request_text(state, CONNECTION_COPY_MARK) == text:
             return
         txn = begin_in_store(self._leadership.epoch, "copy connections for planned moves")
-        txn.mutate("Cluster", "marks", "delete", (MARK,), uuid=CLUSTER_UUID)
-        if text:
-            txn.mutate("Cluster", "marks", "insert", {MARK: text}, uuid=CLUSTER_UUID)
+        set_request(txn, state, CONNECTION_COPY_MARK, text, {each.source for each in requests})
         await self._store.client.transact(txn, timeout_s=WRITE_S)

@@ -84,7 +84,9 @@ class MovePause:
     async def _watch(self) -> None:
         others: set[str] = set()
         suppressed: set[str] = set()
-        async with Replica(self._client, TABLES) as replica:
+        # Only a gateway acts on the pauses of other hosts.
+        where = {"Handover": [("gateway", "==", self._name)]} if self._announcer is None else None
+        async with Replica(self._client, TABLES, where=where) as replica:
             async for _ in replica.changes():
                 rows = replica.table("Handover")
                 # The database of an older version lacks these columns.

@@ -19,10 +19,9 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.link import give_to_userspace, return_to_kernel
 from ovenbird.host.chassis.switch import view_of
 from ovenbird.host.workload import workload as ends
-from ovenbird.host.workload.declared_port import DeclaredPorts
+from ovenbird.host.workload.declared_port import DeclaredPorts, ObjectWatch
 from ovenbird.host.workload.interface import host_usage, interface_exists, responds_to_arp
 from ovenbird.host.workload.record import Record
-from ovenbird.host.workload.revisions import RevisionWatch
 from ovenbird.host.workload.workload import InterfaceState, Workload
 from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
 from ovenbird.model.cluster import Cluster
@@ -30,7 +29,7 @@ from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird.model.layout import Layout
 from ovenbird.model.names import NAME_PATTERN
 from ovenbird.model.untrusted_json import read_object
-from ovenbird.ovsdb import Client, OvsdbError, Replica, Row, Transaction
+from ovenbird.ovsdb import OvsdbError, Replica, Row, Transaction
 from ovenbird.ovsdb.signal import Signal
 from ovenbird.plan.declared.port_settings import PortSettings
 from ovenbird.plan.host.attaching import why_not_interface
@@ -56,11 +55,11 @@ _log = logging.getLogger(__name__)
 class Attachments:
     """The attachments of one host."""
 
-    def __init__(self, cluster: Cluster, node: str, chassis: Chassis, client: Client, layout: Layout) -> None:
+    def __init__(self, cluster: Cluster, node: str, chassis: Chassis, objects: ObjectWatch, layout: Layout) -> None:
         self._cluster = cluster
         self._node = node
         self._chassis = chassis
-        self._client = client
+        self._client = objects.client
         self._path = layout.state_dir / "attachments.json"
         self._record = Record(self._path)
         self._script = layout.state_dir / "udhcpc.sh"  # Debian mounts /run with noexec
@@ -68,8 +67,8 @@ class Attachments:
         """Port -> its row in the database. A write counts only once it appears here."""
         self._tasks: dict[str, tuple[str, asyncio.Task[None]]] = {}
         """Port -> (spec, the task that creates and maintains the attachment)."""
-        self._declared = DeclaredPorts(client, self._rows.keys, cluster.underlay_mtu)
         self._declared_change = Signal()
+        self._declared = DeclaredPorts(objects, self._rows.keys, cluster.underlay_mtu, self._declared_change.fire)
         self._failing_since_s: dict[str, float] = {}
         self.kept: tuple[str, ...] = ()
         """The ports that recreated databases lack. Reported, so that a restore does not take them for guests."""
@@ -86,24 +85,17 @@ class Attachments:
         await self._chassis.settled.wait()
         self._record = Record.load(self._path)
         where = {"Attachment": [("node", "==", self._node)]}
-        revisions = RevisionWatch(self._client, self._on_declared_change)
         try:
-            async with Replica(self._client, TABLES, where=where) as replica, asyncio.TaskGroup() as group:
-                group.create_task(revisions.run())
+            async with Replica(self._client, TABLES, where=where) as replica:
                 async for _ in replica.changes():
                     session = await self._client.session_after(None)
                     rows = dict(replica.table("Attachment"))
                     self._bind(session.server.cid or "", {row["port"] for row in rows.values()})
-                    revisions.set_needed(is_needed=bool(rows))
                     await self._reconcile(rows)
         finally:
             for _, task in self._tasks.values():
                 task.cancel()
             self._tasks.clear()
-
-    def _on_declared_change(self) -> None:
-        self._declared.invalidate()
-        self._declared_change.fire()
 
     def _bind(self, cluster_id: str, attached: Collection[str]) -> None:
         before, self.kept = self.kept, self._record.orphans(cluster_id, attached)
@@ -115,7 +107,8 @@ class Attachments:
         wanted = {row["port"]: row for row in rows.values() if row["node"] == self._node}
         self._rows.clear()
         self._rows.update(wanted)
-        for port in [port for port in self._known_ports() if port not in wanted]:
+        unwanted = self._known_ports() - wanted.keys()
+        for port in unwanted:
             with task_health.step(f"Port/{port} to be detached"):
                 await self._detach(port)
         for port, row in wanted.items():
@@ -124,6 +117,8 @@ class Attachments:
                 if task is not None:
                     await self._detach(port)
                 self._tasks[port] = (row["spec"], asyncio.create_task(self._maintain(port), name=f"attachment {port}"))
+        if unwanted:
+            await self._declared.drop_detached()
 
     def _known_ports(self) -> set[str]:
         """Return the ports for which this agent or an earlier one created resources."""

@@ -12,10 +12,10 @@ import logging
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
-from ovenbird.host.workload.declared_port import declared_among
-from ovenbird.host.workload.revisions import RevisionWatch
+from ovenbird.host.workload.declared_port import ObjectReader, ObjectWatch
 from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
 from ovenbird.model.layout import Layout
+from ovenbird.model.objects import Key
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Row, Transaction
 from ovenbird.plan.host.guests import IFACE_ID, binding_keys, claimed_port
 from ovenbird.process.repair_pause import repair_pause
@@ -35,26 +35,20 @@ _log = logging.getLogger(__name__)
 class GuestBinder:
     """Watches the interfaces of br-int and the declared Ports, and binds matching guests."""
 
-    def __init__(self, layout: Layout, client: Client) -> None:
-        self._client = client
+    def __init__(self, layout: Layout, objects: ObjectWatch) -> None:
+        self._client = objects.client
         self._remotes = [layout.ovs_socket]
-        self._undeclared: dict[str, int] = {}
-        """Claimed name that is not a Port -> `_version` at the last lookup."""
-        self._version = 0
-        """Incremented whenever a Port may have been declared."""
         self._changed = asyncio.Event()
-        self._revisions = RevisionWatch(client, self._on_declared_change)
+        self._ports = ObjectReader(objects, self._changed.set)
 
     async def run(self) -> None:
         """Bind guests until cancelled."""
-        self._undeclared = {}
         async with (
             Client(DATABASE, self._remotes, leader_only=False) as client,
             Replica(client, COLUMNS) as switch,
             asyncio.TaskGroup() as group,
         ):
             group.create_task(_signal_changes(switch, self._changed))
-            group.create_task(self._revisions.run())
             with suppress(OvsdbError):
                 await self._client.wait_connected(timeout_s=LOOKUP_S)
             while True:
@@ -65,10 +59,6 @@ class GuestBinder:
                     async with asyncio.timeout(None if is_done else RETRY_S):
                         await self._changed.wait()
 
-    def _on_declared_change(self) -> None:
-        self._version += 1
-        self._changed.set()
-
     async def _bind(self, client: Client, switch: Replica) -> bool:
         """Bind the waiting guests; return False if a database did not respond."""
         claims = [
@@ -78,7 +68,6 @@ class GuestBinder:
         ]
         ports = {port for _, port in claims}
         declared = await self._look_up(ports)
-        self._revisions.set_needed(is_needed=bool(self._undeclared))
         for row, port in claims:
             keys = binding_keys(port, row["external_ids"], is_declared=declared.get(port))
             try:
@@ -86,21 +75,14 @@ class GuestBinder:
             except OvsdbError as error:
                 _log.warning(GUEST_NOT_BOUND, extra={"interface": row["name"], "port": port, "error": str(error)})
                 return False
-        return all(declared.get(port) for port in self._outdated(ports))
+        return declared.keys() == ports
 
     async def _look_up(self, ports: set[str]) -> dict[str, bool]:
         """Return whether each name is a declared Port, omitting names that could not be looked up."""
-        self._undeclared = {port: version for port, version in self._undeclared.items() if port in ports}
-        outdated, version = self._outdated(ports), self._version
-        found: frozenset[str] = frozenset()
-        if outdated and self._client.connected:
-            with suppress(OvsdbError):
-                found = await declared_among(self._client, outdated, timeout_s=LOOKUP_S)
-                self._undeclared |= dict.fromkeys(outdated - found, version)
-        return dict.fromkeys(self._undeclared, False) | dict.fromkeys(found, True)
-
-    def _outdated(self, ports: set[str]) -> set[str]:
-        return {port for port in ports if self._undeclared.get(port) != self._version}
+        with suppress(OvsdbError):
+            await self._ports.read({Key("Port", port) for port in ports}, LOOKUP_S if self._client.connected else 0)
+        rows = self._ports.rows()
+        return {key.name: key in rows for key in self._ports.loaded}
 
 
 async def _write(client: Client, row: Row, keys: Mapping[str, str | None]) -> None:

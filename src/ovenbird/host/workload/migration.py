@@ -10,7 +10,7 @@ import asyncio
 import logging
 import math
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import aclosing, closing, suppress
 from dataclasses import dataclass, field
 
@@ -18,11 +18,14 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.conntrack import BATCH, UNAVAILABLE, Conntrack
 from ovenbird.host.wire.replication_protocol import BROKEN, MAX_MESSAGE_BYTES, Channel, Result, Round, Update, connect
 from ovenbird.host.workload.arrival import complete_arrival
-from ovenbird.model.cluster import MIGRATION_PORT
+from ovenbird.model.cluster import MIGRATION_PORT, Host, Role
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.layout import Layout
-from ovenbird.ovsdb import Client, Replica
+from ovenbird.model.objects import Key
+from ovenbird.model.untrusted_json import read_object
+from ovenbird.ovsdb import Client, OvsdbError, Replica, Transaction
 from ovenbird.ovsdb.remotes import describe
+from ovenbird.plan.declared.rows import row_uuid
 from ovenbird.plan.host.conntrack_entries import UDP, Entry
 from ovenbird.plan.host.migration import ZONE, Migration, is_copied, migration_of
 from ovenbird.plan.host.replicated_entries import line_of, parse_line
@@ -33,6 +36,7 @@ INTERVAL_S, REST_FACTOR = 0.5, 4
 """After a copy, rest this many times as long as it took."""
 POLL_S = 0.05
 COPY_S = 60.0
+LOOKUP_S = 0.5
 LINGER_S = 10.0
 """The source still answers for this long after a migration, for the last copy."""
 UDP_TIMEOUT_S, RENEWAL_S = 120, 10.0
@@ -59,8 +63,9 @@ class _Copy:
 class MigrationCopier:
     """One host's part in all migrations, as their source or their destination."""
 
-    def __init__(self, host: str, chassis: Chassis, layout: Layout, southbound: Client) -> None:
+    def __init__(self, host: str, chassis: Chassis, layout: Layout, southbound: Client, client: Client) -> None:
         self._host = host
+        self._client = client
         self._chassis = chassis
         self._conntrack = Conntrack(chassis, layout)
         self._southbound = southbound
@@ -116,6 +121,22 @@ class MigrationCopier:
         """Return the zone of a port that is plugged in, or 0."""
         return self._conntrack.zones().get(port, 0) if port in self._chassis.workloads() else 0
 
+    async def _hosts(self, names: Collection[str]) -> list[Host]:
+        """Return those of some hosts that exist. A compute host's configuration may lack other compute hosts."""
+        cluster, txn = self._chassis.cluster, Transaction()
+        found = {name: host for name in names if (host := cluster.host(name)) is not None}
+        for name in names:
+            txn.select("Object", where=[("_uuid", "==", row_uuid("Object", str(Key("Host", name))))], columns=["spec"])
+        if cluster.declared and self._client.connected:
+            with suppress(OvsdbError):  # the configuration is the best that is known then
+                result = await self._client.transact(txn, timeout_s=LOOKUP_S)
+                specs = {name: read_object(row["spec"]) for at, name in enumerate(names) for row in result.rows(at)}
+                found = {
+                    name: Host(name=name, address=str(spec.get("address")), roles=frozenset[Role]())
+                    for name, spec in specs.items()
+                }
+        return list(found.values())
+
     # The source.
 
     async def _listen(self) -> None:
@@ -133,8 +154,9 @@ class MigrationCopier:
 
     async def _serve(self, channel: Channel) -> None:
         cluster, address = self._chassis.cluster, (channel.writer.get_extra_info("peername") or ("",))[0]
-        peer, tls = next((each for each in cluster.hosts if each.address == address), None), tls_of(cluster)
         with closing(channel), suppress(*BROKEN):  # the destination reports it
+            destinations = await self._hosts({destination for _, destination in self._readers})
+            peer, tls = next((each for each in destinations if each.address == address), None), tls_of(cluster)
             if peer is not None and tls is not None:
                 await channel.accept(cluster, tls, peer)
                 while True:
@@ -193,7 +215,7 @@ class MigrationCopier:
 
     async def _connect(self, source: str) -> Channel:
         cluster = self._chassis.cluster
-        own, peer, tls = cluster.host(self._host), cluster.host(source), tls_of(cluster)
+        own, peer, tls = cluster.host(self._host), next(iter(await self._hosts([source])), None), tls_of(cluster)
         if tls is None:
             raise Unavailable("the cluster does not use TLS")
         if own is None or peer is None:

@@ -15,18 +15,15 @@ from contextlib import suppress
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.wire.arp_probe import Target
 from ovenbird.host.wire.next_hops import NextHops
-from ovenbird.host.workload.declared_port import read_ports
-from ovenbird.host.workload.revisions import RevisionWatch
+from ovenbird.host.workload.declared_port import ObjectReader, ObjectWatch, follow_ports, port_settings
 from ovenbird.model.addresses6 import derived_address6
 from ovenbird.model.facts import Finding, State
 from ovenbird.model.untrusted_json import read_object
-from ovenbird.ovsdb import Client, OvsdbError, Replica
+from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.declared.port_settings import PortSettings
 from ovenbird.plan.gateways.next_hops import shared_vias
 from ovenbird.plan.gateways.probing import FAILURE_THRESHOLD, NORMAL_INTERVAL_S
 
-TABLES = {"Object": ("kind", "spec")}
-WHERE = {"Object": [("kind", "==", "Router")]}
 IDLE_S = 1.0
 """The interval for checking whether a next hop has appeared on this host."""
 GONE_S = 5.0
@@ -36,14 +33,12 @@ GONE_S = 5.0
 class WorkloadHops:
     """Probes the next hops among one host's workloads. `report` is for the host report."""
 
-    def __init__(self, chassis: Chassis, client: Client, underlay_mtu: int) -> None:
+    def __init__(self, chassis: Chassis, objects: ObjectWatch, underlay_mtu: int) -> None:
         self._chassis = chassis
-        self._client = client
         self._underlay_mtu = underlay_mtu
-        self._vias: frozenset[str] = frozenset()
         self._is_known = False
         """Whether `_wanted` reflects the current desired state."""
-        self._revisions = RevisionWatch(client, self._invalidate)
+        self._objects = ObjectReader(objects, self._invalidate)
         self._local: Mapping[str, str] = {}
         self._wanted: Mapping[str, Target] = {}
         """Port -> the address to probe."""
@@ -56,22 +51,6 @@ class WorkloadHops:
     async def run(self) -> None:
         """Probe until cancelled."""
         await self._chassis.settled.wait()
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self._watch_routes())
-            group.create_task(self._revisions.run())
-            group.create_task(self._probe())
-
-    async def _watch_routes(self) -> None:
-        async with Replica(self._client, TABLES, where=WHERE) as replica:
-            async for _ in replica.changes():
-                self._vias = shared_vias(read_object(row["spec"]) for row in replica.table("Object").values())
-                self._revisions.set_needed(is_needed=bool(self._vias))
-                self._invalidate()
-
-    def _invalidate(self) -> None:
-        self._is_known = False
-
-    async def _probe(self) -> None:
         last_s = time.monotonic()
         try:
             while True:
@@ -87,15 +66,19 @@ class WorkloadHops:
             for _, hops in self._probers.values():
                 hops.close()
 
+    def _invalidate(self) -> None:
+        self._is_known = False
+
     async def _select_targets(self, local: Mapping[str, str]) -> None:
         """Determine which workloads are next hops, among those that are or were on this host."""
-        vias, self._is_known = self._vias, True
-        ports = {*local, *self._wanted} if vias else set[str]()
+        ports, self._is_known = {*local, *self._wanted}, True
         try:
-            settings = await read_ports(self._client, ports, self._underlay_mtu) if ports else {}
+            rows = await follow_ports(self._objects, ports, all_routers=True)
         except OvsdbError:
             self._is_known = False
             raise
+        vias = shared_vias(read_object(row["spec"]) for key, row in rows.items() if key.kind == "Router")
+        settings = port_settings(ports, rows, self._underlay_mtu) if vias else {}
         targets = {port: _target(one, vias) for port, one in settings.items() if isinstance(one, PortSettings)}
         self._local = local
         self._wanted = {port: target for port, target in targets.items() if target is not None}
@@ -130,9 +113,7 @@ class WorkloadHops:
             self._chassis.news.set()
 
     def _interfaces(self) -> Mapping[str, str]:
-        """Return the interface of each port that is plugged in here; empty if there are no ECMP routes."""
-        if not self._vias:
-            return {}
+        """Return the interface of each port that is plugged in here."""
         is_known = self._chassis.replica is not None and self._chassis.replica.synced
         return self._chassis.workloads() if is_known else self._local
 

@@ -1,4 +1,4 @@
-"""Executes each cluster-wide request (`model.host_requests`) once, and caches its result for the host report.
+"""Monitors the requests to this host, executes each (`model.host_requests`) once, and caches its result for the report.
 
 The result is discarded when the request is withdrawn.
 """
@@ -8,9 +8,36 @@ from __future__ import annotations
 import asyncio
 import time
 from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator
 from typing import Generic, Protocol, TypeVar
 
+from ovenbird.model.cluster import Host
 from ovenbird.model.host_requests import HostRequest, read_request
+from ovenbird.model.marks import agent_conditions, all_marks
+from ovenbird.ovsdb import Client, Replica
+
+TABLES = {"Cluster": ("marks",), "Record": ("key", "value"), "Request": ("key", "value")}
+
+
+class MarkWatch:
+    """One monitor of the marks that a host needs, and of the requests that are addressed to it (ADR 0044)."""
+
+    def __init__(self, client: Client, host: Host) -> None:
+        records = agent_conditions(host.name, is_central=host.is_central)
+        requests = [("hosts", "includes", frozenset({host.name}))]
+        self._replica = Replica(client, TABLES, where={"Record": records, "Request": requests})
+
+    async def run(self) -> None:
+        """Monitor until cancelled."""
+        async with self._replica:
+            await asyncio.Event().wait()
+
+    async def changes(self) -> AsyncIterator[dict[str, str]]:
+        """Yield the values by key, at first and after each change. While a host is older, requests are marks too."""
+        replica = self._replica
+        async for _ in replica.changes():
+            requests = {row["key"]: row["value"] for row in replica.table("Request").values()}
+            yield all_marks(replica.table("Cluster").values(), replica.table("Record").values()) | requests
 
 
 class Report(Protocol):

@@ -19,9 +19,11 @@ from ovenbird.host.gateway.replication.follower import TICK_S, Follower
 from ovenbird.host.gateway.replication.peer import Peer, Snapshot
 from ovenbird.host.gateway.replication.table import PortTable
 from ovenbird.host.wire.replication_protocol import connect
+from ovenbird.host.workload.request_handler import MarkWatch
 from ovenbird.model.cluster import Cluster, Host, Role
-from ovenbird.model.connection_replication import MARK, CopyRequest, PortReplication, ReplicationReport, read_requests
-from ovenbird.ovsdb import Client, Replica, Tls
+from ovenbird.model.connection_replication import CopyRequest, PortReplication, ReplicationReport, read_requests
+from ovenbird.model.marks import CONNECTION_COPY_MARK
+from ovenbird.ovsdb import Tls
 
 INTERVAL_S, MOVING_INTERVAL_S = 3.0, 0.4
 REST_FACTOR, MOVING_REST_FACTOR = 10, 4
@@ -44,14 +46,14 @@ class Sender:
     """Replicates the ports that are active on this gateway."""
 
     def __init__(
-        self, cluster: Cluster, host: Host, tls: Tls, chassis: Chassis, table: PortTable, client: Client
+        self, cluster: Cluster, host: Host, tls: Tls, chassis: Chassis, table: PortTable, marks: MarkWatch
     ) -> None:
         self._name = host.name
         self._is_continuous = cluster.connection_replication == "continuous"
         self._chassis = chassis
         self._table = table
         self._follower = Follower(table.conntrack.table, table.is_active)
-        self._client = client
+        self._marks = marks
         self._peers = {
             each.name: Peer(each.name, partial(connect, cluster, tls, host, each), table.is_active, self._answer)
             for each in cluster.hosts
@@ -122,17 +124,15 @@ class Sender:
         return self._woken.is_set()
 
     async def _watch_requests(self) -> None:
-        async with Replica(self._client, {"Cluster": ("marks",)}) as replica:
-            async for _ in replica.changes():
-                rows = replica.table("Cluster").values() if replica.has("Cluster", "marks") else ()
-                found = read_requests(next((row["marks"].get(MARK, "") for row in rows), ""))
-                before, now_s = self._requested, time.monotonic()
-                self._requested = frozenset(each for each in found if each.source == self._name)
-                for each in (before - self._requested) & self._requests.keys():
-                    self._requests[each] = now_s + LINGER_S
-                for each in self._requested - before:
-                    self._requests[each] = now_s + REQUEST_S
-                    self._woken.set()
+        async for values in self._marks.changes():
+            found = read_requests(values.get(CONNECTION_COPY_MARK, ""))
+            before, now_s = self._requested, time.monotonic()
+            self._requested = frozenset(each for each in found if each.source == self._name)
+            for each in (before - self._requested) & self._requests.keys():
+                self._requests[each] = now_s + LINGER_S
+            for each in self._requested - before:
+                self._requests[each] = now_s + REQUEST_S
+                self._woken.set()
 
     def _answer(self, keys: frozenset[str]) -> None:
         before = self._copied
