@@ -72,7 +72,7 @@ async def test_deleted_file_is_rewritten_with_all_data(kept: DaemonSupervisor, t
 async def test_damaged_file_is_abandoned_only_if_another_host_is_the_leader(
     kept: DaemonSupervisor, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(file_watch, "FRESH_S", 3.0)
+    monkeypatch.setattr(file_watch, "HEARTBEAT_STALE_S", 3.0)
     file = tmp_path / "nb.db"
     leaders = {"c1": True, "c2": False}
     watching = asyncio.create_task(FileWatch(HOST, Database.NB, file, kept, lambda: reports(**leaders)).run())

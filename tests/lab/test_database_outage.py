@@ -17,7 +17,7 @@ from tests.lab.test_load_balancer import NETWORKS, VIP, apply, checked, cli, ser
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
-from ovenbird.plan.health.observation import HEARTBEAT_STALE_S
+from ovenbird.model.heartbeat import HEARTBEAT_STALE_S
 from ovenbird_lab.lab.faults import Partition, PowerOff, Stop
 from ovenbird_lab.lab.lab import Lab
 

@@ -5,15 +5,14 @@ A host that guessed its identity could take another host's place in a database c
 
 from __future__ import annotations
 
-import asyncio
 import socket
-import time
 from pathlib import Path
 
 from ovenbird.host.chassis.underlay import was_moved
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.layout import Layout
+from ovenbird.process.waiting import async_attempts
 
 
 def node_name(layout: Layout, override: str = "") -> str:
@@ -47,20 +46,17 @@ async def check_address(cluster: Cluster, host: Host, remembered: Path, *, wait_
     `remembered` records an underlay address that was moved to Open vSwitch, and may be missing until ovs-vswitchd is
     running again. Raises `Refused`, which lists the configured hosts.
     """
-    deadline = time.monotonic() + wait_s
-    while not is_local(host.address):
-        if was_moved(host.address, remembered):
+    async for _ in async_attempts(wait_s, 0.1):
+        if is_local(host.address) or was_moved(host.address, remembered):
             return
-        if time.monotonic() > deadline:
-            there = ", ".join(f"{one.name} {one.address}" for one in cluster.hosts)
-            raise Refused(
-                f"this host is {host.name}, but none of its interfaces has the address {host.address}",
-                code="wrong_address",
-                subject=host.name,
-                evidence=f"hosts of cluster {cluster.name}: {there}",
-                hint=f"correct cluster.yaml or /etc/ovenbird/node; the configured hosts are {there}",
-            )
-        await asyncio.sleep(0.1)
+    there = ", ".join(f"{one.name} {one.address}" for one in cluster.hosts)
+    raise Refused(
+        f"this host is {host.name}, but none of its interfaces has the address {host.address}",
+        code="wrong_address",
+        subject=host.name,
+        evidence=f"hosts of cluster {cluster.name}: {there}",
+        hint=f"correct cluster.yaml or /etc/ovenbird/node; the configured hosts are {there}",
+    )
 
 
 def has_address(host: Host, layout: Layout) -> bool:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from pathlib import Path
 
 from ovenbird.model.cluster import Cluster, Host
@@ -17,6 +16,7 @@ from ovenbird.plan.pacemaker.external import check_external_pacemaker
 from ovenbird.plan.pacemaker.report import PacemakerReport
 from ovenbird.plan.pacemaker.site import site_on
 from ovenbird.process.command import run
+from ovenbird.process.waiting import async_attempts
 
 STARTUP_TIMEOUT_S = 30.0
 POLL_S = 0.5
@@ -48,12 +48,10 @@ async def set_up(cluster: Cluster, host: Host) -> None:
 
 async def _first_report(host: Host) -> PacemakerReport:
     """Return the state of an externally managed Pacemaker, which may still be starting. Raises `Unavailable`."""
-    deadline_s = time.monotonic() + STARTUP_TIMEOUT_S
-    while (report := await query_pacemaker()) is None:
-        if time.monotonic() > deadline_s:
-            raise Unavailable("Pacemaker is not responding", subject=host.name, hint="run `systemctl status pacemaker`")
-        await asyncio.sleep(POLL_S)
-    return report
+    async for _ in async_attempts(STARTUP_TIMEOUT_S, POLL_S):
+        if (report := await query_pacemaker()) is not None:
+            return report
+    raise Unavailable("Pacemaker is not responding", subject=host.name, hint="run `systemctl status pacemaker`")
 
 
 async def _fetch_shared(cluster: Cluster, host: Host) -> SharedSecrets | None:

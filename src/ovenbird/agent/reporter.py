@@ -17,18 +17,18 @@ from types import MappingProxyType
 
 from ovenbird.model.cluster import Host
 from ovenbird.model.facts import NO_FACTS, HostFacts
+from ovenbird.model.heartbeat import HEARTBEAT_S, HEARTBEAT_STALE_S
 from ovenbird.model.heartbeat_locks import HELD, MARK, lock_name
 from ovenbird.ovsdb import Client, OvsdbError, Transaction, TransactionError
 from ovenbird.plan.declared.rows import row_uuid
-from ovenbird.plan.raft.peer_reports import FRESH_S
 from ovenbird.process.task_health import task_health
+from ovenbird.process.waiting import wait_event
 
 REPORTER = "reporter"
 """Name of the task that runs the reporter."""
 REPORT_FAILED = "report.failed"
 WARN_AFTER_REFUSALS = 10
 """The first refusals are expected: a new cluster takes a moment to set up the hosts' permissions."""
-HEARTBEAT_S = 5.0
 LOCKED_HEARTBEAT_S = 600.0
 """With a lock, heartbeats only show the host's clock."""
 POLL_S, COMPUTE_POLL_S = 1.0, 2.5
@@ -71,7 +71,7 @@ class Reporter:
     def latest(self) -> HostFacts:
         """Return the last report gathered, whether or not it was written; an empty one if it is stale."""
         polled_s, facts = self._latest
-        return facts if time.monotonic() - polled_s <= FRESH_S else NO_FACTS
+        return facts if time.monotonic() - polled_s <= HEARTBEAT_STALE_S else NO_FACTS
 
     async def run(self) -> None:
         """Gather and write reports until cancelled."""
@@ -110,9 +110,7 @@ class Reporter:
                 except OvsdbError as error:
                     await self._lock.release()
                     self._log_failure(str(error), is_refused=isinstance(error, TransactionError))
-            with suppress(TimeoutError):
-                async with asyncio.timeout(poll_s if now - began > STARTUP_S else STARTUP_POLL_S):
-                    await self._news.wait()
+            if await wait_event(self._news, poll_s if now - began > STARTUP_S else STARTUP_POLL_S):
                 await asyncio.sleep(max(0.0, polled + MIN_INTERVAL_S - time.monotonic()))
             self._news.clear()
 

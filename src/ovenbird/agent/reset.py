@@ -31,6 +31,7 @@ from ovenbird.pki.key_files import CA_KEY, delete_ca_key
 from ovenbird.pki.membership import ask_membership
 from ovenbird.plan.host.membership import Condition, Reset, condition_of, plan_reset
 from ovenbird.process.atomic_file import make_directory, rename, sync
+from ovenbird.process.waiting import attempts
 
 STOP_S = 30.0
 POLL_S = 0.1
@@ -191,9 +192,6 @@ def _stop_agent(layout: Layout) -> None:
     if is_agent_running(layout.agent_pidfile):
         with suppress(OSError, ValueError):
             os.kill(int(layout.agent_pidfile.read_text("ascii")), signal.SIGTERM)
-    deadline_s = time.monotonic() + STOP_S
-    while is_agent_running(layout.agent_pidfile):
-        if time.monotonic() > deadline_s:
-            hint = "stop it with the supervisor that runs it, then repeat the command"
-            raise Timeout(f"the agent is still running after {STOP_S:g} s; nothing was changed", hint=hint)
-        time.sleep(POLL_S)
+    if all(is_agent_running(layout.agent_pidfile) for _ in attempts(STOP_S, POLL_S)):
+        hint = "stop it with the supervisor that runs it, then repeat the command"
+        raise Timeout(f"the agent is still running after {STOP_S:g} s; nothing was changed", hint=hint)

@@ -16,19 +16,19 @@ from ovenbird.central.topology_rows import read_chassis, read_ports_and_switches
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Role
 from ovenbird.model.facts import AccessReport
+from ovenbird.model.heartbeat import is_reporting
 from ovenbird.model.layout import Layout
 from ovenbird.operations.certificates import reported_certificates
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.admission.review.concerns import Site
 from ovenbird.plan.admission.review.rules import stored_concerns
-from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
 from ovenbird.plan.health.floods import flood_findings
 from ovenbird.plan.health.foreign_routers import foreign_router_findings
 from ovenbird.plan.health.fragments import fragment_findings
 from ovenbird.plan.health.path_mtu import path_mtu_findings
 from ovenbird.plan.health.recirculation import recirculation_findings
 from ovenbird.plan.health.replication import replication_findings
-from ovenbird.plan.health.topology import ChassisView, Finding, GatewayPort, Severity, SwitchView, Topology, findings
+from ovenbird.plan.health.topology import ChassisView, GatewayPort, Severity, SwitchView, Topology, Weakness, findings
 from ovenbird.plan.host.switch import Datapath
 
 READ_TIMEOUT_S = 3.0
@@ -88,10 +88,10 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
     return {"cluster": service.cluster.name, "observer": service.node, "findings": found, "unknown": unknown}
 
 
-def object_findings(site: Site) -> list[Finding]:
+def object_findings(site: Site) -> list[Weakness]:
     """Return a warning for everything that `apply` would warn about or refuse if the stored objects were new."""
     found = (
-        Finding(
+        Weakness(
             severity=Severity.WARNING, rule=one.rule, subject=str(one.places[0].key), message=one.message, hint=one.hint
         )
         for one in stored_concerns(site)
@@ -99,7 +99,7 @@ def object_findings(site: Site) -> list[Finding]:
     return sorted(found, key=lambda one: (one.rule, one.subject))
 
 
-def _foreign_findings(service: ControllerService) -> Iterator[Finding]:
+def _foreign_findings(service: ControllerService) -> Iterator[Weakness]:
     view = service.gateways.foreign
     return foreign_router_findings(view.everything().values(), service.store.inventory, are_managed=view.is_on)
 
@@ -108,7 +108,7 @@ def _access(service: ControllerService) -> dict[str, AccessReport | None]:
     """Return each central host's report on database RBAC, if the cluster's certificates identify hosts."""
     nodes, now_s = service.store.state.nodes, time.time()
     names = [host.name for host in service.cluster.centrals] if service.cluster.has_host_identities else []
-    reporting = {name for name in names if name in nodes and nodes[name].age_s(now_s) <= HEARTBEAT_STALE_S}
+    reporting = {name for name in names if name in nodes and is_reporting(nodes[name].age_s(now_s))}
     return {name: nodes[name].facts.access if name in reporting else None for name in names}
 
 
@@ -116,7 +116,7 @@ def _next_hops(service: ControllerService) -> dict[str, dict[str, str]]:
     """Return the upstream routers' MAC addresses from recent gateway reports: network -> gateway -> MAC."""
     now_s, found = time.time(), dict[str, dict[str, str]]()
     for node in service.store.nodes():
-        if node.age_s(now_s) <= HEARTBEAT_STALE_S:
+        if is_reporting(node.age_s(now_s)):
             for network, mac in node.facts.fitness.next_hops.items():
                 found.setdefault(network, {})[node.name] = mac
     return found

@@ -22,9 +22,9 @@ from ovenbird.api.trace import Tracer
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.echoes import CLOSED, MARK, OPEN, Echo, EchoBatchRequest, EchoReport
 from ovenbird.model.errors import OvenbirdError, Refused, UserError
+from ovenbird.model.heartbeat import is_reporting
 from ovenbird.model.objects import Key
 from ovenbird.plan.declared.mtu import CompileContext
-from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
 from ovenbird.plan.packet.connectivity import DEFAULT_PING_BYTES, Ping, ping_to, pings_of, sample_ports
 from ovenbird.plan.packet.endpoints import Endpoint, resolve_target
 from ovenbird.plan.packet.flow import DropReason, Protocol
@@ -141,9 +141,7 @@ class Connectivity:
     async def _probe(self, tunnels: Collection[Crossing]) -> dict[Crossing, int]:
         """Have hosts probe these tunnels now. Return the path MTU of each faulty one, or 0 if it passes nothing."""
         store = self._service.store
-        reports = {
-            node.name: node.facts.tunnels for node in store.nodes() if node.age_s(time.time()) <= HEARTBEAT_STALE_S
-        }
+        reports = {node.name: node.facts.tunnels for node in store.nodes() if is_reporting(node.age_s(time.time()))}
         able = {host for host, report in reports.items() if report is not None}
         peers: dict[str, tuple[str, ...]] = {}
         for host, peer in sorted(each for each in tunnels if each[0] in able):

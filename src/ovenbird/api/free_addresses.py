@@ -28,9 +28,9 @@ from ovenbird.model.addresses import Range, format_address
 from ovenbird.model.cluster import Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import HostFacts, State
+from ovenbird.model.heartbeat import is_silent
 from ovenbird.plan.admission.probed import Candidates, ProbeRequired, ProbeResults
 from ovenbird.plan.gateways.health import BRIDGE, OVS_VSWITCHD, UPLINK
-from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
 
 SEARCH_TIMEOUT_S = 10.0
 """No survey starts later than this after the first survey of an apply."""
@@ -124,7 +124,7 @@ class FreeAddresses:
         faults = {}
         for name in self._gateways(physnet):
             node = self._store.state.nodes.get(name)
-            if node is None or name in search.failed or node.age_s(time.time()) > HEARTBEAT_STALE_S:
+            if node is None or name in search.failed or is_silent(node.age_s(time.time())):
                 continue
             findings = node.facts.fitness.by_physnet().get(physnet, {})
             bad = {what for what, each in findings.items() if each.state is State.BAD}

@@ -18,7 +18,8 @@ from prometheus_client.registry import Collector
 from ovenbird import __version__
 from ovenbird.api.local_stats import LocalStats
 from ovenbird.model.facts import HostFacts, NorthdState
-from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S, SEVERITY, Health, active_controller
+from ovenbird.model.heartbeat import is_reporting
+from ovenbird.plan.health.assessment import SEVERITY, Health, active_controller
 from ovenbird.plan.health.conditions import Conditions
 from ovenbird.plan.health.observation import DatabaseView, MemberState, Snapshot
 from ovenbird.plan.health.rules.load_balancers import TargetState, load_balancer_health
@@ -195,7 +196,7 @@ def _hosts(snapshot: Snapshot) -> Iterator[Metric]:
     sessions = [
         ((one.host, one.peer), one.up)
         for one in snapshot.bfd
-        if one.up is not None and one.age_s <= HEARTBEAT_STALE_S and one.peer in silent_s
+        if one.up is not None and is_reporting(one.age_s) and one.peer in silent_s
     ]
     yield _bfd(sessions)
 

@@ -11,8 +11,9 @@ from dataclasses import asdict
 from typing import Any
 
 from ovenbird.model.facts import NorthdState
+from ovenbird.model.heartbeat import is_reporting
 from ovenbird.plan.health.advice import advise
-from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S, Health, gateway_liveness, why_unhealthy
+from ovenbird.plan.health.assessment import Health, gateway_liveness, why_unhealthy
 from ovenbird.plan.health.observation import Bfd, Chassis, DatabaseView, Member, MemberState, RouterView, Snapshot
 from ovenbird.plan.health.rules.gateways import is_gateway_healthy
 
@@ -21,7 +22,7 @@ def render_status(snapshot: Snapshot, health: Health) -> dict[str, Any]:
     """Return the response body."""
     sessions = defaultdict[str, list[Bfd]](list)
     for session in snapshot.bfd:
-        if session.age_s <= HEARTBEAT_STALE_S:
+        if is_reporting(session.age_s):
             sessions[session.host].append(session)
     return {
         "verdict": health.verdict.value,

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
@@ -19,6 +17,7 @@ from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.operation import Activity
 from ovenbird.operations.guards import without_conflicts
 from ovenbird.operations.workload_guards import POLL_S, SETTLE_S, WorkloadWarnings, guarded
+from ovenbird.process.waiting import async_attempts
 
 TABLES = frozenset({"Object", "Batch", "Attachment"})
 PREDECESSOR_MARK = ":restored-from"
@@ -88,9 +87,10 @@ def _check_origin(store: Store, name: str, uuid: str) -> tuple[dict[str, str], l
 
 async def revert(service: ControllerService, earlier: EarlierState, *, dry_run: bool, force: bool) -> ApplyOutcome:
     """Return to an earlier state in one transaction, subject to the guards of an apply."""
-    deadline_s = time.monotonic() + SETTLE_S
-    while (guests := _guests(service, earlier.attachments)) and time.monotonic() < deadline_s:
-        await asyncio.sleep(POLL_S)  # a workload that was just detached looks like a guest until it is unplugged
+    # A workload that was just detached looks like a guest until it is unplugged.
+    async for _ in async_attempts(SETTLE_S, POLL_S):
+        if not (guests := _guests(service, earlier.attachments)):
+            break
     workloads = WorkloadWarnings(service)
 
     def checked(guard: Guard | None) -> Guard:

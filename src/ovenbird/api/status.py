@@ -42,6 +42,7 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.clients import read_clients
 from ovenbird.model.cluster import Database, Role
 from ovenbird.model.facts import NORTHD, ActiveControllerReport, ClaimState, NorthdState, State, parse_northd
+from ovenbird.model.heartbeat import REPORT_VALID_S, is_reporting, is_silent
 from ovenbird.model.layout import Layout
 from ovenbird.model.losses import read_losses
 from ovenbird.model.objects import ExternalNetwork, Router
@@ -56,8 +57,7 @@ from ovenbird.plan.declared.address_owners import address_owners
 from ovenbird.plan.declared.gateway_ports import GatewayPort, gateway_ports_of
 from ovenbird.plan.gateways.bfd_timers import bfd_timers, warnings
 from ovenbird.plan.gateways.foreign_states import MODE as FOREIGN
-from ovenbird.plan.gateways.health import FRESH_S
-from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S, Health, evaluate_health
+from ovenbird.plan.health.assessment import Health, evaluate_health
 from ovenbird.plan.health.clients import client_warnings
 from ovenbird.plan.health.clocks import clock_warnings
 from ovenbird.plan.health.distributed_floating_ips import cut_off_floating_ips
@@ -157,7 +157,9 @@ class StatusReporter:
             views, own, local_northd, contacts = await asyncio.gather(
                 probe_members(service.cluster), local_raft_statuses(self.layout), self.local_northd(), self._contacts()
             )
-            alive = (node.name for node in service.store.nodes() if node.age_s(time.time()) <= FRESH_S)
+            alive = (
+                node.name for node in service.store.nodes() if is_reporting(node.age_s(time.time()), REPORT_VALID_S)
+            )
             views = await reprobe_slow_members(views, service.cluster, {service.node, *alive})
         views = await with_raft_membership(views, service.cluster, own)
         seen, why = await self._southbound(views)
@@ -264,7 +266,7 @@ class StatusReporter:
 
     def _fresh_nodes(self, now_s: float) -> dict[str, Node]:
         """Return the hosts whose last heartbeat is recent."""
-        return {node.name: node for node in self._service.store.nodes() if node.age_s(now_s) <= HEARTBEAT_STALE_S}
+        return {node.name: node for node in self._service.store.nodes() if is_reporting(node.age_s(now_s))}
 
     async def _contacts(self) -> dict[str, Contact]:
         service, fresh = self._service, self._fresh_nodes(time.time())
@@ -322,7 +324,7 @@ class StatusReporter:
                 continue
             age_s = node.age_s(now_s)
             reported = Northd(host=host.name, state=node.facts.northd_state, age_s=age_s)
-            if age_s > HEARTBEAT_STALE_S:
+            if is_silent(age_s):
                 reported = replace(
                     reported, state=NorthdState.UNKNOWN, why=f"its agent has not reported for {age_s:.0f} s"
                 )

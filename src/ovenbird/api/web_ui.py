@@ -32,14 +32,9 @@ from ovenbird.controller.gateways.latest import active_since, latest_changes
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.facts import NorthdState
+from ovenbird.model.heartbeat import is_silent
 from ovenbird.model.problems import first_few
-from ovenbird.plan.health.assessment import (
-    HEARTBEAT_STALE_S,
-    Health,
-    active_controller,
-    gateway_liveness,
-    why_unhealthy,
-)
+from ovenbird.plan.health.assessment import Health, active_controller, gateway_liveness, why_unhealthy
 from ovenbird.plan.health.conditions import WORST_FIRST, Conditions
 from ovenbird.plan.health.diagram import draw
 from ovenbird.plan.health.observation import RouterView, Snapshot
@@ -198,7 +193,6 @@ def hosts(conditions: Conditions, declared: tuple[Host, ...]) -> dict[str, Any]:
         states = {view.name: members.get((host.name, view.name), "") for view in snapshot.databases}
         age_s = silent.get(host.name)
         found = conditions.host(host.name)
-        is_silent = age_s is not None and age_s > HEARTBEAT_STALE_S
         does = ["active controller"] if active_controller(snapshot.controller) == host.name else []
         does += ["active ovn-northd"] if northds.get(host.name) is NorthdState.ACTIVE else []
         if there := routers_by_gateway.get(host.name):
@@ -213,7 +207,7 @@ def hosts(conditions: Conditions, declared: tuple[Host, ...]) -> dict[str, Any]:
             "roles": [role.value for role in Role if role in host.roles],
             "state": found.state,
             "note": found.note,
-            "silent_s": round(age_s) if is_silent and age_s is not None else None,
+            "silent_s": round(age_s) if is_silent(age_s) else None,
             "databases": states if host.is_central else {},
             "does": does,
         }

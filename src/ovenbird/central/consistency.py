@@ -14,11 +14,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from ovenbird.model.cluster import Database
+from ovenbird.model.heartbeat import HEARTBEAT_STALE_S
 from ovenbird.model.layout import Layout
 from ovenbird.model.raft_status import RaftStatus
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.raft.consistency import INCONSISTENT, may_rejoin
-from ovenbird.plan.raft.peer_reports import FRESH_S, Reports
+from ovenbird.plan.raft.peer_reports import Reports
 from ovenbird.process import daemon
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.daemon import DaemonSpec
@@ -63,7 +64,7 @@ class ConsistencyWatch:
         _log.error(DATABASE_INCONSISTENT, extra={"database": self.database.value})
         needed_s = next_transfer_s = time.monotonic()
         # The other members may have skipped the same change, so wait until their earlier reports have expired.
-        while time.monotonic() - needed_s <= FRESH_S + 2 * CHECK_INTERVAL_S:
+        while time.monotonic() - needed_s <= HEARTBEAT_STALE_S + 2 * CHECK_INTERVAL_S:
             can_rejoin = False
             if not repair_pause.is_active:
                 with suppress(OvsdbError, OSError):

@@ -16,8 +16,9 @@ from pathlib import Path
 
 from ovenbird.model.cluster import Database, Host
 from ovenbird.model.errors import OvenbirdError
+from ovenbird.model.heartbeat import HEARTBEAT_STALE_S
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.raft.peer_reports import FRESH_S, Reports
+from ovenbird.plan.raft.peer_reports import Reports
 from ovenbird.process import daemon
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.supervisor import DaemonSupervisor
@@ -58,7 +59,7 @@ class FileWatch:
     async def run(self) -> None:
         """Check periodically until cancelled. Raises `Damaged`."""
         missing, intact_s = 0, time.monotonic()
-        while time.monotonic() - intact_s < FRESH_S:
+        while time.monotonic() - intact_s < HEARTBEAT_STALE_S:
             await asyncio.sleep(CHECK_INTERVAL_S)
             missing = missing + 1 if self._kept.up.is_set() and not self._file.exists() else 0
             if missing >= CONFIRMATIONS:

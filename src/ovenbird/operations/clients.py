@@ -26,6 +26,7 @@ from ovenbird.model.clients import (
 from ovenbird.model.cluster import KEY_FILES, Database
 from ovenbird.model.errors import Problem, Refused, Unavailable, UserError
 from ovenbird.model.explain import did_you_mean, name_hint
+from ovenbird.model.heartbeat import is_silent
 from ovenbird.model.names import NAME_PATTERN
 from ovenbird.operations.certificates import reported_certificates
 from ovenbird.operations.declared_hosts import declared_cluster, signing_ca
@@ -33,7 +34,6 @@ from ovenbird.pki.ca import CertificateAuthority, pem_blocks, read_certificate
 from ovenbird.pki.key_files import read_cas
 from ovenbird.pki.renewal import short_fingerprint
 from ovenbird.plan.health.clients import ClientSite, Need, needs
-from ovenbird.plan.health.observation import HEARTBEAT_STALE_S
 from ovenbird.plan.operations.ca_rotation import ca_rotation
 
 MAX_NAME_LENGTH = 57
@@ -123,9 +123,7 @@ class Clients:
         wanted, age_s = access_digest(read_clients(state.marks)), self._service.realisation.heartbeat_age_s
         running = (host.name for host in self._service.cluster.centrals if host.name in state.nodes)
         return [
-            name
-            for name in running
-            if (age_s(name) or 0) <= HEARTBEAT_STALE_S and (state.nodes[name].facts.clients or "") != wanted
+            name for name in running if not is_silent(age_s(name)) and (state.nodes[name].facts.clients or "") != wanted
         ]
 
     async def add(self, client: DatabaseClient) -> None:

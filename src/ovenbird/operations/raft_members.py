@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import time
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
@@ -27,6 +26,7 @@ from ovenbird.ovsdb import OvsdbError, Transaction, unixctl
 from ovenbird.plan.health.observation import MemberState
 from ovenbird.plan.raft.host_removal import Removals, check_quorums, is_voting, leftover_removals, member_removals
 from ovenbird.plan.raft.quorum import MemberRemoval
+from ovenbird.process.waiting import async_attempts
 
 HOST_REMOVED = "host.removed"
 COMMIT_S = 10.0
@@ -117,14 +117,12 @@ class RaftMembers:
             await unixctl(control, "cluster/kick", database.value, sid, timeout_s=COMMIT_S)
         except OvsdbError as error:
             raise Unavailable(f"{database.short}: {error}", subject=name) from None
-        deadline_s = time.monotonic() + COMMIT_S
-        while time.monotonic() < deadline_s:
+        async for _ in async_attempts(COMMIT_S, POLL_S, strict=True):
             status = (await local_raft_statuses(self._layout)).get(database)
             if status is not None and not status.is_changing and all(one.sid != sid for one in status.members):
                 extra = {"database": database.value, "host": name, "sid": sid, "arithmetic": step.quorum_check}
                 _log.warning(HOST_REMOVED, extra=extra)
                 return
-            await asyncio.sleep(POLL_S)
         raise Timeout(
             f"{name} was not removed from {database.short} within {COMMIT_S:g} s",
             subject=name,

@@ -17,11 +17,11 @@ from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Problem, Refused, Timeout, UserError, from_json
 from ovenbird.model.explain import did_you_mean
+from ovenbird.model.heartbeat import is_reporting, is_silent
 from ovenbird.model.objects import Key, Spec
 from ovenbird.model.operation import MARK, Activity, Kind, Operation, State, read_operations, with_operation
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.admission.hosts import HOST_KINDS
-from ovenbird.plan.health.observation import HEARTBEAT_STALE_S
 from ovenbird.plan.operations.conflicts import conflict_error, conflicting, superseded
 from ovenbird.plan.operations.host_changes import overtaking_change
 from ovenbird.plan.operations.preflight import Readiness, Requirements, preflight_problems
@@ -68,14 +68,13 @@ class Records:
 
     def is_reporting(self, host: str) -> bool:
         """Whether a host's agent is alive."""
-        age_s = self._service.realisation.heartbeat_age_s(host)
-        return age_s is not None and age_s <= HEARTBEAT_STALE_S
+        return is_reporting(self._service.realisation.heartbeat_age_s(host))
 
     def is_silent(self, host: str) -> bool:
         """Whether a host's agent is known not to report. After an outage of the database, neither is known at first."""
         if self._store.synced and host not in self._store.state.nodes:
             return True
-        return (self._service.realisation.heartbeat_age_s(host) or 0.0) > HEARTBEAT_STALE_S
+        return is_silent(self._service.realisation.heartbeat_age_s(host))
 
     def stuck_reason(self, operation: Operation) -> str:
         """Return why an operation needs attention, or ""."""

@@ -5,7 +5,6 @@ Every agent restarts when the Host object is deleted, including the one that run
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import time
 from dataclasses import replace
@@ -30,6 +29,7 @@ from ovenbird.plan.operations.preflight import Requirements
 from ovenbird.plan.operations.progress import Advanced, Finished, Step, Waiting, after_step
 from ovenbird.plan.operations.removal import DELETED, DRAINED, MEMBERS, REMOVED, STARTED, is_removing
 from ovenbird.plan.raft.host_removal import is_stale, is_voting, next_dead_member, removals_json, still_listed
+from ovenbird.process.waiting import async_attempts
 
 HOST_LEFT = "host.left"
 SETTLE_S = 45.0
@@ -169,8 +169,7 @@ class HostRemoval(Procedure):
 
     async def _checked(self, operation: Operation, host: Host) -> Leaving:
         """Return the state of the host once all checks pass. Raises Refused if they do not within `SETTLE_S`."""
-        deadline_s = time.monotonic() + SETTLE_S
-        while True:
+        async for _ in async_attempts(SETTLE_S, POLL_S):
             leaving = await self.checks.observe(host)
             if operation.activity is Activity.REMOVE_DOWN_HOST and not leaving.is_down:
                 # It was admitted past other operations and a pause only because it was down.
@@ -184,12 +183,12 @@ class HostRemoval(Procedure):
                 await self.checks.check(leaving, force=operation.arguments["force"])
             except Refused as error:
                 now = await self.records.update(operation.id, partial(replace, waiting=f"retrying: {error.message}"))
-                if time.monotonic() > deadline_s or now.state is not State.RUNNING:
+                if now.state is not State.RUNNING:
                     raise
-                operation = now
-                await asyncio.sleep(POLL_S)
+                operation, refusal = now, error
             else:
                 return leaving
+        raise refusal
 
     def _propose_deletion(self, id_: str, leaving: Leaving) -> Proposal[None]:
         """Propose to delete the host and to record that in one transaction, which excludes a concurrent abort."""

@@ -5,7 +5,6 @@ Only the active databases accept network connections, so the state of the replic
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import Iterable
 from dataclasses import replace
@@ -19,11 +18,12 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Refused, Timeout
 from ovenbird.model.facts import MEMBER, MemberReport
+from ovenbird.model.heartbeat import is_reporting
 from ovenbird.model.layout import Layout
 from ovenbird.plan.health.observation import DatabaseView, Member, MemberState
 from ovenbird.plan.pacemaker.resources import CLONE, promotion_ban
-from ovenbird.plan.raft.peer_reports import FRESH_S
 from ovenbird.process.command import run
+from ovenbird.process.waiting import async_attempts
 
 SWITCHOVER_TIMEOUT_S = 30.0
 SCORE_TIMEOUT_S = 10.0
@@ -37,7 +37,7 @@ def with_replicas(
     """Return the database views with the state of each replica filled in from the host reports."""
     held = layout.databases_held
     why = held.read_text("utf-8") if held.exists() else "its agent has no information about the other hosts"
-    fresh = {node.name: node.facts.databases for node in nodes if node.age_s(now_s) <= FRESH_S}
+    fresh = {node.name: node.facts.databases for node in nodes if is_reporting(node.age_s(now_s))}
 
     def seen(view: DatabaseView, member: Member) -> Member:
         report = fresh.get(member.host, {}).get(view.name)
@@ -123,12 +123,12 @@ async def switch_over(service: ControllerService, layout: Layout, name: str, *, 
     constraint = promotion_ban(name, until)
     await run("cibadmin", "--modify", "--allow-create", "--scope", "constraints", "--xml-text", constraint)
     try:
-        while not (there := await active_hosts(service)) or name in there:
-            if time.monotonic() - began_s > SWITCHOVER_TIMEOUT_S:
-                raise Timeout(
-                    f"no standby host was promoted to replace {name}", subject=name, hint="run `crm_mon -1` for details"
-                )
-            await asyncio.sleep(POLL_S)
+        async for _ in async_attempts(began_s + SWITCHOVER_TIMEOUT_S - time.monotonic(), POLL_S):
+            if (there := await active_hosts(service)) and name not in there:
+                break
+        else:
+            hint = "run `crm_mon -1` for details"
+            raise Timeout(f"no standby host was promoted to replace {name}", subject=name, hint=hint)
         took_ms = round(1000 * (time.monotonic() - began_s))
         await _wait_for_scores(name, there)
     finally:
@@ -139,12 +139,10 @@ async def switch_over(service: ControllerService, layout: Layout, name: str, *, 
 
 async def _wait_for_scores(former: str, active: Iterable[str]) -> None:
     """Wait until the promotion scores favor the new active host. With the old scores, Pacemaker would fail back."""
-    deadline_s = time.monotonic() + SCORE_TIMEOUT_S
-    while time.monotonic() < deadline_s:
+    async for _ in async_attempts(SCORE_TIMEOUT_S, POLL_S, strict=True):
         scores = await PeerAttributes().scores()
         if scores.get(former, 0) < min(scores.get(name, 0) for name in active):
             return
-        await asyncio.sleep(POLL_S)
 
 
 def _describe_in_sync(hosts: Iterable[str]) -> str:

@@ -22,6 +22,7 @@ from ovenbird.operations.procedure import Procedure
 from ovenbird.operations.records import Records
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.operations.progress import Advanced, Failed, Finished, Step, Waiting, after_step
+from ovenbird.process.waiting import wait_event
 
 OPERATION_STEP = "operation.step"
 OPERATION_TAKEN_OVER = "operation.taken_over"
@@ -60,9 +61,7 @@ class Runner:
                             tasks[each.id] = group.create_task(self._drive(each), name=f"operation-{each.id}")
                 else:
                     self._orphaned_since_s = {}
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(IDLE_S):
-                        await changed.wait()
+                await wait_event(changed, IDLE_S)
 
     async def abort(self, id_: str, *, force: bool) -> Operation:
         """Ask for an operation to be aborted. With `force`, end it at once and undo nothing. Raises Refused."""

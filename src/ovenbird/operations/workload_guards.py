@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
@@ -11,14 +10,15 @@ from ovenbird.controller.declared.attached import is_machine
 from ovenbird.controller.declared.proposals import Guard
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Problem, Refused
+from ovenbird.model.heartbeat import is_reporting
 from ovenbird.model.objects import Port
 from ovenbird.plan.declared.change import Admission
-from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
 from ovenbird.plan.workloads.disruptions import disruptions_of
 from ovenbird.plan.workloads.first_groups import newly_tracked, tracking_warnings
 from ovenbird.plan.workloads.guest_settings import Outdated, guest_warnings, outdated_settings
 from ovenbird.plan.workloads.workload_guard import Disruptions, attach_refusal, change_refusal
 from ovenbird.plan.workloads.workload_inventory import WorkloadInventory
+from ovenbird.process.waiting import async_attempts
 
 T = TypeVar("T")
 SETTLE_S = 3.0
@@ -33,11 +33,11 @@ class _Threatened(Exception):
 
 async def require_safe(service: ControllerService, refusal: Callable[[WorkloadInventory], Refused | None]) -> None:
     """Raise the error that `refusal` returns for the inventory, unless it clears within `SETTLE_S`."""
-    deadline_s = time.monotonic() + SETTLE_S
-    while (found := refusal(service.running.now())) is not None:
-        if time.monotonic() > deadline_s:
-            raise found
-        await asyncio.sleep(POLL_S)
+    async for _ in async_attempts(SETTLE_S, POLL_S):
+        if (found := refusal(service.running.now())) is None:
+            break
+    if found is not None:
+        raise found
 
 
 async def guarded(
@@ -102,4 +102,4 @@ async def require_no_guest(service: ControllerService, port: str, node: str) -> 
 def reported_interfaces(service: ControllerService) -> dict[str, tuple[str, ...] | None]:
     """Return the interfaces that could be uplinks, for each host that has reported recently."""
     now_s, nodes = time.time(), service.store.state.nodes
-    return {name: node.facts.interfaces for name, node in nodes.items() if node.age_s(now_s) <= HEARTBEAT_STALE_S}
+    return {name: node.facts.interfaces for name, node in nodes.items() if is_reporting(node.age_s(now_s))}

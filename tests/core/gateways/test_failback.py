@@ -9,6 +9,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from ovenbird.model.errors import Refused
+from ovenbird.model.heartbeat import HEARTBEAT_STALE_S
 from ovenbird.plan.gateways.failback import (
     ADOPT_EVERY_S,
     NEW_ORDER_S,
@@ -21,13 +22,7 @@ from ovenbird.plan.gateways.failback import (
     decide,
 )
 from ovenbird.plan.gateways.moves import drain_moves, rebalancing, single_move, undrain_moves
-from ovenbird.plan.gateways.readiness import (
-    BEHIND_S,
-    HEARTBEAT_TIMEOUT_S,
-    GatewayFacts,
-    ReadinessWatch,
-    evaluate_readiness,
-)
+from ovenbird.plan.gateways.readiness import BEHIND_S, GatewayFacts, ReadinessWatch, evaluate_readiness
 from ovenbird.plan.gateways.rebalance import Assignment, Move, rebalance
 
 NAMES = ("g1", "g2", "g3")
@@ -209,7 +204,7 @@ HEALTHY = GatewayFacts(
         ({}, True),
         ({"registered": False}, False),
         ({"registered": None}, None),
-        ({"heartbeat_age_s": HEARTBEAT_TIMEOUT_S + 1}, None),
+        ({"heartbeat_age_s": HEARTBEAT_STALE_S + 1}, None),
         ({"heartbeat_age_s": None, "connected": False}, None),
         ({"daemons_run": False}, False),
         ({"connected": None}, None),

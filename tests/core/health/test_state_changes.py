@@ -6,12 +6,12 @@ import json
 from collections.abc import Mapping
 
 from ovenbird.model.facts import MEMBER, HostFacts, MemberReport, NorthdState, RepairReport
+from ovenbird.model.heartbeat import HEARTBEAT_DUE_S
 from ovenbird.plan.health.state_changes import (
     CONTROLLER,
     DEBOUNCE_S,
     MAX_PER_KIND,
     NORTHD,
-    REPORT_TIMEOUT_S,
     Holder,
     HostView,
     ReportedState,
@@ -65,7 +65,7 @@ def test_election_is_reported_once_its_cause_is_known():
         return texts(reported, now, {"c1": HostView(facts, silent_s)}, at_s=seen_for_s, nb=0)
 
     assert why(member("leader", 5), 3, 2) == [], "c1 has not reported since"
-    assert why(member("leader", 5), REPORT_TIMEOUT_S + 1, 5) == [
+    assert why(member("leader", 5), HEARTBEAT_DUE_S + 1, 5) == [
         "c2 is the leader of nb, term 6: c1 has stopped reporting"
     ]
     assert why(HostFacts(), 1, 3) == ["c2 is the leader of nb, term 6: the database server on c1 is not responding"]

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 from ovenbird.model.cluster import Database
 from ovenbird.model.facts import HostFacts
+from ovenbird.model.heartbeat import HEARTBEAT_STALE_S
 from ovenbird.model.raft_status import Member, RaftStatus
 from ovenbird.plan.raft.peer_reports import (
-    FRESH_S,
     NO_FILE,
     Reports,
     fresh_reports,
@@ -41,7 +41,10 @@ def test_member_whose_host_has_no_file_is_lost() -> None:
     }
     assert lost_members(LEADER, HOSTS, reports({"c2": HOSTS})) == {}
     assert (
-        lost_members(LEADER, HOSTS, reports({"c2": HOSTS}, age_s=int(FRESH_S) + 1, c2=RaftStatus(status=NO_FILE))) == {}
+        lost_members(
+            LEADER, HOSTS, reports({"c2": HOSTS}, age_s=int(HEARTBEAT_STALE_S) + 1, c2=RaftStatus(status=NO_FILE))
+        )
+        == {}
     )
 
 
@@ -79,7 +82,7 @@ def test_former_member_may_be_listed_until_the_leader_denies_it_unless_the_clust
     here, elsewhere = "tcp:10.0.0.3:6643", "tcp:10.0.0.9:6643"
     assert may_be("c", here)
     assert not may_be("c", elsewhere)
-    assert may_be("c", elsewhere, age_s=int(FRESH_S) + 1), "unknown: the leader's report is stale"
+    assert may_be("c", elsewhere, age_s=int(HEARTBEAT_STALE_S) + 1), "unknown: the leader's report is stale"
     assert not may_be("new", here), "no host has ever reported this cluster"
 
 

@@ -10,13 +10,10 @@ from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Refused
+from ovenbird.model.heartbeat import BOOT_RUNNING_S, is_reporting
 from ovenbird.model.membership import Answer, Installation, Standing
 from ovenbird.model.objects import Host
 from ovenbird.plan.host.membership import Records, standing_in
-from ovenbird.plan.raft.peer_reports import FRESH_S
-
-RUNNING_S = 8.0
-"""A little more than one heartbeat interval, so that a host's own previous boot rarely counts as running."""
 
 
 def answer_membership(service: ControllerService, body: AskMembership, address: str) -> Answer:
@@ -64,13 +61,13 @@ def _runs_elsewhere(state: DeclaredState, name: str, boot_id: str) -> bool:
     if node is None:
         return False
     is_other_boot = bool(boot_id and node.boot_id) and boot_id != node.boot_id
-    return node.is_duplicated or (is_other_boot and node.age_s(time.time()) <= RUNNING_S)
+    return node.is_duplicated or (is_other_boot and is_reporting(node.age_s(time.time()), BOOT_RUNNING_S))
 
 
 def _members(state: DeclaredState) -> tuple[str, ...] | None:
     """Return the Raft members according to the leaders' reports, or None unless every database has one."""
     now_s, found = time.time(), list[str]()
-    nodes = [node for node in state.nodes.values() if node.age_s(now_s) <= FRESH_S]
+    nodes = [node for node in state.nodes.values() if is_reporting(node.age_s(now_s))]
     for database in Database:
         reports = (node.facts.databases.get(database.short) for node in nodes)
         sids = {sid for one in reports if one is not None and one.is_leader for sid in one.members or ()}

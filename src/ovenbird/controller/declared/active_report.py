@@ -7,12 +7,11 @@ from collections.abc import Mapping
 from ovenbird.controller.declared.problems import ObjectProblem
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.model.facts import ActiveControllerReport, UnrealisedReport
+from ovenbird.model.heartbeat import is_silent
 from ovenbird.model.objects import Key
 
 MAX_PROBLEMS = 20
 """Limits the size of the host report, which is written with every heartbeat."""
-STALE_S = 15.0
-"""Three heartbeat intervals."""
 
 
 def report_of(
@@ -34,7 +33,7 @@ def read_active_report(state: DeclaredState, now_s: float) -> ActiveControllerRe
     """Return the active controller's report, or None if there is no current one. `now_s` is Unix time."""
     cluster = state.cluster
     node = state.nodes.get(cluster.holder) if cluster is not None else None
-    if cluster is None or node is None or node.age_s(now_s) > STALE_S:
+    if cluster is None or node is None or is_silent(node.age_s(now_s)):
         return None
     report = node.facts.acting
     return report if report is not None and report.epoch == cluster.epoch else None

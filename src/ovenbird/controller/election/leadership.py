@@ -57,6 +57,7 @@ from ovenbird.plan.election.controller_heartbeat import (
     takeover_evidence,
 )
 from ovenbird.plan.raft.consistency import INCONSISTENT
+from ovenbird.process.waiting import wait_event
 
 LOCK = "ovenbird_controller"
 RELEASE_TIMEOUT_S = 2.0
@@ -262,10 +263,7 @@ class Leadership:
             # The leader wakes often enough to detect afterwards that it was suspended.
             latest_s = self._clock() + self.timers.pulse.beat_s
             until_s = latest_s if until_s is None else min(until_s, latest_s)
-        # Avoid wait_for: in Python 3.11 it loses a cancellation that arrives together with the result.
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(None if until_s is None else max(0.0, until_s - self._clock())):
-                await self._woken.wait()
+        await wait_event(self._woken, None if until_s is None else max(0.0, until_s - self._clock()))
 
     def _start(self, name: str, work: Coroutine[None, None, None]) -> None:
         if name in self._jobs:

@@ -12,6 +12,7 @@ from ovenbird.controller.declared.problems import ObjectProblem
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.events import ROUTE_BACK, ROUTE_OUT, Events
 from ovenbird.model.facts import State
+from ovenbird.model.heartbeat import REPORT_VALID_S, is_reporting
 from ovenbird.model.objects import Key, Router
 from ovenbird.plan.declared.gateway_ports import router_of
 from ovenbird.plan.declared.inventory import InventoryView
@@ -25,7 +26,7 @@ from ovenbird.plan.gateways.dead_hops import (
     workload_hops,
     workload_state,
 )
-from ovenbird.plan.gateways.health import FRESH_S, Measurements
+from ovenbird.plan.gateways.health import Measurements
 from ovenbird.plan.gateways.hold_down import HoldDown
 
 BoundPorts = Callable[[], Mapping[str, str] | None]
@@ -106,7 +107,7 @@ def observed_workload_state(
 ) -> State | None:
     """Return the `workload_state` of a port. `now_s` is Unix time."""
     reported = {
-        name: node.facts.workload_hops[port].state if node.age_s(now_s) <= FRESH_S else State.UNKNOWN
+        name: node.facts.workload_hops[port].state if is_reporting(node.age_s(now_s), REPORT_VALID_S) else State.UNKNOWN
         for name, node in state.nodes.items()
         if port in node.facts.workload_hops
     }

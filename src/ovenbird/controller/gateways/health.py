@@ -16,10 +16,11 @@ from ovenbird.controller.events import GATEWAY_FIT, GATEWAY_UNFIT, Events
 from ovenbird.controller.gateways.foreign_ports import NO_PORTS
 from ovenbird.controller.gateways.scheduler import health_requirements
 from ovenbird.model.cluster import Cluster, Role
+from ovenbird.model.heartbeat import REPORT_VALID_S, is_reporting
 from ovenbird.plan.gateways import health
 from ovenbird.plan.gateways.foreign_lists import ForeignPort
 from ovenbird.plan.gateways.foreign_states import foreign_requirements
-from ovenbird.plan.gateways.health import FRESH_S, HealthKey, HealthPolicy, HealthStatus, Measurements, Requirements
+from ovenbird.plan.gateways.health import HealthKey, HealthPolicy, HealthStatus, Measurements, Requirements
 from ovenbird.plan.gateways.hold_down import HoldDown
 
 RECHECK_S = 0.05
@@ -137,6 +138,6 @@ def gateway_measurements(cluster: Cluster, nodes: Mapping[str, NodeRecord], now_
         if Role.GATEWAY in host.roles:
             reported = node.facts.fitness.by_physnet() if node is not None else {}
             physnets = {physnet: reported.get(physnet, {}) for physnet in sorted(host.physnets)}
-            fresh = node is not None and node.age_s(now_s) <= FRESH_S
+            fresh = node is not None and is_reporting(node.age_s(now_s), REPORT_VALID_S)
             found.append(Measurements(name=host.name, is_fresh=fresh, physnets=physnets))
     return health.corroborated(found)

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from typing import Protocol
 
@@ -29,6 +28,7 @@ from ovenbird.plan.declared.gateway_ports import router_of
 from ovenbird.plan.gateways.failback import Cause
 from ovenbird.plan.gateways.partition import PairFault
 from ovenbird.plan.health.outage_estimate import RESUMED
+from ovenbird.process.waiting import wait_event
 
 MAX_CHANGES = 1000
 """Size of the history; the oldest changes are deleted."""
@@ -162,9 +162,7 @@ class GatewayHistory:
     async def run(self) -> None:
         """Write queued changes until cancelled."""
         while True:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(RESUMED_POLL_S):
-                    await self._woken.wait()
+            await wait_event(self._woken, RESUMED_POLL_S)
             # Foreign routers may appear without a change in SB.
             if self._woken.is_set() or self._foreign is not self._view.foreign.tracked():
                 self._woken.clear()

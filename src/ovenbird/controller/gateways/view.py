@@ -18,6 +18,7 @@ from ovenbird.controller.gateways.scheduler import router_states
 from ovenbird.model.cluster import Role
 from ovenbird.model.cpu_pressure_facts import CpuPressureReport
 from ovenbird.model.facts import NO_FACTS, DaemonReport
+from ovenbird.model.heartbeat import HEARTBEAT_STALE_S, is_reporting, is_silent
 from ovenbird.plan.declared.gateway_ports import GatewayPort, gateway_ports_of
 from ovenbird.plan.declared.rows import Placement
 from ovenbird.plan.gateways import partition
@@ -27,8 +28,7 @@ from ovenbird.plan.gateways.failback import Gateways, RouterState
 from ovenbird.plan.gateways.foreign_lists import ForeignPort
 from ovenbird.plan.gateways.foreign_states import gateway_physnets, router_state
 from ovenbird.plan.gateways.partition import seen_by
-from ovenbird.plan.gateways.readiness import HEARTBEAT_TIMEOUT_S, GatewayFacts, Readiness, ReadinessWatch
-from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
+from ovenbird.plan.gateways.readiness import GatewayFacts, Readiness, ReadinessWatch
 from ovenbird.plan.health.silence import MAX_GAP_S
 from ovenbird.plan.health.switch_off import bfd_pair
 from ovenbird.plan.transfer.sb_seed import RESTORED_KEY
@@ -119,7 +119,7 @@ class GatewayView:
         found = dict.fromkeys(dead, "its peers report its BFD sessions down")
         for host in self._store.cluster.hosts:
             age_s = self._heartbeat_age_s(host.name) if host.is_chassis and host.name not in found else None
-            if age_s is not None and age_s > HEARTBEAT_STALE_S:
+            if is_silent(age_s):
                 found[host.name] = f"no heartbeat for {age_s:.0f} s"
         return found
 
@@ -130,7 +130,7 @@ class GatewayView:
         chassis are silent, nor until all have had time to return: this host is then more likely to be the one cut off.
         """
         ages_s = (self._heartbeat_age_s(host.name) for host in self._store.cluster.hosts if host.is_chassis)
-        if not any(age_s is not None and age_s <= MAX_GAP_S for age_s in ages_s):
+        if not any(is_reporting(age_s, MAX_GAP_S) for age_s in ages_s):
             self._alone_s = self._clock()
         was_alone = self._clock() - self._alone_s <= HEARTBEAT_STALE_S
         watched = {one.peer for one in self._watchers() if one.has_heartbeat}
@@ -159,8 +159,7 @@ class GatewayView:
 
     def has_heartbeat(self, name: str) -> bool:
         """Whether a host's report is current."""
-        age_s = self._heartbeat_age_s(name)
-        return age_s is not None and age_s <= HEARTBEAT_TIMEOUT_S
+        return is_reporting(self._heartbeat_age_s(name))
 
     def active_gateways(self) -> dict[str, str | None]:
         """Return the active gateway of each gateway port; None if it is unknown or there is none."""

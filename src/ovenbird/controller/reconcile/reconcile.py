@@ -9,7 +9,6 @@ event. The reconciler must write only through `Leadership.commit`, and must neve
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import math
 import time
 from collections.abc import Collection, Sequence
@@ -50,6 +49,7 @@ from ovenbird.plan.northbound.bfd_watch import BFD_WATCH
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.diff import diff
 from ovenbird.plan.northbound.map_keys import NEUTRON_RESETS
+from ovenbird.process.waiting import wait_event
 
 AUDIT_EVERY_S = 60.0
 IDLE_S = 1.0
@@ -182,9 +182,7 @@ class Reconciler:
         retry_s = self.problems.next_retry_s() if self._epoch is not None else None  # no retries while paused
         timeout_s = math.inf if retry_s is None else max(0.0, retry_s - time.monotonic())
         timeout_s = min(timeout_s, IDLE_S, self._next_check_s)
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
-                await self._woken.wait()
+        await wait_event(self._woken, timeout_s)
         self._woken.clear()
 
     async def _turn(self) -> None:

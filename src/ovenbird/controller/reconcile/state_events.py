@@ -36,9 +36,9 @@ from ovenbird.controller.events import (
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.controller.reconcile.reconcile import Reconciler
 from ovenbird.model.errors import OvenbirdError
+from ovenbird.model.heartbeat import is_silent
 from ovenbird.model.losses import CHANGES_LOST
 from ovenbird.model.problems import first_few
-from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
 from ovenbird.plan.health.state_changes import (
     CONTROLLER,
     Holder,
@@ -198,7 +198,7 @@ class StateEvents:
             age_s = self._silent_s(host.name)
             if host.name in away:
                 yield ("host.lost", host.name), away[host.name]
-            elif age_s is not None and age_s > HEARTBEAT_STALE_S:
+            elif is_silent(age_s):
                 yield ("host.lost", host.name), f"no heartbeat from its agent for {age_s:.0f} s"
             elif age_s is None and ("host.lost", host.name) in known.troubles:
                 yield ("host.lost", host.name), "no heartbeat from its agent"  # it is not known to be back

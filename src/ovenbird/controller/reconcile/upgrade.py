@@ -16,6 +16,7 @@ from ovenbird.controller.events import ACCESS_CHANGED, DATABASE_CONVERTED, Event
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import HostFacts
+from ovenbird.model.heartbeat import REPORT_VALID_S, is_reporting
 from ovenbird.model.versions import is_older
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
 from ovenbird.plan.operations.ovn_releases import schema_upgrade_blockers
@@ -29,8 +30,6 @@ from ovenbird.plan.operations.rbac import (
 from ovenbird.process.schemas import packaged_schema, packaged_version
 
 CHECK_INTERVAL_S = 2.0
-REPORT_TIMEOUT_S = 12.0
-"""A host with an older report may be running a different version by now."""
 WRITE_S = 5.0
 CONVERT_S = 60.0
 
@@ -128,5 +127,4 @@ class Upgrade:
         return node.facts if node is not None and self._is_reporting(host) else HostFacts()
 
     def _is_reporting(self, host: str) -> bool:
-        age_s = self._silent_s(host)
-        return age_s is not None and age_s <= REPORT_TIMEOUT_S
+        return is_reporting(self._silent_s(host), REPORT_VALID_S)

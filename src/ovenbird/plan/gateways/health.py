@@ -26,8 +26,6 @@ NEXT_HOP = "next hop of "
 BY_IPV6 = " by IPv6"
 """The suffix after a network's name for its IPv6 next hop."""
 ROUTE = "route via "
-FRESH_S = 12.0
-"""An agent's report is ignored after this long without a heartbeat (a little over two intervals)."""
 
 _CUT_OFF = frozenset({UPLINK, BRIDGE, OVS_VSWITCHD})
 """If one of these checks fails, no traffic passes."""

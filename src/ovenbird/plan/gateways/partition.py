@@ -15,18 +15,15 @@ from dataclasses import dataclass, field, replace
 from enum import Enum
 from itertools import combinations
 
+from ovenbird.model.heartbeat import MISSED_HEARTBEAT_S, REPORT_VALID_S, is_reporting
 from ovenbird.plan.gateways.hold_down import HoldDown
 
-REPORT_VALID_S = 12.0
-"""An agent's report is valid for this long after its last heartbeat."""
 SETTLE_S = 0.3
 """How long the session between two gateways must be down, if both have had other sessions up for `STEADY_S`."""
 SETTLE_NEW_S = 3.0
 """The same if one of them came into service recently, because sessions come up one at a time."""
 STEADY_S = 3.0
 """A gateway counts as established after it has had sessions up for this long."""
-MISSED_HEARTBEAT_S = 7.0
-"""After this long without a heartbeat, an agent has missed one."""
 
 Pair = frozenset[str]
 
@@ -60,7 +57,7 @@ class Host:
     @property
     def has_heartbeat(self) -> bool:
         """Whether its report is recent enough to count."""
-        return self.heartbeat_age_s is not None and self.heartbeat_age_s <= REPORT_VALID_S
+        return is_reporting(self.heartbeat_age_s, REPORT_VALID_S)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-HEARTBEAT_TIMEOUT_S = 15.0
-"""Three heartbeat intervals."""
+from ovenbird.model.heartbeat import is_reporting
+
 BEHIND_S = 5.0
 """How long a chassis may take to confirm nb_cfg. Every change is briefly unconfirmed."""
 
@@ -52,7 +52,7 @@ class Readiness:
 
 def evaluate_readiness(facts: GatewayFacts, *, behind_for_s: float = 0.0) -> Readiness:
     """Return whether a gateway is healthy. `behind_for_s` is how long its nb_cfg has lagged."""
-    has_heartbeat = facts.heartbeat_age_s is not None and facts.heartbeat_age_s <= HEARTBEAT_TIMEOUT_S
+    has_heartbeat = is_reporting(facts.heartbeat_age_s)
     # The agent's report counts only while its heartbeat is recent.
     evidence: tuple[tuple[bool | None, str], ...] = (
         (facts.registered, "not registered in SB"),

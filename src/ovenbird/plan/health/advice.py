@@ -10,11 +10,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from ovenbird.model.cluster import Database
+from ovenbird.model.heartbeat import HEARTBEAT_DUE_S, is_reporting
 from ovenbird.plan.health.assessment import SEVERITY, Health
 from ovenbird.plan.health.observation import DatabaseView, MemberState, Reach, Snapshot
 from ovenbird.plan.health.reason import TRAFFIC_CONTINUES, HealthStatus, Reason
 from ovenbird.plan.health.rules.databases import RUNNING_STATES, is_overloaded
-from ovenbird.plan.health.state_changes import REPORT_TIMEOUT_S
 
 MAX_SIMILAR = 3
 """Up to this many similar reasons are listed individually."""
@@ -140,7 +140,7 @@ def unresponsive_hosts(snapshot: Snapshot, health: Health) -> dict[str, bool]:
 
 
 def _is_unreachable(snapshot: Snapshot, host: str) -> bool:
-    is_seen = any(one.up and one.peer == host and one.age_s <= REPORT_TIMEOUT_S for one in snapshot.bfd)
+    is_seen = any(one.up and one.peer == host and is_reporting(one.age_s, HEARTBEAT_DUE_S) for one in snapshot.bfd)
     return host in snapshot.contacts and not (is_seen or is_reachable(snapshot, host))
 
 
@@ -149,8 +149,8 @@ def unreachable_centrals(snapshot: Snapshot) -> frozenset[str]:
     found = set[str]()
     for one in snapshot.northds:
         states = [member.state for view in snapshot.databases for member in view.members if member.host == one.host]
-        is_reporting = one.host == snapshot.observer or (one.age_s is not None and one.age_s <= REPORT_TIMEOUT_S)
-        if states and not is_reporting and all(state is MemberState.UNKNOWN for state in states):
+        is_heard = one.host == snapshot.observer or is_reporting(one.age_s, HEARTBEAT_DUE_S)
+        if states and not is_heard and all(state is MemberState.UNKNOWN for state in states):
             found.add(one.host)
     return frozenset(found)
 

@@ -10,11 +10,12 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
 from ovenbird.model.facts import NorthdState
+from ovenbird.model.heartbeat import HEARTBEAT_STALE_S as HEARTBEAT_STALE_S  # noqa: PLC0414 - exported
+from ovenbird.model.heartbeat import is_reporting, is_silent
 from ovenbird.plan.gateways.foreign_states import FOREIGN_KIND
 from ovenbird.plan.health.bfd_sessions import down_by_bfd, sessions_needed
 from ovenbird.plan.health.certificates import certificate_problems
 from ovenbird.plan.health.clients import client_reasons
-from ovenbird.plan.health.observation import HEARTBEAT_STALE_S as HEARTBEAT_STALE_S  # noqa: PLC0414 - exported
 from ovenbird.plan.health.observation import Chassis, Controller, Northd, RouterView, Snapshot
 from ovenbird.plan.health.reason import TRAFFIC_CONTINUES, HealthStatus, Reason, because, degraded, down, unknown
 from ovenbird.plan.health.rules.addresses import address_rules
@@ -177,7 +178,7 @@ def chassis_rules(snapshot: Snapshot) -> Iterator[Reason]:
         if chassis.heartbeat_age_s is None:
             message = f"the state of the agent on {name} is unknown{because(chassis.heartbeat_why)}"
             yield unknown("chassis.agent_unknown", name, message)
-        elif chassis.heartbeat_age_s > HEARTBEAT_STALE_S:
+        elif is_silent(chassis.heartbeat_age_s):
             age = f"{chassis.heartbeat_age_s:.0f} s"
             yield unknown("chassis.agent_silent", name, f"the agent on {name} has sent no heartbeat for {age}")
         else:
@@ -216,9 +217,7 @@ def unreachable_rules(snapshot: Snapshot) -> Iterator[Reason]:
 
 def bfd_rules(snapshot: Snapshot) -> Iterator[Reason]:
     """Check the BFD sessions that gateway groups need."""
-    reported = {
-        (one.host, one.peer): one.up for one in snapshot.bfd if one.up is not None and one.age_s <= HEARTBEAT_STALE_S
-    }
+    reported = {(one.host, one.peer): one.up for one in snapshot.bfd if one.up is not None and is_reporting(one.age_s)}
     for first, second in sessions_needed(snapshot.all_routers):
         ends = [reported[pair] for pair in ((first, second), (second, first)) if pair in reported]
         subject = f"{first}-{second}"
@@ -235,7 +234,7 @@ def is_gateway_up(snapshot: Snapshot, name: str) -> bool | None:
     seen = next((chassis for chassis in snapshot.chassis if chassis.name == name), None)
     if seen is not None and seen.registered is False:
         return False
-    fresh = [one for one in snapshot.bfd if one.up is not None and one.age_s <= HEARTBEAT_STALE_S]
+    fresh = [one for one in snapshot.bfd if one.up is not None and is_reporting(one.age_s)]
     by_others = [one.up for one in fresh if one.peer == name]
     if by_others:
         # The peers' view overrides the gateway's own last report.
@@ -244,7 +243,7 @@ def is_gateway_up(snapshot: Snapshot, name: str) -> bool | None:
         return True
     if seen is None or seen.registered is None or seen.heartbeat_age_s is None:
         return None
-    return True if seen.heartbeat_age_s <= HEARTBEAT_STALE_S else None
+    return True if is_reporting(seen.heartbeat_age_s) else None
 
 
 def gateway_liveness(snapshot: Snapshot) -> dict[str, bool | None]:

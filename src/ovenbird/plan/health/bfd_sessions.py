@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from itertools import combinations, product
 
+from ovenbird.model.heartbeat import is_reporting
 from ovenbird.plan.gateways.dead_peers import BfdEndpoint, dead_peers
-from ovenbird.plan.health.observation import HEARTBEAT_STALE_S, RouterView, Snapshot
+from ovenbird.plan.health.observation import RouterView, Snapshot
 
 
 def sessions_needed(routers: tuple[RouterView, ...]) -> list[tuple[str, str]]:
@@ -27,6 +28,6 @@ def sessions_needed(routers: tuple[RouterView, ...]) -> list[tuple[str, str]]:
 def down_by_bfd(snapshot: Snapshot) -> frozenset[str]:
     """Return the chassis that a majority of their BFD peers see as down."""
     return dead_peers(
-        BfdEndpoint(host=one.host, peer=one.peer, up=one.up, has_heartbeat=one.age_s <= HEARTBEAT_STALE_S)
+        BfdEndpoint(host=one.host, peer=one.peer, up=one.up, has_heartbeat=is_reporting(one.age_s))
         for one in snapshot.bfd
     )

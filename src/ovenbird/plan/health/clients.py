@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from ovenbird.model.clients import DatabaseClient, Servers
 from ovenbird.model.facts import CertificateReport
 from ovenbird.plan.health.certificates import describe_expiry, is_renewal_overdue
-from ovenbird.plan.health.reason import Reason, degraded
+from ovenbird.plan.health.reason import Finding, Reason, degraded
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,13 +34,10 @@ class ClientSite:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Need:
+class Need(Finding):
     """Something that an operator must do for a client."""
 
     client: str
-    rule: str
-    message: str
-    hint: str
     is_urgent: bool
 
 

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 from ovenbird.model.objects import Port, Router
 from ovenbird.plan.declared.gateway_ports import gateway_ports_of
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.health.topology import Finding, warning
+from ovenbird.plan.health.topology import Weakness, warning
 
 MAX_WORKLOADS = 250
 """Of one network on one host."""
@@ -21,7 +21,7 @@ MAX_ROUTERS = 120
 _DOCS = "see `ovenbird docs networks#size-limits`"
 
 
-def flood_findings(view: InventoryView, places: Mapping[str, str]) -> Iterator[Finding]:
+def flood_findings(view: InventoryView, places: Mapping[str, str]) -> Iterator[Weakness]:
     """Yield a finding for each flood. `places` maps the ports of running workloads to their hosts."""
     workloads = Counter((spec.network, host) for port, host in places.items() if (spec := view.spec(Port, port)))
     for (network, host), count in sorted(workloads.items()):

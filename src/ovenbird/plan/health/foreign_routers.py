@@ -15,14 +15,14 @@ from ovenbird.model.problems import first_few
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.gateways.foreign_lists import ForeignPort
 from ovenbird.plan.gateways.foreign_states import probed_next_hops
-from ovenbird.plan.health.topology import Finding, warning
+from ovenbird.plan.health.topology import Weakness, warning
 
 _DOCS = "see `ovenbird docs foreign-routers`"
 
 
 def foreign_router_findings(
     ports: Collection[ForeignPort], inventory: InventoryView, *, are_managed: bool
-) -> Iterator[Finding]:
+) -> Iterator[Weakness]:
     """Yield at most one finding of each rule per physical network."""
     for physnet in sorted({port.physnet for port in ports}):
         there = [port for port in ports if port.physnet == physnet]

@@ -15,17 +15,17 @@ from ovenbird.model.objects import Declared, LoadBalancer, Network, SecurityGrou
 from ovenbird.model.problems import first_few
 from ovenbird.model.security_group import Rule
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.health.topology import Finding, Severity
+from ovenbird.plan.health.topology import Severity, Weakness
 
 
-def fragment_findings(view: InventoryView, userspace_hosts: Sequence[str]) -> Iterator[Finding]:
+def fragment_findings(view: InventoryView, userspace_hosts: Sequence[str]) -> Iterator[Weakness]:
     """Yield one finding for the whole cluster, since the cause is the same for all objects."""
     if not userspace_hosts:
         return
     has_ipv6 = any(isinstance(each.spec, Network) and each.spec.cidr6 for each in view.of_kind("Network").values())
     objects = (*view.of_kind("SecurityGroup").values(), *view.of_kind("LoadBalancer").values())
     if affected := sorted(each.key for each in objects if _drops_fragments(each, has_ipv6=has_ipv6)):
-        yield Finding(
+        yield Weakness(
             severity=Severity.WARNING,
             rule="datapath.fragments",
             subject=first_few(sorted(userspace_hosts)),

@@ -19,9 +19,6 @@ from ovenbird.plan.pacemaker.report import PacemakerReport
 from ovenbird.plan.raft.quorum import majority
 from ovenbird.plan.workloads.workload_inventory import WorkloadInventory
 
-HEARTBEAT_STALE_S = 15.0
-"""Three times the agents' heartbeat interval."""
-
 
 class MemberState(Enum):
     """The state of a database member, as reported by the member or its host."""

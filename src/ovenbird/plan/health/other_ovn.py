@@ -15,7 +15,7 @@ from ovenbird.model.problems import first_few
 from ovenbird.plan.declared.inventory import Inventory
 from ovenbird.plan.declared.rows import VACANT
 from ovenbird.plan.health import topology
-from ovenbird.plan.health.topology import ChassisView, Finding, GatewayPort, SwitchView, Topology, unsafe, warning
+from ovenbird.plan.health.topology import ChassisView, GatewayPort, SwitchView, Topology, Weakness, unsafe, warning
 
 STALE_S = 60.0
 """A chassis is stale if it has not acknowledged a sequence number (`nb_cfg`) that has been in SB for this long."""
@@ -80,7 +80,7 @@ class OtherOvn:
     """What could not be read, and why."""
 
 
-def weaknesses(ovn: OtherOvn) -> tuple[Finding, ...]:
+def weaknesses(ovn: OtherOvn) -> tuple[Weakness, ...]:
     """Return all findings, worst first."""
     nb, sb = ovn.nb or Northbound(), ovn.sb or Southbound()
     rows = Topology(
@@ -103,7 +103,7 @@ def weaknesses(ovn: OtherOvn) -> tuple[Finding, ...]:
     )
 
 
-def _database(name: str, servers: tuple[Server, ...]) -> Iterator[Finding]:
+def _database(name: str, servers: tuple[Server, ...]) -> Iterator[Weakness]:
     if not any(one.model for one in servers):
         return  # the fault may be on the inspecting machine
     for one in servers:
@@ -134,7 +134,7 @@ def _gateways(port: GatewayPort) -> set[str]:
     return set() if port.pinned_to else {name for name in port.listed if not name.startswith(VACANT)}
 
 
-def _standbys(nb: Northbound) -> Iterator[Finding]:
+def _standbys(nb: Northbound) -> Iterator[Weakness]:
     for port in nb.ports:
         if not port.pinned_to and (port.has_group or port.has_gateway_chassis) and len(_gateways(port)) < 2:
             message = f"its only gateway is {min(_gateways(port))}" if _gateways(port) else "it has no gateway"
@@ -145,7 +145,7 @@ def _standbys(nb: Northbound) -> Iterator[Finding]:
         yield warning("router.pinned", router, message, "use a distributed gateway port, or ECMP to several routers")
 
 
-def _chassis(nb: Northbound, sb: Southbound) -> Iterator[Finding]:
+def _chassis(nb: Northbound, sb: Southbound) -> Iterator[Weakness]:
     gateways = {name for port in nb.ports for name in _gateways(port)} | set(nb.pinned.values())
     hostnames: dict[str, list[str]] = {}
     for name, one in sorted(sb.registrations.items()):
@@ -164,7 +164,7 @@ def _chassis(nb: Northbound, sb: Southbound) -> Iterator[Finding]:
             yield warning("chassis.duplicate_hostname", hostname, message, hint)
 
 
-def _imbalance(nb: Northbound, sb: Southbound) -> Iterator[Finding]:
+def _imbalance(nb: Northbound, sb: Southbound) -> Iterator[Weakness]:
     load = Counter(sb.active[port.name] for port in nb.ports if port.name in sb.active)
     standbys: dict[str, set[str]] = {}
     for port in nb.ports:
@@ -177,7 +177,7 @@ def _imbalance(nb: Northbound, sb: Southbound) -> Iterator[Finding]:
             yield warning("gateway.imbalance", name, message, f"give {least} the highest priority for some of them")
 
 
-def _timers(nb: Northbound) -> Iterator[Finding]:
+def _timers(nb: Northbound) -> Iterator[Weakness]:
     def option(name: str, default: int) -> int:
         text = nb.options.get(f"bfd-{name}", "")
         return int(text) if text.isascii() and text.isdecimal() and len(text) < 10 else default

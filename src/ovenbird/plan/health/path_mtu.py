@@ -12,10 +12,10 @@ from collections.abc import Iterator, Sequence
 from ovenbird.model.objects import Declared, FloatingIP, LoadBalancer, Network, Router
 from ovenbird.model.problems import first_few
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.health.topology import Finding, warning
+from ovenbird.plan.health.topology import Weakness, warning
 
 
-def path_mtu_findings(view: InventoryView, userspace_hosts: Sequence[str]) -> Iterator[Finding]:
+def path_mtu_findings(view: InventoryView, userspace_hosts: Sequence[str]) -> Iterator[Weakness]:
     """Yield one finding for the whole cluster, since the cause is the same for all objects."""
     objects = (each for kind in ("FloatingIP", "LoadBalancer", "Network") for each in view.of_kind(kind).values())
     if userspace_hosts and (affected := sorted(each.key for each in objects if _tracks_inbound_ipv6(each, view))):

@@ -1,4 +1,4 @@
-"""The health status and its reasons: the values that the health rules (`ovenbird.plan.health.assessment`) produce."""
+"""Findings, and the health status with its reasons: the values that the rules produce."""
 
 from __future__ import annotations
 
@@ -21,17 +21,23 @@ class HealthStatus(Enum):
     DOWN = "down"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Reason:
-    """One reason why the cluster is not healthy."""
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """What a rule of `status`, `check`, `trace` or `client` has found. Each adds its own grade and subject."""
 
-    verdict: HealthStatus
     rule: str
-    """Name of the rule, `section.rule`."""
-    subject: str
-    """The affected object: a database, a host or a router."""
+    """The name of the rule, for scripts."""
     message: str
     hint: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Reason(Finding):
+    """One reason why the cluster is not healthy. Its rule is named `section.rule`."""
+
+    verdict: HealthStatus
+    subject: str
+    """The affected object: a database, a host or a router."""
     is_unknown: bool = False
     """Whether evidence is missing, as opposed to evidence of a fault."""
     hosts: frozenset[str] = frozenset()

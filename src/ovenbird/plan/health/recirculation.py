@@ -13,7 +13,7 @@ from ovenbird.model.problems import first_few
 from ovenbird.plan.capabilities import Capabilities
 from ovenbird.plan.declared.gateway_ports import is_pinned
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.health.topology import Finding, Severity
+from ovenbird.plan.health.topology import Severity, Weakness
 
 
 def recirculation_findings(
@@ -21,7 +21,7 @@ def recirculation_findings(
     capabilities: Capabilities,
     userspace_gateways: Collection[str],
     workload_hosts: Collection[str],
-) -> Iterator[Finding]:
+) -> Iterator[Weakness]:
     """Yield one finding for the whole cluster, since the cause is the same for all routers."""
     routers = view.of_kind("Router").values()
     pinned = sorted(each.key for each in routers if isinstance(each.spec, Router) and is_pinned(each.spec))
@@ -30,7 +30,7 @@ def recirculation_findings(
     if shared and capabilities.recirculates_nat_more_often:
         cases.append(f"starts on {first_few(shared)}")
     if userspace_gateways and cases and (view.of_kind("FloatingIP") or view.of_kind("LoadBalancer")):
-        yield Finding(
+        yield Weakness(
             severity=Severity.WARNING,
             rule="datapath.recirculation",
             subject=first_few(sorted(userspace_gateways)),

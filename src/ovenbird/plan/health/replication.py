@@ -9,7 +9,7 @@ from ovenbird.model.cluster import Cluster, Role
 from ovenbird.model.connection_replication import PortReplication
 from ovenbird.model.problems import first_few
 from ovenbird.plan.health.observation import Report
-from ovenbird.plan.health.topology import Finding, Severity
+from ovenbird.plan.health.topology import Severity, Weakness
 
 _DOCS = "see `ovenbird docs connection-replication`"
 
@@ -34,12 +34,12 @@ def replication_warnings(cluster: Cluster, reports: Mapping[str, Report]) -> Ite
             yield f"{first_few(ports)} moved from {host} to {target} without all connections: {why}; {_DOCS}"
 
 
-def replication_findings(cluster: Cluster, kernel_hosts: Collection[str]) -> Iterator[Finding]:
+def replication_findings(cluster: Cluster, kernel_hosts: Collection[str]) -> Iterator[Weakness]:
     """Suggest continuous replication where it is cheap. A cluster that has turned replication off is left alone."""
     gateways = [host.name for host in cluster.hosts if Role.GATEWAY in host.roles]
     is_planned = cluster.connection_replication == "planned" and cluster.replicates_connections
     if is_planned and len(gateways) > 1 and all(name in kernel_hosts for name in gateways):
-        yield Finding(
+        yield Weakness(
             severity=Severity.WARNING,
             rule="gateway.replication",
             subject=cluster.name,

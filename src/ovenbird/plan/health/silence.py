@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 
-from ovenbird.plan.health.observation import HEARTBEAT_STALE_S
+from ovenbird.model.heartbeat import HEARTBEAT_STALE_S
 
 MAX_GAP_S = 7.5
 """The observer's own agent sends a heartbeat every 5 to 6 s, so a longer gap between any two is an outage."""

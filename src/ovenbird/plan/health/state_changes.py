@@ -14,11 +14,10 @@ from typing import Any
 
 from ovenbird.model.cluster import Database
 from ovenbird.model.facts import NO_FACTS, HostFacts, NorthdState, RepairReport
+from ovenbird.model.heartbeat import HEARTBEAT_DUE_S, is_reporting
 
 CONTROLLER = "controller"
 NORTHD = "northd"
-REPORT_TIMEOUT_S = 6.0
-"""An agent reports at least every 5 s, so one that has not reported for this long is unresponsive."""
 DEBOUNCE_S = 3.0
 """A fault, or its end, is reported only after it has lasted this long: new BFD sessions start down, and links flap."""
 MAX_PER_KIND = 20
@@ -223,7 +222,7 @@ def _role_change_cause(
         return f"{name} was removed from the cluster"
     if host.facts.leaving:
         return f"{name} is shutting down"
-    if host.silent_s is None or host.silent_s > max(REPORT_TIMEOUT_S, seen_for_s):
+    if host.silent_s is None or host.silent_s > max(HEARTBEAT_DUE_S, seen_for_s):
         return f"{name} has stopped reporting"
     if host.silent_s >= seen_for_s:
         return None  # it has not reported since the change
@@ -236,4 +235,4 @@ def _role_change_cause(
 
 
 def _has_recent_report(host: HostView) -> bool:
-    return host.silent_s is not None and host.silent_s <= REPORT_TIMEOUT_S
+    return is_reporting(host.silent_s, HEARTBEAT_DUE_S)

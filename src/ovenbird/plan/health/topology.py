@@ -32,7 +32,7 @@ Unknown state produces no finding. Current failures do not belong here: see `ove
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from enum import Enum
 from shlex import quote
 
@@ -45,6 +45,7 @@ from ovenbird.plan.declared.reachability import attachment_blocker, workload_por
 from ovenbird.plan.declared.rows import VACANT
 from ovenbird.plan.health.certificates import certificate_problems
 from ovenbird.plan.health.observation import DatabaseView
+from ovenbird.plan.health.reason import Finding
 from ovenbird.plan.operations.rbac import access_blockers
 
 
@@ -58,18 +59,21 @@ class Severity(Enum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Finding:
-    """One weakness, with its explanation."""
+class Weakness(Finding):
+    """A single point of failure or a misconfiguration."""
 
     severity: Severity
-    rule: str
     subject: str
-    message: str
-    hint: str = ""
 
     def to_json(self) -> dict[str, str]:
         """Return the finding as the API and the CLI show it."""
-        return asdict(self) | {"severity": self.severity.value}
+        return {
+            "severity": self.severity.value,
+            "rule": self.rule,
+            "subject": self.subject,
+            "message": self.message,
+            "hint": self.hint,
+        }
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -132,27 +136,27 @@ class Topology:
     """ExternalNetwork -> gateway -> MAC address of the upstream router as seen from that gateway."""
 
 
-def findings(topology: Topology) -> tuple[Finding, ...]:
+def findings(topology: Topology) -> tuple[Weakness, ...]:
     """Return all findings, worst first."""
     return worst_first(finding for rule in RULES for finding in rule(topology))
 
 
-def worst_first(found: Iterable[Finding]) -> tuple[Finding, ...]:
+def worst_first(found: Iterable[Weakness]) -> tuple[Weakness, ...]:
     """Return findings in the order in which they are shown."""
     return tuple(sorted(found, key=lambda one: (one.severity is not Severity.UNSAFE, one.rule, one.subject)))
 
 
-def unsafe(rule: str, subject: str, message: str, hint: str = "") -> Finding:
+def unsafe(rule: str, subject: str, message: str, hint: str = "") -> Weakness:
     """Return a finding with the severity UNSAFE."""
-    return Finding(severity=Severity.UNSAFE, rule=rule, subject=subject, message=message, hint=hint)
+    return Weakness(severity=Severity.UNSAFE, rule=rule, subject=subject, message=message, hint=hint)
 
 
-def warning(rule: str, subject: str, message: str, hint: str = "") -> Finding:
+def warning(rule: str, subject: str, message: str, hint: str = "") -> Weakness:
     """Return a finding with the severity WARNING."""
-    return Finding(severity=Severity.WARNING, rule=rule, subject=subject, message=message, hint=hint)
+    return Weakness(severity=Severity.WARNING, rule=rule, subject=subject, message=message, hint=hint)
 
 
-def database_rules(topology: Topology) -> Iterator[Finding]:
+def database_rules(topology: Topology) -> Iterator[Weakness]:
     """Check the number of central hosts."""
     count = len(topology.cluster.centrals)
     names = ", ".join(host.name for host in topology.cluster.centrals)
@@ -170,7 +174,7 @@ def database_rules(topology: Topology) -> Iterator[Finding]:
         yield warning("database.even", "databases", message, f"use {count - 1} or {count + 1} central hosts")
 
 
-def member_rules(topology: Topology) -> Iterator[Finding]:
+def member_rules(topology: Topology) -> Iterator[Weakness]:
     """Check for stale members that still count toward quorum."""
     for view in topology.databases:
         if view.stale_members:
@@ -183,7 +187,7 @@ def member_rules(topology: Topology) -> Iterator[Finding]:
             yield unsafe("database.dead_member", view.name, message, hint)
 
 
-def gateway_rules(topology: Topology) -> Iterator[Finding]:
+def gateway_rules(topology: Topology) -> Iterator[Weakness]:
     """Check the number of gateways on each physical network that routers use."""
     used: dict[str, list[str]] = {}
     for name, declared in sorted(topology.inventory.of_kind("Router").items()):
@@ -217,7 +221,7 @@ def gateway_rules(topology: Topology) -> Iterator[Finding]:
             )
 
 
-def gateway_list_rules(topology: Topology) -> Iterator[Finding]:
+def gateway_list_rules(topology: Topology) -> Iterator[Weakness]:
     """Check the gateway lists in NB, including those of foreign routers."""
     chassis = topology.chassis
     for port in topology.ports or ():
@@ -239,7 +243,7 @@ def gateway_list_rules(topology: Topology) -> Iterator[Finding]:
             yield unsafe("gateway.encapsulation", subject, message, "correct ovn-encap-type on those hosts")
 
 
-def obsolete_rules(topology: Topology) -> Iterator[Finding]:
+def obsolete_rules(topology: Topology) -> Iterator[Weakness]:
     """Check for gateway settings on router ports that OVN ignores."""
     for port in topology.ports or ():
         subject, name = f"{port.router} ({port.name})", quote(port.name)
@@ -260,7 +264,7 @@ def obsolete_rules(topology: Topology) -> Iterator[Finding]:
             yield unsafe("obsolete.pinned", subject, message, "remove either options:chassis or the gateway list")
 
 
-def wiring_rules(topology: Topology) -> Iterator[Finding]:
+def wiring_rules(topology: Topology) -> Iterator[Weakness]:
     """Check for loops and mismatches where physical networks meet."""
     for switch in topology.switches or ():
         if len(switch.physnets) > 1:
@@ -287,7 +291,7 @@ def wiring_rules(topology: Topology) -> Iterator[Finding]:
             yield warning("gateway.not_one_l2", f"ExternalNetwork/{network}", message, hint)
 
 
-def floating_ip_rules(topology: Topology) -> Iterator[Finding]:
+def floating_ip_rules(topology: Topology) -> Iterator[Weakness]:
     """Check that workloads with distributed floating IPs are on hosts with the uplink."""
     for name, declared in sorted(topology.inventory.of_kind("FloatingIP").items()):
         spec = declared.spec
@@ -304,7 +308,7 @@ def floating_ip_rules(topology: Topology) -> Iterator[Finding]:
                 yield unsafe("floating_ip.no_uplink", f"FloatingIP/{name}", message, hint)
 
 
-def vlan_rules(topology: Topology) -> Iterator[Finding]:
+def vlan_rules(topology: Topology) -> Iterator[Weakness]:
     """Check that workloads in VLAN networks are on hosts with the uplink."""
     for port, node in sorted((topology.places or {}).items()):
         host = topology.cluster.host(node)
@@ -313,7 +317,7 @@ def vlan_rules(topology: Topology) -> Iterator[Finding]:
             yield unsafe("network.unfit_host", f"Port/{port}", message, "move the workload to another host")
 
 
-def certificate_rules(topology: Topology) -> Iterator[Finding]:
+def certificate_rules(topology: Topology) -> Iterator[Weakness]:
     """Check the hosts' certificates, and that more than one host has the CA key."""
     cluster = topology.cluster
     for found in certificate_problems(topology.certificates, topology.at_s, "" if cluster.declared else cluster.tls):
@@ -328,7 +332,7 @@ def certificate_rules(topology: Topology) -> Iterator[Finding]:
         )
 
 
-def access_rules(topology: Topology) -> Iterator[Finding]:
+def access_rules(topology: Topology) -> Iterator[Weakness]:
     """Check that only hosts can write to the databases, and only their own rows."""
     if plain := ", ".join(topology.cluster.unencrypted):
         message = f"the databases on {plain} still use plain TCP: anyone who can reach them has full write access"
@@ -356,7 +360,7 @@ def access_rules(topology: Topology) -> Iterator[Finding]:
             )
 
 
-RULES: tuple[Callable[[Topology], Iterator[Finding]], ...] = (
+RULES: tuple[Callable[[Topology], Iterator[Weakness]], ...] = (
     database_rules,
     member_rules,
     gateway_rules,

@@ -21,6 +21,7 @@ from ovenbird.plan.declared.mtu import is_bridged
 from ovenbird.plan.declared.port_security import routed_prefixes
 from ovenbird.plan.declared.reachability import router_between
 from ovenbird.plan.declared.route_snat import route_translation
+from ovenbird.plan.health.reason import Finding
 from ovenbird.plan.northbound.network import router_port_mac
 from ovenbird.plan.northbound.pinning import target_address
 from ovenbird.plan.northbound.virtual import held_addresses
@@ -33,13 +34,8 @@ SOURCE_PORT = 40000
 
 
 @dataclass(frozen=True, slots=True)
-class DropReason:
+class DropReason(Finding):
     """The reason why a packet is not delivered."""
-
-    rule: str
-    """A short identifier of the reason, for scripts."""
-    message: str
-    hint: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,12 +10,11 @@ from collections.abc import Collection, Iterable, Mapping
 
 from ovenbird.model.cluster import Database
 from ovenbird.model.facts import MemberReport, read_facts
+from ovenbird.model.heartbeat import HEARTBEAT_STALE_S
 from ovenbird.model.raft_status import RaftStatus
 from ovenbird.plan.raft.log_size import LONG_LOG
 from ovenbird.plan.raft.quorum import majority
 
-FRESH_S = 15.0
-"""Three agent heartbeats."""
 NO_FILE = "without a file"
 """Status of a member whose host has no file for the database."""
 
@@ -50,7 +49,7 @@ def fresh_reports(rows: Iterable[tuple[str, int, str]], database: Database, now_
     return {
         name: read_facts(facts).databases.get(database.short, MemberReport())
         for name, heartbeat_s, facts in rows
-        if abs(now_s - heartbeat_s) <= FRESH_S
+        if abs(now_s - heartbeat_s) <= HEARTBEAT_STALE_S
     }
 
 

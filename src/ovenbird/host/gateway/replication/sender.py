@@ -22,6 +22,7 @@ from ovenbird.host.wire.replication_protocol import connect
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.connection_replication import MARK, CopyRequest, PortReplication, ReplicationReport, read_requests
 from ovenbird.ovsdb import Client, Replica, Tls
+from ovenbird.process.waiting import wait_event
 
 INTERVAL_S, MOVING_INTERVAL_S = 3.0, 0.4
 REST_FACTOR, MOVING_REST_FACTOR = 10, 4
@@ -116,9 +117,7 @@ class Sender:
                         peer.offer(replace(peer.latest, taken_s=taken_s))
 
     async def _is_woken(self, timeout_s: float | None) -> bool:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
-                await self._woken.wait()
+        await wait_event(self._woken, timeout_s)
         return self._woken.is_set()
 
     async def _watch_requests(self) -> None:

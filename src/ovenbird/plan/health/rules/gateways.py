@@ -1,6 +1,6 @@
 """Health rules for gateways: failed checks, hold-down, dependence on the central hosts, and partitions. Pure.
 
-Each finding is (rule, subject, message, hint), and makes the status DEGRADED.
+Each finding makes the status DEGRADED.
 """
 
 from __future__ import annotations

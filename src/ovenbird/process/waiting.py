@@ -1,0 +1,83 @@
+"""Polls with a deadline, and waits for an event with a timeout.
+
+A poll is a loop over `attempts`, so its body keeps its own variables and exceptions, and what follows the loop is the
+timeout:
+
+    for _ in attempts(STOP_S, POLL_S):
+        if not is_running():
+            return
+    raise Timeout(...)
+
+An attempt is never interrupted. To cancel one that hangs, use `asyncio.timeout`.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import AsyncIterator, Iterator
+from typing import Protocol
+
+
+class _Deadline:
+    def __init__(self, timeout_s: float, *, is_strict: bool) -> None:
+        self._at_s, self._is_strict = time.monotonic() + timeout_s, is_strict
+
+    def allows_attempt(self) -> bool:
+        return not self._is_strict or time.monotonic() < self._at_s
+
+    def allows_sleep(self) -> bool:
+        return self._is_strict or time.monotonic() < self._at_s
+
+
+def attempts(timeout_s: float, interval_s: float, *, strict: bool = False) -> Iterator[None]:
+    """Yield at once, and again `interval_s` after each attempt, until an attempt ends after the deadline.
+
+    So there is at least one attempt, and a process that was suspended looks again before it gives up. With `strict`, no
+    attempt begins after the deadline, and there may be none.
+    """
+    deadline = _Deadline(timeout_s, is_strict=strict)
+    while deadline.allows_attempt():
+        yield
+        if not deadline.allows_sleep():
+            return
+        time.sleep(interval_s)
+
+
+def async_attempts(timeout_s: float, interval_s: float, *, strict: bool = False) -> AsyncIterator[None]:
+    """Return `attempts` for `async for`. It suspends the task only between attempts."""
+    return _AsyncAttempts(_Deadline(timeout_s, is_strict=strict), interval_s)
+
+
+class _AsyncAttempts(AsyncIterator[None]):
+    """Not a generator, because asyncio starts a task to close each one that a loop leaves early."""
+
+    def __init__(self, deadline: _Deadline, interval_s: float) -> None:
+        self._deadline, self._interval_s, self._has_begun = deadline, interval_s, False
+
+    async def __anext__(self) -> None:
+        import asyncio  # noqa: PLC0415 - the CLI uses `attempts`, and starts faster without asyncio
+
+        if self._has_begun:
+            if not self._deadline.allows_sleep():
+                raise StopAsyncIteration
+            await asyncio.sleep(self._interval_s)
+        self._has_begun = True
+        if not self._deadline.allows_attempt():
+            raise StopAsyncIteration
+
+
+class _Event(Protocol):
+    async def wait(self) -> object: ...
+
+
+async def wait_event(event: _Event, timeout_s: float | None) -> bool:
+    """Wait until the event is set, and return False if the timeout comes first. The event is not cleared."""
+    import asyncio  # noqa: PLC0415 - as above
+
+    # Avoid asyncio.wait_for: in Python 3.11 it loses a cancellation that arrives together with the result.
+    try:
+        async with asyncio.timeout(timeout_s):
+            await event.wait()
+    except TimeoutError:
+        return False
+    return True
