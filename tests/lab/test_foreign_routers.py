@@ -237,6 +237,8 @@ def test_routers_leave_a_gateway_whose_uplink_is_cut_and_wait_before_they_return
 def test_drain_outlasts_a_write_by_the_owner_whose_new_values_are_restored_afterwards(lab: Lab) -> None:
     assert "still active" not in run(lab, "gateway", "drain", "g1", "--wait").stderr
     await_active(lab, "g2", within_s=1)
+    reasons = json.loads(ovenbird(lab.node("c1"), "status", "-o", "json").stdout)["reasons"]
+    assert {one["subject"] for one in reasons if one["rule"] == "router.drained_standby"} == set(ADDRESSES)
     set_priority_of_g1(lab, 90)
     eventually_sync(lambda: all(ids for _, _, ids in rows(lab)), within_s=10)
     await_active(lab, "g2")

@@ -20,7 +20,7 @@ from ovenbird.plan.health.observation import Contact, Controller, Reach, Report,
 from ovenbird.plan.health.reason import HealthStatus, degraded
 from ovenbird.plan.health.rules.load_balancers import load_balancer_health
 from ovenbird.plan.health.rules.tunnels import tunnel_down
-from ovenbird.plan.workloads.workload_inventory import Fault, Kind, State, Workload, WorkloadInventory
+from ovenbird.plan.workloads.workload_inventory import Fault, GatewayPort, Kind, State, Workload, WorkloadInventory
 
 REPORTS = {name: Report(facts=HostFacts(), host_now_s=100.0) for name in ("g1", "g2", "n1", "n2")}
 VM1 = Workload(port="vm1", host="n1", kind=Kind.GUEST, state=State.ATTACHED)
@@ -147,3 +147,10 @@ def test_long_table_is_truncated_with_the_worst_first():
         inventory.put(each)
     table = tables(of(measured(running=WorkloadInventory(by_host={"n1": many}))), inventory)[0]
     assert (table["count"], len(table["shown"]), table["shown"][0]["name"]) == (1001, MAX_ROWS, "z")
+
+
+def test_managed_foreign_router_shows_that_it_has_no_standby():
+    snapshot = measured(routers=(), managed_routers=(router("theirs/gw"),), drained=frozenset({"g2"}))
+    port = GatewayPort(port="cr-gw", router="theirs", host="g1", managed_as="theirs/gw")
+    found = Conditions(snapshot, evaluate_health(snapshot)).gateway_port(port)
+    assert (found.state, found.note) == (WARNING, "no standby")

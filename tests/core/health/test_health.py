@@ -443,6 +443,22 @@ def test_router_on_a_failed_gateway_has_no_gateway_until_failover():
     assert {"router.moved", "router.last_gateway", "bfd.down"} <= rules
 
 
+@pytest.mark.parametrize("rule", ["router.drained_standby", "router.last_gateway"])
+def test_managed_foreign_router_without_a_standby_is_reported_like_a_declared_one(rule):
+    declared = TRIGGERS[rule][0]
+    foreign = replace(declared, routers=(), managed_routers=(router(mode="foreign"),))
+    assert rule in {reason.rule for reason in evaluate_health(foreign).reasons}
+    assert evaluate_health(foreign) == evaluate_health(declared)
+
+
+def test_managed_foreign_router_needs_only_one_standby_that_is_not_drained():
+    managed = router(mode="foreign", gateways=(("g1", 3), ("g2", 2), ("n1", 1)))
+    snapshot = healthy(routers=(), managed_routers=(managed,), drained=frozenset({"g2"}))
+    assert evaluate_health(snapshot).reasons == ()
+    (reason,) = evaluate_health(replace(snapshot, drained=frozenset({"g2", "n1"}))).reasons
+    assert (reason.rule, reason.subject) == ("router.drained_standby", "r1")
+
+
 def test_peers_bfd_state_overrides_a_gateways_own_report():
     snapshot = with_bfd(g2_g1=False, n1_g1=False)
     assert is_gateway_up(snapshot, "g1") is False

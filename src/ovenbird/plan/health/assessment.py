@@ -270,7 +270,12 @@ def router_rules(snapshot: Snapshot) -> Iterator[Reason]:
             message = f"the active gateway of {router.name} is unknown{because(router.why)}"
             yield unknown("router.unknown", router.name, message)
         else:
-            yield from _redundancy_reasons(router, live, snapshot.drained)
+            yield from _moved(router)
+            yield from _standby_reasons(router, live, snapshot.drained)
+    for router in snapshot.managed_routers:
+        # `rules.workloads` reports a foreign router without a live gateway.
+        if not _has_no_gateway(router, live):
+            yield from _standby_reasons(router, live, snapshot.drained)
 
 
 def gateway_rules(snapshot: Snapshot) -> Iterator[Reason]:
@@ -312,11 +317,14 @@ def _no_gateway_reason(router: RouterView, verdict: HealthStatus) -> Reason:
     return Reason(verdict=verdict, rule="router.no_gateway", subject=router.name, message=message, hint=hint)
 
 
-def _redundancy_reasons(router: RouterView, live: dict[str, bool | None], drained: frozenset[str]) -> Iterator[Reason]:
+def _moved(router: RouterView) -> Iterator[Reason]:
     preferred = router.gateways[0][0] if router.gateways else router.active
     if router.active != preferred:
         message = f"{router.name} is active on {router.active} instead of its preferred gateway {preferred}"
         yield degraded("router.moved", router.name, message)
+
+
+def _standby_reasons(router: RouterView, live: dict[str, bool | None], drained: frozenset[str]) -> Iterator[Reason]:
     dead = [name for name, _ in router.gateways if live.get(name) is False]
     if len(router.gateways) > 1 and len(router.gateways) - len(dead) <= 1:
         message = f"{router.name} has no standby gateway (down: {', '.join(dead)})"

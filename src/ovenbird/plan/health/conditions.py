@@ -248,10 +248,9 @@ class Conditions:
         if self.snapshot.running.unreadable:
             return Condition(UNKNOWN, "SB cannot be read")
         there = self.gateway(each.host)
-        found = [
-            _condition_of(reason) for reason in self._about.get(each.router, ()) if reason.section == "foreign_router"
-        ]
-        return worst_of([*found, Condition() if there.state == DRAINED else there])
+        reasons = [one for one in self._about.get(each.router, ()) if one.section == "foreign_router"]
+        reasons += [one for one in self._about.get(each.managed_as, ()) if one.section == "router"]
+        return worst_of([*map(_condition_of, reasons), Condition() if there.state == DRAINED else there])
 
     @cached_property
     def _workloads(self) -> dict[str, Workload]:
