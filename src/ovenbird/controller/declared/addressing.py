@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Callable, Collection
 from contextlib import suppress
@@ -15,9 +16,10 @@ from ovenbird.model.heartbeat_locks import LARGE_CLUSTER
 from ovenbird.model.marks import SHARED_HOSTS_MARK
 from ovenbird.model.objects import Host
 from ovenbird.ovsdb import Transaction
+from ovenbird.process.waiting import wait_event
 
 TABLE = "Request"
-LEADER_POLL_S = 1.0
+CHECK_INTERVAL_S = 1.0
 
 
 def request_text(state: DeclaredState, key: str) -> str:
@@ -64,14 +66,14 @@ def shared_hosts(state: DeclaredState) -> str | None:
 
 async def keep_shared_hosts(store: Store, is_leader: Callable[[], bool]) -> None:
     """Keep that mark current until cancelled. A standby may delete it, in case the active controller is older."""
-
-    def is_due() -> bool:
-        wanted = shared_hosts(store.state)
-        return store.synced and wanted != store.state.marks.get(SHARED_HOSTS_MARK) and (wanted is None or is_leader())
-
+    hosts_changed = asyncio.Event()
+    store.subscribe(lambda change: hosts_changed.set() if any(key.kind == "Host" for key in change.objects) else None)
     while True:
-        with suppress(TimeoutError, Timeout, Unavailable):  # the next round tries again
-            await store.wait_for(is_due, timeout_s=LEADER_POLL_S)
-            await store.write(
-                lambda: propose_marks(store.state, {SHARED_HOSTS_MARK: shared_hosts(store.state)}, "shared hosts")
-            )
+        await wait_event(hosts_changed, CHECK_INTERVAL_S)
+        hosts_changed.clear()
+        wanted = shared_hosts(store.state)
+        if store.synced and wanted != store.state.marks.get(SHARED_HOSTS_MARK) and (wanted is None or is_leader()):
+            with suppress(Timeout, Unavailable):  # the next round tries again
+                await store.write(
+                    lambda: propose_marks(store.state, {SHARED_HOSTS_MARK: shared_hosts(store.state)}, "shared hosts")
+                )
