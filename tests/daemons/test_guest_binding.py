@@ -14,10 +14,12 @@ from tests.waiting import eventually
 
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.events import Events
+from ovenbird.host.workload.declared_port import ObjectWatch
 from ovenbird.host.workload.guests import GuestBinder
 from ovenbird.model.cluster import Database
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, Transaction
+from ovenbird.process.tasks import first_of
 from ovenbird.process.command import run
 
 pytestmark = pytest.mark.daemons
@@ -35,7 +37,7 @@ class Host:
     client: Client
     central: OvsdbServer
     store: Store
-    agent: Client
+    objects: ObjectWatch
 
     async def vsctl(self, *words: str) -> None:
         await run("ovs-vsctl", f"--db={self.switch.unix}", "--no-wait", *words)
@@ -77,9 +79,10 @@ async def host(tmp_path: Path) -> AsyncIterator[Host]:
         await store.ready(10)
         ports = (port(name, "blue") for name in ("web1", "web2", "first", "second"))
         await store.apply(documents(network("blue", "10.0.0.0/24"), *ports))
-        found = Host(switch, client, central, store, agent)
+        objects = ObjectWatch(agent)
+        found = Host(switch, client, central, store, objects)
         await found.vsctl("init", "--", "add-br", "br-int")
-        guests = asyncio.create_task(GuestBinder(layout, agent).run())
+        guests = asyncio.create_task(first_of(objects.run(), GuestBinder(layout, objects).run()))
         yield found
         assert not guests.done()
         guests.cancel()
@@ -134,21 +137,15 @@ async def test_a_guest_is_bound_while_the_ovenbird_database_is_unreachable(host:
     await host.has("vnet1", {"iface-id": UUID, "port-profile": "theirs"})
 
 
-async def test_a_host_receives_changes_only_while_an_interface_waits_for_its_port(host: Host) -> None:
-    async def monitors() -> int:
-        shown = await host.central.appctl("memory/show")
-        return int(shown.partition("monitors:")[2].split()[0])
-
-    async def has_monitors(count: int) -> None:
-        async def is_so() -> bool:
-            return await monitors() == count
-
-        await eventually(is_so, within_s=WITHIN_S)
-
-    await host.caught_up()
-    idle = await monitors()
+async def test_a_host_monitors_a_port_only_while_an_interface_waits_for_it(host: Host) -> None:
+    replica = host.objects.replica
     await host.plug("late")
-    await has_monitors(idle + 1)
+    await host.caught_up()
+    await replica.wait_until(lambda _: not replica.table("Object"), timeout_s=WITHIN_S)
+    before = replica.version
+    await host.store.apply(documents(port("other", "blue")))
+    await host.objects.client.echo(timeout_s=WITHIN_S)
+    assert replica.version == before
     await host.store.apply(documents(port("late", "blue")))
     await host.has("late", {"iface-id": "late"})
-    await has_monitors(idle)
+    await replica.wait_until(lambda _: not replica.table("Object"), timeout_s=WITHIN_S)

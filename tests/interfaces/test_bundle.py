@@ -15,11 +15,11 @@ import pytest
 from tests.interfaces.central import Central
 from tests.interfaces.command import ovenbird
 
-from ovenbird.agent.log_sender import MAX_PACKED_CHARS, packed_logs
+from ovenbird.agent.log_sender import packed_logs
 from ovenbird.cli.bundle_contents import LOG_BYTES
 from ovenbird.model.cluster_file import render_cluster
 from ovenbird.model.layout import Layout
-from ovenbird.model.log_requests import MAX_UNPACKED_BYTES, unpack
+from ovenbird.model.log_requests import MAX_PACKED_CHARS, MAX_UNPACKED_BYTES, unpack
 from ovenbird.pki.login_token import LoginToken
 from ovenbird.pki.token import Token
 

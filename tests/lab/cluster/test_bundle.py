@@ -19,5 +19,4 @@ def test_bundle_has_the_logs_of_every_host(site: Site, tmp_path: Path) -> None:
         files = {Path(entry.name).relative_to(Path(entry.name).parts[0]).as_posix() for entry in archive}
     assert files >= {f"hosts/{name}/ovn-controller.log" for name in CHASSIS}
     assert files >= {f"hosts/{name}/ovn-northd.log" for name in set(CENTRALS) - {"c1"}}
-    (cluster,) = site.ovenbird_rows("Cluster", "marks")
-    assert ":logs" not in dict(cluster["marks"][1])
+    assert not site.ovenbird_rows("Request", "key")

@@ -39,8 +39,7 @@ def test_every_workload_pings_its_networks_and_the_upstream_router_at_full_size(
         *(("outside", f"Port/{port}", HOME[port], OUTSIDE, MTU) for port in ("vm1", "vm2", "vm3")),
     }
     # No state is left behind.
-    (cluster,) = site.ovenbird_rows("Cluster", "marks")
-    assert ":echoes" not in dict(cluster["marks"][1])
+    assert not site.ovenbird_rows("Request", "key")
     eventually_sync(lambda: not any("echoes" in site.facts(host) for host in set(HOME.values())), within_s=10)
 
 

@@ -85,7 +85,7 @@ def log_calls(service: ControllerService) -> list[Call]:
 
     return [
         Call("/v1/hosts/logs", logs, Permission.CENTRAL, timeout_s=None, method="POST", response=Logs),
-        Call(PATH, receive, Permission.NONE, timeout_s=ANSWER_S, method="POST", response=Empty),
+        Call(PATH, receive, Permission.MONITOR, timeout_s=ANSWER_S, method="POST", response=Empty),
     ]
 
 
