@@ -81,7 +81,7 @@ _MEMBERSHIP = _files("lab", "joining many_hosts")
 _FOREIGN = _files("lab", "foreign_drain total_central_loss")
 _RECOVERY = _files("lab", "host_operations member_drills recovered")
 _CERTIFICATES = _files("lab", "certificates encrypting rotating")
-_DATABASES = _files("lab", "clients converting pacemaker")
+_DATABASES = _files("lab", "clients converting own_upgrade pacemaker")
 _LABS = _files(
     "lab",
     "agent cluster_file drill_faults drill_faults_daemons faults lab_command lab_joining lab_lifecycle nodes one_card"

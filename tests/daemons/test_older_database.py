@@ -47,9 +47,16 @@ from ovenbird.process.schemas import packaged_version
 pytestmark = pytest.mark.daemons
 
 
+def schema_1_8() -> dict[str, Any]:
+    """The schema before marks were rows."""
+    schema: dict[str, Any] = json.loads(SCHEMAS[Database.OVENBIRD].read_text(encoding="utf-8"))
+    del schema["tables"]["Record"], schema["tables"]["Request"]
+    return {**schema, "version": "1.8.0"}
+
+
 def schema_1_7() -> dict[str, Any]:
     """The schema before the history of revisions."""
-    schema: dict[str, Any] = json.loads(SCHEMAS[Database.OVENBIRD].read_text(encoding="utf-8"))
+    schema = schema_1_8()
     del schema["tables"]["History"]
     return {**schema, "version": "1.7.0"}
 
@@ -204,7 +211,9 @@ async def test_changes_work_without_an_event_log(
 
 
 @pytest.mark.parametrize(
-    "schema", [schema_1_3(), schema_1_4(), schema_1_5(), schema_1_6(), schema_1_7()], ids=lambda one: one["version"]
+    "schema",
+    [schema_1_3(), schema_1_4(), schema_1_5(), schema_1_6(), schema_1_7(), schema_1_8()],
+    ids=lambda one: one["version"],
 )
 async def test_schema_is_converted_without_data_loss_once_every_central_host_supports_it(
     tmp_path: Path, schema: dict[str, Any]

@@ -22,9 +22,9 @@ from ovenbird.api import boundary
 from ovenbird.api.hosts import limits
 from ovenbird.api.rate_limit import RateLimiter
 from ovenbird.api.schemas import joining
-from ovenbird.controller.declared import joins
 from ovenbird.model.cluster import JOIN_PORT, Cluster
 from ovenbird.model.layout import Layout
+from ovenbird.model.marks import JOIN_MARK
 from ovenbird.pki import ca
 from ovenbird.pki.ca import join_id_of, new_key, request
 from ovenbird.pki.join_client import JoinClient
@@ -204,12 +204,11 @@ def test_hosts_keep_renewing_after_lost_responses_and_older_versions(site: Site)
 
 def record_other_join(site: Site, host: str, *, later_s: int) -> None:
     """Replace the record of a host's join with that of another token."""
-    (result,) = site.transact({"op": "select", "table": "Cluster", "where": [], "columns": ["marks"]})
-    mark = joins.MARK + host
-    begins_s = json.loads(dict(result["rows"][0]["marks"][1])[mark])["begins_s"] + later_s
+    record = {"table": "Record", "where": [["key", "==", JOIN_MARK + host]]}
+    (result,) = site.transact({"op": "select", **record})
+    begins_s = json.loads(result["rows"][0]["value"])["begins_s"] + later_s
     other = json.dumps({"id": "other", "begins_s": begins_s})
-    mutations = [["marks", "delete", ["set", [mark]]], ["marks", "insert", ["map", [[mark, other]]]]]
-    site.transact({"op": "mutate", "table": "Cluster", "where": [], "mutations": mutations})
+    site.transact({"op": "update", **record, "row": {"value": other}})
 
 
 def test_only_a_later_join_supersedes_a_host(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:

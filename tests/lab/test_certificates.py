@@ -375,7 +375,7 @@ def test_ca_rotation_is_aborted_and_survives_a_killed_command_and_agent(pair: La
             eventually_sync(lambda: "n1" in newest(first)["waiting"], within_s=10)
         assert refusal(first, "cert", "rotate-ca", *own_authority_of(first)) == "busy"
         assert asked(first, "cert", "list")["rotation"]["operation"] == id_
-        dump = first.run(["ovsdb-client", "dump", "unix:/run/ovenbird/db.sock", "Ovenbird", "Cluster"]).stdout
+        dump = first.run(["ovsdb-client", "dump", "unix:/run/ovenbird/db.sock", "Ovenbird"]).stdout
         assert id_ in dump
         assert "PRIVATE KEY" not in dump
         kill_agent(first)

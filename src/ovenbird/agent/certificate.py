@@ -25,10 +25,10 @@ from ovenbird.plan.health.certificates import (
     ca_source,
     describe_expiry,
     is_renewal_overdue,
+    is_renewal_requested,
     rejoin_hint,
     remaining_validity_s,
     renewal_reason,
-    requested_serial,
 )
 from ovenbird.plan.operations.ca_rotation import ca_rotation
 
@@ -98,8 +98,9 @@ class CertificateRenewer:
     async def _maintain(self, found: CertificateReport) -> CertificateReport:
         """Renew the certificate or delete the CA key if necessary, and return the resulting report."""
         now_s = time.time()
-        rotation, serial = ca_rotation(self._marks), requested_serial(self._marks, self._host.name)
-        why = renewal_reason(found, self._host, now_s, requested=serial, rotation=rotation)
+        rotation = ca_rotation(self._marks)
+        is_requested = is_renewal_requested(self._marks, self._host.name, found.serial)
+        why = renewal_reason(found, self._host, now_s, is_requested=is_requested, rotation=rotation)
         if why == self._pending_reason and time.monotonic() - self._tried_s < self._retry_delay_s:
             return found
         if not why and (self._host.is_central or not found.signs):

@@ -17,6 +17,7 @@ from pathlib import Path
 from ovenbird.central.consistency import is_inconsistent
 from ovenbird.central.inspect import probe_peer
 from ovenbird.central.peer_reports import read_peer_reports, replaced_clusters
+from ovenbird.central.resynchronization import write_scratch
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import MemberReport
@@ -33,8 +34,6 @@ from ovenbird.process.keys import tls_of
 
 PROBE_S = 2.0
 WRITE_S = 5.0
-PROBED = "probed"
-"""A key in `Cluster.marks` that is only used for test writes."""
 CHECK_INTERVAL_S = 1.0
 
 
@@ -90,11 +89,10 @@ async def _refuses_writes(cluster: Cluster, host: Host, *, silence_counts: bool)
     """
     remote = cluster.central_remotes(Database.OVENBIRD)[cluster.centrals.index(host)]
     txn = Transaction("ovenbird db recover: test write")
-    txn.mutate("Cluster", "marks", "delete", (PROBED,), where=[])
-    txn.mutate("Cluster", "marks", "insert", {PROBED: str(time.time_ns())}, where=[])
     try:
         async with Client(Database.OVENBIRD.value, [remote], tls=tls_of(cluster), leader_only=False) as client:
             await client.wait_connected(timeout_s=PROBE_S)
+            write_scratch(txn, client.schema, Database.OVENBIRD, str(time.time_ns()))
             with suppress(DeadlineExceeded):
                 await client.transact(txn, timeout_s=WRITE_S)
                 return False

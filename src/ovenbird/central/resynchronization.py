@@ -5,15 +5,29 @@ from __future__ import annotations
 from contextlib import suppress
 
 from ovenbird.model.cluster import Database
-from ovenbird.ovsdb import Client, ConnectionLost, DeadlineExceeded, Transaction
+from ovenbird.model.marks import SCRATCH_MARK, TABLE
+from ovenbird.ovsdb import Client, ConnectionLost, DeadlineExceeded, Schema, Transaction
 
 KEY = "ovenbird-resynchronizing"
 CONVERT_S = 300.0
 _SCRATCH = {
-    Database.NB: ("NB_Global", "external_ids"),
-    Database.SB: ("SB_Global", "external_ids"),
-    Database.OVENBIRD: ("Cluster", "marks"),
+    Database.NB: ("NB_Global", "external_ids", KEY),
+    Database.SB: ("SB_Global", "external_ids", KEY),
+    Database.OVENBIRD: ("Cluster", "marks", SCRATCH_MARK),
 }
+
+
+def write_scratch(txn: Transaction, schema: Schema, database: Database, value: str) -> None:
+    """Add operations that store a value that nobody reads, or that delete it if it is ""."""
+    table, column, key = _SCRATCH[database]
+    if database is Database.OVENBIRD and TABLE in schema.tables:  # no agent monitors this row
+        txn.delete(TABLE, where=[("key", "==", key)])
+        if value:
+            txn.insert(TABLE, {"key": key, "value": value})
+        return
+    txn.mutate(table, column, "delete", (key,), where=[])
+    if value:
+        txn.mutate(table, column, "insert", {key: value}, where=[])
 
 
 async def advance_past(client: Client, database: Database, index: int) -> None:
@@ -23,12 +37,11 @@ async def advance_past(client: Client, database: Database, index: int) -> None:
     Model"). When it reconnects, the members do not know its last transaction, and send the whole content.
     """
     reached = client.server.index if client.server is not None else None
-    table, column = _SCRATCH[database]
+    schema = client.schema
     for number in range(reached or index, index + 1):
         txn = Transaction("ovenbird: advance the log past lost entries")
-        txn.mutate(table, column, "delete", (KEY,), where=[])
-        if number < index:  # only a transaction that changes something becomes an entry
-            txn.mutate(table, column, "insert", {KEY: str(number)}, where=[])
+        # Only a transaction that changes something becomes an entry.
+        write_scratch(txn, schema, database, str(number) if number < index else "")
         await client.transact(txn)
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from enum import Enum
+from enum import Enum, auto
 from typing import Any
 
 from ovenbird.model.versions import as_numbers
@@ -21,50 +21,53 @@ TABLES_SCHEMA = "1.9.0"
 CENTRAL_AGENTS = ":central"
 """`Record.reader` of the rows that the agents of all central hosts monitor."""
 
-ACCESS = ":access"
-CA_ROTATION = ":authority"
-CLUSTER_UUID = ":uuid"
-ENCRYPTION = ":encryption"
-HEARTBEAT_LOCKS = ":heartbeat-locks"
-PAUSE = ":pause"
-SHARED_HOSTS = ":shared-hosts"
+ACCESS_MARK = ":access"
+CA_ROTATION_MARK = ":authority"
+UUID_MARK = ":uuid"
+ENCRYPTION_MARK = ":encryption"
+HEARTBEAT_LOCKS_MARK = ":heartbeat-locks"
+PAUSE_MARK = ":pause"
+SHARED_HOSTS_MARK = ":shared-hosts"
 
-CLIENT = ":client:"
-JOIN = ":join:"
-LEFT = ":left:"
-LOGGED_STATE = ":told"
-LOSS = ":lost:"
-MAINTENANCE = ":order"
-OPERATIONS = ":operations"
-REMOVED = ":removed"
-RENEWAL = ":renew:"
-REPLACED = ":replaced:"
-RESTORED_FROM = ":restored-from"
-SCRATCH = ":scratch"
-UPGRADE = ":upgrade"
+CLIENT_MARK = ":client:"
+JOIN_MARK = ":join:"
+LEFT_MARK = ":left:"
+LOGGED_STATE_MARK = ":told"
+LOSS_MARK = ":lost:"
+MAINTENANCE_MARK = ":order"
+OPERATIONS_MARK = ":operations"
+REMOVED_MARK = ":removed"
+RENEWAL_MARK = ":renew:"
+REPLACED_MARK = ":replaced:"
+RESTORED_FROM_MARK = ":restored-from"
+SCRATCH_MARK = ":scratch"
+UPGRADE_MARK = ":upgrade"
 
-ADDRESSES = ":addresses"
-CONNECTION_COPY = ":connection-copy"
-ECHOES = ":echoes"
-FLOW_COUNTS = ":flow-counts"
-LOGS = ":logs"
-OLD_CONVERSION = ":databases"
-OLD_RENEWALS = ":renew"
+ADDRESSES_MARK = ":addresses"
+CONNECTION_COPY_MARK = ":connection-copy"
+ECHOES_MARK = ":echoes"
+FLOW_COUNTS_MARK = ":flow-counts"
+LOGS_MARK = ":logs"
+
+OLD_CONVERSION_MARK = ":databases"
+OLD_RENEWALS_MARK = ":renew"
 
 
 class Readers(Enum):
     """Who monitors a mark, which decides where it is stored."""
 
-    ALL = "every agent"
-    OLDER = "older versions"
-    CONTROLLERS = "API, controller"
-    CENTRALS = "API, controller, agents of central hosts"
-    HOST = "API, controller, that host's agent"
-
-    @property
-    def needs_map(self) -> bool:
-        """Whether the mark is always in `Cluster.marks`."""
-        return self in (Readers.ALL, Readers.OLDER)
+    ALL = auto()
+    """Every agent, in `Cluster.marks`."""
+    OLDER = auto()
+    """Older versions, in `Cluster.marks`."""
+    ADDRESSED = auto()
+    """The agents that a request addresses: in the table `Request`, or in `Cluster.marks` if one of them is older."""
+    CONTROLLERS = auto()
+    """Only the API and the controller, which monitor all of `Record`."""
+    CENTRALS = auto()
+    """Also the agents of central hosts."""
+    HOST = auto()
+    """Also the agent of the host whose name ends the key."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,44 +82,44 @@ class MarkKind:
 
 
 KINDS = (
-    MarkKind(ACCESS, Readers.ALL, "The RBAC stage"),
-    MarkKind(CA_ROTATION, Readers.ALL, "The trusted CAs, during and after a CA rotation"),
-    MarkKind(ENCRYPTION, Readers.ALL, "Where hosts get their keys while TLS is being enabled"),
-    MarkKind(HEARTBEAT_LOCKS, Readers.ALL, "Present while compute hosts may hold locks in place of heartbeats"),
-    MarkKind(PAUSE, Readers.ALL, "Who paused the cluster, and until when"),
-    MarkKind(SHARED_HOSTS, Readers.ALL, "The hosts whose declarations every compute host monitors"),
-    MarkKind(CLUSTER_UUID, Readers.ALL, "The cluster's UUID"),
-    MarkKind(CLIENT, Readers.CENTRALS, "A client of NB and SB", "NAME"),
-    MarkKind(JOIN, Readers.CONTROLLERS, "The UUID of a host's installation", "NAME"),
-    MarkKind(LEFT, Readers.CONTROLLERS, "An installation that was removed or replaced, signed by the CA", "NAME:ID"),
-    MarkKind(LOSS, Readers.CONTROLLERS, "A loss of changes that has not been acknowledged", "ID"),
-    MarkKind(OPERATIONS, Readers.CONTROLLERS, "The open and the recent operations"),
-    MarkKind(MAINTENANCE, Readers.CONTROLLERS, "The latest restart or leadership transfer of a host's databases"),
-    MarkKind(REMOVED, Readers.CENTRALS, "The blocked addresses of removed hosts"),
-    MarkKind(RENEWAL, Readers.HOST, "The serial number of a certificate that should be renewed", "NAME"),
-    MarkKind(REPLACED, Readers.CONTROLLERS, "The settings of a host that is being replaced, for its successor", "NAME"),
-    MarkKind(RESTORED_FROM, Readers.CONTROLLERS, "The UUID of the cluster whose backup was restored"),
-    MarkKind(SCRATCH, Readers.CONTROLLERS, "Nothing; written to test a database member, or to advance its log"),
-    MarkKind(LOGGED_STATE, Readers.CONTROLLERS, "The state that the event log recorded last"),
-    MarkKind(UPGRADE, Readers.CONTROLLERS, "The host that is out of service for an upgrade"),
-    MarkKind(ADDRESSES, Readers.OLDER, "Addresses that a gateway should probe for conflicts"),
-    MarkKind(CONNECTION_COPY, Readers.OLDER, "The gateway ports whose connections should be copied before a move"),
-    MarkKind(OLD_CONVERSION, Readers.OLDER, "The target model of a database conversion that an early build has begun"),
-    MarkKind(ECHOES, Readers.OLDER, "Pings that hosts should send"),
-    MarkKind(FLOW_COUNTS, Readers.OLDER, "Flows whose counters hosts should report"),
-    MarkKind(LOGS, Readers.OLDER, "Hosts that should send their logs"),
-    MarkKind(OLD_RENEWALS, Readers.OLDER, "Certificates that should be renewed"),
+    MarkKind(ACCESS_MARK, Readers.ALL, "The RBAC stage"),
+    MarkKind(CA_ROTATION_MARK, Readers.ALL, "The trusted CAs, during and after a CA rotation"),
+    MarkKind(ENCRYPTION_MARK, Readers.ALL, "Where hosts get their keys while TLS is being enabled"),
+    MarkKind(HEARTBEAT_LOCKS_MARK, Readers.ALL, "Present while compute hosts may hold locks in place of heartbeats"),
+    MarkKind(PAUSE_MARK, Readers.ALL, "Who paused the cluster, and until when"),
+    MarkKind(SHARED_HOSTS_MARK, Readers.ALL, "The hosts whose declarations every compute host monitors"),
+    MarkKind(UUID_MARK, Readers.ALL, "The cluster's UUID"),
+    MarkKind(CLIENT_MARK, Readers.CENTRALS, "A client of NB and SB", "NAME"),
+    MarkKind(JOIN_MARK, Readers.CONTROLLERS, "The UUID of a host's installation", "NAME"),
+    MarkKind(LEFT_MARK, Readers.CONTROLLERS, "A removed or replaced installation, signed by the CA", "NAME:ID"),
+    MarkKind(LOSS_MARK, Readers.CONTROLLERS, "A loss of changes that has not been acknowledged", "ID"),
+    MarkKind(OPERATIONS_MARK, Readers.CONTROLLERS, "The open and the recent operations"),
+    MarkKind(MAINTENANCE_MARK, Readers.CONTROLLERS, "The latest restart or leadership transfer of a host's databases"),
+    MarkKind(REMOVED_MARK, Readers.CENTRALS, "The blocked addresses of removed hosts"),
+    MarkKind(RENEWAL_MARK, Readers.HOST, "The serial number of a certificate that should be renewed", "NAME"),
+    MarkKind(REPLACED_MARK, Readers.CONTROLLERS, "The settings of a replaced host, for its successor", "NAME"),
+    MarkKind(RESTORED_FROM_MARK, Readers.CONTROLLERS, "The UUID of the cluster whose backup was restored"),
+    MarkKind(SCRATCH_MARK, Readers.CONTROLLERS, "Nothing; written to test a database member, or to advance its log"),
+    MarkKind(LOGGED_STATE_MARK, Readers.CONTROLLERS, "The state that the event log recorded last"),
+    MarkKind(UPGRADE_MARK, Readers.CONTROLLERS, "The host that is out of service for an upgrade"),
+    MarkKind(ADDRESSES_MARK, Readers.ADDRESSED, "Addresses that a gateway should probe for conflicts"),
+    MarkKind(CONNECTION_COPY_MARK, Readers.ADDRESSED, "Gateway ports whose connections are copied before a move"),
+    MarkKind(ECHOES_MARK, Readers.ADDRESSED, "Pings that hosts should send"),
+    MarkKind(FLOW_COUNTS_MARK, Readers.ADDRESSED, "Flows whose counters hosts should report"),
+    MarkKind(LOGS_MARK, Readers.ADDRESSED, "Hosts that should send their logs"),
+    MarkKind(OLD_CONVERSION_MARK, Readers.OLDER, "A database conversion that an early build has begun"),
+    MarkKind(OLD_RENEWALS_MARK, Readers.OLDER, "Certificates that older agents should renew"),
 )
-WRITE_ID = MarkKind("", Readers.CONTROLLERS, "The ID of the latest write through this central host", "NAME")
+WRITE_ID = MarkKind("", Readers.CONTROLLERS, "The ID of the latest write through a central host", "NAME")
 _BY_KEY = {kind.key: kind for kind in KINDS}
 _PREFIX = re.compile(r":[^:]+:?")
 
 
 def reader_of(key: str) -> str | None:
-    """Return `Record.reader` for a key, or None if it belongs in the map, as the keys of newer versions may."""
+    """Return `Record.reader` for a key, or None if it is never stored there, or is of a newer version."""
     prefix = _PREFIX.match(key)
     kind = WRITE_ID if prefix is None else _BY_KEY.get(prefix[0])
-    if kind is None or kind.readers.needs_map:
+    if kind is None or kind.readers in (Readers.ALL, Readers.OLDER, Readers.ADDRESSED):
         return None
     if kind.readers is Readers.HOST:
         return key.removeprefix(kind.key)

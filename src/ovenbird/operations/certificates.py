@@ -8,14 +8,16 @@ from collections.abc import Collection, Mapping
 from dataclasses import asdict
 from typing import Any
 
-from ovenbird.controller.declared.marks import put_mark
+from ovenbird.controller.declared.marks import propose_marks
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Problem, Refused, Timeout
 from ovenbird.model.facts import CertificateReport
+from ovenbird.model.marks import OLD_RENEWALS_MARK, RENEWAL_MARK
 from ovenbird.model.operation import Kind
+from ovenbird.model.untrusted_json import read_object
 from ovenbird.operations.records import Records, unknown_host
-from ovenbird.plan.health.certificates import DAY_S, MARK, rejoin_hint, remaining_validity_s, requested_serial
+from ovenbird.plan.health.certificates import DAY_S, rejoin_hint, remaining_validity_s
 from ovenbird.plan.health.unfinished import rotation_warning
 from ovenbird.plan.operations.preflight import Requirements
 
@@ -128,13 +130,13 @@ def check_can_renew(service: ControllerService, hosts: Collection[str]) -> None:
 def _propose_renewal(service: ControllerService, wanted: Mapping[str, str]) -> Proposal[None]:
     """Propose a renewal request, keeping the pending requests for other hosts."""
     state = service.store.state
-    if state.cluster is None or state.cluster.marks is None:
+    if not state.keeps_marks:
         raise Refused(
             "the schema of the Ovenbird database is too old to store renewal requests",
             code="older_database",
             hint="certificates are still renewed automatically when a third of their lifetime is left",
         )
-    marks = state.cluster.marks
-    existing = {host.name: requested_serial(marks, host.name) for host in service.cluster.hosts}
-    text = json.dumps({host: serial for host, serial in {**existing, **wanted}.items() if serial})
-    return put_mark(state, MARK, text, f"requested certificate renewal for {', '.join(wanted)}")
+    changes = {RENEWAL_MARK + host: serial for host, serial in wanted.items() if state.hosts_read_tables([host])}
+    if older := {host: serial for host, serial in wanted.items() if RENEWAL_MARK + host not in changes}:
+        changes[OLD_RENEWALS_MARK] = json.dumps({**read_object(state.marks.get(OLD_RENEWALS_MARK, "")), **older})
+    return propose_marks(state, changes, f"requested certificate renewal for {', '.join(wanted)}")

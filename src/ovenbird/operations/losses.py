@@ -158,6 +158,7 @@ class Losses:
         )
         txn = Transaction("report lost changes")
         txn.wait(event_log.TABLE, where=[("text", "==", loss.text)], columns=["kind"], rows=[])
+        # The map works with every schema. The active controller moves the mark to its row.
         txn.mutate("Cluster", "marks", "insert", {loss.mark: loss.to_text()}, where=[])
         event_log.append(txn, [event_log.system_event(CHANGES_LOST, name, loss.text, name, int(1000 * now_s))], ())
         is_recorded = True

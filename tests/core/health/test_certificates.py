@@ -9,15 +9,15 @@ import pytest
 
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.facts import CertificateReport
+from ovenbird.model.marks import OLD_RENEWALS_MARK, RENEWAL_MARK
 from ovenbird.plan.health.certificates import (
     DAY_S,
-    MARK,
     ca_source,
     certificate_problems,
     describe_expiry,
     is_renewal_overdue,
+    is_renewal_requested,
     renewal_reason,
-    requested_serial,
 )
 from ovenbird.plan.operations.ca_rotation import CA_ROTATION_MARK, ca_rotation, is_rotated
 
@@ -58,7 +58,12 @@ def of_days(left: int, *, life: int = 372, signs: bool = False) -> CertificateRe
 def test_certificate_is_renewed_before_expiry_and_on_mismatch(
     certificate: CertificateReport, host: Host, order: str, why: str
 ) -> None:
-    found = renewal_reason(certificate, host, NOW_S, requested=order)
+    found = renewal_reason(
+        certificate,
+        host,
+        NOW_S,
+        is_requested=is_renewal_requested({RENEWAL_MARK + host.name: order}, host.name, certificate.serial),
+    )
     assert why in found
     assert bool(why) == bool(found)
 
@@ -70,8 +75,9 @@ def test_operator_is_warned_only_when_renewal_is_long_overdue() -> None:
 
 @pytest.mark.parametrize("mark", ["", "[]", "{", '{"h1": "ab"}'])
 def test_renewal_request_applies_to_one_host_and_certificate(mark: str) -> None:
-    assert requested_serial({MARK: mark}, "h2") == ""
-    assert requested_serial({MARK: json.dumps({"h2": "ab"})}, "h2") == "ab"
+    assert not is_renewal_requested({OLD_RENEWALS_MARK: mark, RENEWAL_MARK + "h1": "ab"}, "h2", "ab")
+    for marks in ({OLD_RENEWALS_MARK: json.dumps({"h2": "ab"})}, {OLD_RENEWALS_MARK: mark, RENEWAL_MARK + "h2": "ab"}):
+        assert [serial for serial in ("ab", "cd", "") if is_renewal_requested(marks, "h2", serial)] == ["ab"]
 
 
 def trusting(*authorities: str, signed_by: str = "") -> CertificateReport:

@@ -16,12 +16,12 @@ pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 def has_rebooted(site: Site) -> None:
     """Simulate a reboot by changing the stored boot ID, because all lab nodes share their kernel's."""
-    (row,) = site.ovenbird_rows("Cluster", "marks")
-    mark = dict(row["marks"][1])[MARK]
+    (mark,) = (row["value"] for row in site.ovenbird_rows("Record", "key", "value") if row["key"] == MARK)
     set_mark(site, MARK, json.dumps({**json.loads(mark), "boot_id": "an earlier one"}))
 
 
 def set_mark(site: Site, key: str, value: str) -> None:
+    """Write a mark as an older version does."""
     steps = [["marks", "delete", ["set", [key]]], ["marks", "insert", ["map", [[key, value]]]]]
     change = {"op": "mutate", "table": "Cluster", "where": [], "mutations": steps}
     words = ["ovsdb-client", "--timeout=5", "transact", "unix:/run/ovenbird/db.sock", json.dumps(["Ovenbird", change])]

@@ -11,12 +11,14 @@ import time
 from ovenbird.controller.declared import history, joins
 from ovenbird.controller.declared.event_log import ChangeSummary
 from ovenbird.controller.declared.join_tokens import TABLE as TOKEN_TABLE
+from ovenbird.controller.declared.marks import change_marks
 from ovenbird.controller.declared.records import CLUSTER_UUID, gateway_uuid, object_uuid
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.unpacking import unpack_first
 from ovenbird.controller.declared.writer import Proposal
+from ovenbird.model.marks import REMOVED_MARK, RENEWAL_MARK
 from ovenbird.model.objects import Host, Key
-from ovenbird.model.removed_hosts import MARK, with_removed
+from ovenbird.model.removed_hosts import with_removed
 from ovenbird.ovsdb import Transaction
 from ovenbird.plan.declared.change import change_of
 from ovenbird.plan.declared.rows import row_uuid
@@ -36,11 +38,9 @@ def delete_host(state: DeclaredState, name: str, txn: Transaction) -> Proposal[N
     txn.delete("Gateway", uuid=gateway_uuid(name))
     txn.delete("Attachment", where=[("node", "==", name)])
     txn.delete(TOKEN_TABLE, uuid=row_uuid(TOKEN_TABLE, name))
-    joins.forget(txn, state, name)
     txn.update("Cluster", {"revision": revision}, uuid=CLUSTER_UUID)
-    txn.mutate("Cluster", "marks", "delete", (MARK,), uuid=CLUSTER_UUID)
     removed = with_removed(state.marks, host.address, time.time())
-    txn.mutate("Cluster", "marks", "insert", {MARK: removed}, uuid=CLUSTER_UUID)
+    change_marks(txn, state, {**joins.ending(state, name), REMOVED_MARK: removed, RENEWAL_MARK + name: None})
     previous = history.of_revision(revision, [change_of(key, state.inventory.get(key), None)])
     summary = ChangeSummary(
         text=f"removed {name} from the cluster", subject=str(key), revision=revision, previous=previous

@@ -1,4 +1,4 @@
-"""Records each host's installation in `Cluster.marks`, and the installations that have been removed or replaced.
+"""Records each host's installation in a mark, and the installations that have been removed or replaced.
 
 An installation's UUID is the ID of its join. The certificate issued at a join contains that ID, and each renewal copies
 it. So only the holder of the key that joined, or of one of its successors, can renew. A renewal writes nothing, so it
@@ -13,11 +13,13 @@ from dataclasses import asdict, dataclass
 from functools import lru_cache
 from uuid import uuid4
 
+from ovenbird.controller.declared.marks import MarkChanges, change_marks
 from ovenbird.controller.declared.records import CLUSTER_UUID, JoinTokenRecord
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.model.cluster import Role
 from ovenbird.model.identity import as_uuid
 from ovenbird.model.lenient_json import from_json, to_json
+from ovenbird.model.marks import JOIN_MARK, LEFT_MARK
 from ovenbird.model.membership import Installation, Removal
 from ovenbird.model.objects import Host
 from ovenbird.model.removed_hosts import removal_time_s
@@ -26,10 +28,6 @@ from ovenbird.ovsdb import Transaction
 from ovenbird.pki.ca import BACKDATE, join_id_of
 from ovenbird.pki.membership import installation_of
 
-MARK = ":join:"
-"""Key prefix, followed by the host name. The value is a `Join` as JSON."""
-REMOVAL_MARK = ":left:"
-"""Key prefix, followed by the host name and the join ID. The value is a `Removal` as JSON."""
 MAX_REMOVALS = 100
 """Beyond this, the oldest records are deleted, those of central hosts last."""
 
@@ -60,7 +58,7 @@ def id_of(secret_hash: str) -> str:
 
 def latest(state: DeclaredState, host: str) -> Join | None:
     """Return a host's latest join, or None if the active controller has not assigned it an ID yet."""
-    return from_json(Join, read_object(state.marks.get(MARK + host, "")))
+    return from_json(Join, read_object(state.marks.get(JOIN_MARK + host, "")))
 
 
 def installation_uuids(state: DeclaredState) -> dict[str, str]:
@@ -73,36 +71,25 @@ def record(txn: Transaction, state: DeclaredState, token: JoinTokenRecord, now_s
     """Add operations that replace the host's previous installation."""
     join = Join(id=id_of(token.secret), begins_s=_begins_s(now_s), key=token.key)
     before = latest(state, token.host)
-    if _has_marks(state) and (before is None or before.id != join.id):
-        forget(txn, state, token.host)
-        _insert(txn, token.host, join)
+    if before is None or before.id != join.id:
+        change_marks(txn, state, {**ending(state, token.host), JOIN_MARK + token.host: json.dumps(asdict(join))})
 
 
 def record_missing(txn: Transaction, state: DeclaredState) -> bool:
     """Add operations that assign an ID to the installations without one, and return whether there are any."""
-    missing = [host for host in state.inventory.of_kind("Host") if MARK + host not in state.marks]
+    missing = [JOIN_MARK + host for host in state.inventory.of_kind("Host") if JOIN_MARK + host not in state.marks]
     if missing:
         txn.wait_exists("Cluster", uuid=CLUSTER_UUID, where=[("revision", "==", state.revision)])
-    for host in missing:
-        _insert(txn, host, Join(id=uuid4().hex, begins_s=0))
+        change_marks(txn, state, {key: json.dumps(asdict(Join(id=uuid4().hex, begins_s=0))) for key in missing})
     return bool(missing)
 
 
-def _insert(txn: Transaction, host: str, join: Join) -> None:
-    txn.mutate("Cluster", "marks", "insert", {MARK + host: json.dumps(asdict(join))}, uuid=CLUSTER_UUID)
-
-
-def forget(txn: Transaction, state: DeclaredState, host: str) -> None:
-    """Add operations that record the end of a host's installation. `state` must still declare the host."""
-    if not _has_marks(state):
-        return
-    txn.mutate("Cluster", "marks", "delete", (MARK + host,), uuid=CLUSTER_UUID)
+def ending(state: DeclaredState, host: str) -> MarkChanges:
+    """Return the changes that record the end of a host's installation. `state` must still declare the host."""
     spec, join, now_s = state.inventory.spec(Host, host), latest(state, host), time.time()
     if spec is None:
-        return
+        return {JOIN_MARK + host: None}
     kept_first = sorted(removals(state), key=lambda each: (each.was_central, each.removed_s), reverse=True)
-    if dropped := kept_first[MAX_REMOVALS - 1 :]:
-        txn.mutate("Cluster", "marks", "delete", tuple(map(_key_of, dropped)), uuid=CLUSTER_UUID)
     removal = Removal(
         cluster_uuid=state.cluster_uuid,
         host=host,
@@ -112,17 +99,17 @@ def forget(txn: Transaction, state: DeclaredState, host: str) -> None:
         removed_s=int(now_s),
         last_begins_s=_begins_s(now_s),
     )
-    put_removal(txn, removal)
+    deleted = (JOIN_MARK + host, *map(_key_of, kept_first[MAX_REMOVALS - 1 :]))
+    return {**dict.fromkeys(deleted), _key_of(removal): json.dumps(to_json(removal))}
 
 
-def put_removal(txn: Transaction, removal: Removal) -> None:
-    """Add operations that store or replace the record of a removal."""
-    txn.mutate("Cluster", "marks", "delete", (_key_of(removal),), uuid=CLUSTER_UUID)
-    txn.mutate("Cluster", "marks", "insert", {_key_of(removal): json.dumps(to_json(removal))}, uuid=CLUSTER_UUID)
+def put_removal(txn: Transaction, state: DeclaredState, removal: Removal) -> None:
+    """Add operations that replace the record of a removal."""
+    change_marks(txn, state, {_key_of(removal): json.dumps(to_json(removal))})
 
 
 def _key_of(removal: Removal) -> str:
-    return f"{REMOVAL_MARK}{removal.host}:{removal.id}"
+    return f"{LEFT_MARK}{removal.host}:{removal.id}"
 
 
 def _begins_s(now_s: float) -> int:
@@ -131,7 +118,7 @@ def _begins_s(now_s: float) -> int:
 
 def removals(state: DeclaredState) -> list[Removal]:
     """Return the records of removed installations, oldest first."""
-    found = (_read_removal(text) for key, text in state.marks.items() if key.startswith(REMOVAL_MARK))
+    found = (_read_removal(text) for key, text in state.marks.items() if key.startswith(LEFT_MARK))
     return sorted((each for each in found if each is not None), key=lambda each: each.removed_s)
 
 
@@ -188,7 +175,3 @@ def is_reported(state: DeclaredState, token: JoinTokenRecord) -> bool:
     if join is None or join.id != id_of(token.secret) or node is None or node.facts.certificate is None:
         return False
     return (node.facts.certificate.begins_s or 0) >= join.begins_s
-
-
-def _has_marks(state: DeclaredState) -> bool:
-    return state.cluster is not None and state.cluster.marks is not None

@@ -1,4 +1,4 @@
-"""The current database maintenance request and its progress, stored in `Cluster.marks`.
+"""The current database maintenance request and its progress, stored in a mark.
 
 The cluster has one request at a time, because two hosts that restart together could lose quorum. A request expires if
 it makes no progress, so that a host that was down does not execute it a day later.
@@ -39,9 +39,8 @@ class MaintenanceRequest:
 
 def latest_request(state: DeclaredState) -> MaintenanceRequest | None:
     """Return the latest request, or None if there is none that this version can parse."""
-    marks = state.cluster.marks if state.cluster is not None else None
     try:
-        stored = json.loads((marks or {}).get(MARK, "null"))
+        stored = json.loads(state.marks.get(MARK, "null"))
         return MaintenanceRequest(**{**stored, "databases": tuple(stored["databases"]), "done": tuple(stored["done"])})
     except (ValueError, TypeError, KeyError):
         return None
@@ -50,7 +49,7 @@ def latest_request(state: DeclaredState) -> MaintenanceRequest | None:
 def propose_request(state: DeclaredState, request: MaintenanceRequest, now_s: float) -> Proposal[None]:
     """Propose a request. Raises Refused while another one is in progress."""
     current = latest_request(state)
-    if state.cluster is None or state.cluster.marks is None:
+    if not state.keeps_marks:
         raise Refused(
             "the schema of the Ovenbird database is too old to store maintenance requests",
             code="older_database",

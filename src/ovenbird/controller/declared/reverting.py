@@ -9,9 +9,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from ovenbird.controller.declared import proposals
-from ovenbird.controller.declared.marks import require_same_operations
+from ovenbird.controller.declared.marks import change_marks, require_same_operations
 from ovenbird.controller.declared.proposals import ApplyOutcome, Guard
-from ovenbird.controller.declared.records import CLUSTER_UUID, AttachmentRecord
+from ovenbird.controller.declared.records import AttachmentRecord
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.model.cluster import Cluster
@@ -36,7 +36,7 @@ class EarlierState:
     based_on: int | None = None
     """The current revision, if the state was derived from it."""
     marks: Mapping[str, str] = field(default_factory=dict)
-    """Entries to set in `Cluster.marks`."""
+    """Marks to set."""
 
 
 class Overtaken(Timeout):
@@ -81,9 +81,7 @@ def revert(
     if proposal.txn is None or not proposal.is_final:
         return proposal
     require_same_operations(proposal.txn, state)
-    if earlier.marks:
-        proposal.txn.mutate("Cluster", "marks", "delete", tuple(earlier.marks), uuid=CLUSTER_UUID)
-        proposal.txn.mutate("Cluster", "marks", "insert", earlier.marks, uuid=CLUSTER_UUID)
+    change_marks(proposal.txn, state, earlier.marks)
     return proposal
 
 

@@ -55,6 +55,7 @@ class StateChange:
     """Hosts whose record changed in more than its heartbeat."""
     attachments: set[str] = field(default_factory=set)
     cluster: bool = False
+    """Whether the Cluster row or a mark changed."""
     gateways: bool = False
     """Whether drained gateways or preferred gateways changed."""
     events: list[EventRecord] = field(default_factory=list)
@@ -67,7 +68,13 @@ class StateChange:
 class DeclaredState:
     """The inventory, nodes, attachments and other records of the cluster."""
 
-    def __init__(self, version: int = 0, has_table: Callable[[str], bool] = lambda _: False) -> None:
+    def __init__(
+        self,
+        version: int = 0,
+        has_table: Callable[[str], bool] = lambda _: False,
+        central_hosts: Callable[[], Iterable[str]] = tuple,
+    ) -> None:
+        self.central_hosts = central_hosts
         self.has_table = has_table
         """Whether the database's current schema has a table."""
         self.inventory = Inventory()
@@ -92,8 +99,10 @@ class DeclaredState:
         """The latest events, in order of arrival."""
         self.requests: dict[str, str] = {}
         """The values of the table `Request`, by key."""
-        self._records: dict[str, str] = {}
+        self.marks_in_rows: dict[str, str] = {}
         """The values of the table `Record`, by key."""
+        self.marks: Mapping[str, str] = {}
+        """All marks, wherever they are stored (`model.marks`)."""
         self.unreadable: dict[Key, str] = {}
         """Stored objects that this version cannot read, with the reason."""
         self.batches = Batches()
@@ -111,7 +120,12 @@ class DeclaredState:
         return self.cluster.epoch if self.cluster else None
 
     @property
-    def marks(self) -> Mapping[str, str]:
+    def keeps_marks(self) -> bool:
+        """Whether the schema can store marks. Older schemas cannot."""
+        return self.cluster is not None and self.cluster.marks is not None
+
+    @property
+    def marks_in_map(self) -> Mapping[str, str]:
         """The content of `Cluster.marks`. Empty if the schema is too old to have that column."""
         return (self.cluster.marks or {}) if self.cluster else {}
 
@@ -156,18 +170,20 @@ class DeclaredState:
                     self.cluster = read_cluster(new) if new is not None else None
                     change.cluster = True
         self._feed_batches(batches, change)
-        self._feed_keyed(keyed)
+        self._feed_keyed(keyed, change)
         return change
 
-    def _feed_keyed(self, rows: list[RowChange]) -> None:
+    def _feed_keyed(self, rows: list[RowChange], change: StateChange) -> None:
         """Apply rows of `Record` and `Request`. Deletions go first, because a key may have moved to a new row."""
-        values = {"Record": self._records, "Request": self.requests}
+        values = {"Record": self.marks_in_rows, "Request": self.requests}
         for table, old, _ in rows:
             if old is not None:
                 values[table].pop(old["key"], None)
         for table, _, new in rows:
             if new is not None:
                 values[table][new["key"]] = new["value"]
+        if change.cluster or any(table == "Record" for table, _, _ in rows):
+            self.marks, change.cluster = {**self.marks_in_rows, **self.marks_in_map}, True
 
     def _feed_object(self, old: Mapping[str, Any] | None, new: Mapping[str, Any] | None, change: StateChange) -> None:
         if new is None or (old is not None and _key(old) != _key(new)):

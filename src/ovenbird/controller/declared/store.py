@@ -16,6 +16,7 @@ from typing import Any, TypeVar
 from uuid import uuid4
 
 from ovenbird.controller.declared import event_log, history, proposals, reverting
+from ovenbird.controller.declared.marks import overwrite_marks
 from ovenbird.controller.declared.proposals import ApplyOutcome, Guard
 from ovenbird.controller.declared.records import CLUSTER_UUID, AttachmentRecord, EventRecord, NodeRecord
 from ovenbird.controller.declared.state import DeclaredState, StateChange
@@ -96,7 +97,7 @@ class Store:
         self.still = asyncio.Lock()
         self._writer = Writer(self)
         self._replica = Replica(self.client, TABLES)
-        self.state = DeclaredState(has_table=self._replica.has)
+        self.state = self._empty_state(0)
         self._subscribers: list[Callable[[StateChange], None]] = []
         self._changing = ChangeNotifier()
         self._failure: OvenbirdError | None = None
@@ -188,16 +189,13 @@ class Store:
     @property
     def mark(self) -> str | None:
         """ID of the latest write made through this host, or None if the schema is too old to store it."""
-        record = self.state.cluster
-        return record.marks.get(self.events.node, "") if record is not None and record.marks is not None else None
+        return self.state.marks.get(self.events.node, "") if self.state.keeps_marks else None
 
     def sign(self, txn: Transaction, mark: str, summary: event_log.ChangeSummary) -> None:
         """Add a write ID, by which the commit can be recognized if the reply is lost, an event and the history."""
         if summary.previous is not None and self.keeps_history:
             history.record(txn, summary.previous, self._replica.table(history.TABLE).values())
-        if self._replica.has("Cluster", "marks"):
-            txn.mutate("Cluster", "marks", "delete", (self.events.node,), uuid=CLUSTER_UUID)
-            txn.mutate("Cluster", "marks", "insert", {self.events.node: mark}, uuid=CLUSTER_UUID)
+        overwrite_marks(txn, self.state, {self.events.node: mark})
         by = event_log.current_requester.get()
         if by is not None and self._replica.has(event_log.TABLE):
             event_log.record_change(txn, summary, by, self.events.node, self.state.events)
@@ -373,9 +371,12 @@ class Store:
 
     # Keeping the state in sync.
 
+    def _empty_state(self, version: int) -> DeclaredState:
+        return DeclaredState(version, self._replica.has, lambda: [host.name for host in self.cluster.centrals])
+
     async def _pump(self) -> None:
         # Start from scratch: the first change set is the full content.
-        self.state, session = DeclaredState(self.state.version, self._replica.has), None
+        self.state, session = self._empty_state(self.state.version), None
         async for changes in self._replica.changes():
             if (is_new := self.client.session is not session) or any(row.table == "Node" for row in changes.rows):
                 self.reception = self.reception.heard(time.monotonic(), is_new_session=is_new)

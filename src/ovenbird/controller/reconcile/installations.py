@@ -66,7 +66,8 @@ class Installations:
         unsigned = [each for each in joins.removals(self._store.state) if not each.signatures]
         authorities = read_cas(Path(self._store.cluster.tls)) if unsigned else []
         for removal in unsigned if authorities else ():
-            joins.put_removal(txn, replace(removal, signatures=tuple(sign_removal(removal, ca) for ca in authorities)))
+            signed = replace(removal, signatures=tuple(sign_removal(removal, ca) for ca in authorities))
+            joins.put_removal(txn, self._store.state, signed)
         return bool(authorities)
 
     async def watch_removed(self) -> None:

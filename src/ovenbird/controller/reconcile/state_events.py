@@ -216,8 +216,7 @@ class StateEvents:
 
 def _logged_state(state: DeclaredState) -> str | None:
     """Return the last logged state in its stored form, or None if the schema cannot store it."""
-    marks = state.cluster.marks if state.cluster is not None else None
-    return None if marks is None else marks.get(MARK, "")
+    return state.marks.get(MARK, "") if state.keeps_marks else None
 
 
 def _describe_repairs(repairs: Sequence[Mapping[str, Any]]) -> str:

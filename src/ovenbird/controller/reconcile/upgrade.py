@@ -1,7 +1,8 @@
 """Upgrades a cluster created by an older version, as soon as all affected hosts support each step.
 
-The active controller converts the database schemas, writes the RBAC rows of the Ovenbird database, and advances the
-hosts through the stages that restrict each one to its own rows (`plan.operations.rbac`).
+The active controller converts the database schemas, moves marks to where their readers look for them, writes the RBAC
+rows of the Ovenbird database, and advances the hosts through the stages that restrict each one to its own rows
+(`plan.operations.rbac`).
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 
-from ovenbird.controller.declared.marks import put_mark
+from ovenbird.controller.declared.marks import propose_moves, put_mark
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.events import ACCESS_CHANGED, DATABASE_CONVERTED, Events
 from ovenbird.model.cluster import Database
@@ -69,6 +70,8 @@ class Upgrade:
                     await self._check()
 
     async def _check(self) -> None:
+        if propose_moves(self._store.state).txn is not None:
+            await self._store.write(lambda: propose_moves(self._store.state))
         facts = {host.name: self._recent_facts(host.name) for host in self._store.cluster.centrals}
         read = {name: report.reads_schema or "" for name, report in facts.items()}
         there, own = self._store.client.schema.version, packaged_version(Database.OVENBIRD)

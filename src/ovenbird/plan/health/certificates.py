@@ -10,16 +10,12 @@ from collections.abc import Iterator, Mapping
 
 from ovenbird.model.cluster import Host
 from ovenbird.model.facts import CertificateReport
+from ovenbird.model.marks import OLD_RENEWALS_MARK, RENEWAL_MARK
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.plan.operations.ca_rotation import CaRotation
 
 DAY_S = 86400
 WARN_S = 60 * DAY_S
-MARK = ":renew"
-"""Key in `Cluster.marks`: host -> serial number of the certificate that an operator wants replaced.
-
-Because the request names the certificate, it is executed exactly once, regardless of clocks and repeated reads.
-"""
 
 
 def remaining_validity_s(certificate: CertificateReport, now_s: float) -> float:
@@ -40,17 +36,19 @@ def ca_source(certificate: CertificateReport, host: Host, rotation: CaRotation |
 
 
 def renewal_reason(
-    certificate: CertificateReport, host: Host, now_s: float, *, requested: str = "", rotation: CaRotation | None = None
+    certificate: CertificateReport,
+    host: Host,
+    now_s: float,
+    *,
+    is_requested: bool = False,
+    rotation: CaRotation | None = None,
 ) -> str:
-    """Return why a host needs a new certificate; "" if it does not.
-
-    `requested` is the serial number of the certificate that an operator wants replaced.
-    """
+    """Return why a host needs a new certificate; "" if it does not."""
     life_s = (certificate.ends_s or 0) - (certificate.begins_s or 0)
     reasons = (
         (ca_source(certificate, host, rotation), "the cluster's CA is being rotated"),
         (certificate.trusted and certificate.signed_by != certificate.trusted[0], "a new CA is signing certificates"),
-        (requested and certificate.serial == requested, "`ovenbird cert renew`"),
+        (is_requested, "`ovenbird cert renew`"),
         (remaining_validity_s(certificate, now_s) < life_s / 3, f"it {describe_expiry(certificate, now_s)}"),
         (now_s < (certificate.begins_s or 0), "it is not valid yet"),
         (certificate.host != host.name, f"it was issued to {certificate.host}"),
@@ -60,9 +58,13 @@ def renewal_reason(
     return next((why for applies, why in reasons if applies), "")
 
 
-def requested_serial(marks: Mapping[str, str], host: str) -> str:
-    """Return the serial number of the certificate that a host must replace; "" for none."""
-    return str(read_object(marks.get(MARK, "")).get(host, ""))
+def is_renewal_requested(marks: Mapping[str, str], host: str, serial: str) -> bool:
+    """Whether an operator wants a host's certificate replaced.
+
+    Because a request names the certificate, it is executed exactly once, regardless of clocks and repeated reads.
+    """
+    requested = (marks.get(RENEWAL_MARK + host), read_object(marks.get(OLD_RENEWALS_MARK, "")).get(host))
+    return bool(serial) and serial in requested
 
 
 def rejoin_hint(host: str) -> str:
