@@ -20,11 +20,12 @@ from ovenbird.api.ports import attachments_json
 from ovenbird.api.schemas.diagnosis import Probe
 from ovenbird.api.trace import Tracer
 from ovenbird.controller.service import ControllerService
-from ovenbird.model.echoes import CLOSED, MARK, OPEN, Echo, EchoBatchRequest, EchoReport
+from ovenbird.model.echoes import CLOSED, OPEN, Echo, EchoBatchRequest, EchoReport
+from ovenbird.model.marks import ECHOES_MARK
 from ovenbird.model.errors import OvenbirdError, Refused, UserError
+from ovenbird.model.heartbeat import is_reporting
 from ovenbird.model.objects import Key
 from ovenbird.plan.declared.mtu import CompileContext
-from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
 from ovenbird.plan.packet.connectivity import DEFAULT_PING_BYTES, Ping, ping_to, pings_of, sample_ports
 from ovenbird.plan.packet.endpoints import Endpoint, resolve_target
 from ovenbird.plan.packet.flow import DropReason, Protocol
@@ -96,7 +97,7 @@ class Connectivity:
         echoes = tuple(_echo(at, ping, places) for at, ping in enumerate(pings))
         order = partial(EchoBatchRequest, echoes=echoes)
         kind = RequestKind(
-            mark=MARK,
+            mark=ECHOES_MARK,
             started_text=f"started a connectivity check with {len(echoes)} probes",
             finished_text="finished the connectivity check",
             busy_message=BUSY,
@@ -141,9 +142,7 @@ class Connectivity:
     async def _probe(self, tunnels: Collection[Crossing]) -> dict[Crossing, int]:
         """Have hosts probe these tunnels now. Return the path MTU of each faulty one, or 0 if it passes nothing."""
         store = self._service.store
-        reports = {
-            node.name: node.facts.tunnels for node in store.nodes() if node.age_s(time.time()) <= HEARTBEAT_STALE_S
-        }
+        reports = {node.name: node.facts.tunnels for node in store.nodes() if is_reporting(node.age_s(time.time()))}
         able = {host for host, report in reports.items() if report is not None}
         peers: dict[str, tuple[str, ...]] = {}
         for host, peer in sorted(each for each in tunnels if each[0] in able):
@@ -152,7 +151,7 @@ class Connectivity:
             return {}
         order = partial(EchoBatchRequest, echoes=(), tunnels=peers, underlay_mtu=self._service.cluster.underlay_mtu)
         kind = RequestKind(
-            mark=MARK,
+            mark=ECHOES_MARK,
             started_text="started tunnel probes",
             finished_text="finished the tunnel probes",
             busy_message=BUSY,

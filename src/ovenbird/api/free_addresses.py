@@ -17,7 +17,6 @@ from ovenbird.controller.declared.proposals import ApplyOutcome
 from ovenbird.controller.declared.store import Store
 from ovenbird.model.address_facts import (
     MAX_SURVEY_ADDRESSES,
-    SURVEY_MARK,
     SURVEY_PASSES,
     SURVEY_PROBES_PER_S,
     SurveyedNetwork,
@@ -26,11 +25,12 @@ from ovenbird.model.address_facts import (
 )
 from ovenbird.model.addresses import Range, format_address
 from ovenbird.model.cluster import Role
+from ovenbird.model.marks import ADDRESSES_MARK
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import HostFacts, State
+from ovenbird.model.heartbeat import is_silent
 from ovenbird.plan.admission.probed import Candidates, ProbeRequired, ProbeResults
 from ovenbird.plan.gateways.health import BRIDGE, OVS_VSWITCHD, UPLINK
-from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
 
 SEARCH_TIMEOUT_S = 10.0
 """No survey starts later than this after the first survey of an apply."""
@@ -38,7 +38,7 @@ RESPONSE_TIMEOUT_S = 2.0
 """How long a gateway may take to respond, in addition to the time for sending its probes."""
 BUSY_S = 0.1
 SURVEY = RequestKind(
-    mark=SURVEY_MARK,
+    mark=ADDRESSES_MARK,
     started_text="probed external addresses",
     finished_text="finished probing external addresses",
     busy_message="addresses are being probed for another change",
@@ -124,7 +124,7 @@ class FreeAddresses:
         faults = {}
         for name in self._gateways(physnet):
             node = self._store.state.nodes.get(name)
-            if node is None or name in search.failed or node.age_s(time.time()) > HEARTBEAT_STALE_S:
+            if node is None or name in search.failed or is_silent(node.age_s(time.time())):
                 continue
             findings = node.facts.fitness.by_physnet().get(physnet, {})
             bad = {what for what, each in findings.items() if each.state is State.BAD}
