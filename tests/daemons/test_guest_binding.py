@@ -19,8 +19,8 @@ from ovenbird.host.workload.guests import GuestBinder
 from ovenbird.model.cluster import Database
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, Transaction
-from ovenbird.process.tasks import first_of
 from ovenbird.process.command import run
+from ovenbird.process.tasks import first_of
 
 pytestmark = pytest.mark.daemons
 

@@ -51,6 +51,7 @@ FREE_FORM = {
 ELSEWHERE = {
     "POST /v1/certificates/own-authority",  # tests/lab/test_certificates.py
     "POST /v1/certificates/rotate-authority",  # the same code builds its response
+    "POST /v1/logs",  # tests/interfaces/test_host_requests.py; the response is empty
     "POST /v1/witness",  # it succeeds only on whole machines, so mypy checks the handler's return type instead
 }
 

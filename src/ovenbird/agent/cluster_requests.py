@@ -19,7 +19,7 @@ from ovenbird.model.cluster import Cluster
 from ovenbird.model.facts import HostFacts
 from ovenbird.model.identity import as_uuid
 from ovenbird.model.layout import Layout
-from ovenbird.model.marks import UUID_MARK, ECHOES_MARK, FLOW_COUNTS_MARK, LOGS_MARK
+from ovenbird.model.marks import ECHOES_MARK, FLOW_COUNTS_MARK, LOGS_MARK, UUID_MARK
 from ovenbird.model.pause import current_pause
 from ovenbird.process.cluster_uuid import store_cluster_uuid
 from ovenbird.process.repair_pause import repair_pause

@@ -33,7 +33,6 @@ from ovenbird.host.gateway.stale_flows import StaleFlows
 from ovenbird.host.workload.request_handler import MarkWatch
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.layout import Layout
-from ovenbird.ovsdb import Client
 from ovenbird.process.keys import tls_of
 
 if TYPE_CHECKING:
@@ -60,7 +59,6 @@ def gateway_tasks(
     chassis: Chassis,
     southbound: Southbound,
     gateway_health: GatewayHealthChecks,
-    client: Client,
     marks: MarkWatch,
     bird: Bird | None,
 ) -> GatewayTasks:
@@ -69,7 +67,7 @@ def gateway_tasks(
     rows = SouthboundRows(cluster, southbound.shared)
     outside = NextHopConfirmation(host, chassis, gateway_health.upstreams, gateways)
     rules = BridgeRules(host, chassis, layout)
-    moves = MovePause(host, chassis, client, gateways=gateways)
+    moves = MovePause(host, chassis, marks.client, gateways=gateways)
 
     def is_ours() -> bool:
         return not (gateway_health.controller_is_bad or moves.holding)
@@ -86,7 +84,7 @@ def gateway_tasks(
     if host.bgp is not None and bird is not None:
         from ovenbird.host.gateway.routed import Routed
 
-        arguments = (host.bgp, chassis, layout, client)
+        arguments = (host.bgp, chassis, layout, marks.client)
         routed = Routed(*arguments, may_add=may_add, is_blocked=lambda: isolated.is_blocked)
         tasks |= {"routed": routed.run, "bird": bird.run}
     tasks |= {

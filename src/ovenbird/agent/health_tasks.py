@@ -27,7 +27,9 @@ CLUSTER_FILE_IGNORED = "cluster_file.ignored"
 _log = logging.getLogger(__name__)
 
 
-def health_section(host: Host, layout: Layout, chassis: Chassis | None, objects: ObjectWatch, news: asyncio.Event) -> Section:
+def health_section(
+    host: Host, layout: Layout, chassis: Chassis | None, objects: ObjectWatch, news: asyncio.Event
+) -> Section:
     """Return the tasks and their report. This section must come last, because it evaluates the others."""
     # Report a new interface at once, before the script that created it refers to it in an `apply`.
     tasks: dict[str, Callable[[], Awaitable[None]]] = {"links": lambda: watch_links(news)}

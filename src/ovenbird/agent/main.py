@@ -307,14 +307,10 @@ class Agent:
         self._add("marks", marks.run)
         sections = self._add_sections(objects)
         outside = (
-            self._add_gateway_tasks(gateway_health, client, marks, bird, shutdown, sections)
+            self._add_gateway_tasks(gateway_health, marks, bird, shutdown, sections)
             if gateway_health is not None
             else None
         )
-        if gateway_health is None and self.chassis is not None:
-            from ovenbird.host.gateway.move_pause import MovePause
-
-            self._add("handover", MovePause(self._host, self.chassis, client).run)
         cpu_pressure = self._add_cpu_pressure()
         certificate = self._add_certificate(client, news)
         if self._cluster.has_host_identities:
@@ -322,7 +318,9 @@ class Agent:
 
             self.access = AccessMigration(self._cluster, self._host, self._marks, self._layout, news)
 
-        requests = ClusterRequests(self._host.name, lambda: self._cluster, self.chassis, self._layout, marks, self._marks, news)
+        requests = ClusterRequests(
+            self._host.name, lambda: self._cluster, self.chassis, self._layout, marks, self._marks, news
+        )
         self._add("orders", requests.run)
         own_health = self._add_section(health_section(self._host, self._layout, self.chassis, objects, news))
 
@@ -371,6 +369,10 @@ class Agent:
 
         self._add("conntrack", partial(follow_changes, self._sb_client, self._layout, self.chassis))
         self._add("neighbors", partial(learn_neighbors, self._sb_client, self._layout, self.chassis, self._host))
+        if Role.GATEWAY not in self._host.roles:
+            from ovenbird.host.gateway.move_pause import MovePause
+
+            self._add("handover", MovePause(self._host, self.chassis, objects.client).run)
         given = (self._cluster, self._host, self._layout, self.chassis)
         sections = workload_section(*given, objects, self._sb_client), tunnel_section(*given)
         return [self._add_section(each) for each in sections]
@@ -430,7 +432,6 @@ class Agent:
     def _add_gateway_tasks(
         self,
         gateway_health: GatewayHealthChecks,
-        client: Client,
         marks: MarkWatch,
         bird: Bird | None,
         shutdown: Shutdown,
@@ -441,7 +442,7 @@ class Agent:
 
         assert self.chassis is not None
         assert self.southbound is not None
-        sources = (self.chassis, self.southbound, gateway_health, client, marks, bird)
+        sources = (self.chassis, self.southbound, gateway_health, marks, bird)
         found = gateway_tasks(self._cluster, self._host, self._layout, *sources)
         for name, run in found.tasks.items():
             self._add(name, run)

@@ -21,9 +21,9 @@ from ovenbird.api.schemas.diagnosis import Probe
 from ovenbird.api.trace import Tracer
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.echoes import CLOSED, OPEN, Echo, EchoBatchRequest, EchoReport
-from ovenbird.model.marks import ECHOES_MARK
 from ovenbird.model.errors import OvenbirdError, Refused, UserError
 from ovenbird.model.heartbeat import is_reporting
+from ovenbird.model.marks import ECHOES_MARK
 from ovenbird.model.objects import Key
 from ovenbird.plan.declared.mtu import CompileContext
 from ovenbird.plan.packet.connectivity import DEFAULT_PING_BYTES, Ping, ping_to, pings_of, sample_ports

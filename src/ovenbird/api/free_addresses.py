@@ -25,10 +25,10 @@ from ovenbird.model.address_facts import (
 )
 from ovenbird.model.addresses import Range, format_address
 from ovenbird.model.cluster import Role
-from ovenbird.model.marks import ADDRESSES_MARK
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import HostFacts, State
 from ovenbird.model.heartbeat import is_silent
+from ovenbird.model.marks import ADDRESSES_MARK
 from ovenbird.plan.admission.probed import Candidates, ProbeRequired, ProbeResults
 from ovenbird.plan.gateways.health import BRIDGE, OVS_VSWITCHD, UPLINK
 

@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from typing import Protocol, TypeVar
 from uuid import uuid4
 
-from ovenbird.controller.declared.event_log import current_requester
 from ovenbird.controller.declared.addressing import request_text, require_same_request, set_request
+from ovenbird.controller.declared.event_log import current_requester
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.model.errors import Refused

@@ -13,7 +13,6 @@ from ovenbird.model.lenient_json import from_json, to_json
 from ovenbird.model.untrusted_json import read_object
 
 
-
 @dataclass(frozen=True, slots=True, kw_only=True, order=True)
 class CopyRequest:
     """Asks a port's active gateway to copy its connections to the target of a planned move."""

@@ -8,7 +8,6 @@ from dataclasses import dataclass, field
 from ovenbird.model.host_requests import HostRequest
 
 
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FlowCountRequest(HostRequest):
     """A request for the counters of several sets of flows."""

@@ -9,8 +9,8 @@ from __future__ import annotations
 import time
 from collections.abc import Collection
 
-from ovenbird.controller.declared.fence import begin_in_store
 from ovenbird.controller.declared.addressing import request_text, set_request
+from ovenbird.controller.declared.fence import begin_in_store
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.election.leadership import Leadership
 from ovenbird.controller.events import CONNECTIONS_NOT_COPIED, Events

@@ -23,6 +23,7 @@ class MarkWatch:
     """One monitor of the marks that a host needs, and of the requests that are addressed to it (ADR 0044)."""
 
     def __init__(self, client: Client, host: Host) -> None:
+        self.client = client
         records = agent_conditions(host.name, is_central=host.is_central)
         requests = [("hosts", "includes", frozenset({host.name}))]
         self._replica = Replica(client, TABLES, where={"Record": records, "Request": requests})
