@@ -11,8 +11,9 @@ from typing import Any
 
 import pytest
 from tests.interfaces.joining import NewHost, Site, joinable, refusal
-from tests.waiting import eventually
+from tests.waiting import eventually, eventually_sync
 
+from ovenbird.agent.cluster_config import read_cluster_config
 from ovenbird.agent.cluster_requests import ClusterRequests
 from ovenbird.agent.reporter import Reporter
 from ovenbird.host.workload.request_handler import MarkWatch
@@ -33,15 +34,26 @@ def site(tmp_path: Path) -> Iterator[Site]:
         yield found
 
 
+@pytest.fixture
+def joined(site: Site) -> list[NewHost]:
+    """Three compute hosts. The API is restarted, because no agent tells it of them."""
+    found = [site.new_host() for _ in range(3)]
+    for each in found:
+        cluster = each.join(site.token(each.name), "compute")
+    site.tier.stop_api()
+    site.tier.start_api(cluster=replace(cluster, tls=str(site.tier.layout("c1").keys), declared=True))
+    eventually_sync(site.is_listening, within_s=WITHIN_S)
+    return found
+
+
 def connect(site: Site) -> Client:
     return Client(Database.OVENBIRD.value, site.tier.remotes[Database.OVENBIRD])
 
 
 @asynccontextmanager
-async def agent(site: Site, *, central_address: str = "") -> AsyncIterator[NewHost]:
+async def agent(new: NewHost, *, central_address: str = "") -> AsyncIterator[None]:
     """Run the tasks of a new host's agent that answer requests."""
-    new = site.new_host()
-    cluster = replace(await asyncio.to_thread(new.join, site.token(new.name), "compute"), tls=str(new.layout.keys))
+    site, cluster = new.site, replace(read_cluster_config(new.layout).cluster, tls=str(new.layout.keys))
     if central_address:
         hosts = (replace(each, address=central_address) if each.is_central else each for each in cluster.hosts)
         cluster = replace(cluster, hosts=tuple(hosts))
@@ -60,7 +72,7 @@ async def agent(site: Site, *, central_address: str = "") -> AsyncIterator[NewHo
         )
         await eventually(lambda: any(row["name"] == new.name for row in nodes.table("Node").values()), within_s=20)
         try:
-            yield new
+            yield
         finally:
             tasks.cancel()
             await asyncio.gather(tasks, return_exceptions=True)
@@ -70,10 +82,11 @@ def collect(site: Site) -> asyncio.Task[dict[str, Any]]:
     return asyncio.create_task(asyncio.to_thread(lambda: site.api.post("/v1/hosts/logs", {}, timeout_s=60)["hosts"]))
 
 
-async def test_logs_go_to_the_central_host_and_not_into_the_database(site: Site) -> None:
+async def test_logs_go_to_the_central_host_and_not_into_the_database(site: Site, joined: list[NewHost]) -> None:
+    one, blocked, _ = joined
     async with (
-        agent(site) as one,
-        agent(site, central_address=site.address.removesuffix("1") + "9") as blocked,
+        agent(one),
+        agent(blocked, central_address=site.address.removesuffix("1") + "9"),
         connect(site) as client,
         Replica(client, {"Node": ("facts",), "Cluster": ("marks",)}) as database,
     ):
@@ -87,7 +100,7 @@ async def test_logs_go_to_the_central_host_and_not_into_the_database(site: Site)
         recording = asyncio.create_task(record())
         hosts = await collect(site)
         recording.cancel()
-    assert hosts[one.name]["logs"]["ovn-controller.log"] == f"a line of {one.name}\n"
+    assert hosts[one.name] == {"logs": {"ovn-controller.log": f"a line of {one.name}\n"}, "why": ""}
     assert "cannot send its logs to c1" in hosts[blocked.name]["why"]
     reports = [found for row in seen if row.table == "Node" and (found := read_facts(row.new["facts"]).logs)]
     assert reports
@@ -95,12 +108,10 @@ async def test_logs_go_to_the_central_host_and_not_into_the_database(site: Site)
     assert not any(LOGS_MARK in row.new["marks"] for row in seen if row.table == "Cluster")
 
 
-async def test_older_agent_gets_a_mark_and_answers_in_its_report(site: Site) -> None:
-    old, stranger = site.new_host(), site.new_host()
-    for each in (old, stranger):
-        await asyncio.to_thread(each.join, site.token(each.name), "compute")
+async def test_older_agent_gets_a_mark_and_answers_in_its_report(site: Site, joined: list[NewHost]) -> None:
+    old, new, stranger = joined
     old.report()
-    async with agent(site) as new, connect(site) as client, Replica(client, {"Cluster": ("marks",)}) as database:
+    async with agent(new), connect(site) as client, Replica(client, {"Cluster": ("marks",)}) as database:
 
         def request() -> LogRequest | None:
             texts = [row["marks"].get(LOGS_MARK, "") for row in database.table("Cluster").values()]
@@ -114,7 +125,9 @@ async def test_older_agent_gets_a_mark_and_answers_in_its_report(site: Site) -> 
         assert refusal(site.api.post, PATH, forged) == "no_certificate"
         assert refusal(site.post, PATH, forged, stranger.layout.keys) == "not_requested"
         assert refusal(site.post, PATH, forged | {"id": "other"}, old.layout.keys) == "not_requested"
-        assert refusal(site.post, PATH, forged | {"packed": "0" * 2 * MAX_PACKED_CHARS}, old.layout.keys) == "too_large"
+        assert (
+            refusal(site.post, PATH, forged | {"packed": "0" * 2 * MAX_PACKED_CHARS}, old.layout.keys) == "bad_request"
+        )
         site.put("Node", old.name, facts=HostFacts(logs=LogReport(id=asked.id, packed=pack({"a.log": "a"}))).to_text())
         hosts = await collecting
         await eventually(lambda: request() is None, within_s=WITHIN_S)
