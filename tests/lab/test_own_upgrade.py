@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 import signal
 from functools import partial
 from pathlib import Path
@@ -77,12 +78,15 @@ def remove(central: Node, host: Node) -> None:
 
 @pytest.mark.topology(Topology.of(NODES, agents=False))
 def test_rolling_upgrade_moves_the_marks_and_every_version_finds_its_own(lab: Lab, tmp_path: Path) -> None:
-    old = source_of(SCHEMA_1_8, tmp_path)
+    old = Path("/run") / source_of(SCHEMA_1_8, tmp_path).name
+    for node in lab.nodes.values():
+        shutil.copytree(tmp_path / old.name, node.path(str(old)))
     c1, c2, c3, n1, n2, n3 = lab.nodes.values()
     environment = {**lab_node.environment(), "PYTHONPATH": str(old)}
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(lab_node, "environment", lambda: environment)
         lab.start_cluster()
+        assert asked(c1, "upgrade", "status")["schemas"]["ovenbird"] == "1.8.0"
         remote = certify(c1, n1, "add", "cms", "--from", n1.address)
         wait(lambda: ovenbird(c1, "cert", "renew", "n1").ok)
         remove(c1, n3)
