@@ -39,6 +39,7 @@ from ovenbird.process.daemon import DaemonSpec
 from ovenbird.process.keys import tls_options
 from ovenbird.process.schemas import SCHEMAS
 from ovenbird.process.supervisor import DaemonSupervisor
+from ovenbird.process.waiting import wait_event
 
 NOT_IN_SYNC = "not in sync"
 SCHEMA_TAKEN = "database.schema_taken"
@@ -291,9 +292,7 @@ class ActiveBackupTier:
                 for server in self.members.values():
                     await server.keep_client_listener()
                 self.served_clients = clients
-            with suppress(TimeoutError):
-                async with asyncio.timeout(CLIENTS_POLL_S):
-                    await self.port_filter.clients_changed.wait()
+            await wait_event(self.port_filter.clients_changed, CLIENTS_POLL_S)
 
     def _use_bootstrap_permission(self) -> None:
         """Consume the bootstrap permission, which allows this host to be the first active host."""

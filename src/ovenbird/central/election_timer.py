@@ -31,6 +31,7 @@ from ovenbird.plan.raft.election_timer import (
 )
 from ovenbird.process import daemon
 from ovenbird.process.log_files import LogFollower
+from ovenbird.process.waiting import async_attempts
 
 ELECTION_TIMER_CHANGED = "election_timer.changed"
 CHECK_INTERVAL_S = 0.5
@@ -111,12 +112,11 @@ class ElectionTimer:
         """Change the timer, and return the status once that is committed or leadership is lost. Raises OvsdbError."""
         spec, database = self._member.spec, self._member.database.value
         await daemon.appctl(spec, "cluster/change-election-timer", database, str(to_ms))
-        until_s = time.monotonic() + STEP_TIMEOUT_S
-        while (status := await self._member.status()).is_leader and status.election_timer_ms != to_ms:
-            if time.monotonic() > until_s:
-                raise DeadlineExceeded(f"{database}: election timer {to_ms} ms was not confirmed")
-            await asyncio.sleep(STEP_S)
-        return status
+        async for _ in async_attempts(STEP_TIMEOUT_S, STEP_S):
+            status = await self._member.status()
+            if not status.is_leader or status.election_timer_ms == to_ms:
+                return status
+        raise DeadlineExceeded(f"{database}: election timer {to_ms} ms was not confirmed")
 
 
 def _size(file: Path) -> int:

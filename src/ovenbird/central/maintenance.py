@@ -17,6 +17,7 @@ from ovenbird.model.errors import Timeout
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.process import daemon
+from ovenbird.process.waiting import async_attempts
 
 TRANSFER_TIMEOUT_S = 10.0
 STOP_S = 30.0
@@ -58,12 +59,10 @@ class DatabaseMaintenance:
         member = self._members[database]
         before = daemon.find(member.spec)
         await daemon.stop(member.spec, timeout_s=STOP_S)
-        deadline_s = time.monotonic() + RESTART_TIMEOUT_S
-        while time.monotonic() < deadline_s:
+        async for _ in async_attempts(RESTART_TIMEOUT_S, POLL_S, strict=True):
             with suppress(OvsdbError, OSError):
                 if (await member.status()).is_serving and daemon.find(member.spec) != before:
                     return
-            await asyncio.sleep(POLL_S)
         raise Timeout(
             f"{database.short} did not come back within {RESTART_TIMEOUT_S:g} s of its restart",
             subject=database.short,

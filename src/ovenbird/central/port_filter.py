@@ -29,6 +29,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.removed_hosts import blocked_addresses
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.process.ruleset import ManagedTable, RulesetMonitor
+from ovenbird.process.waiting import wait_event
 
 PORTS_CLOSED = "central_ports.closed"
 PORTS_OPEN = "central_ports.open"
@@ -92,9 +93,7 @@ class PortFilter:
                 is_stale = wanted != self._kept or self.clients != self._known.current(self.marks)
                 if news.has_changed() or is_stale or self.trouble:
                     await self._apply(*wanted)
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(CHECK_INTERVAL_S):
-                        await self._hosts_changed.wait()
+                await wait_event(self._hosts_changed, CHECK_INTERVAL_S)
 
     async def _apply(self, centrals: frozenset[str], removed: frozenset[str]) -> None:
         clients = self._known.current(self.marks)

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import time
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 
@@ -21,6 +20,7 @@ from ovenbird.plan.raft.quorum import MemberRemoval, is_in_contact, next_removal
 from ovenbird.process import daemon
 from ovenbird.process.daemon import DaemonSpec
 from ovenbird.process.repair_pause import repair_pause
+from ovenbird.process.waiting import async_attempts
 
 MEMBER_REMOVING = "database.member_removing"
 MEMBER_REMOVED = "database.member_removed"
@@ -104,10 +104,8 @@ class Removal:
         }
         _log.warning(MEMBER_REMOVING, extra=about | {"why": leaving.why, "arithmetic": step.quorum_check})
         await daemon.appctl(self._spec, "cluster/kick", self._database.value, leaving.sid)
-        deadline_s = time.monotonic() + COMMIT_S
-        while time.monotonic() < deadline_s:
+        async for _ in async_attempts(COMMIT_S, COMMIT_POLL_S, strict=True):
             status = await self._ask()
             if not status.is_changing and all(one.sid != leaving.sid for one in status.members):
                 _log.warning(MEMBER_REMOVED, extra=about | {"members": len(status.members)})
                 return
-            await asyncio.sleep(COMMIT_POLL_S)

@@ -23,6 +23,7 @@ from ovenbird.plan.raft.election_timer import client_inactivity_ms
 from ovenbird.process import daemon
 from ovenbird.process.atomic_file import move_into_place, write_atomically
 from ovenbird.process.supervisor import DaemonSupervisor
+from ovenbird.process.waiting import wait_event
 
 PERMISSION_USED = "bootstrap_permission.used"
 NORTHD_RESET = "northd.cluster_state_reset"
@@ -137,9 +138,7 @@ class CentralTier:
                 _log.info(PERMISSION_USED, extra={"file": str(permission)})
             await self._maintain_clients()
             begins = permission.exists() or not all(member.ready.is_set() for member in self.members.values())
-            with suppress(TimeoutError):
-                async with asyncio.timeout(BUSY_POLL_S if begins else IDLE_POLL_S):
-                    await self.port_filter.clients_changed.wait()
+            await wait_event(self.port_filter.clients_changed, BUSY_POLL_S if begins else IDLE_POLL_S)
             self.port_filter.clients_changed.clear()
 
     async def _maintain_clients(self) -> None:

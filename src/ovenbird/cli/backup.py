@@ -14,6 +14,7 @@ from ovenbird.cli.force import force_option
 from ovenbird.cli.groups import check_global_options
 from ovenbird.cli.output import emit, output_option, say, table, visible
 from ovenbird.cli.servers import Servers
+from ovenbird.process.waiting import retry
 
 if TYPE_CHECKING:
     from ovenbird.central.backups import BackupMetadata, Backups, Rows
@@ -244,15 +245,8 @@ def _restore_hosts(servers: Servers, rows: Rows, *, dry_run: bool, output: str) 
         return servers.client().post("/v1/restore/hosts", body, timeout_s=RESTORE_TIMEOUT_S)
 
     answer = post(dry_run=dry_run)
-    deadline_s = time.monotonic() + RESTORE_TIMEOUT_S
-    while not dry_run:
-        try:
-            post(dry_run=True)
-            break
-        except (Unavailable, Timeout):
-            if time.monotonic() > deadline_s:
-                raise
-            time.sleep(RETRY_S)
+    if not dry_run:
+        retry(lambda: post(dry_run=True), (Unavailable, Timeout), RESTORE_TIMEOUT_S, RETRY_S)
     warn(answer)
     emit(answer, output, lambda: as_lines(answer["changes"], dry_run=dry_run))
     if not answer["changes"]:

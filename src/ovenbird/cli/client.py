@@ -21,6 +21,7 @@ from ovenbird.cli.words import WORD
 from ovenbird.client.client import path_to
 from ovenbird.model.errors import UserError
 from ovenbird.process.atomic_file import write_atomically
+from ovenbird.process.waiting import attempts
 
 DAY_S = 24 * 3600
 PORTS_OPEN_S, POLL_S = 30.0, 0.2
@@ -198,12 +199,11 @@ def remove(servers: Servers, name: str) -> None:
 
 def _await_ports(servers: Servers, name: str) -> None:
     """Wait until the client can connect. Some systems, such as Incus, reject settings that do not work at once."""
-    api, deadline_s = servers.client(), time.monotonic() + PORTS_OPEN_S
-    while pending := api.get(path_to("clients", name))["pending_hosts"]:
-        if time.monotonic() > deadline_s:
-            say(f"warning: the ports for clients are not open yet on {', '.join(pending)}; see `ovenbird status`")
+    api = servers.client()
+    for _ in attempts(PORTS_OPEN_S, POLL_S):
+        if not (pending := api.get(path_to("clients", name))["pending_hosts"]):
             return
-        time.sleep(POLL_S)
+    say(f"warning: the ports for clients are not open yet on {', '.join(pending)}; see `ovenbird status`")
 
 
 def _given(options: Mapping[str, Any]) -> dict[str, Any]:

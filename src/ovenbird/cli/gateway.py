@@ -19,6 +19,7 @@ from ovenbird.cli.tables import WIDE, wide_output_option, wrapped_table
 from ovenbird.cli.words import WORD
 from ovenbird.client.client import Client, path_to
 from ovenbird.model.errors import Timeout
+from ovenbird.process.waiting import attempts
 
 POLL_S = 0.2
 F = TypeVar("F", bound=Callable[..., Any])
@@ -287,18 +288,15 @@ def format_time_ms(at_ms: int) -> str:
 
 def wait_moved(client: Client, moves: list[dict[str, Any]], timeout_s: float) -> None:
     """Wait until each router is active on its target gateway. Raises Timeout, naming one that is not."""
-    deadline = time.monotonic() + timeout_s
-    while True:
+    for _ in attempts(timeout_s, POLL_S):
         active = {one["name"]: one["active"] for one in client.get("/v1/gateways")["routers"]}
         late = [one for one in moves if one["router"] in active and active[one["router"]] != one["to"]]
         if not late:
             return
-        if time.monotonic() >= deadline:
-            first = late[0]
-            raise Timeout(
-                f"{len(late)} of {len(moves)} routers have not moved after {timeout_s:g} s",
-                code="not_moved",
-                evidence=f"Router/{first['router']} is on {active[first['router']] or 'none'}, not on {first['to']}",
-                hint="the moves are recorded and remain pending; see `ovenbird status` and `ovenbird gateway list`",
-            )
-        time.sleep(POLL_S)
+    first = late[0]
+    raise Timeout(
+        f"{len(late)} of {len(moves)} routers have not moved after {timeout_s:g} s",
+        code="not_moved",
+        evidence=f"Router/{first['router']} is on {active[first['router']] or 'none'}, not on {first['to']}",
+        hint="the moves are recorded and remain pending; see `ovenbird status` and `ovenbird gateway list`",
+    )

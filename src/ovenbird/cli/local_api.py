@@ -10,6 +10,7 @@ from typing import Any
 
 from ovenbird.cli.escaping_client import EscapingClient
 from ovenbird.model.errors import Unavailable
+from ovenbird.process.waiting import attempts
 
 LOCK_TIMEOUT_S = 5.0
 """Time from `systemctl start` until the agent holds its lock, on a busy host."""
@@ -32,11 +33,11 @@ def is_expected() -> bool:
     from ovenbird.agent.lock import is_agent_running
     from ovenbird.model.layout import Layout
 
-    deadline_s = time.monotonic() + LOCK_TIMEOUT_S
-    while is_central_host() and time.monotonic() < deadline_s:
+    for _ in attempts(LOCK_TIMEOUT_S, POLL_S, strict=True):
+        if not is_central_host():
+            return False
         if is_agent_running(Layout().agent_pidfile):
             return True
-        time.sleep(POLL_S)
     return False
 
 

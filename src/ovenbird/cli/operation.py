@@ -13,6 +13,7 @@ from ovenbird.cli.servers import Servers
 from ovenbird.cli.words import WORD
 from ovenbird.client.client import path_to
 from ovenbird.model.errors import Refused, Timeout, Unavailable, from_json
+from ovenbird.process.waiting import retry
 
 if TYPE_CHECKING:
     from ovenbird.client.client import Client
@@ -142,16 +143,13 @@ def _new_steps(printed: list[str], steps: list[str]) -> list[str]:
 
 
 def _reread(client: Client, last: Mapping[str, Any], deadline_s: float | None) -> Mapping[str, Any]:
-    give_up_s = min(time.monotonic() + UNAVAILABLE_S, deadline_s or float("inf"))
-    while True:
-        try:
-            now: Mapping[str, Any] = client.get(path_to("operations", last["id"]))["operation"]
-        except (Unavailable, Timeout) as error:
-            if time.monotonic() > give_up_s:
-                raise _still_open(last, f"the state of the {last['title']} is unknown: {error.message}") from None
-            time.sleep(POLL_S)
-        else:
-            return now
+    timeout_s = min(UNAVAILABLE_S, deadline_s - time.monotonic()) if deadline_s else UNAVAILABLE_S
+    try:
+        answer = retry(lambda: client.get(path_to("operations", last["id"])), (Unavailable, Timeout), timeout_s, POLL_S)
+    except (Unavailable, Timeout) as error:
+        raise _still_open(last, f"the state of the {last['title']} is unknown: {error.message}") from None
+    now: Mapping[str, Any] = answer["operation"]
+    return now
 
 
 def _succeeded(now: Mapping[str, Any]) -> Mapping[str, Any]:

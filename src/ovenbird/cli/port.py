@@ -20,6 +20,7 @@ from ovenbird.cli.words import WORD
 from ovenbird.cli.workloads import guests, rows_of, workload_of, workloads
 from ovenbird.client.client import Client, path_to
 from ovenbird.model.errors import Timeout, UserError
+from ovenbird.process.waiting import attempts
 
 POLL_S = 0.2
 
@@ -173,18 +174,15 @@ def shell(servers: Servers, name: str) -> None:
 
 def wait_attached(client: Client, name: str, timeout_s: float, *, deadline: float | None = None) -> dict[str, Any]:
     """Return the attachment once its host reports it up. Raises Timeout with its last state."""
-    deadline = time.monotonic() + timeout_s if deadline is None else deadline
-    while True:
+    for _ in attempts(timeout_s if deadline is None else deadline - time.monotonic(), POLL_S):
         one = workload_of(client, name) or {}
         status = one.get("status") or {}
         if status.get("state") == "attached":
             return one
-        if time.monotonic() >= deadline:
-            raise Timeout(
-                f"Port/{name} is not up after {timeout_s:g} s",
-                code="not_attached",
-                evidence=f"{one.get('node', 'no host')}: {status.get('state', 'no report from the agent')}"
-                + (f", {status['detail']}" if status.get("detail") else ""),
-                hint="see `ovenbird status` and the agent's log on that host",
-            )
-        time.sleep(POLL_S)
+    raise Timeout(
+        f"Port/{name} is not up after {timeout_s:g} s",
+        code="not_attached",
+        evidence=f"{one.get('node', 'no host')}: {status.get('state', 'no report from the agent')}"
+        + (f", {status['detail']}" if status.get("detail") else ""),
+        hint="see `ovenbird status` and the agent's log on that host",
+    )

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from ovenbird.cli.output import emit, output_option, say
+from ovenbird.process.waiting import attempts
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -73,10 +73,10 @@ def recover(gone: tuple[str, ...], root: Path, node: str, output: str, *, incons
 
 def _settled(observe: Callable[[], Sequence[DatabaseCopies]]) -> Sequence[DatabaseCopies]:
     """Return the databases' state once their members have detected the lost hosts, or after `SETTLED_S`."""
-    deadline_s, seen = time.monotonic() + SETTLED_S, observe()
-    while not all(each.is_settled for each in seen) and time.monotonic() < deadline_s:
-        time.sleep(POLL_S)
+    for _ in attempts(SETTLED_S, POLL_S):
         seen = observe()
+        if all(each.is_settled for each in seen):
+            break
     return seen
 
 
@@ -87,8 +87,6 @@ def _await_done(layout: Layout, databases: Sequence[Database], *, is_active_back
     from ovenbird.central.member_probes import local_raft_statuses
     from ovenbird.model.errors import Timeout
 
-    deadline_s = time.monotonic() + DONE_S
-
     def is_left(database: Database) -> bool:
         if is_active_backup:
             return not layout.databases_active.exists()
@@ -97,17 +95,14 @@ def _await_done(layout: Layout, databases: Sequence[Database], *, is_active_back
         status = asyncio.run(local_raft_statuses(layout)).get(database)
         return status is None or not status.is_serving
 
-    while left := [database.short for database in databases if is_left(database)]:
-        if time.monotonic() > deadline_s:
-            raise Timeout(
-                f"not recovered yet: {', '.join(left)}",
-                subject=left[0],
-                hint=(
-                    "this host's agent completes the recovery once it runs; check `systemctl status ovenbird` "
-                    "and its log"
-                ),
-            )
-        time.sleep(POLL_S)
+    for _ in attempts(DONE_S, POLL_S):
+        if not (left := [database.short for database in databases if is_left(database)]):
+            return
+    raise Timeout(
+        f"not recovered yet: {', '.join(left)}",
+        subject=left[0],
+        hint="this host's agent completes the recovery once it runs; check `systemctl status ovenbird` and its log",
+    )
 
 
 def as_text(result: dict[str, Any], *, is_active_backup: bool) -> str:

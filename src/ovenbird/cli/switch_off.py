@@ -9,6 +9,7 @@ from typing import Any
 from ovenbird.client.client import Client
 from ovenbird.model.errors import Degraded, OvenbirdError
 from ovenbird.model.problems import first_few
+from ovenbird.process.waiting import attempts
 
 POLL_S = 0.3
 _SEE = "see `ovenbird docs gateway-maintenance#what-stays-on-a-drained-gateway`"
@@ -17,7 +18,7 @@ _OLD_SERVER = "the central host runs an older version of Ovenbird, which does no
 
 def settled_verdict(client: Client, node: str, deadline_s: float) -> dict[str, Any]:
     """Wait until nothing is moving off a drained gateway, or until the deadline. Return the keys of the verdict."""
-    while True:
+    for _ in attempts(deadline_s - time.monotonic(), POLL_S):
         try:
             now = client.post("/v1/gateways/drain", {"node": node, "force": True, "dry_run": True})
         except OvenbirdError as error:  # the drain itself has succeeded
@@ -26,9 +27,7 @@ def settled_verdict(client: Client, node: str, deadline_s: float) -> dict[str, A
         found = {key: value for key, value in now.items() if key in ("safe_to_switch_off", "dependents")}
         if not any(each["moving"] for each in now.get("dependents", ())):
             return found
-        if time.monotonic() >= deadline_s:
-            return found | {"safe_to_switch_off": False}
-        time.sleep(POLL_S)
+    return found | {"safe_to_switch_off": False}
 
 
 def verdict_lines(node: str, answer: Mapping[str, Any], *, dry_run: bool) -> Iterator[str]:

@@ -17,6 +17,7 @@ from ovenbird.cli.wait import finish, wait_until
 from ovenbird.cli.words import WORD
 from ovenbird.client.client import path_to
 from ovenbird.model.errors import OvenbirdError, Timeout, Unavailable, UserError
+from ovenbird.process.waiting import attempts, retry
 
 BOOT_S = 30.0
 POLL_S = 1.0
@@ -109,28 +110,23 @@ def host(ctx: click.Context, /, name: str, timeout_s: float, output: str, **opti
 
 def _advance(servers: Servers, name: str, **options: bool) -> dict[str, Any]:
     """Request the next step, with retries: just after a boot, the local API is not up yet."""
-    deadline_s = time.monotonic() + BOOT_S
-    while True:
-        try:
-            body = {"host": name, **options}
-            return run_operation(
-                servers.client(), "/v1/upgrade/hosts", body, until=lambda now: "stage" in now["result"]
-            )
-        except Unavailable:
-            if time.monotonic() > deadline_s:
-                raise
-        time.sleep(POLL_S)
+    body = {"host": name, **options}
+    return retry(
+        lambda: run_operation(servers.client(), "/v1/upgrade/hosts", body, until=lambda now: "stage" in now["result"]),
+        Unavailable,
+        BOOT_S,
+        POLL_S,
+    )
 
 
 def _await_done(servers: Servers, name: str, deadline_s: float) -> None:
     stage = ""
-    while time.monotonic() < deadline_s:
+    for _ in attempts(deadline_s - time.monotonic(), POLL_S, strict=True):
         with suppress(OvenbirdError):
             now = servers.client().get("/v1/upgrade")["under_way"]
             if now is None or now["host"] != name or now["stage"] == "done":
                 return
             stage = now["stage"]
-        time.sleep(POLL_S)
     raise Timeout(
         f"{name} is not back in service yet",
         subject=name,

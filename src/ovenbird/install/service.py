@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
 import subprocess
-import time
 from pathlib import Path
 
 from ovenbird.model.cluster import Cluster, Database, Host
@@ -16,6 +14,7 @@ from ovenbird.pki.renewal import inspect_certificate
 from ovenbird.plan.host.evidence import MOVE
 from ovenbird.process.abandoned_moves import all_abandoned_moves
 from ovenbird.process.keys import tls_of
+from ovenbird.process.waiting import async_attempts
 
 UNIT = "ovenbird.service"
 _SYSTEMD = Path("/run/systemd/system")
@@ -49,11 +48,10 @@ async def await_up(cluster: Cluster, host: Host, *, timeout_s: float) -> None:
 
     Raises `Timeout`, or `Down` as soon as the agent abandons a move of the host's addresses.
     """
-    deadline_s = time.monotonic() + timeout_s
     why = "no database is reachable"
     remotes, tls = cluster.remotes(Database.OVENBIRD), tls_of(cluster)
     async with Client(Database.OVENBIRD.value, remotes, tls=tls) as client:
-        while time.monotonic() < deadline_s:
+        async for _ in async_attempts(timeout_s, _POLL_S, strict=True):
             _raise_if_given_up(host)
             txn = Transaction()
             txn.select("Node", where=[("name", "==", host.name)], columns=["facts"])
@@ -67,7 +65,6 @@ async def await_up(cluster: Cluster, host: Host, *, timeout_s: float) -> None:
                     return
             except OvsdbError as error:
                 why = str(error)
-            await asyncio.sleep(_POLL_S)
     hint = f"the agent keeps trying; `journalctl -u {UNIT}` on {host.name} shows what it is waiting for"
     raise Timeout(f"{host.name} is not up after {timeout_s:g} s: {why}", subject=host.name, hint=hint)
 

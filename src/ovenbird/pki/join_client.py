@@ -17,6 +17,7 @@ from ovenbird.model.cluster import JOIN_PORT
 from ovenbird.model.errors import OvenbirdError, Problem, Unavailable, UserError, from_json
 from ovenbird.pki.pinning import pinned_certificates
 from ovenbird.pki.token import Token
+from ovenbird.process.waiting import retry
 
 MAX_CLOCK_SKEW_S = 60.0
 """Maximum clock difference to the cluster. Beyond it, the cluster's timestamps are meaningless to this host."""
@@ -83,14 +84,9 @@ class JoinClient:
 
     def _request(self, method: str, path: str, body: Any) -> dict[str, Any]:
         """Send a request that is safe to repeat, until a central host serves it or `RESTART_S` have passed."""
-        deadline_s = time.monotonic() + RESTART_S
-        while True:
-            try:
-                return self._request_once(method, path, body, RESPONSE_TIMEOUT_S)
-            except Unavailable:
-                if time.monotonic() > deadline_s:
-                    raise
-            time.sleep(RETRY_S)
+        return retry(
+            lambda: self._request_once(method, path, body, RESPONSE_TIMEOUT_S), Unavailable, RESTART_S, RETRY_S
+        )
 
     def _request_once(self, method: str, path: str, body: Any, timeout_s: float) -> dict[str, Any]:
         return request_central(

@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-import time
 from collections import deque
 from collections.abc import Mapping
 from contextlib import suppress
@@ -23,6 +22,7 @@ from ovenbird.model.errors import OvenbirdError, Timeout
 from ovenbird.ovsdb import OvsdbError, unixctl
 from ovenbird.process import cpu_priority, open_files, unit
 from ovenbird.process.command import run
+from ovenbird.process.waiting import async_attempts
 
 _MAX_READ_BYTES = 64 * 1024
 START_TIMEOUT_S = 30.0
@@ -212,12 +212,10 @@ async def _start(spec: DaemonSpec) -> Running:
     if not in_unit:
         open_files.raise_limit(os.getpid())  # the daemon inherits it
         await run(*command, timeout_s=START_TIMEOUT_S, env=spec.env)
-    deadline_s = time.monotonic() + PIDFILE_TIMEOUT_S
-    while (running := find(spec)) is None:
-        if time.monotonic() > deadline_s:
-            raise Timeout(f"{spec.name} is not running after its start", subject=spec.name, hint=f"see {spec.log}")
-        await asyncio.sleep(0.02)
-    return running
+    async for _ in async_attempts(PIDFILE_TIMEOUT_S, 0.02):
+        if (running := find(spec)) is not None:
+            return running
+    raise Timeout(f"{spec.name} is not running after its start", subject=spec.name, hint=f"see {spec.log}")
 
 
 def _stop_command(spec: DaemonSpec) -> tuple[str, ...]:

@@ -20,6 +20,7 @@ from ovenbird.process.daemon import DaemonSpec, Running
 from ovenbird.process.repair_pause import repair_pause
 from ovenbird.process.task_health import MAX_TEXT_LENGTH
 from ovenbird.process.tasks import first_of
+from ovenbird.process.waiting import async_attempts
 from ovenbird.process.withheld import withheld
 
 DAEMON_ADOPTED = "daemon.adopted"
@@ -180,11 +181,11 @@ class DaemonSupervisor:
     async def _let_monitor_restart(self, dead: Running) -> None:
         """Give the daemon's own monitor the first chance: return when it has started a new child or has exited."""
         monitor = daemon.process_of(dead.parent)
-        deadline = time.monotonic() + MONITOR_TIMEOUT_S
-        while monitor is not None and dead.parent > 1 and time.monotonic() < deadline:
+        if monitor is None or dead.parent <= 1:
+            return
+        async for _ in async_attempts(MONITOR_TIMEOUT_S, 0.02, strict=True):
             if daemon.find(self.spec) is not None:
                 return
             now = daemon.process_of(dead.parent)
             if now is None or now.started != monitor.started:
                 return
-            await asyncio.sleep(0.02)

@@ -1,7 +1,7 @@
-"""Tracks which of the agent's tasks keep failing or are stuck, for the host report. There is one instance per process.
+"""Supervises the tasks of the agent and the controller, and reports those that keep failing or are stuck.
 
-Supervisors record attempts and failures. A task wraps the steps that must finish in `step`. A step that takes too long
-is only reported, not cancelled.
+There is one `task_health` per process. A task wraps the steps that must finish in `step`. A step that takes too long is
+only reported, not cancelled.
 """
 
 from __future__ import annotations
@@ -20,6 +20,8 @@ STEP_S = 20.0
 """A step that takes longer is stuck. With the reporter's delay, the status shows it within 30 s."""
 RECOVERED_S = (5.0, 60.0)
 """Minimum and maximum time that a restarted task must run before it counts as recovered."""
+STABLE_S = 30.0
+"""After a run of this length, the restart delay starts over."""
 MAX_TEXT_LENGTH = 300
 
 
@@ -130,3 +132,34 @@ def describe(error: BaseException) -> str:
 
 
 task_health = TaskHealth()
+
+
+async def supervise(
+    name: str,
+    run: Callable[[], Awaitable[None]],
+    on_failure: Callable[[Exception, bool], None],
+    *,
+    delays_s: tuple[float, float],
+    until_done: bool,
+) -> None:
+    """Run a task, and restart it after each failure. Unless `until_done`, also restart it when it returns.
+
+    The delay doubles from the first of `delays_s` to the second, and starts over after a stable run. `on_failure` gets
+    the error, and whether it repeats the previous one.
+    """
+    delay_s, previous = delays_s[0], ""
+    with task_health.supervising(name) as task:
+        while True:
+            began_s = time.monotonic()
+            try:
+                await task.attempt(run)
+            except Exception as error:  # no failure of one task may affect the others
+                on_failure(error, describe(error) == previous)
+                previous = describe(error)
+            else:
+                if until_done:
+                    return
+            if time.monotonic() - began_s > STABLE_S:
+                delay_s, previous = delays_s[0], ""
+            await asyncio.sleep(delay_s)
+            delay_s = min(delays_s[1], delay_s * 2)

@@ -14,8 +14,10 @@ An attempt is never interrupted. To cancel one that hangs, use `asyncio.timeout`
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncIterator, Iterator
-from typing import Protocol
+from collections.abc import AsyncIterator, Callable, Iterator
+from typing import Protocol, TypeVar
+
+T = TypeVar("T")
 
 
 class _Deadline:
@@ -41,6 +43,18 @@ def attempts(timeout_s: float, interval_s: float, *, strict: bool = False) -> It
         if not deadline.allows_sleep():
             return
         time.sleep(interval_s)
+
+
+def retry(
+    call: Callable[[], T], errors: type[Exception] | tuple[type[Exception], ...], timeout_s: float, interval_s: float
+) -> T:
+    """Return the result of the first of `attempts` that raises none of `errors`, or raise the error of the last."""
+    for _ in attempts(timeout_s, interval_s):
+        try:
+            return call()
+        except errors as error:
+            failure = error
+    raise failure
 
 
 def async_attempts(timeout_s: float, interval_s: float, *, strict: bool = False) -> AsyncIterator[None]:

@@ -20,6 +20,7 @@ from typing import IO
 
 import ovenbird
 from ovenbird.model.errors import Timeout, Unavailable
+from ovenbird.process.waiting import attempts
 from ovenbird_lab.lab.command import run
 from ovenbird_lab.lab.process import Process
 
@@ -139,14 +140,13 @@ def _await_detached(volume: Path) -> None:
     if not volume.exists():
         return
     volume.chmod(0o600)  # older versions made it world-readable
-    deadline = time.monotonic() + _BOOT_TIMEOUT_S
     # losetup compares device and inode. Paths are unreliable: once a dead node's mounts are gone, the kernel reports
     # the path relative to the root of the file's own file system.
     words = ["losetup", "--associated", str(volume)]
-    while holders := run(words, timeout_s=_BOOT_TIMEOUT_S).checked(subject=volume.parent.name).stdout.strip():
-        if time.monotonic() > deadline:
-            raise Timeout(f"{volume} is still in use", subject=volume.parent.name, evidence=holders)
-        time.sleep(0.02)
+    for _ in attempts(_BOOT_TIMEOUT_S, 0.02):
+        if not (holders := run(words, timeout_s=_BOOT_TIMEOUT_S).checked(subject=volume.parent.name).stdout.strip()):
+            return
+    raise Timeout(f"{volume} is still in use", subject=volume.parent.name, evidence=holders)
 
 
 def _make_disk(directory: Path) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Any
@@ -13,6 +12,7 @@ from ovenbird.model.cluster import Cluster, Role
 from ovenbird.model.cluster_file import render_cluster
 from ovenbird.model.errors import OvenbirdError, Timeout, Unavailable
 from ovenbird.model.layout import Layout
+from ovenbird.process.waiting import attempts, retry
 from ovenbird_lab.lab import joining
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, ovenbird_command, restart_agent
@@ -43,22 +43,18 @@ def apply_hosts(lab: Lab, changes: Mapping[str, Mapping[str, Any]]) -> None:
     faults = lab.file.require().faults
     affected = {*changes, *(name for fault in faults for name in (fault.get("node"), *fault.get("nodes", ())))}
     centrals = sorted(central_members(lab), key=lambda node: node.name in affected)
-    deadline_s = time.monotonic() + MEMBERS_S
-    while True:
-        try:
-            central = joining.await_api(centrals[:1])
-            hosts = json.loads(run_command(central, "get", "hosts", "-o", "json"))["objects"]
-            documents = [
-                json.dumps({"kind": "Host", "name": host["name"], "spec": {**host["spec"], **changes[host["name"]]}})
-                for host in hosts
-                if host["name"] in changes
-            ]
-            run_command(central, "apply", "-f", "-", stdin="\n---\n".join(documents))
-            return
-        except OvenbirdError:
-            if not centrals or time.monotonic() > deadline_s:
-                raise
-        time.sleep(POLL_S)
+
+    def apply() -> None:
+        central = joining.await_api(centrals[:1])
+        hosts = json.loads(run_command(central, "get", "hosts", "-o", "json"))["objects"]
+        documents = [
+            json.dumps({"kind": "Host", "name": host["name"], "spec": {**host["spec"], **changes[host["name"]]}})
+            for host in hosts
+            if host["name"] in changes
+        ]
+        run_command(central, "apply", "-f", "-", stdin="\n---\n".join(documents))
+
+    retry(apply, OvenbirdError, MEMBERS_S if centrals else 0.0, POLL_S)
 
 
 def apply_cluster_file(lab: Lab, cluster: Cluster, nodes: Iterable[Node]) -> None:
@@ -75,11 +71,8 @@ def apply_cluster_file(lab: Lab, cluster: Cluster, nodes: Iterable[Node]) -> Non
 
 def await_members(lab: Lab, message: str, condition: Callable[[], bool], *, timeout_s: float = MEMBERS_S) -> None:
     """Wait until `condition` is true. Raises `Timeout` with `message` and the online members."""
-    deadline_s = time.monotonic() + timeout_s
-    while not condition():
-        if time.monotonic() > deadline_s:
-            raise Timeout(message, subject=lab.name, evidence=f"online members: {online_members(lab)}")
-        time.sleep(POLL_S)
+    if not any(condition() for _ in attempts(timeout_s, POLL_S)):
+        raise Timeout(message, subject=lab.name, evidence=f"online members: {online_members(lab)}")
 
 
 def online_members(lab: Lab) -> list[set[str]]:

@@ -10,13 +10,13 @@ import shlex
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NoReturn
 
 from ovenbird.model.errors import Down, Refused, Timeout, UserError
+from ovenbird.process.waiting import attempts
 from ovenbird_lab.lab import command, process
 from ovenbird_lab.lab.command import Completed
 from ovenbird_lab.lab.process import Process
@@ -213,9 +213,10 @@ def start_agent(node: Node, *, variables: Mapping[str, str] | None = None) -> bo
     # The agent's output goes to a file, because it must not keep our pipes open.
     started = node.run(["sh", "-c", script], timeout_s=AGENT_START_S).checked(subject=node.name)
     # Until the forked shell has executed the agent, `pids` does not recognize it, and it would count as exited.
-    child, deadline_s = process.by_inner_pid(node.require_init(), int(started.stdout)), time.monotonic() + AGENT_START_S
-    while child is not None and child.is_alive and "agent" not in node.pids() and time.monotonic() < deadline_s:
-        time.sleep(0.01)
+    child = process.by_inner_pid(node.require_init(), int(started.stdout))
+    for _ in attempts(AGENT_START_S, 0.01):
+        if child is None or not child.is_alive or "agent" in node.pids():
+            break
     return True
 
 

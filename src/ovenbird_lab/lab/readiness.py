@@ -9,11 +9,11 @@ from __future__ import annotations
 import http.client
 import json
 import socket
-import time
 from pathlib import Path
 from typing import Any
 
 from ovenbird.model.errors import Problem, Timeout
+from ovenbird.process.waiting import attempts
 from ovenbird_lab.lab.lab import Lab, Progress
 from ovenbird_lab.lab.node import require_agent
 
@@ -54,10 +54,9 @@ def wait_ready(lab: Lab, *, timeout_s: float, progress: Progress) -> dict[str, A
     Raises `Down` immediately if an agent has exited, because nothing would restart it. Raises `Timeout` with the
     reasons why the lab is not ready.
     """
-    deadline = time.monotonic() + timeout_s
     reported: list[str] = []
     status: dict[str, Any] | None = None
-    while True:
+    for _ in attempts(timeout_s, POLL_S):
         for node in lab.nodes.values():
             if node.is_up:
                 require_agent(node)
@@ -71,9 +70,7 @@ def wait_ready(lab: Lab, *, timeout_s: float, progress: Progress) -> dict[str, A
         if waiting != reported:
             _report_waiting(waiting, progress)
             reported = waiting
-        if time.monotonic() > deadline:
-            raise _not_ready(lab, timeout_s, waiting)
-        time.sleep(POLL_S)
+    raise _not_ready(lab, timeout_s, waiting)
 
 
 def _reasons(status: dict[str, Any] | None) -> list[str]:

@@ -11,7 +11,6 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable, Collection
-from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -43,6 +42,7 @@ from ovenbird.process.abandoned_moves import OWN_UPLINK, AbandonedMove, read_aba
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.links import find_obstacles, has_addresses, read_state
 from ovenbird.process.task_health import task_health
+from ovenbird.process.waiting import wait_event
 
 UPLINK_GIVEN_UP = "uplink.given_up"
 NOT_ASSERTED = "underlay.not_asserted"
@@ -245,9 +245,7 @@ class HostAddresses:
 
     async def _await_change(self, timeout_s: float) -> None:
         """Wait for the timeout, or until the IP configuration has changed and is stable again."""
-        with suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
-                await self._changed.wait()
+        await wait_event(self._changed, timeout_s)
         if self._changed.is_set():
             for _ in range(QUIET_TRIES):
                 self._changed.clear()

@@ -14,13 +14,13 @@ import asyncio
 import logging
 import os
 import signal
-import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.process import daemon
 from ovenbird.process.daemon import DaemonSpec
+from ovenbird.process.waiting import async_attempts
 
 NOT_PAUSED = "controller.not_paused"
 NOT_RESUMED = "controller.not_resumed"
@@ -55,19 +55,17 @@ async def resume(controller: DaemonSpec) -> bool:
 
     The order matters: a paused ovn-controller discards the recompute request.
     """
-    deadline_s = time.monotonic() + RESUME_TIMEOUT_S
-    while True:
+    async for _ in async_attempts(RESUME_TIMEOUT_S, RETRY_S):
         try:
             await daemon.appctl(controller, RESUME)
             await daemon.appctl(controller, RECOMPUTE)
         except (OvsdbError, OSError) as error:
-            # If it has exited in the meantime, its replacement starts unpaused.
-            if time.monotonic() > deadline_s:
-                _log.error(NOT_RESUMED, extra={"error": str(error)})
-                return False
-            await asyncio.sleep(RETRY_S)
+            why = str(error)
         else:
             return True
+    # If it has exited in the meantime, its replacement starts unpaused.
+    _log.error(NOT_RESUMED, extra={"error": why})
+    return False
 
 
 async def resume_if_paused(controller: DaemonSpec) -> None:

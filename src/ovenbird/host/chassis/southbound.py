@@ -33,6 +33,7 @@ from ovenbird.process.daemon import DaemonSpec
 from ovenbird.process.keys import tls_of, tls_options
 from ovenbird.process.snapshot import write_snapshot
 from ovenbird.process.supervisor import DaemonSupervisor
+from ovenbird.process.waiting import wait_event
 
 COPY_TAKEN = "southbound.copy_taken"
 COPY_LEFT = "southbound.copy_left"
@@ -206,9 +207,7 @@ class Southbound:
             while True:
                 self._woken.clear()
                 await self._step(group, members)
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(IDLE_POLL_S if self._had_members and not self._is_gateway else POLL_S):
-                        await self._woken.wait()
+                await wait_event(self._woken, IDLE_POLL_S if self._had_members and not self._is_gateway else POLL_S)
 
     async def _restore_peer(self) -> None:
         """Leave no modified copy behind: without the agent, nothing would notice that the peer has returned."""

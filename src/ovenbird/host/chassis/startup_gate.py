@@ -21,7 +21,6 @@ ignores it, but one that its monitor restarts is held too.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import math
 import re
@@ -40,6 +39,7 @@ from ovenbird.plan.host.switch import MAPPINGS
 from ovenbird.process import daemon
 from ovenbird.process.command import run
 from ovenbird.process.daemon import DaemonSpec, Running
+from ovenbird.process.waiting import async_attempts
 
 SWITCH_RELEASED = "switch.released"
 SWITCH_NOT_HELD = "switch.not_held"
@@ -126,17 +126,17 @@ class StartupGate:
         )
         if not (stops_host_traffic or self._layout.hold_tunnels.exists()):
             return
-        began = time.monotonic()
-        while not self._tunnels_blocked:
+        # An ovs-vswitchd that its monitor has just restarted has no bridges yet, and drops everything.
+        async for _ in async_attempts(BRIDGES_S, POLL_S):
             try:
                 await self._tunnels.block()
-                self._tunnels_blocked, self._renewed_s = True, time.monotonic()
             except OvenbirdError as error:
-                # An ovs-vswitchd that its monitor has just restarted has no bridges yet, and drops everything.
-                if time.monotonic() - began > BRIDGES_S:
-                    _log.warning(SWITCH_NOT_HELD, extra={"error": str(error)})
-                    break
-                await asyncio.sleep(POLL_S)
+                why = str(error)
+            else:
+                self._tunnels_blocked, self._renewed_s = True, time.monotonic()
+                break
+        else:
+            _log.warning(SWITCH_NOT_HELD, extra={"error": why})
         await self._set_wait(False)
 
     async def _try_to_block(self, but: Iterable[str] = ()) -> None:
@@ -168,15 +168,15 @@ class StartupGate:
 
     async def _wait_for_flows(self, held: Running | None, *, longest_s: float) -> int:
         """Wait until the flows are complete, the process exits or the time is up; return the number of flows."""
-        began = time.monotonic()
         last, stable = 0, 0
-        while stable < STABLE_POLLS and time.monotonic() - began < longest_s and _is_running(held):
+        async for _ in async_attempts(longest_s, POLL_S, strict=True):
+            if stable >= STABLE_POLLS or not _is_running(held):
+                break
             count = await self._flow_count()
             stable = stable + 1 if count == last and count > 0 else 0
             last = count
             if self._tunnels_blocked and time.monotonic() - self._renewed_s >= RENEW_S:
                 await self._try_to_block()
-            await asyncio.sleep(POLL_S)
         return last
 
     def _undeclared_peers(self) -> dict[str, str]:
@@ -189,9 +189,9 @@ class StartupGate:
 
     async def _wait_for_gateways(self, gateways: Collection[str]) -> None:
         """Wait until BFD is up with all other gateways, or until the timeout."""
-        deadline_s = time.monotonic() + GATEWAYS_FIRST_S
-        while self._gateways_down(gateways) and time.monotonic() < deadline_s:
-            await asyncio.sleep(POLL_S)
+        async for _ in async_attempts(GATEWAYS_FIRST_S, POLL_S):
+            if not self._gateways_down(gateways):
+                return
 
     def _gateways_down(self, gateways: Collection[str]) -> frozenset[str]:
         """Return the other gateways whose BFD session is enabled but not up."""

@@ -13,7 +13,6 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable, Collection, Mapping
-from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from ovenbird.host.chassis.chassis import Chassis
@@ -39,6 +38,7 @@ from ovenbird.plan.host.announcing import (
     ServedAddresses,
     announcements,
 )
+from ovenbird.process.waiting import wait_event
 
 if TYPE_CHECKING:
     from ovenbird.host.gateway.routed import Routed
@@ -243,9 +243,7 @@ class Announcer:
 
     async def _until_woken(self, timeout_s: float) -> None:
         self._woken.clear()
-        with suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
-                await self._woken.wait()
+        await wait_event(self._woken, timeout_s)
 
     def _announceable(self) -> frozenset[Announcement]:
         return frozenset(one for one in self.served if (one.localnet, one.mac) not in self._rules.muted)

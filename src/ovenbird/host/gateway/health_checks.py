@@ -12,7 +12,6 @@ import json
 import logging
 import time
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
@@ -30,6 +29,7 @@ from ovenbird.plan.host.next_hop_answers import Upstream
 from ovenbird.process import daemon
 from ovenbird.process.hang_detector import HangDetector
 from ovenbird.process.task_health import task_health
+from ovenbird.process.waiting import wait_event
 
 if TYPE_CHECKING:
     from ovenbird.host.gateway.bird import Bird
@@ -115,9 +115,7 @@ class GatewayHealthChecks:
 
     async def run(self) -> None:
         """Run the checks until cancelled."""
-        with suppress(TimeoutError):
-            async with asyncio.timeout(SETTLE_S):
-                await self._chassis.settled.wait()
+        await wait_event(self._chassis.settled, SETTLE_S)
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._watch_uplinks())

@@ -38,6 +38,7 @@ from ovenbird.plan.host.routed import (
 from ovenbird.process import daemon
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.ruleset import ManagedTable, RulesetMonitor
+from ovenbird.process.waiting import wait_event
 
 ROUTES_SET = "routed.set"
 NOT_SET = "routed.not_set"
@@ -151,9 +152,7 @@ class Routed:
             lines = changes(wanted, self._installed)
             if lines and not await self._try(self._change, lines=lines, wanted=wanted):
                 checked_s, waits = -POLL_S, True
-            with suppress(TimeoutError):
-                async with asyncio.timeout(RETRY_S if waits else POLL_S):
-                    await self._woken.wait()
+            await wait_event(self._woken, RETRY_S if waits else POLL_S)
 
     def _wanted(self, running_s: float) -> tuple[frozenset[AdvertisedRoute], bool]:
         """Return the desired routes, and whether others are being held back and need a check soon."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
@@ -13,6 +12,7 @@ from typing import Any
 from ovenbird.agent.main import AGENT_STARTED
 from ovenbird.model.cluster import Timers
 from ovenbird.model.errors import OvenbirdError, Timeout
+from ovenbird.process.waiting import attempts
 from ovenbird_lab.drill.connections.traffic import PORT, Endpoint
 from ovenbird_lab.drill.load.testbed import attach, document, wait_attached
 from ovenbird_lab.drill.run.lab_api import LabApi
@@ -83,14 +83,13 @@ def _documents() -> list[dict[str, Any]]:
 
 def wait_until(what: str, condition: Callable[[], object]) -> None:
     """Poll a condition, ignoring the errors of a cluster that is changing. Raises Timeout."""
-    deadline_s, evidence = time.monotonic() + READY_S, ""
-    while time.monotonic() < deadline_s:
+    evidence = ""
+    for _ in attempts(READY_S, POLL_S, strict=True):
         try:
             if condition():
                 return
         except OvenbirdError as error:
             evidence = str(error)
-        time.sleep(POLL_S)
     raise Timeout(f"timed out after {READY_S:g} s waiting until {what}", evidence=evidence)
 
 

@@ -7,7 +7,6 @@ fault must not be injected if `refusal` returns a reason.
 from __future__ import annotations
 
 import subprocess
-import time
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
@@ -238,13 +237,3 @@ class GatewayDrain:
     def _delay_s(self, router: str) -> float:
         gateways = self.api.get(f"/v1/objects/Router/{router}")["spec"].get("gateways") or {}
         return float(gateways.get("failback_delay_s") or DEFAULT_DELAY_S)
-
-
-def wait_for(what: Any, timeout_s: float, every_s: float = 0.1) -> bool:
-    """Poll `what()` and return whether it became true within the timeout."""
-    deadline_s = time.monotonic() + timeout_s
-    while not what():
-        if time.monotonic() > deadline_s:
-            return False
-        time.sleep(every_s)
-    return True

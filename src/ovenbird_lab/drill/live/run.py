@@ -15,8 +15,9 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ovenbird.model.errors import OvenbirdError, Refused
+from ovenbird.process.waiting import attempts
 from ovenbird_lab.drill.catalogue.script import Drill
-from ovenbird_lab.drill.live.faults import ControllerRestart, GatewayDrain, LiveFault, Noop, wait_for
+from ovenbird_lab.drill.live.faults import ControllerRestart, GatewayDrain, LiveFault, Noop
 from ovenbird_lab.drill.live.host import LiveHost
 from ovenbird_lab.drill.load.load import Load, Stream
 from ovenbird_lab.drill.load.testbed import Api
@@ -174,7 +175,7 @@ async def _run_fault(fault: LiveFault, watch: _Watch, progress: Progress) -> tup
     try:
         await asyncio.to_thread(fault.inject)
         _record_event(watch, progress, FAULT_INJECTED, fault.target, what)
-        verified = await asyncio.to_thread(wait_for, fault.took_effect, VERIFY_S, 0.02)
+        verified = await asyncio.to_thread(any, (fault.took_effect() for _ in attempts(VERIFY_S, 0.02)))
         if verified:
             _record_event(watch, progress, FAULT_VERIFIED, fault.target, f"verified: {what}")
         await asyncio.sleep(fault.hold_s)
@@ -184,7 +185,7 @@ async def _run_fault(fault: LiveFault, watch: _Watch, progress: Progress) -> tup
     _record_event(watch, progress, FAULT_HEALED, fault.target, f"healed: {what}")
     timeout_s = await asyncio.to_thread(fault.return_timeout_s)
     progress(f"waiting up to {timeout_s:.0f} s for recovery")
-    back = await asyncio.to_thread(wait_for, fault.is_back, timeout_s)
+    back = await asyncio.to_thread(any, (fault.is_back() for _ in attempts(timeout_s, 0.1)))
     return window, time.time_ns() if back else None
 
 

@@ -23,6 +23,7 @@ from types import TracebackType
 from typing import Any, NamedTuple, Protocol
 
 from ovenbird.model.errors import OvenbirdError, Timeout
+from ovenbird.process.waiting import attempts
 from ovenbird_lab.drill.load import probe
 from ovenbird_lab.drill.load.writer import Reader, Writer
 from ovenbird_lab.drill.record.outage import SESSIONS, Record
@@ -171,14 +172,13 @@ class Load:
 
     def wait_flowing(self, *, timeout_s: float) -> tuple[str, ...]:
         """Wait until every allowed stream has had a reply, and return the streams that timed out."""
-        deadline_s = time.monotonic() + timeout_s
-        while True:
+        for _ in attempts(timeout_s, POLL_S):
             flowing = {line["flowing"] for one in self._probes for line in self._lines(one) if "flowing" in line}
             wanted = (stream.name for stream in self.streams if not stream.is_forbidden)
             silent = tuple(name for name in wanted if name not in flowing)
-            if not silent or time.monotonic() > deadline_s:
-                return silent
-            time.sleep(POLL_S)
+            if not silent:
+                break
+        return silent
 
     def received(self, name: str) -> list[tuple[int, int]]:
         """Return the sequence number and time of each packet that a stream has received, with up to 1 s of delay."""

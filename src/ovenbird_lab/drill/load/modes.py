@@ -8,9 +8,9 @@ different address on the upstream host, because OVN spreads flows over the gatew
 from __future__ import annotations
 
 import json
-import time
 
 from ovenbird.model.errors import Timeout
+from ovenbird.process.waiting import attempts
 from ovenbird_lab.drill.load.load import Place, Stream
 from ovenbird_lab.drill.load.testbed import (
     FIP_PORT,
@@ -77,19 +77,16 @@ def tear_down(lab: Lab, api: Api) -> None:
 
 def _wait_for_distinct_gateways(api: Api, timeout_s: float) -> None:
     """Wait until each gateway port is active on a different gateway; one may still be in hold-down from earlier."""
-    deadline_s = time.monotonic() + timeout_s
-    while True:
+    for _ in attempts(timeout_s, POLL_S):
         gateway_ports = api.get(f"/v1/objects/Router/{ROUTER}")["legs"]
         active = [str(gateway_port["active"] or "") for gateway_port in gateway_ports]
         if all(active) and len(set(active)) == len(active) > 1:
             return
-        if time.monotonic() > deadline_s:
-            raise Timeout(
-                "the router's gateway ports are not active on different gateways",
-                subject=ROUTER,
-                evidence=", ".join(active),
-            )
-        time.sleep(POLL_S)
+    raise Timeout(
+        "the router's gateway ports are not active on different gateways",
+        subject=ROUTER,
+        evidence=", ".join(active),
+    )
 
 
 def _documents(external: str, mode: str) -> list[dict[str, object]]:

@@ -12,6 +12,7 @@ import json
 import time
 
 from ovenbird.model.errors import Refused, Timeout
+from ovenbird.process.waiting import attempts
 from ovenbird_lab.drill.load.load import Place, Stream
 from ovenbird_lab.drill.load.probe import PULL_PORT, TCP_PORT
 from ovenbird_lab.drill.load.testbed import (
@@ -127,9 +128,10 @@ def _documents(external: str) -> list[dict[str, object]]:
 
 def _colocate_routers(api: Api, testbed_router: str, timeout_s: float) -> None:
     """Move the router without NAT to the gateway of the testbed's router, so that one fault affects both."""
-    deadline_s = time.monotonic() + timeout_s
     since_s, requested = time.monotonic(), ""
-    while time.monotonic() - since_s < STEADY_S:
+    for _ in attempts(timeout_s, POLL_S):
+        if time.monotonic() - since_s >= STEADY_S:
+            return
         routers = {str(one["name"]): one for one in api.get("/v1/gateways")["routers"]}
         wanted = str((routers.get(testbed_router) or {}).get("active") or "")
         mine = routers.get(ROUTER) or {"active": "", "order": ()}
@@ -140,7 +142,5 @@ def _colocate_routers(api: Api, testbed_router: str, timeout_s: float) -> None:
                 with contextlib.suppress(Refused):
                     api.post("/v1/gateways/move", {"router": ROUTER, "to": wanted, "force": False, "dry_run": False})
                     requested = wanted
-        if time.monotonic() > deadline_s:
-            at = f"active on {mine['active'] or 'none'}"
-            raise Timeout(f"{ROUTER} did not move to {wanted or 'any gateway'}", subject=ROUTER, evidence=at)
-        time.sleep(POLL_S)
+    at = f"active on {mine['active'] or 'none'}"
+    raise Timeout(f"{ROUTER} did not move to {wanted or 'any gateway'}", subject=ROUTER, evidence=at)

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from ipaddress import IPv6Network
@@ -18,6 +17,7 @@ from typing import Any, Protocol
 
 from ovenbird.model.addresses6 import PREFIX_LEN
 from ovenbird.model.errors import OvenbirdError, Refused, Timeout
+from ovenbird.process.waiting import attempts
 from ovenbird_lab.drill.load import writer
 from ovenbird_lab.drill.load.load import Place, Stream
 
@@ -278,19 +278,16 @@ def attach(api: Api, port: str, node: str) -> None:
 
 def wait_attached(api: Api, ports: Sequence[str], timeout_s: float) -> None:
     """Wait until the ports are attached. Raises `Timeout` with the ports that are not."""
-    deadline = time.monotonic() + timeout_s
-    while True:
+    for _ in attempts(timeout_s, POLL_S):
         states: dict[str, Any] = {}
         with contextlib.suppress(OvenbirdError):
             states = {item["port"]: item.get("status") or {} for item in api.get("/v1/attachments")["attachments"]}
         missing = [port for port in ports if states.get(port, {}).get("state") != "attached"]
         if not missing:
             return
-        if time.monotonic() > deadline:
-            raise Timeout(
-                f"workloads are not attached after {timeout_s:g} s: {', '.join(missing)}",
-                code="not_attached",
-                evidence=json.dumps({port: states.get(port, {}) for port in missing}),
-                hint="see the agent's log on the compute host: ovenbird lab logs NODE agent",
-            )
-        time.sleep(POLL_S)
+    raise Timeout(
+        f"workloads are not attached after {timeout_s:g} s: {', '.join(missing)}",
+        code="not_attached",
+        evidence=json.dumps({port: states.get(port, {}) for port in missing}),
+        hint="see the agent's log on the compute host: ovenbird lab logs NODE agent",
+    )

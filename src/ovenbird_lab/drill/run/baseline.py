@@ -15,6 +15,7 @@ from collections.abc import Mapping
 from ovenbird.model.cluster import Database, Role
 from ovenbird.model.errors import OvenbirdError, Timeout
 from ovenbird.process.keys import command_options
+from ovenbird.process.waiting import attempts
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node
 
@@ -64,15 +65,12 @@ class Baseline:
         """
         nodes = [node for node in self.lab.nodes.values() if node.is_up and node.spec and node.spec.has_uplink]
         since_s = time.monotonic()
-        deadline_s = since_s + TIMERS_S
-        while time.monotonic() - since_s < STEADY_S:
+        for _ in attempts(TIMERS_S, RETRY_S):
+            if time.monotonic() - since_s >= STEADY_S:
+                return
             if not all(_runs_timers(node, self._timers) for node in nodes):
                 since_s = time.monotonic()
-            if time.monotonic() > deadline_s:
-                raise Timeout(
-                    f"the BFD sessions did not stay up with the new timers for {STEADY_S:g} s", subject=self.lab.name
-                )
-            time.sleep(RETRY_S)
+        raise Timeout(f"the BFD sessions did not stay up with the new timers for {STEADY_S:g} s", subject=self.lab.name)
 
     def end(self) -> None:
         """Restart the agents. They restart dead daemons, and the controller restores its BFD timers."""

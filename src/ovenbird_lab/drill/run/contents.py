@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import json
-import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -19,6 +18,7 @@ from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError, parse_remote
 from ovenbird.ovsdb.connection import Connection
+from ovenbird.process.waiting import async_attempts
 from ovenbird_lab.drill.watch.active_backup_member import member_status
 from ovenbird_lab.lab.node import Node
 
@@ -51,13 +51,11 @@ async def wait_until_equal(database: Database, nodes: Sequence[Node], *, timeout
 
     Heartbeats are written continuously and followers lag slightly, so being equal once is sufficient.
     """
-    deadline_s = time.monotonic() + timeout_s
-    while True:
+    async for _ in async_attempts(timeout_s, RETRY_S):
         members = await asyncio.gather(*(content(database, node) for node in nodes))
-        alike = len({member.digest for member in members}) == 1 and not any(member.error for member in members)
-        if alike or time.monotonic() > deadline_s:
-            return members
-        await asyncio.sleep(RETRY_S)
+        if len({member.digest for member in members}) == 1 and not any(member.error for member in members):
+            break
+    return members
 
 
 async def content(database: Database, node: Node) -> MemberContent:

@@ -16,6 +16,7 @@ from typing import Any, Protocol, TypeVar
 
 from ovenbird.model.cluster import Database, Role
 from ovenbird.model.errors import OvenbirdError
+from ovenbird.process.waiting import attempts
 from ovenbird_lab.drill.load import writer
 from ovenbird_lab.drill.load.testbed import PREFIX, Api
 from ovenbird_lab.drill.record.record import Final
@@ -82,12 +83,10 @@ def collect_final(
 
 def residue(lab: Lab, api: Api, *, timeout_s: float = CLEANUP_S, kept: Collection[str] = ()) -> list[str]:
     """Return the drill's remaining resources except `kept` (an earlier result), after waiting for their removal."""
-    deadline_s = time.monotonic() + timeout_s
-    while True:
-        left = [thing for thing in _leftovers(lab, api) if thing not in kept]
-        if not left or time.monotonic() > deadline_s:
-            return left
-        time.sleep(RETRY_S)
+    for _ in attempts(timeout_s, RETRY_S):
+        if not (left := [thing for thing in _leftovers(lab, api) if thing not in kept]):
+            break
+    return left
 
 
 def nb_writes(tables: Tables) -> dict[str, list[int]]:
@@ -124,12 +123,11 @@ def _realised(api: Api, timeout_s: float) -> str:
 
 def _plan_changes(api: Api) -> int | None:
     """Return the number of changes that a full audit finds, retrying while it is nonzero or no controller is active."""
-    deadline_s = time.monotonic() + AUDIT_S
-    while True:
+    for _ in attempts(AUDIT_S, RETRY_S):
         response = _try_request(lambda: api.get("/v1/audit", timeout_s=COMMAND_S))
-        if (response is not None and not response["steps"]) or time.monotonic() > deadline_s:
-            return None if response is None else int(response["steps"])
-        time.sleep(RETRY_S)
+        if response is not None and not response["steps"]:
+            break
+    return None if response is None else int(response["steps"])
 
 
 def _declared(api: Api) -> dict[str, int]:

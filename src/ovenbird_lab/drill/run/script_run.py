@@ -15,6 +15,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ovenbird.model.errors import OvenbirdError, Timeout
+from ovenbird.process.waiting import async_attempts
 from ovenbird_lab.drill.catalogue.script import Count, Drill, Each, Heal, Hold, Inject, Ready, Return, Step
 from ovenbird_lab.drill.load.many_routers import active_router_counts
 from ovenbird_lab.drill.load.testbed import Api, Testbed
@@ -82,26 +83,25 @@ class ScriptRun:
 
         Raises `Timeout` if it is not, or if the preferred gateway cannot be determined.
         """
-        deadline_s = time.monotonic() + STEADY_TIMEOUT_S
         since_s, last = time.monotonic(), ""
-        while not last or time.monotonic() - since_s < STEADY_S:
+        async for _ in async_attempts(STEADY_TIMEOUT_S, POLL_S):
+            if last and time.monotonic() - since_s >= STEADY_S:
+                self.gateway_before = last
+                return
             active = self.active_gateway
             first, preferred = (active, active) if self.is_stock else await self._expected_gateways()
             now = active if active == first == preferred else ""
             if now != last:
                 since_s, last = time.monotonic(), now
-            if time.monotonic() > deadline_s:
-                raise Timeout(
-                    f"router {self.testbed.router} is not stable on its preferred gateway",
-                    subject=self.testbed.router,
-                    evidence=(
-                        f"active: {active or 'none'}, highest priority: {first or 'unknown'}, preferred: "
-                        f"{preferred or 'unknown'}"
-                    ),
-                    hint="`ovenbird gateway list` shows which gateways are healthy",
-                )
-            await asyncio.sleep(POLL_S)
-        self.gateway_before = last
+        raise Timeout(
+            f"router {self.testbed.router} is not stable on its preferred gateway",
+            subject=self.testbed.router,
+            evidence=(
+                f"active: {active or 'none'}, highest priority: {first or 'unknown'}, preferred: "
+                f"{preferred or 'unknown'}"
+            ),
+            hint="`ovenbird gateway list` shows which gateways are healthy",
+        )
 
     async def run_script(self, steps: tuple[Step, ...], it: str = "") -> None:
         """Run the steps in order. `it` is the current node of an enclosing `Each`."""

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 from collections.abc import Callable
 
 from ovenbird.model.cluster import Role
 from ovenbird.model.errors import OvenbirdError, Timeout
+from ovenbird.process.waiting import async_attempts
 from ovenbird_lab.drill.load import testbed as testbeds
 from ovenbird_lab.drill.load.testbed import Api, Testbed
 from ovenbird_lab.drill.run.final import WORKLOAD_THINGS, residue
@@ -131,14 +131,11 @@ def heal_leftovers(lab: Lab, api: Api, progress: Progress, *, tear_down: bool = 
 
 async def wait_until_healthy(lab: Lab, api: Api, timeout_s: float) -> None:
     """Wait until the cluster reports healthy. Raises `Timeout` with the reasons."""
-    deadline_s = time.monotonic() + timeout_s
-    while True:
+    async for _ in async_attempts(timeout_s, 2 * POLL_S):
         evidence = "the API did not respond"
         with contextlib.suppress(OvenbirdError):
             status = await asyncio.to_thread(api.get, "/v1/status", timeout_s=5.0)
             if status.get("verdict") == "healthy":
                 return
             evidence = "; ".join(str(reason["message"]) for reason in status.get("reasons", ())[:5])
-        if time.monotonic() > deadline_s:
-            raise Timeout(f"the cluster is not healthy after {timeout_s:g} s", subject=lab.name, evidence=evidence)
-        await asyncio.sleep(2 * POLL_S)
+    raise Timeout(f"the cluster is not healthy after {timeout_s:g} s", subject=lab.name, evidence=evidence)

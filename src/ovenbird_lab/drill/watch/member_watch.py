@@ -16,6 +16,7 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.ovsdb import CallError, ConnectionLost, OvsdbError, parse_remote
 from ovenbird.ovsdb.connection import Connection
+from ovenbird.process.waiting import wait_event
 from ovenbird_lab.drill.watch.active_backup_member import member_status
 
 QUERY_TIMEOUT_S = 1.0
@@ -164,12 +165,8 @@ class MemberWatch:
             if role != self.member_role:
                 self.member_role = role
                 self._on_role(self)
-            try:
-                async with asyncio.timeout(POLL_S):
-                    await self._refresh.wait()
-            except TimeoutError:
-                continue
-            self._refresh.clear()
+            if await wait_event(self._refresh, POLL_S):
+                self._refresh.clear()
 
     async def _query_role(self) -> MemberRole:
         try:

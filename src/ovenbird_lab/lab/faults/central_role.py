@@ -5,13 +5,13 @@ This is not a failure. It is recorded as a fault so that healing the lab also re
 
 from __future__ import annotations
 
-import time
 from dataclasses import dataclass, replace
 from typing import ClassVar
 
 from ovenbird.client.client import Client
 from ovenbird.model.cluster import Cluster, Database, Role
 from ovenbird.model.errors import OvenbirdError
+from ovenbird.process.waiting import retry
 from ovenbird_lab.lab.faults.fault import Fault
 from ovenbird_lab.lab.members import MEMBERS_S, POLL_S, apply_cluster_file, apply_hosts, await_members, online_members
 
@@ -84,14 +84,12 @@ class CentralRole(Fault):
 
     def _remove(self, address: str) -> None:
         """Remove a host as `ovenbird host remove` does, retrying until its preflight checks pass."""
-        deadline_s = time.monotonic() + MEMBERS_S
-        while True:
+
+        def remove() -> None:
             try:
                 Client(self.lab.central_sockets()).post("/v1/hosts/remove", {"host": address})
-                return
             except OvenbirdError as error:
-                if error.code == "not_found":
-                    return
-                if time.monotonic() > deadline_s:
+                if error.code != "not_found":
                     raise
-            time.sleep(POLL_S)
+
+        retry(remove, OvenbirdError, MEMBERS_S, POLL_S)

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, ClassVar, Self
 
 from ovenbird.model.errors import OvenbirdError, Refused
+from ovenbird.process.waiting import attempts
 from ovenbird_lab.lab.faults import keeper
 from ovenbird_lab.lab.lab import Lab
 
@@ -118,11 +119,8 @@ class Fault(ABC):
 
     def verify_injected(self, *, timeout_s: float = VERIFY_TIMEOUT_S) -> None:
         """Verify that the fault took effect. Raises `NoEffect`."""
-        deadline = time.monotonic() + timeout_s
-        while not self.took_effect():
-            if time.monotonic() > deadline:
-                raise NoEffect(f"{self.describe()}: no effect within {timeout_s:g} s", subject=self.lab.name)
-            time.sleep(0.02)
+        if not any(self.took_effect() for _ in attempts(timeout_s, 0.02)):
+            raise NoEffect(f"{self.describe()}: no effect within {timeout_s:g} s", subject=self.lab.name)
 
     def heal(self) -> None:
         """Undo the fault and remove it from the state file. Idempotent."""

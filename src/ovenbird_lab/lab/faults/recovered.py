@@ -6,12 +6,12 @@ This is not a failure, but a drill can measure its impact on workloads and verif
 from __future__ import annotations
 
 import json
-import time
 from dataclasses import dataclass
 from typing import ClassVar
 
 from ovenbird.model.cluster import Database, Role
 from ovenbird.model.errors import OvenbirdError
+from ovenbird.process.waiting import attempts
 from ovenbird_lab.lab.faults.fault import Act
 from ovenbird_lab.lab.node import ovenbird_command
 
@@ -44,17 +44,16 @@ class Recover(Act):
         """Run the command, and retry until the surviving members have detected the loss of quorum."""
         without = [word for name in self._offline_centrals for word in ("--without", name)]
         command = [*ovenbird_command(), "db", "recover", *without, "-o", "json"]
-        deadline_s = time.monotonic() + SETTLED_S
-        while True:
+        for _ in attempts(SETTLED_S, AGAIN_S):
             done = self.lab.node(self.node).run(command, timeout_s=COMMAND_S)
             output = json.loads(done.stdout)
             if done.ok:
                 self._recovered = tuple(output["recovered"])
                 return
             error = output["error"]
-            if error["code"] != UNSETTLED or time.monotonic() > deadline_s:
-                raise OvenbirdError(error["message"], subject=self.node, evidence=error["evidence"], hint=error["hint"])
-            time.sleep(AGAIN_S)
+            if error["code"] != UNSETTLED:
+                break
+        raise OvenbirdError(error["message"], subject=self.node, evidence=error["evidence"], hint=error["hint"])
 
     def took_effect(self) -> bool:
         """Return whether every database was recovered."""

@@ -7,7 +7,6 @@ all nodes.
 from __future__ import annotations
 
 import shutil
-import time
 from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar
@@ -16,6 +15,7 @@ from ovenbird.client.client import Client
 from ovenbird.model.cluster import Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
+from ovenbird.process.waiting import attempts
 from ovenbird_lab.lab.faults.fault import Act
 from ovenbird_lab.lab.members import central_members, run_command
 from ovenbird_lab.lab.node import Node
@@ -113,11 +113,8 @@ class Restore(Backup):
     def _bootstrap(self, node: Node) -> None:
         """Allow a node with a cluster file to create new databases, and wait until they respond."""
         node.path(str(Layout().bootstrap_flag)).touch()
-        deadline_s = time.monotonic() + BEGIN_S
-        while not self._api_is_ready():
-            if time.monotonic() > deadline_s:
-                raise OvenbirdError(f"{self.node} did not create new databases within {BEGIN_S:g} s", subject=self.node)
-            time.sleep(AGAIN_S)
+        if not any(self._api_is_ready() for _ in attempts(BEGIN_S, AGAIN_S)):
+            raise OvenbirdError(f"{self.node} did not create new databases within {BEGIN_S:g} s", subject=self.node)
 
     def took_effect(self) -> bool:
         """Return whether the restore command succeeded."""
