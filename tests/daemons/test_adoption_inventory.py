@@ -12,6 +12,7 @@ import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, redirect_stderr
+from dataclasses import replace
 from io import StringIO
 from typing import Any
 
@@ -175,9 +176,9 @@ async def run_agent(layout: Layout, cluster: Cluster, host: Host, datapath: Data
         await replica.ready(timeout_s=10)
         wanted, view = keeping_flows(wanted_switch(cluster, host, datapath), host, has_flows=True), view_of(replica)
         await client.transact(transaction_of(plan_switch(wanted, view), view))
-        gateways = {"h3": "10.0.0.3"} if Role.GATEWAY in host.roles else {}
+        others = (lambda: [replace(host, name="h3", address="10.0.0.3")]) if Role.GATEWAY in host.roles else None
         gate = StartupGate(
-            client, replica, layout, daemons.ovn_controller(cluster, layout), underlay_bridge="", gateways=gateways
+            client, replica, layout, daemons.ovn_controller(cluster, layout), underlay_bridge="", other_hosts=others
         )
         await gate.rearm(daemon.process_of(os.getpid()))
 

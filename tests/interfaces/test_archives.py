@@ -108,7 +108,7 @@ def test_a_malformed_archive_is_refused(case: str, tmp_path: Path) -> None:
 async def test_restore_and_import_have_the_same_limits(case: str, code: str, tmp_path: Path) -> None:
     file = tmp_path / "archive"
     file.write_bytes(EXHAUSTING[case][0]("nb.db"))
-    for reading in (backups.read_desired_state(file), transfer.read(str(file))):
+    for reading in (backups.unpack(file, tmp_path), transfer.read(str(file))):
         with pytest.raises(UserError) as error:
             await reading
         assert error.value.code == code

@@ -47,6 +47,7 @@ PROBE_S = 10.0
 FORMAT = 1
 SUFFIX = ".ovenbird-backup.tar.gz"
 METADATA_FILE = "about.json"
+UNPACKED_PREFIX = "ovenbird-backup-"
 _CONTENT = (METADATA_FILE, *(f"{database.short}.db" for database in Database))
 _LATEST_S = datetime(9999, 1, 1, tzinfo=UTC).timestamp()
 _NAME_TIME = "%Y-%m-%dT%H%M%SZ"
@@ -194,33 +195,37 @@ def _pack(directory: Path, archive: Path) -> None:
     archive.chmod(0o600)
 
 
-async def verify(file: Path, *, limit_mib: int | None = None) -> BackupMetadata:
-    """Open every database in a backup, check the row counts and return the metadata. Raises UserError if it is bad."""
-    with tempfile.TemporaryDirectory(prefix="ovenbird-backup-") as directory:
-        metadata = await _extract(file, Path(directory), limit_mib)
-        found = await _read_metadata(Path(directory), metadata.cluster, metadata.host, metadata.made_s)
+@dataclass(frozen=True, slots=True)
+class Unpacked:
+    """A backup whose databases are in a directory."""
+
+    file: Path
+    directory: Path
+    metadata: BackupMetadata
+
+    def path(self, database: Database) -> Path:
+        """Return the file of one database."""
+        return self.directory / f"{database.short}.db"
+
+    async def verify(self) -> BackupMetadata:
+        """Open every database, check the row counts and return the metadata. Raises UserError if the backup is bad."""
+        metadata = self.metadata
+        found = await _read_metadata(self.directory, metadata.cluster, metadata.host, metadata.made_s)
         if replace(found, cluster_uuid="") != metadata:
-            raise _bad_backup_error(file, f"its metadata is {metadata}, but its content is {found}")
+            raise _bad_backup_error(self.file, f"its metadata is {metadata}, but its content is {found}")
         return found
 
-
-async def read_desired_state(file: Path) -> tuple[BackupMetadata, Rows, Rows]:
-    """Return a backup's metadata, its desired state, and the SB rows on which the flows of its hosts depend."""
-    with tempfile.TemporaryDirectory(prefix="ovenbird-backup-") as directory:
-        metadata = await _extract(file, Path(directory))
-        content = Path(directory, f"{Database.OVENBIRD.short}.db")
-        rows = await _select_tables(content, DECLARED_TABLES)
+    async def desired_state(self) -> tuple[BackupMetadata, Rows, Rows]:
+        """Return the metadata, the desired state, and the SB rows on which the flows of the hosts depend."""
+        rows = await _select_tables(self.path(Database.OVENBIRD), DECLARED_TABLES)
         seeded = {table: ("_uuid", *names) for table, names in SEEDED_COLUMNS.items()}
-        southbound = await _select_tables(Path(directory, f"{Database.SB.short}.db"), seeded)
-        _, marks = await _read_cluster_row(content)
-        return replace(metadata, cluster_uuid=as_uuid(marks.get(UUID_MARK, ""))), rows, southbound
+        southbound = await _select_tables(self.path(Database.SB), seeded)
+        _, marks = await _read_cluster_row(self.path(Database.OVENBIRD))
+        return replace(self.metadata, cluster_uuid=as_uuid(marks.get(UUID_MARK, ""))), rows, southbound
 
-
-async def read_members(file: Path) -> tuple[dict[str, Host], tuple[DatabaseClient, ...]]:
-    """Return the declared hosts and the clients of a backup's cluster. A host that cannot be read is left out."""
-    with tempfile.TemporaryDirectory(prefix="ovenbird-backup-") as directory:
-        await _extract(file, Path(directory), only=Database.OVENBIRD)
-        content, hosts = Path(directory, f"{Database.OVENBIRD.short}.db"), {}
+    async def members(self) -> tuple[dict[str, Host], tuple[DatabaseClient, ...]]:
+        """Return the declared hosts and the clients of the cluster. A host that cannot be read is left out."""
+        content, hosts = self.path(Database.OVENBIRD), {}
         for row in await _select(content, "Object", ("kind", "name", "spec")):
             with suppress(ValueError):
                 if row["kind"] == "Host":
@@ -228,23 +233,25 @@ async def read_members(file: Path) -> tuple[dict[str, Host], tuple[DatabaseClien
         return hosts, read_clients((await _read_cluster_row(content))[1])
 
 
-async def extract_database(file: Path, directory: Path, database: Database) -> Path:
-    """Unpack a backup and return the path of one database in it. Raises UserError if the backup is bad."""
-    await _extract(file, directory, only=database)
-    return directory / f"{database.short}.db"
-
-
-async def _extract(
+async def unpack(
     file: Path, directory: Path, limit_mib: int | None = None, *, only: Database | None = None
-) -> BackupMetadata:
+) -> Unpacked:
+    """Unpack a backup's databases, or `only` one of them. Raises UserError if the backup is bad."""
     if not file.exists():
         raise UserError(
             f"{file} does not exist", subject=str(file), hint="`ovenbird backup list` shows the backups on this host"
         )
     try:
-        return parse_metadata(await asyncio.to_thread(_unpack, file, directory, limit_mib, only))
+        metadata = parse_metadata(await asyncio.to_thread(_extract, file, directory, limit_mib, only))
     except BadArchive as error:
         raise _bad_backup_error(file, str(error)) from error
+    return Unpacked(file, directory, metadata)
+
+
+async def verify(file: Path, *, limit_mib: int | None = None) -> BackupMetadata:
+    """Unpack and verify a backup, and return its metadata."""
+    with tempfile.TemporaryDirectory(prefix=UNPACKED_PREFIX) as directory:
+        return await (await unpack(file, Path(directory), limit_mib)).verify()
 
 
 def parse_metadata(content: bytes) -> BackupMetadata:
@@ -259,7 +266,7 @@ def parse_metadata(content: bytes) -> BackupMetadata:
     return found
 
 
-def _unpack(file: Path, directory: Path, limit_mib: int | None, only: Database | None) -> bytes:
+def _extract(file: Path, directory: Path, limit_mib: int | None, only: Database | None) -> bytes:
     """Extract the databases of a backup into a directory, and return its `about.json`."""
     metadata, missing = b"", set(_CONTENT)
     for member in members(file, limit_mib):

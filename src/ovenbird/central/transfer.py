@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from ovenbird.central.backups import extract_database
+from ovenbird.central.backups import Unpacked, unpack
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.errors import OvenbirdError, Refused, Timeout, Unavailable, UserError
 from ovenbird.model.layout import Layout
@@ -46,12 +46,13 @@ _SCHEMA = b'"tables":{'
 """Only a schema contains this key. User-chosen names are JSON values, in which quotes are escaped."""
 
 
-async def read(source: str) -> Content:
-    """Return the content of the NB at an address or in a file. Raises `UserError` if it cannot be read."""
+async def read(origin: str | Unpacked) -> Content:
+    """Return the content of the NB at an address, in a file or in a backup. Raises `UserError` if it cannot be read."""
+    source = origin if isinstance(origin, str) else str(origin.file)
     with tempfile.TemporaryDirectory(prefix="ovenbird-import-") as text:
         directory = Path(text)
         try:
-            file = await _fetch(source, directory)
+            file = await _fetch(origin, directory) if isinstance(origin, str) else origin.path(Database.NB)
             if await _is_clustered(file):
                 file = await _standalone(source, file)
             plain = directory / "plain.db"
@@ -141,7 +142,7 @@ async def _fetch(source: str, directory: Path) -> Path:
     if source.startswith(("tcp:", "unix:")):
         await write_snapshot(source, Database.NB.value, copy, timeout_s=TOOL_S)
     elif await asyncio.to_thread(is_archive, Path(source)):
-        return await extract_database(Path(source), directory, Database.NB)
+        return (await unpack(Path(source), directory, only=Database.NB)).path(Database.NB)
     else:
         await asyncio.to_thread(shutil.copyfile, source, copy)
     return copy

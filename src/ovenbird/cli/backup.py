@@ -17,7 +17,7 @@ from ovenbird.cli.servers import Servers
 from ovenbird.process.waiting import retry
 
 if TYPE_CHECKING:
-    from ovenbird.central.backups import BackupMetadata, Backups, Rows
+    from ovenbird.central.backups import BackupMetadata, Backups, Rows, Unpacked
     from ovenbird.client.client import Client
     from ovenbird.model.cluster import Cluster, Host
     from ovenbird.model.errors import Problem
@@ -106,12 +106,12 @@ def verify(file: Path, output: str) -> None:
     """
     import asyncio
 
-    from ovenbird.central import backups
     from ovenbird.plan.operations.succession import is_central
     from ovenbird.plan.transfer.restored_hosts import join_options
 
-    about = asyncio.run(backups.verify(file))
-    hosts, _ = asyncio.run(backups.read_members(file))
+    unpacked = _unpack(file)
+    about = asyncio.run(unpacked.verify())
+    hosts, _ = asyncio.run(unpacked.members())
     options = {name: join_options(name, host) for name, host in sorted(hosts.items()) if is_central(host)}
     lines = [visible(f"central host {name}: {text}") for name, text in options.items()]
     emit({**_as_json(about), "central_hosts": options}, output, lambda: "\n".join([as_text(about), *lines]))
@@ -156,20 +156,20 @@ def restore(
     import asyncio
     from dataclasses import asdict
 
-    from ovenbird.central import backups
     from ovenbird.cli import foreign_rows
 
     if hosts and options["foreign_rows"]:
         raise click.UsageError("--hosts restores no NB rows, so it takes no --foreign-rows.")
-    about, rows, southbound = asyncio.run(backups.read_desired_state(file))
+    unpacked = _unpack(file)
+    about, rows, southbound = asyncio.run(unpacked.desired_state())
     if hosts:
         return _restore_hosts(servers, rows, dry_run=dry_run, output=output)
     origin = {} if is_others else {"cluster": about.cluster, "cluster_uuid": about.cluster_uuid}
     body = {"rows": rows, "dry_run": dry_run, "force": options.pop("force"), **origin}
-    _, clients = asyncio.run(backups.read_members(file))
+    _, clients = asyncio.run(unpacked.members())
     api = servers.client()
     present = api.get("/v1/clients")["clients"] if clients else []
-    answer, restored, warnings = _restore_all(api, file, body, southbound, is_others=is_others, **options)
+    answer, restored, warnings = _restore_all(api, unpacked, body, southbound, is_others=is_others, **options)
     warnings += foreign_rows.missing_clients(clients, present)
     answer["warnings"] += map(asdict, warnings)
     warn(answer)
@@ -184,8 +184,19 @@ def restore(
     say_undo(answer)
 
 
+def _unpack(file: Path) -> Unpacked:
+    """Unpack a backup into a directory that is removed when the command ends."""
+    import asyncio
+    from tempfile import TemporaryDirectory
+
+    from ovenbird.central.backups import UNPACKED_PREFIX, unpack
+
+    directory = click.get_current_context().with_resource(TemporaryDirectory(prefix=UNPACKED_PREFIX))
+    return asyncio.run(unpack(file, Path(directory)))
+
+
 def _restore_all(
-    api: Client, file: Path, body: dict[str, Any], southbound: Rows, *, is_others: bool, **options: Any
+    api: Client, unpacked: Unpacked, body: dict[str, Any], southbound: Rows, *, is_others: bool, **options: Any
 ) -> tuple[dict[str, Any], Restored | None, list[Problem]]:
     """Restore the objects, and the foreign rows if there are any and this host can. Return the API's response too."""
     import asyncio
@@ -203,7 +214,7 @@ def _restore_all(
         return api.post("/v1/restore", request, timeout_s=RESTORE_TIMEOUT_S)
 
     layout, asked = Layout(options["root"]), Mode(options["foreign_rows"]) if options["foreign_rows"] else None
-    northbound = None if asked is Mode.SKIP else asyncio.run(transfer.read(str(file)))
+    northbound = None if asked is Mode.SKIP else asyncio.run(transfer.read(unpacked))
     count = len(nb_restore.foreign_rows(northbound)) if northbound is not None else 0
     is_local = api.servers == (layout.api_socket,) and os.access(layout.database_file(Database.NB), os.W_OK)
     if count and asked and not is_local:

@@ -15,13 +15,17 @@ _NFNLGRP_NFTABLES = 7
 _MAX_READ_BYTES = 1 << 16
 
 
+def netfilter_socket() -> socket.socket:
+    """Open a non-blocking netlink socket to nftables and conntrack."""
+    flags = socket.SOCK_RAW | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC
+    return socket.socket(socket.AF_NETLINK, flags, _NETLINK_NETFILTER)
+
+
 class RulesetMonitor:
     """Receives the kernel's nftables change notifications. Use as a context manager."""
 
     def __init__(self) -> None:
-        self._socket = socket.socket(
-            socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC, _NETLINK_NETFILTER
-        )
+        self._socket = netfilter_socket()
         self._is_new = True
 
     def __enter__(self) -> RulesetMonitor:

@@ -1,4 +1,4 @@
-"""Runs work in a separate task, so that the caller can continue after it fails.
+"""Runs work in a separate task, so that the caller can continue after it fails, and divides long work into batches.
 
 In Debian 12's Python (3.11.2), a failed `TaskGroup` leaves its task marked as cancelled. The next `asyncio.timeout` in
 that task raises `CancelledError` instead of `TimeoutError`, and the task exits silently.
@@ -7,7 +7,11 @@ that task raises `CancelledError` instead of `TimeoutError`, and the task exits 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
+from itertools import islice
+from typing import TypeVar
+
+T = TypeVar("T")
 
 
 async def in_own_task(work: Awaitable[None]) -> None:
@@ -37,3 +41,18 @@ async def first_of(*works: Awaitable[object]) -> None:
         for each in running:
             each.cancel()
         await asyncio.wait(running)
+
+
+async def batches(items: Iterable[T], size: int) -> AsyncIterator[list[T]]:
+    """Yield lists of at most `size` items, and let other tasks run after each full one."""
+    remaining = iter(items)
+    while batch := list(islice(remaining, size)):
+        yield batch
+        if len(batch) == size:
+            await asyncio.sleep(0)
+
+
+async def run_steps(steps: Iterable[None]) -> None:
+    """Run a generator whose steps take a few microseconds each."""
+    async for _ in batches(steps, 1000):
+        pass

@@ -6,13 +6,11 @@ ready.
 
 from __future__ import annotations
 
-import http.client
-import json
-import socket
 from pathlib import Path
 from typing import Any
 
-from ovenbird.model.errors import Problem, Timeout
+from ovenbird.client.client import Client
+from ovenbird.model.errors import OvenbirdError, Problem, Timeout
 from ovenbird.process.waiting import attempts
 from ovenbird_lab.lab.lab import Lab, Progress
 from ovenbird_lab.lab.node import require_agent
@@ -21,31 +19,12 @@ POLL_S = 0.2
 REQUEST_TIMEOUT_S = 5.0
 
 
-class _UnixConnection(http.client.HTTPConnection):
-    """HTTP over a Unix socket."""
-
-    def __init__(self, path: Path, timeout_s: float) -> None:
-        super().__init__("localhost", timeout=timeout_s)
-        self._path = path
-
-    def connect(self) -> None:
-        """Connect to the socket's path."""
-        self.sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        self.sock.settimeout(self.timeout)
-        self.sock.connect(str(self._path))
-
-
 def get_status(path: Path, *, timeout_s: float = REQUEST_TIMEOUT_S) -> dict[str, Any] | None:
     """Return the response to `GET /v1/status` on an API socket, or None if the request failed."""
-    connection = _UnixConnection(path, timeout_s)
     try:
-        connection.request("GET", "/v1/status")
-        data = json.loads(connection.getresponse().read())
-    except (OSError, http.client.HTTPException, ValueError):
+        return Client([path]).get("/v1/status", timeout_s=timeout_s)
+    except OvenbirdError:
         return None
-    finally:
-        connection.close()
-    return data if isinstance(data, dict) and "verdict" in data else None
 
 
 def wait_ready(lab: Lab, *, timeout_s: float, progress: Progress) -> dict[str, Any]:

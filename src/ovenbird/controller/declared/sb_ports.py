@@ -9,6 +9,7 @@ from ovenbird.controller.declared.sb_watch import GATEWAY_BINDING_TYPES
 from ovenbird.model.cluster import ChassisNames
 from ovenbird.ovsdb import Client, Replica, Row
 from ovenbird.plan.declared.rows import OWNER
+from ovenbird.plan.host.migration import is_activated_on
 from ovenbird.plan.workloads.host_workloads import NO_PHYSNETS, Binding
 from ovenbird.plan.workloads.workload_inventory import GatewayPort
 
@@ -57,7 +58,7 @@ def binding_of(row: Row, chassis: Row, physnets: Mapping[str, frozenset[str]]) -
     if row["chassis"] == chassis.uuid:
         return Binding(is_up=bool(row["up"]), physnets=needed)
     options = row["options"]
-    is_activated = chassis["name"] in options.get("additional-chassis-activated", "").split(",")
+    is_activated = is_activated_on(chassis["name"], options)
     is_blocked = "activation-strategy" in options and not is_activated
     return Binding(is_blocked=is_blocked, has_main=bool(row["chassis"]), physnets=needed, is_activated=is_activated)
 

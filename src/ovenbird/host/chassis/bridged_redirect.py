@@ -11,8 +11,8 @@ import asyncio
 from contextlib import suppress
 
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.chassis.conntrack import COMMAND_S, RETRY_S, UNAVAILABLE
-from ovenbird.host.chassis.pause import RECOMPUTE
+from ovenbird.host.chassis.conntrack import RETRY_S, UNAVAILABLE
+from ovenbird.host.chassis.pause import recompute_after
 from ovenbird.ovsdb import Client, Transaction
 from ovenbird.process import daemon
 from ovenbird.process.tasks import first_of
@@ -44,7 +44,6 @@ async def _recompute(chassis: Chassis, southbound: Client) -> None:
             while (await daemon.appctl(chassis.controller_spec, "connection-status")).strip() != "connected":
                 await asyncio.sleep(POLL_S)
             for delay_s in DELAYS_S:
-                await asyncio.sleep(delay_s)
-                await daemon.appctl(chassis.controller_spec, RECOMPUTE, timeout_s=COMMAND_S)
+                await recompute_after(chassis.controller_spec, delay_s)
             return
         await asyncio.sleep(RETRY_S)

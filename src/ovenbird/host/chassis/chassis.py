@@ -218,15 +218,13 @@ class Chassis:
             await replica.ready(timeout_s=SETTLE_TIMEOUT_S)
             self.replica = replica
             underlay_bridge = await self._underlay_bridge(replica)
-            is_gateway = Role.GATEWAY in self._host.roles
             self._gate = StartupGate(
                 client,
                 replica,
                 self._layout,
                 self.controller_spec,
                 underlay_bridge=underlay_bridge,
-                gateways=self._other_gateways,
-                declared=(lambda: {host.chassis_name for host in self.cluster.hosts}) if is_gateway else None,
+                other_hosts=self._other_hosts if Role.GATEWAY in self._host.roles else None,
                 has_host_addresses=bool(self.addresses.bridges),
             )
             async with asyncio.TaskGroup() as group:
@@ -344,13 +342,8 @@ class Chassis:
             if steps and not self._requested and self.settled.is_set():
                 await asyncio.sleep(REPAIR_PAUSE_S)
 
-    @property
-    def _other_gateways(self) -> dict[str, str]:
-        """The addresses of the other gateways by chassis name; empty if this host is not a gateway."""
-        if Role.GATEWAY not in self._host.roles:
-            return {}
-        others = (host for host in self.cluster.hosts if Role.GATEWAY in host.roles and host.name != self._host.name)
-        return {host.chassis_name: host.address for host in others}
+    def _other_hosts(self) -> list[Host]:
+        return [host for host in self.cluster.hosts if host.name != self._host.name]
 
     async def _underlay_bridge(self, replica: Replica) -> str:
         """Return the bridge that has the host's cluster address, whether Ovenbird or an operator put it there."""

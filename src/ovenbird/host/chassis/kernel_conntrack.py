@@ -14,6 +14,7 @@ from ovenbird.host.wire import ctnetlink
 from ovenbird.host.wire.ctnetlink import Request
 from ovenbird.model.errors import Unavailable
 from ovenbird.plan.host.conntrack_entries import TCP, Entry
+from ovenbird.process.ruleset import netfilter_socket
 
 SYSCTLS = Path("/proc/sys/net/netfilter")
 REPLICA_SHARE = 0.75
@@ -104,7 +105,7 @@ class Events:
 
     def __init__(self) -> None:
         enable_events()
-        self._socket = _open()
+        self._socket = netfilter_socket()
         try:
             self._socket.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, EVENT_BUFFER_BYTES)
         except PermissionError:  # in a user namespace
@@ -144,16 +145,11 @@ def _sysctl(name: str) -> int:
     return int((SYSCTLS / f"nf_conntrack_{name}").read_text("ascii"))
 
 
-def _open() -> socket.socket:
-    flags = socket.SOCK_RAW | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC
-    return socket.socket(socket.AF_NETLINK, flags, ctnetlink.NETLINK_NETFILTER)
-
-
 async def _exchange(requests: Sequence[Request], only_error: int = 0) -> tuple[dict[int, Entry], dict[int, int]]:
     """Return the entries and the errors that requests give, by index. With `only_error`, any other is raised."""
     entries, errors = {}, {}
     if requests:
-        with _open() as link:
+        with netfilter_socket() as link:
             for first in range(0, len(requests), _BATCH):
                 if first:
                     await asyncio.sleep(0)
@@ -176,7 +172,7 @@ def _replies(link: socket.socket) -> Iterator[tuple[int, int, bytes]]:
 
 async def _dump(zone: int | None) -> AsyncGenerator[list[bytes]]:
     """Yield the messages of a dump. A thread makes the calls, because one that finds nothing walks the whole table."""
-    with _open() as link:
+    with netfilter_socket() as link:
         await asyncio.to_thread(link.send, ctnetlink.encode([ctnetlink.dump(zone)]))
         while True:
             found = list(ctnetlink.messages(await asyncio.to_thread(link.recv, _DATAGRAM_BYTES)))

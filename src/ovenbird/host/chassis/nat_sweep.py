@@ -10,6 +10,7 @@ from ovenbird.host.chassis.conntrack import BATCH, COMMAND_S, SETTLE_S, Conntrac
 from ovenbird.ovsdb import Client, Replica, Transaction
 from ovenbird.plan.host.conntrack_entries import Entry
 from ovenbird.plan.host.stale_translations import STAGES, InForce, Rule, Translations, may_leave_stale, with_companions
+from ovenbird.process.tasks import batches
 
 FLUSHED = "conntrack.flushed"
 TABLES = {"Logical_Flow": ("logical_datapath", "match", "actions"), "Datapath_Binding": ("external_ids",)}
@@ -82,10 +83,9 @@ class NatSweep:
         await asyncio.sleep(SETTLE_S)
         await self._southbound.transact(Transaction("conntrack: is the replica current?"))
         in_force, routers, flushed = await self._in_force(zones), self._translations.routers(zones), 0
-        for at in range(0, len(entries), BATCH):
-            stale = list(filter(in_force.is_stale, entries[at : at + BATCH]))
+        async for batch in batches(entries, BATCH):
+            stale = list(filter(in_force.is_stale, batch))
             await self._conntrack.table.delete(list(with_companions(stale, routers)))
-            await asyncio.sleep(0)
             flushed += len(stale)
         return flushed
 

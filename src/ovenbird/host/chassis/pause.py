@@ -30,6 +30,7 @@ PAUSE, RESUME, STATUS = "debug/pause", "debug/resume", "debug/status"
 WATCHDOG_S = 5
 """The watchdog resumes ovn-controller after this time, so the caller must be done by then."""
 PAUSE_TIMEOUT_S = 0.3
+RECOMPUTE_TIMEOUT_S = 30.0
 RETRY_S = 0.2
 RESUME_TIMEOUT_S = 2.0
 """How long to retry resuming an ovn-controller that does not respond."""
@@ -66,6 +67,12 @@ async def resume(controller: DaemonSpec) -> bool:
     # If it has exited in the meantime, its replacement starts unpaused.
     _log.error(NOT_RESUMED, extra={"error": why})
     return False
+
+
+async def recompute_after(controller: DaemonSpec, delay_s: float) -> None:
+    """Request a full recompute after a delay, for flows that OVN's incremental processing omits."""
+    await asyncio.sleep(delay_s)
+    await daemon.appctl(controller, RECOMPUTE, timeout_s=RECOMPUTE_TIMEOUT_S)
 
 
 async def resume_if_paused(controller: DaemonSpec) -> None:

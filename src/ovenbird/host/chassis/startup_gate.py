@@ -25,13 +25,14 @@ import logging
 import math
 import re
 import time
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 
 from ovenbird.host.chassis.pause import paused
 from ovenbird.host.chassis.switch import remote_address, remote_chassis, root_row
 from ovenbird.host.chassis.tunnel_block import FilterBlock, FlowBlock
 from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
+from ovenbird.model.cluster import Host, Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, Replica, Transaction
@@ -65,9 +66,9 @@ _log = logging.getLogger(__name__)
 class StartupGate:
     """The startup gate of one host's ovs-vswitchd.
 
-    `underlay_bridge` is the bridge with the host's cluster address, or "". `gateways` maps the other gateways' names to
-    their addresses, and is empty if this host is not a gateway. On a gateway, `declared` returns the chassis of all
-    hosts. `has_host_addresses` means that some host address is on a bridge, possibly the one that SSH uses.
+    `underlay_bridge` is the bridge with the host's cluster address, or "". On a gateway, `other_hosts` returns the
+    cluster's other hosts. `has_host_addresses` means that some host address is on a bridge, possibly the one that SSH
+    uses.
     """
 
     def __init__(
@@ -78,13 +79,13 @@ class StartupGate:
         controller: DaemonSpec,
         *,
         underlay_bridge: str,
-        gateways: Mapping[str, str],
-        declared: Callable[[], Collection[str]] | None = None,
+        other_hosts: Callable[[], Iterable[Host]] | None,
         has_host_addresses: bool = False,
     ) -> None:
-        self._declared = declared
+        self._other_hosts = other_hosts
         self._has_host_addresses = has_host_addresses
-        self._gateways = dict(gateways)
+        others = other_hosts() if other_hosts else ()
+        self._gateways = {host.chassis_name: host.address for host in others if Role.GATEWAY in host.roles}
         self._renewed_s = 0.0
         self._tunnels_blocked = False
         """Whether the tunnels are blocked while all other traffic passes."""
@@ -181,9 +182,9 @@ class StartupGate:
 
     def _undeclared_peers(self) -> dict[str, str]:
         """Return the tunnel endpoints of the chassis that may be gateways, although they are not declared."""
-        if self._declared is None:
+        if self._other_hosts is None:
             return {}
-        declared = self._declared()
+        declared = {host.chassis_name for host in self._other_hosts()}
         peers = {remote_chassis(port): remote_address(port) for port in self._replica.table("Port").values()}
         return {peer: address for peer, address in peers.items() if address and peer not in declared}
 

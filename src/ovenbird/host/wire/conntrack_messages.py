@@ -5,14 +5,14 @@ from __future__ import annotations
 import struct
 
 from ovenbird.host.wire import ip_packet
-from ovenbird.host.wire.openflow import NICIRA, PACKET_OUT, VENDOR, Message, packet_out_with
+from ovenbird.host.wire.openflow import CONTROLLER, NICIRA, PACKET_OUT, VENDOR, Message, packet_out_with
 from ovenbird.plan.host.conntrack_entries import TCP, UDP, Ends, Entry
 
 _FLUSH_ZONE, _FLUSH = 29, 32
 _ORIGINAL_TUPLE, _ZONE = 0, 2
 _ACTION_CT, _ACTION_LOAD, _ACTION_NAT = 35, 7, 36
 _NAT_SOURCE, _NAT_DESTINATION, _RANGE_IPV4, _RANGE_IPV6, _RANGE_PORT = 1, 2, 1, 4, 16
-_VENDOR_ACTION, _COMMIT, _NO_TABLE, _CONTROLLER = 0xFFFF, 1, 0xFF, 0xFFFD
+_VENDOR_ACTION, _COMMIT, _NO_TABLE = 0xFFFF, 1, 0xFF
 _CT_MARK, _CT_LABEL = 0x0001D604, 0x0001D810
 _TCP_ACK = 0x10
 _MAC = "02:00:00:00:00:01"
@@ -66,7 +66,7 @@ def _tracked(entry: Entry, ends: Ends, flags: int, actions: bytes) -> Message:
     fields = (_VENDOR_ACTION, 24 + len(actions), NICIRA, _ACTION_CT, flags, 0, entry.zone, _NO_TABLE, 0)
     body = _empty_segment(entry.protocol, ends) if entry.protocol in (TCP, UDP) else bytes(8)
     frame = ip_packet.frame(_MAC, _MAC, ends.source, ends.destination, entry.protocol, body)
-    return PACKET_OUT, packet_out_with(_CONTROLLER, frame, struct.pack("!HHIHHIHB3xH", *fields) + actions)
+    return PACKET_OUT, packet_out_with(CONTROLLER, frame, struct.pack("!HHIHHIHB3xH", *fields) + actions)
 
 
 def _load(field: int, offset: int, bits: int, value: int) -> bytes:

@@ -12,7 +12,6 @@ from collections.abc import Container, Iterable, Iterator
 
 from ovenbird.plan.host.conntrack_entries import BALANCED, BLOCKED, ICMP, ICMP6, TCP, Ends, Entry, Phase
 
-NETLINK_NETFILTER = 12
 NEW_AND_DESTROYED = 0b101
 """The multicast groups NFNLGRP_CONNTRACK_NEW and NFNLGRP_CONNTRACK_DESTROY."""
 ERROR, DONE, NEW, _GET, DELETE = 2, 3, 0x100, 0x101, 0x102

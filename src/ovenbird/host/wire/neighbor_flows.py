@@ -10,7 +10,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable
 
-from ovenbird.host.wire.openflow import PACKET_OUT, Message, packet_out_with
+from ovenbird.host.wire.openflow import CONTROLLER, PACKET_OUT, Message, packet_out_with
 from ovenbird.plan.host.neighbor_sharing import LIFETIME_S, MAX_BINDINGS, Neighbor
 
 BINDING_TABLE, LOOKUP_TABLE = 66, 67
@@ -28,7 +28,6 @@ _FOUND = "load:0x1->NXM_NX_REG10[6]"
 _DESTINATION = {4: bytes.fromhex("026f76656e04"), 6: bytes.fromhex("026f76656e06")}
 _FRAME = struct.Struct("!6s6sHIHBB16sQQ")
 _IPV6, _VERSION, _NO_NEXT_HEADER = 0x86DD, 6 << 28, 59
-_FROM_CONTROLLER = 0xFFFD
 
 
 def is_known_layout(dumped: str) -> bool:
@@ -70,4 +69,4 @@ def message(neighbor: Neighbor, ports: Iterable[int]) -> Message:
     addresses = (neighbor.address.packed.rjust(16, b"\0"), neighbor.datapath_key, neighbor.port_key)
     frame = _FRAME.pack(*ethernet, _VERSION, 0, _NO_NEXT_HEADER, 1, *addresses)
     outputs = b"".join(struct.pack("!HHHH", 0, 8, port, 0) for port in ports)
-    return PACKET_OUT, packet_out_with(_FROM_CONTROLLER, frame, outputs)
+    return PACKET_OUT, packet_out_with(CONTROLLER, frame, outputs)

@@ -11,7 +11,7 @@ import os
 import struct
 from collections.abc import Collection, Mapping
 
-from ovenbird.host.wire.openflow import HANDSHAKE_S, Connection
+from ovenbird.host.wire.openflow import CONTROLLER, HANDSHAKE_S, Connection
 from ovenbird.model.errors import Unavailable
 
 COOKIE = 0x6F76656E70726F62
@@ -29,7 +29,7 @@ _FRAME = struct.Struct("!6s6sH8s")
 
 _ERROR, _VENDOR, _GET_CONFIG, _SET_CONFIG, _PACKET_IN, _PACKET_OUT, _STATS_REQUEST = 1, 4, 7, 9, 10, 13, 16
 _NICIRA, _SET_CONTROLLER_ID, _VENDOR_STATS, _AGGREGATE, _NXM_COOKIE = 0x2320, 20, 0xFFFF, 1, 0x00013C08
-_FROM_CONTROLLER, _ANY_PORT, _ALL_TABLES, _NO_BUFFER, _WHOLE_PACKET = 0xFFFD, 0xFFFF, 0xFF, 0xFFFFFFFF, 0xFFFF
+_ANY_PORT, _ALL_TABLES, _NO_BUFFER, _WHOLE_PACKET = 0xFFFF, 0xFF, 0xFFFFFFFF, 0xFFFF
 _OUT = struct.Struct("!IHHHHHH")
 """ofp_packet_out: buffer, in_port, length of the actions; then one output action: type, length, port, max_len."""
 _IN = struct.Struct("!6xH2x")
@@ -80,7 +80,7 @@ class ProbeConnection(Connection):
         """Send probes by port number; return the sizes that came back, or None if this host's flows are gone."""
         self._token, self._returned = os.urandom(8), {port: set() for port in sizes}
         for port, each in sizes.items():
-            output = _OUT.pack(_NO_BUFFER, _FROM_CONTROLLER, 8, 0, 8, port, 0)
+            output = _OUT.pack(_NO_BUFFER, CONTROLLER, 8, 0, 8, port, 0)
             for size in each:
                 self._send(_PACKET_OUT, output + request(self._token, size))
         await asyncio.sleep(wait_s)

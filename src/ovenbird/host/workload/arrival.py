@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 from contextlib import suppress
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.conntrack import COMMAND_S, UNAVAILABLE, Conntrack
-from ovenbird.host.chassis.pause import RECOMPUTE
+from ovenbird.host.chassis.pause import recompute_after
 from ovenbird.host.wire.arp_probe import Target, request
-from ovenbird.host.wire.openflow import PACKET_OUT, packet_out
+from ovenbird.host.wire.openflow import CONTROLLER, PACKET_OUT, packet_out
 from ovenbird.ovsdb import Client, Replica, Transaction
 from ovenbird.plan.host.migration import released_virtual_ips
 from ovenbird.plan.host.switch import Datapath
@@ -18,7 +17,6 @@ from ovenbird.process import daemon
 CLAIM_S = 60.0
 DELAYS_S = (0.05, 2.0)
 """The second is for an ovn-controller whose SB member is behind the agent's."""
-_CONTROLLER = 0xFFFD
 _PROBER = bytes.fromhex("026f76656e07")
 
 
@@ -29,9 +27,8 @@ async def complete_arrival(port: str, chassis: Chassis, conntrack: Conntrack, so
         async with Replica(southbound, tables, where={"Port_Binding": where}) as own:
             await own.wait_until(_is_claimed, timeout_s=CLAIM_S)
         for delay_s in DELAYS_S:
-            await asyncio.sleep(delay_s)
             # OVN 23.03.1 omits the flows that need a resident port if it claims the port during another transaction.
-            await daemon.appctl(chassis.controller_spec, RECOMPUTE, timeout_s=COMMAND_S)
+            await recompute_after(chassis.controller_spec, delay_s)
             await _probe_virtual_ips(port, chassis, conntrack, southbound)
             if chassis.datapath is Datapath.NETDEV:  # in 3.1.0, a megaflow that overlaps another can keep its `drop`
                 await daemon.appctl(chassis.vswitchd_spec, "revalidator/purge", timeout_s=COMMAND_S)
@@ -48,4 +45,4 @@ async def _probe_virtual_ips(port: str, chassis: Chassis, conntrack: Conntrack, 
     addresses = released_virtual_ips((await southbound.transact(txn)).rows(0), port)
     if number := chassis.port_number(chassis.workloads().get(port, "")):
         frames = (request(Target(address), _PROBER) for address in addresses)
-        await conntrack.send([(PACKET_OUT, packet_out(_CONTROLLER, frame, number)) for frame in frames])
+        await conntrack.send([(PACKET_OUT, packet_out(CONTROLLER, frame, number)) for frame in frames])

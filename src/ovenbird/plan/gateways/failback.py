@@ -230,7 +230,7 @@ def _follow_or_fail_back(
 ) -> tuple[str, Cause | None]:
     """Return the gateway that OVN failed over to, so that the router stays there, or the preferred one when due."""
     leader, preferred, active = router.order[0], router.preferred, router.active
-    # An awaited gateway goes on serving with its old flows, whatever the new SB says.
+    # An awaited gateway continues to serve with its old flows, whatever the new SB says.
     if active is None or (router.pinned and active != leader) or leader in gateways.awaited:
         return leader, None
     if active != leader:

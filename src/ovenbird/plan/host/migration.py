@@ -27,6 +27,11 @@ class Migration:
     """Whether the guest has announced itself there."""
 
 
+def is_activated_on(chassis: str, options: Mapping[str, str]) -> bool:
+    """Whether the guest of a Port_Binding with these options has announced itself on an additional chassis."""
+    return chassis in options.get("additional-chassis-activated", "").split(",")
+
+
 def migration_of(options: Mapping[str, str], names: ChassisNames, *, has_begun: bool) -> Migration | None:
     """Return the migration of a Port_Binding with these options (ovn-sb(5)), or None unless it has two chassis."""
     match options.get("requested-chassis", "").split(","):
@@ -35,7 +40,7 @@ def migration_of(options: Mapping[str, str], names: ChassisNames, *, has_begun: 
                 source=names.host(source),
                 destination=names.host(destination),
                 has_begun=has_begun,
-                has_arrived=destination in options.get("additional-chassis-activated", "").split(","),
+                has_arrived=is_activated_on(destination, options),
             )
     return None
 

@@ -17,11 +17,11 @@ from contextlib import aclosing
 
 from ovenbird.host.chassis.conntrack import Table
 from ovenbird.host.chassis.kernel_conntrack import Events, KernelConntrack
-from ovenbird.host.gateway.replication.batches import batches
 from ovenbird.host.wire.ctnetlink import key_of, zone_of_key
 from ovenbird.plan.host.conntrack_entries import TCP, Entry, Phase
 from ovenbird.plan.host.replicas import Connections
 from ovenbird.plan.host.replicated_entries import NOTHING, Selection, audit_interval_s
+from ovenbird.process.tasks import batches
 
 TICK_S = 0.1
 """The interval at which events are read, and the age of an entry at its first lookup."""

@@ -13,11 +13,11 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from ovenbird.host.chassis.conntrack import UNAVAILABLE, Table
-from ovenbird.host.gateway.replication.batches import batches, run_steps
 from ovenbird.host.wire.replication_protocol import Result, Round, Update
 from ovenbird.plan.host.conntrack_entries import Entry, Phase
 from ovenbird.plan.host.replicas import Audit, Replicas
 from ovenbird.plan.host.replicated_entries import MIN_AUDIT_S, Selection, audit_interval_s, parse_line
+from ovenbird.process.tasks import batches, run_steps
 
 RECENT_S = 10.0
 """For this long after a port has moved, it may still come back, and its former gateway may send late additions."""

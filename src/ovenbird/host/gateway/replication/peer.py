@@ -7,12 +7,12 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
-from ovenbird.host.gateway.replication.batches import batches
 from ovenbird.host.wire.replication_protocol import BROKEN, LINES_PER_UPDATE, Channel, Result, Round, Update
 from ovenbird.model.cluster import REPLICATION_PORT
 from ovenbird.model.connection_replication import PortReplication
 from ovenbird.ovsdb.remotes import describe
 from ovenbird.plan.host.replicas import Connections, Journal
+from ovenbird.process.tasks import batches
 
 ROUND_S, ROUND_PER_ENTRY_S = 5.0, 0.002
 """The time that a standby may take for a round."""

@@ -123,7 +123,7 @@ def _concerned(host: str, peers: Sequence[str]) -> tuple[str, ...]:
 
 
 def _subject(host: str, peers: Sequence[str]) -> str:
-    return "-".join(_pair(host, peers[0])) if len(peers) == 1 else host
+    return "-".join(sorted(_concerned(host, peers)))
 
 
 def _tunnels(host: str, peers: Sequence[str]) -> str:
