@@ -69,6 +69,11 @@ def test_page_judges_each_goal_by_the_worst_run():
     assert cells(results)["Goal"] == "180", "slower timers do not relax the goal"
 
 
+def test_goal_of_a_compared_drill_is_judged_by_the_runs_that_the_page_shows():
+    results = {**measured(150), "comparison": measured(150, 760)["drills"]}
+    assert dict(zip(HEADS, row(markdown(results), CRASH), strict=True))["Met"] == "no"
+
+
 def test_missing_runs_are_listed_and_invalid_runs_do_not_count():
     drills = [BY_NAME["gateway-crash"], BY_NAME["gateway-drain"]]
     nothing = todo({"drills": {}}, drills, repeat=2, stock=1)

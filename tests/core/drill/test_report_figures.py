@@ -159,8 +159,16 @@ def test_benchmarks_show_ovenbird_and_stock_ovn():
     ours, stock = (tables(text)[title]["gateway-crash"] for title in (GATEWAY_DRILLS, STOCK))
     assert (float(ours["Median"]), float(ours["Worst"])) == (pytest.approx(650, abs=20), pytest.approx(700, abs=20))
     assert float(stock["Worst"]) == pytest.approx(1300, abs=50)
-    assert (ours["Runs"], stock["Runs"], stock["Median"]) == ("3", "1", "-"), "one run has no median"
+    assert (ours["Runs"], stock["Runs"]) == ("3", "1")
+    assert "Median" not in stock, "one run has no median"
     assert "cpus 2" in text
+
+
+def test_compared_drill_is_not_repeated_but_its_failed_run_is_listed():
+    failed = run(3000)
+    text = figures.markdown(figures.measured([*both(), failed]), compared={"gateway-crash"})
+    assert tables(text).keys().isdisjoint({GATEWAY_DRILLS, STOCK})
+    assert failed[1].verdict.reasons[0] in text.partition("## Failed runs")[2]
 
 
 def test_control_plane_drills_show_the_write_outage():

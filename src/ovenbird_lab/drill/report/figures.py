@@ -50,23 +50,24 @@ The results of `scripts/bench` are on the pages of their topics: [database failo
 replacement](../explanation/database-ha.md), [changes to security groups](../how-to/security-groups.md), [the cost
 of a Prometheus scrape](../how-to/monitoring.md), [connection
 replication](../explanation/connection-replication.md#measurements) and [large clusters](sizing.md).
-
-The Grafana dashboard is checked against its schema and against Prometheus, but has not been loaded in Grafana.
 """
 DATA_PLANE_HEADS = ("Drill", "Median", "Worst", "TCP", "Return", "Detection", "Runs", "Date")
 CONTROL_PLANE_HEADS = ("Drill", "Traffic", "API writes", "NB commits", "Return", "Runs", "Date")
 STOCK_HEADS = ("Drill", "Median", "Worst", "TCP", "Runs", "Date")
 DATA_PLANE = """\
 Measured by `scripts/drills` and `scripts/gateway-figures`. TCP and Return are those of the worst run. **Detection**
-is the time that BFD needs to detect the fault: 600 ms with the default timers, 150 ms with `timers: fast`."""
+is the time that BFD needs to detect the fault: 600 ms with the default timers, 150 ms with `timers: fast`. In the
+drills of gateway routers and active-active routers, the TCP streams pass an ordinary router beside them. The drills
+that were compared with stock OVN in one lab are not repeated here."""
 CONTROL_PLANE = """\
 Measured by `scripts/drills`; each value is that of the worst run. **Traffic** is the longest gap in any stream,
 including TCP. **API writes** is the longest time between two acknowledged changes, and **NB commits** the longest
 time between two changes that reached the Northbound database. The drill writes up to ten changes per second."""
 STOCK = """\
 Measured by `scripts/drills --baseline`, with Ovenbird's agents stopped and BFD at its default of 1000 ms x 3. Where
-BFD detects the fault, the difference from Ovenbird comes from the timers, which any OVN user can change. The drills
-that were compared in one lab are not repeated here."""
+BFD detects the fault, the difference from Ovenbird comes from the timers, which any OVN user can change. In
+`gateway-pair-idle`, stock OVN does not fail over, so the outage lasts until the gateway is back. The drills that were
+compared in one lab are not repeated here."""
 
 
 def measured(runs: Sequence[tuple[Meta, Judged]]) -> dict[str, Any]:
@@ -105,7 +106,7 @@ def markdown(
 ) -> str:
     """Return the tables of all drills, in the order given. Drills that neither list names count as data plane.
 
-    Stock OVN is left out for the `compared` drills, which have a section of their own.
+    The `compared` drills have a section of their own, so only their failed runs are listed.
     """
     drills = {name: sides for name, sides in figures["drills"].items() if OURS in sides or KERNEL not in sides}
     names = [*data_plane, *sorted(set(drills) - {*data_plane, *control_plane}), *control_plane]
@@ -113,12 +114,13 @@ def markdown(
         {name: drills[name][setup] for name in names if valid_runs(drills.get(name, {}).get(setup, {}))}
         for setup in (OURS, BASELINE)
     )
-    stock = {name: side for name, side in stock.items() if name not in compared}
+    failures = [_failure(name, side) for name, side in ours.items() if side["outcomes"]["fail"]]
+    ours, stock = ({name: side for name, side in sides.items() if name not in compared} for sides in (ours, stock))
     gateway_rows = [_data_plane_row(name, side) for name, side in ours.items() if name not in control_plane]
     control_rows = [_control_plane_row(name, side) for name, side in ours.items() if name in control_plane]
     stock_rows = [[f"`{name}`", *_outages(side), str(valid_runs(side)), side["date"]] for name, side in stock.items()]
     parts = [
-        section(title, introduction, table(heads, rows))
+        section(title, introduction, _table(heads, rows))
         for title, introduction, heads, rows in (
             ("Gateway drills", DATA_PLANE, DATA_PLANE_HEADS, gateway_rows),
             ("Control plane and host drills", CONTROL_PLANE, CONTROL_PLANE_HEADS, control_rows),
@@ -126,11 +128,17 @@ def markdown(
         )
         if rows
     ]
-    if failures := [_failure(name, side) for name, side in ours.items() if side["outcomes"]["fail"]]:
+    if failures:
         parts.append(section("Failed runs", "\n".join(failures)))
     if parts:
         parts.append(section("Machines and versions of the drills", environments([*ours.values(), *stock.values()])))
     return "\n".join(parts)
+
+
+def _table(heads: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
+    """Return a table, without the column Median if no drill has enough runs for one."""
+    shown = [at for at, head in enumerate(heads) if head != "Median" or any(row[at] != "-" for row in rows)]
+    return table([heads[at] for at in shown], ([row[at] for at in shown] for row in rows))
 
 
 def _side_of(meta: Meta) -> str:

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ovenbird_lab.drill.catalogue.script import Drill
+from ovenbird_lab.drill.report import comparison
 from ovenbird_lab.drill.report.figures import BASELINE, KERNEL, OURS
 from ovenbird_lab.drill.report.tables import number, section, table, valid_runs
 
@@ -22,10 +23,11 @@ LOST = {"path_outage_ms": "lost_ms", "path_return_ms": "lost_return_ms"}
 """For each outage measurement, the one that counts only lost packets and not late ones."""
 HEADS = ("Event", "Drill", "Met", "Goal")
 INTRODUCTION = """\
-Each goal applies to the worst run of a drill in [Gateway drills](#gateway-drills). For a fault that BFD detects, it is
-1.2 times the shortest detection time of the runs, or twice that time with 100 routers. **Late only** means that packets
-were delayed beyond the goal, but that no run lost packets for that long. **Within the noise** means that the outage
-exceeded the goal, but not the longest gap before the fault, so the runs prove neither result."""
+Each goal applies to the worst of Ovenbird's runs in the tables above. For a fault that BFD detects, it is 1.2 times the
+shortest detection time of the runs, or twice that time with 100 routers. The goal of 20 ms is for planned moves and
+returns, in which nothing has to be detected. **Late only** means that packets were delayed beyond the goal, but that no
+run lost packets for that long. **Within the noise** means that the outage exceeded the goal, but not the longest gap
+before the fault, so the runs prove neither result."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -107,7 +109,8 @@ def todo(figures: Mapping[str, Any], drills: Sequence[Drill], *, repeat: int, st
 
 def markdown(figures: Mapping[str, Any]) -> str:
     """Return the section on goals; drills that were measured only with the kernel datapath have their own."""
-    sides = {goal: figures["drills"].get(goal.drill, {}) for goal in GOALS}
+    drills = {**figures["drills"], **figures.get(comparison.KEY, {})}
+    sides = {goal: drills.get(goal.drill, {}) for goal in GOALS}
     rows = [_row(goal, found.get(OURS, {})) for goal, found in sides.items() if OURS in found or KERNEL not in found]
     return section("Gateway goals", INTRODUCTION, table(HEADS, rows, text_columns=3))
 
