@@ -134,6 +134,8 @@ nav:
       - Labs: reference/lab.md
       - Drills: reference/drills.md
       - reference/limits.md
+      - reference/known-defects.md
+      - reference/userspace-datapath.md
       - reference/benchmarks.md
       - reference/sizing.md
       - reference/glossary.md

@@ -89,6 +89,13 @@ def test_gateway_ports_of_one_router_get_different_active_and_standby_gateways()
     assert second[1][0] != first[0][0], "with three gateways, the standby is not the other port's active gateway"
 
 
+def test_gateway_ports_that_had_to_share_a_gateway_prefer_different_ones_once_another_is_healthy():
+    needs = [RouterNeed(name=name, physnet="ext", apart="r1") for name in ("r1_1", "r1_2")]
+    crowded = schedule(needs, GATEWAYS, Placement(), excluded=frozenset({"g2", "g3"})).placement
+    assert set(crowded.preferred.values()) == {"g1"}
+    assert len(set(schedule(needs, GATEWAYS, crowded).placement.preferred.values())) == 2
+
+
 def test_gateway_ports_are_named_after_their_router():
     assert gateway_port_names("r1", PINNED.spec) == ("r1",)
     assert gateway_port_names("r1", SEVERAL.spec) == ("r1_1", "r1_2")
