@@ -6,14 +6,12 @@ ready.
 
 from __future__ import annotations
 
-import http.client
-import json
-import socket
-import time
 from pathlib import Path
 from typing import Any
 
-from ovenbird.model.errors import Problem, Timeout
+from ovenbird.client.client import Client
+from ovenbird.model.errors import OvenbirdError, Problem, Timeout
+from ovenbird.process.waiting import attempts
 from ovenbird_lab.lab.lab import Lab, Progress
 from ovenbird_lab.lab.node import require_agent
 
@@ -21,31 +19,12 @@ POLL_S = 0.2
 REQUEST_TIMEOUT_S = 5.0
 
 
-class _UnixConnection(http.client.HTTPConnection):
-    """HTTP over a Unix socket."""
-
-    def __init__(self, path: Path, timeout_s: float) -> None:
-        super().__init__("localhost", timeout=timeout_s)
-        self._path = path
-
-    def connect(self) -> None:
-        """Connect to the socket's path."""
-        self.sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        self.sock.settimeout(self.timeout)
-        self.sock.connect(str(self._path))
-
-
 def get_status(path: Path, *, timeout_s: float = REQUEST_TIMEOUT_S) -> dict[str, Any] | None:
     """Return the response to `GET /v1/status` on an API socket, or None if the request failed."""
-    connection = _UnixConnection(path, timeout_s)
     try:
-        connection.request("GET", "/v1/status")
-        data = json.loads(connection.getresponse().read())
-    except (OSError, http.client.HTTPException, ValueError):
+        return Client([path]).get("/v1/status", timeout_s=timeout_s)
+    except OvenbirdError:
         return None
-    finally:
-        connection.close()
-    return data if isinstance(data, dict) and "verdict" in data else None
 
 
 def wait_ready(lab: Lab, *, timeout_s: float, progress: Progress) -> dict[str, Any]:
@@ -54,10 +33,9 @@ def wait_ready(lab: Lab, *, timeout_s: float, progress: Progress) -> dict[str, A
     Raises `Down` immediately if an agent has exited, because nothing would restart it. Raises `Timeout` with the
     reasons why the lab is not ready.
     """
-    deadline = time.monotonic() + timeout_s
     reported: list[str] = []
     status: dict[str, Any] | None = None
-    while True:
+    for _ in attempts(timeout_s, POLL_S):
         for node in lab.nodes.values():
             if node.is_up:
                 require_agent(node)
@@ -71,9 +49,7 @@ def wait_ready(lab: Lab, *, timeout_s: float, progress: Progress) -> dict[str, A
         if waiting != reported:
             _report_waiting(waiting, progress)
             reported = waiting
-        if time.monotonic() > deadline:
-            raise _not_ready(lab, timeout_s, waiting)
-        time.sleep(POLL_S)
+    raise _not_ready(lab, timeout_s, waiting)
 
 
 def _reasons(status: dict[str, Any] | None) -> list[str]:

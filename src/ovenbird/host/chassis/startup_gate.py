@@ -21,18 +21,18 @@ ignores it, but one that its monitor restarts is held too.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import math
 import re
 import time
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 
 from ovenbird.host.chassis.pause import paused
 from ovenbird.host.chassis.switch import remote_address, remote_chassis, root_row
 from ovenbird.host.chassis.tunnel_block import FilterBlock, FlowBlock
 from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
+from ovenbird.model.cluster import Host, Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, Replica, Transaction
@@ -40,6 +40,7 @@ from ovenbird.plan.host.switch import MAPPINGS
 from ovenbird.process import daemon
 from ovenbird.process.command import run
 from ovenbird.process.daemon import DaemonSpec, Running
+from ovenbird.process.waiting import async_attempts
 
 SWITCH_RELEASED = "switch.released"
 SWITCH_NOT_HELD = "switch.not_held"
@@ -65,9 +66,9 @@ _log = logging.getLogger(__name__)
 class StartupGate:
     """The startup gate of one host's ovs-vswitchd.
 
-    `underlay_bridge` is the bridge with the host's cluster address, or "". `gateways` maps the other gateways' names to
-    their addresses, and is empty if this host is not a gateway. On a gateway, `declared` returns the chassis of all
-    hosts. `has_host_addresses` means that some host address is on a bridge, possibly the one that SSH uses.
+    `underlay_bridge` is the bridge with the host's cluster address, or "". On a gateway, `other_hosts` returns the
+    cluster's other hosts. `has_host_addresses` means that some host address is on a bridge, possibly the one that SSH
+    uses.
     """
 
     def __init__(
@@ -78,13 +79,13 @@ class StartupGate:
         controller: DaemonSpec,
         *,
         underlay_bridge: str,
-        gateways: Mapping[str, str],
-        declared: Callable[[], Collection[str]] | None = None,
+        other_hosts: Callable[[], Iterable[Host]] | None,
         has_host_addresses: bool = False,
     ) -> None:
-        self._declared = declared
+        self._other_hosts = other_hosts
         self._has_host_addresses = has_host_addresses
-        self._gateways = dict(gateways)
+        others = other_hosts() if other_hosts else ()
+        self._gateways = {host.chassis_name: host.address for host in others if Role.GATEWAY in host.roles}
         self._renewed_s = 0.0
         self._tunnels_blocked = False
         """Whether the tunnels are blocked while all other traffic passes."""
@@ -126,17 +127,17 @@ class StartupGate:
         )
         if not (stops_host_traffic or self._layout.hold_tunnels.exists()):
             return
-        began = time.monotonic()
-        while not self._tunnels_blocked:
+        # An ovs-vswitchd that its monitor has just restarted has no bridges yet, and drops everything.
+        async for _ in async_attempts(BRIDGES_S, POLL_S):
             try:
                 await self._tunnels.block()
-                self._tunnels_blocked, self._renewed_s = True, time.monotonic()
             except OvenbirdError as error:
-                # An ovs-vswitchd that its monitor has just restarted has no bridges yet, and drops everything.
-                if time.monotonic() - began > BRIDGES_S:
-                    _log.warning(SWITCH_NOT_HELD, extra={"error": str(error)})
-                    break
-                await asyncio.sleep(POLL_S)
+                why = str(error)
+            else:
+                self._tunnels_blocked, self._renewed_s = True, time.monotonic()
+                break
+        else:
+            _log.warning(SWITCH_NOT_HELD, extra={"error": why})
         await self._set_wait(False)
 
     async def _try_to_block(self, but: Iterable[str] = ()) -> None:
@@ -168,30 +169,30 @@ class StartupGate:
 
     async def _wait_for_flows(self, held: Running | None, *, longest_s: float) -> int:
         """Wait until the flows are complete, the process exits or the time is up; return the number of flows."""
-        began = time.monotonic()
         last, stable = 0, 0
-        while stable < STABLE_POLLS and time.monotonic() - began < longest_s and _is_running(held):
+        async for _ in async_attempts(longest_s, POLL_S, strict=True):
+            if stable >= STABLE_POLLS or not _is_running(held):
+                break
             count = await self._flow_count()
             stable = stable + 1 if count == last and count > 0 else 0
             last = count
             if self._tunnels_blocked and time.monotonic() - self._renewed_s >= RENEW_S:
                 await self._try_to_block()
-            await asyncio.sleep(POLL_S)
         return last
 
     def _undeclared_peers(self) -> dict[str, str]:
         """Return the tunnel endpoints of the chassis that may be gateways, although they are not declared."""
-        if self._declared is None:
+        if self._other_hosts is None:
             return {}
-        declared = self._declared()
+        declared = {host.chassis_name for host in self._other_hosts()}
         peers = {remote_chassis(port): remote_address(port) for port in self._replica.table("Port").values()}
         return {peer: address for peer, address in peers.items() if address and peer not in declared}
 
     async def _wait_for_gateways(self, gateways: Collection[str]) -> None:
         """Wait until BFD is up with all other gateways, or until the timeout."""
-        deadline_s = time.monotonic() + GATEWAYS_FIRST_S
-        while self._gateways_down(gateways) and time.monotonic() < deadline_s:
-            await asyncio.sleep(POLL_S)
+        async for _ in async_attempts(GATEWAYS_FIRST_S, POLL_S):
+            if not self._gateways_down(gateways):
+                return
 
     def _gateways_down(self, gateways: Collection[str]) -> frozenset[str]:
         """Return the other gateways whose BFD session is enabled but not up."""
