@@ -87,7 +87,7 @@ async def test_a_lagging_chassis_is_named_and_then_done(dbs: Databases) -> None:
         await sbctl(dbs, "set", "Chassis_Private", private, f"nb_cfg={report.nb_cfg + 1}")
         done = await waiting
         assert (done.state, done.nb_cfg) == (Realised.DONE, report.nb_cfg + 1)
-        assert done.to_json()["chassis"][0]["state"] == "done"
+        assert done.chassis[0].state is Realised.DONE
 
 
 async def test_dead_chassis_does_not_delay_the_result(dbs: Databases) -> None:

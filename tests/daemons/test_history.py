@@ -150,7 +150,7 @@ async def test_hosts_are_not_rolled_back_and_their_passwords_are_not_kept(servic
     assert "-secret" not in f"{shown} {list(history._lines(rows))}"
 
     answer = await roll_back(service, 2)
-    assert [each["name"] for each in answer["warnings"]] == ["g1", "h1"]
+    assert [each.name for each in answer["warnings"]] == ["g1", "h1"]
     del before[Key("Network", "blue")]
     assert declared(service) == before
 

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import json
 import time
 from dataclasses import replace
 
 import click
 from tests.core.health.test_health import DEAD_G1, healthy, router, with_bfd
 
-from ovenbird.api.render import render_diagnoses, render_status
+from ovenbird.api.boundary import json_text
+from ovenbird.api.render import render_status, render_summary
 from ovenbird.cli.status import as_text
 from ovenbird.model.facts import NO_FACTS, NorthdState
 from ovenbird.plan.election.controller_heartbeat import ControllerHeartbeat, takeover_evidence
@@ -70,10 +72,18 @@ ROUTER  MODE            ACTIVE GATEWAY  SINCE            STANDBYS
 r1      active-standby  g2              3 h ago (unfit)  g1 (100) DOWN"""
 
 
+def response_to(snapshot) -> dict:
+    health = evaluate_health(snapshot)
+    activity = {"pause": None, "operations": [], "backup": {"host": snapshot.observer, "made_s": None}}
+    summary = render_summary(snapshot, health, {"c3": "10.0.0.3"}, activity)
+    response = json.loads(json_text(render_status(snapshot, health, summary, {}, ())))
+    del response["backup"], response["tasks"]  # as from an older server
+    return response
+
+
 def text_of(snapshot, monkeypatch) -> str:
     monkeypatch.setattr(time, "localtime", time.gmtime)
-    health = evaluate_health(snapshot)
-    seen = render_status(snapshot, health) | {"matters": render_diagnoses(snapshot, health, {"c3": "10.0.0.3"})}
+    seen = response_to(snapshot)
     for each in seen["routers"] or ():
         each |= {"since_ms": 1000 * (seen["at_s"] - 3 * 3600), "cause": "unfit"}
     return click.unstyle(as_text(seen))
@@ -92,16 +102,14 @@ def test_wide_output_shows_who_performs_each_task(monkeypatch):
         {"what": "remember neighbors", "by": "ovenbird", "why": "OVN forgets them"},
         {"what": "forward", "by": "ovn", "why": ""},
     ]
-    seen = render_status(healthy(), evaluate_health(healthy())) | {"tasks": tasks}
+    seen = response_to(healthy()) | {"tasks": tasks}
     text = click.unstyle(as_text(seen, is_wide=True))
     assert text.endswith("""
 TASK                DONE BY   WHY NOT OVN
 remember neighbors  Ovenbird  OVN forgets them
 forward             OVN       -""")
     assert as_text(seen, is_wide=True).startswith(as_text(seen))
-    assert as_text(render_status(healthy(), evaluate_health(healthy())), is_wide=True).endswith("unknown"), (
-        "an older server does not report tasks"
-    )
+    assert as_text(response_to(healthy()), is_wide=True).endswith("unknown"), "an older server does not report tasks"
 
 
 def test_degraded_cluster_lists_its_problems_first(monkeypatch):

@@ -5,14 +5,12 @@ from __future__ import annotations
 import hashlib
 import re
 import time
-from dataclasses import asdict
 from pathlib import Path
-from typing import Any
 
 from starlette.requests import Request
 
 from ovenbird.api.calls import Call, Permission
-from ovenbird.api.schemas.access import Context, Grant, Granted, TrustedCertificates, Users
+from ovenbird.api.schemas.access import Context, Grant, Granted, TrustedCertificates, User, Users
 from ovenbird.api.schemas.base import Empty
 from ovenbird.controller.declared import access
 from ovenbird.controller.declared.event_log import current_requester
@@ -41,12 +39,12 @@ class AccessHandlers:
         self._service = service
         self._store = service.store
 
-    async def list_users(self, _request: Request) -> Any:
+    async def list_users(self, _request: Request) -> Users:
         """List the users who have remote access."""
         await self._ready()
         return {"access": [_access_json(each) for _, each in sorted(self._store.state.access.items())]}
 
-    async def add(self, request: Request, body: Grant) -> Any:
+    async def add(self, request: Request, body: Grant) -> Granted:
         """Grant a user access and return the login token, which cannot be retrieved again."""
         name, role, valid_s = body.name, body.role, body.valid_s
         if not _NAME.fullmatch(name):
@@ -71,27 +69,27 @@ class AccessHandlers:
         )
         return {**_access_json(record), "token": login.text()}
 
-    async def remove(self, request: Request) -> Any:
+    async def remove(self, request: Request) -> Empty:
         """Revoke a user's access."""
         await self._ready()
         name = request.path_params["name"]
         await self._store.write(lambda: access.revoke(self._store.state, name))
         return {}
 
-    async def context(self, _request: Request) -> Any:
+    async def context(self, _request: Request) -> Context:
         """Return the calling user's role, the addresses of the central hosts and the trusted CA certificates."""
         caller = current_requester.get()
         user = self._store.state.access.get(caller.name) if caller is not None else None
         if user is None:
             raise Refused("only users with a login token have a context", code="not_known", hint="see `ovenbird login`")
         cluster = self._service.cluster
-        details = {
+        return {
             "cluster": cluster.name,
             **_access_json(user),
             "doors": _central_addresses(cluster),
             "trusted": _trusted_cas(cluster),
+            "mark": context_digest(cluster),
         }
-        return {**details, "mark": context_digest(cluster)}
 
     async def _ready(self) -> None:
         await self._store.ready(READY_S)
@@ -113,23 +111,21 @@ def access_calls(service: ControllerService) -> list[Call]:
     """Return the access endpoints."""
     handlers = AccessHandlers(service)
     return [
-        Call("/v1/access", handlers.list_users, Permission.READ, timeout_s=READ_S, response=Users),
-        Call("/v1/access", handlers.add, Permission.CENTRAL, timeout_s=READ_S, method="POST", response=Granted),
-        Call(
-            "/v1/access/{name}", handlers.remove, Permission.CENTRAL, timeout_s=READ_S, method="DELETE", response=Empty
-        ),
-        Call("/v1/context", handlers.context, Permission.READ, timeout_s=READ_S, response=Context),
+        Call("/v1/access", handlers.list_users, Permission.READ, timeout_s=READ_S),
+        Call("/v1/access", handlers.add, Permission.CENTRAL, timeout_s=READ_S, method="POST"),
+        Call("/v1/access/{name}", handlers.remove, Permission.CENTRAL, timeout_s=READ_S, method="DELETE"),
+        Call("/v1/context", handlers.context, Permission.READ, timeout_s=READ_S),
     ]
 
 
 def trust_call(service: ControllerService) -> Call:
     """Return the endpoint that serves the cluster's CA certificates, which clients verify against their token."""
 
-    async def trusted(_request: Request) -> Any:
+    async def trusted(_request: Request) -> TrustedCertificates:
         """Return the cluster's CA certificates."""
         return {"trusted": _trusted_cas(service.cluster)}
 
-    return Call("/v1/trusted", trusted, Permission.NONE, timeout_s=READ_S, response=TrustedCertificates)
+    return Call("/v1/trusted", trusted, Permission.NONE, timeout_s=READ_S)
 
 
 def context_digest(cluster: Cluster) -> str:
@@ -141,9 +137,9 @@ def _central_addresses(cluster: Cluster) -> list[str]:
     return [each.address for each in cluster.centrals]
 
 
-def _access_json(access: AccessRecord) -> dict[str, Any]:
+def _access_json(access: AccessRecord) -> User:
     """Return an access record as JSON, without its secret."""
-    return {key: value for key, value in asdict(access).items() if key != "secret"}
+    return {"name": access.name, "role": access.role, "created_s": access.created_s, "expires_s": access.expires_s}
 
 
 def _trusted_cas(cluster: Cluster) -> str:

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Iterable
 from dataclasses import replace
 from functools import partial
-from typing import Any
+from typing import cast
 
 from starlette.applications import Starlette
 from starlette.exceptions import HTTPException
@@ -16,7 +16,7 @@ from starlette.routing import Route
 
 from ovenbird.api.access import access_calls, trust_call
 from ovenbird.api.audit import audit_json
-from ovenbird.api.boundary import on_http_exception
+from ovenbird.api.boundary import JsonResponse, on_http_exception
 from ovenbird.api.calls import Call, Permission
 from ovenbird.api.check import check_json
 from ovenbird.api.clients import client_calls
@@ -24,7 +24,7 @@ from ovenbird.api.connections import USER
 from ovenbird.api.connectivity import Connectivity
 from ovenbird.api.events import EventCalls, event_calls
 from ovenbird.api.foreign_objects import describe_foreign
-from ovenbird.api.foreign_routers import foreign_routers
+from ovenbird.api.foreign_routers import foreign_routers, gateways_json, moves_json
 from ovenbird.api.free_addresses import FreeAddresses
 from ovenbird.api.history import history_calls
 from ovenbird.api.hosts.certificates import certificate_routes
@@ -36,17 +36,17 @@ from ovenbird.api.hosts.maintenance import maintenance_routes
 from ovenbird.api.loss import loss_json
 from ovenbird.api.losses import loss_calls
 from ovenbird.api.monitors import Monitors, monitor_routes
-from ovenbird.api.objects import describe_object, list_response, of_kind, outcome_json, parse_files
+from ovenbird.api.objects import describe_object, list_response, of_kind, outcome_json, parse_files, progress_json
 from ovenbird.api.openapi import openapi_document
 from ovenbird.api.operations import operation_calls
 from ovenbird.api.pausing import pause_calls, refuse_paused, refuse_waiting
-from ovenbird.api.ports import attachments_json, guests_json, where_bound
+from ovenbird.api.ports import attachments_json, guests_json, stored_attachment, where_bound
 from ovenbird.api.restoring import restore, state_from_rows
 from ovenbird.api.restoring_hosts import restore_hosts_calls
 from ovenbird.api.rule_counts import CALL_S as COUNTS_S
 from ovenbird.api.rule_counts import RuleCounts
 from ovenbird.api.schemas.base import DryRunOnly, Empty
-from ovenbird.api.schemas.diagnosis import Audit, FailureImpact, Findings, ProbeResults, RuleCounters, Trace
+from ovenbird.api.schemas.diagnosis import Audit, FailureImpact, Findings, RuleCounters
 from ovenbird.api.schemas.documents import ManifestSchema, OpenApiDocument
 from ovenbird.api.schemas.gateways import Drain, Drained, GatewayHistory, Gateways, HistoryFilter, Move, Moves, Undrain
 from ovenbird.api.schemas.objects import (
@@ -99,7 +99,7 @@ class Api:
         self._gateways = GatewayOperations(service)
         self._members = RaftMembers(service, monitors.reporter.layout)
 
-    async def apply(self, request: Request, body: Apply) -> Any:
+    async def apply(self, request: Request, body: Apply) -> Outcome:
         """Create or update objects."""
         dry_run, force = body.dry_run, body.force
         documents = await asyncio.to_thread(parse_files, body.documents)
@@ -117,7 +117,7 @@ class Api:
         warnings = (*outcome.warnings, *quorum_warnings, *workloads.found())
         return await asyncio.to_thread(outcome_json, replace(outcome, warnings=warnings))
 
-    async def restore(self, request: Request, body: Restore) -> Any:
+    async def restore(self, request: Request, body: Restore) -> Outcome:
         """Restore the objects in a backup."""
         backup_state = await asyncio.to_thread(state_from_rows, dict(body.rows))
         await self._store.ready(READ_S)
@@ -127,7 +127,7 @@ class Api:
         )
         return await asyncio.to_thread(outcome_json, outcome)
 
-    async def delete(self, request: Request, body: Delete) -> Any:
+    async def delete(self, request: Request, body: Delete) -> Outcome:
         """Delete objects."""
         documents = await asyncio.to_thread(parse_files, body.documents)
         keys = [Key(each.kind, each.name) for each in body.objects] + [each.key for each in documents]
@@ -135,7 +135,7 @@ class Api:
         outcome = await guarded(self._service, lambda guard: delete(guard=guard), force=body.force)
         return await asyncio.to_thread(outcome_json, outcome)
 
-    async def objects(self, request: Request, query: ObjectFilter) -> Any:
+    async def objects(self, request: Request, query: ObjectFilter) -> JsonResponse[Objects]:
         """List the declared objects."""
         # Omit hosts unless they are requested, so that the listing can be applied to any cluster.
         kinds = [_kind(query.kind)] if query.kind else [each for each in KINDS if each not in HOST_KINDS]
@@ -144,93 +144,93 @@ class Api:
         # Rendering 60,000 ports takes 1.6 s. A controller that is blocked for that long would be considered dead.
         return await asyncio.to_thread(list_response, self._store.revision, found)
 
-    async def one_object(self, request: Request) -> Any:
+    async def one_object(self, request: Request) -> ObjectDetails:
         """Return one object with its status and related information."""
         key = Key(_kind(request.path_params["kind"]), request.path_params["name"])
         await self._store.ready(READY_S)
         found = describe_object(self._service, key)
         return {**found, **(await where_bound(self._service, key.name))} if key.kind == "Port" else found
 
-    async def foreign_object(self, request: Request) -> Any:
+    async def foreign_object(self, request: Request) -> ForeignObject:
         """Return a port, router or network that another system created."""
         return await describe_foreign(self._service, _kind(request.path_params["kind"]), request.path_params["name"])
 
-    async def wait(self, request: Request, body: Wait) -> Any:
+    async def wait(self, request: Request, body: Wait) -> RevisionProgress:
         """Wait until a revision is realised."""
         # A partitioned host would wait for a revision that is already realised. Fail, so the client tries another.
         await self._store.ready(READY_S)
         refuse_waiting(self._service, body.revision)
-        return (await self._service.realisation.wait(body.revision, body.timeout_s)).to_json()
+        return progress_json(await self._service.realisation.wait(body.revision, body.timeout_s))
 
-    async def audit(self, request: Request) -> Any:
+    async def audit(self, request: Request) -> Audit:
         """Return the changes that a full audit would make to NB. Only the active controller serves this."""
         await self._store.ready(READY_S)
         return await audit_json(self._service)
 
-    async def check(self, request: Request) -> Any:
+    async def check(self, request: Request) -> Findings:
         """Check for single points of failure and misconfiguration."""
         await self._store.ready(READY_S)
         return await check_json(self._service)
 
-    async def loss(self, request: Request) -> Any:
+    async def loss(self, request: Request) -> FailureImpact:
         """Return the impact that the failure of a host would have now."""
         await self._store.ready(READY_S)
         return await loss_json(self._service, self._reporter, request.path_params["name"])
 
-    async def status(self, request: Request) -> Any:
+    async def status(self, request: Request) -> Status:
         """Return the health of the cluster and its components."""
         return await self._reporter.report()
 
-    async def attachments(self, request: Request) -> Any:
+    async def attachments(self, request: Request) -> Attachments:
         """List the attachments."""
         await self._store.ready(READY_S)
         return {"attachments": attachments_json(self._service)}
 
-    async def guests(self, request: Request) -> Any:
+    async def guests(self, request: Request) -> Guests:
         """List the workloads that other systems have plugged in."""
         await self._store.ready(READY_S)
         return {"guests": guests_json(self._service)}
 
-    async def attach(self, request: Request, body: Attach) -> Any:
+    async def attach(self, request: Request, body: Attach) -> Attachment:
         """Attach a port on a host."""
         if not body.force:
             await self._store.ready(READY_S)
             await require_no_guest(self._service, body.port, body.node)
         spec = body.spec.model_dump(exclude_unset=True)  # a repeated request must equal the stored one
-        return (await self._store.attach(body.port, body.node, spec)).to_json()
+        return stored_attachment(await self._store.attach(body.port, body.node, spec))
 
-    async def detach(self, request: Request) -> Any:
+    async def detach(self, request: Request) -> Empty:
         """Detach a port."""
         await self._store.detach(request.path_params["port"])
         return {}
 
-    async def gateways(self, request: Request) -> Any:
+    async def gateways(self, request: Request) -> Gateways:
         """List the gateways, and the routers that are active on them."""
-        return (await self._gateways.view()).to_json() | foreign_routers(self._service.running.now())
+        return gateways_json(await self._gateways.view(), self._service.running.now())
 
-    async def drain(self, request: Request, body: Drain) -> Any:
+    async def drain(self, request: Request, body: Drain) -> Drained:
         """Move all routers off a gateway."""
         refuse_paused(self._service)
         outcome = await self._gateways.drain(body.node, force=body.force, dry_run=body.dry_run)
         verdict = await switch_off_json(self._service, self._reporter, body.node, dry_run=body.dry_run)
-        return outcome.to_json() | foreign_routers(self._service.running.now(), body.node) | verdict
+        return {**moves_json(outcome), **foreign_routers(self._service.running.now(), body.node), **verdict}
 
-    async def undrain(self, request: Request, body: Undrain) -> Any:
+    async def undrain(self, request: Request, body: Undrain) -> Moves:
         """Return a drained gateway to service."""
         refuse_paused(self._service)
-        return (await self._gateways.undrain(body.node, dry_run=body.dry_run, by_operator=True)).to_json()
+        return moves_json(await self._gateways.undrain(body.node, dry_run=body.dry_run, by_operator=True))
 
-    async def move(self, request: Request, body: Move) -> Any:
+    async def move(self, request: Request, body: Move) -> Moves:
         """Set a router's preferred gateway and move the router there."""
         refuse_paused(self._service)
-        return (await self._gateways.move(body.router, body.to, force=body.force, dry_run=body.dry_run)).to_json()
+        return moves_json(await self._gateways.move(body.router, body.to, force=body.force, dry_run=body.dry_run))
 
-    async def rebalance(self, request: Request, body: DryRunOnly) -> Any:
+    async def rebalance(self, request: Request, body: DryRunOnly) -> Moves:
         """Spread the routers evenly over the gateways."""
         refuse_paused(self._service)
-        return (await self._gateways.rebalance(dry_run=body.dry_run)).to_json()
+        return moves_json(await self._gateways.rebalance(dry_run=body.dry_run))
 
-    async def gateway_history(self, request: Request, query: HistoryFilter) -> Any:
+    async def gateway_history(self, request: Request, query: HistoryFilter) -> GatewayHistory:
         """List the changes of active gateway, newest first."""
         await self._store.ready(READY_S)
         changes = sorted(self._store.state.gateway_changes.values(), key=lambda change: (-change.at_ms, change.router))
@@ -239,9 +239,9 @@ class Api:
         pinned = self._service.gateways.pinned
         return {"changes": [change.to_json(pinned=change.router in pinned) for change in selected]}
 
-    async def schema(self, request: Request) -> Any:
+    async def schema(self, request: Request) -> ManifestSchema:
         """Return the JSON Schema of manifests."""
-        return json_schema()
+        return cast("ManifestSchema", json_schema())
 
 
 def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
@@ -250,47 +250,40 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
     one, tracer = "/v1/objects/{kind}/{name}", Tracer(service)
     get = partial(Call, right=Permission.READ, timeout_s=READ_S)
     post = partial(Call, right=Permission.OPERATE, timeout_s=WRITE_S, method="POST")
+    rule_counts = RuleCounts(service)
+
+    async def counters(request: Request) -> RuleCounters:
+        """Return the packets that each rule of a security group has allowed or dropped since it was installed."""
+        return cast("RuleCounters", await rule_counts.counts(request))
+
     calls = [
-        post("/v1/apply", api.apply, response=Outcome),
-        post("/v1/restore", api.restore, response=Outcome),
-        post("/v1/delete", api.delete, response=Outcome),
-        get("/v1/objects", api.objects, response=Objects),
-        get(one, api.one_object, response=ObjectDetails),
-        get("/v1/foreign/{kind}/{name}", api.foreign_object, response=ForeignObject),
-        Call("/v1/wait", api.wait, Permission.READ, timeout_s=None, method="POST", response=RevisionProgress),
-        Call("/v1/audit", api.audit, Permission.READ, timeout_s=AUDIT_S, response=Audit),
-        get("/v1/check", api.check, response=Findings),
-        get("/v1/hosts/{name}/loss", api.loss, response=FailureImpact),
-        get("/v1/status", api.status, response=Status),
-        get("/v1/attachments", api.attachments, response=Attachments),
-        get("/v1/guests", api.guests, response=Guests),
-        post("/v1/attachments", api.attach, response=Attachment),
+        post("/v1/apply", api.apply),
+        post("/v1/restore", api.restore),
+        post("/v1/delete", api.delete),
+        get("/v1/objects", api.objects),
+        get(one, api.one_object),
+        get("/v1/foreign/{kind}/{name}", api.foreign_object),
+        Call("/v1/wait", api.wait, Permission.READ, timeout_s=None, method="POST"),
+        Call("/v1/audit", api.audit, Permission.READ, timeout_s=AUDIT_S),
+        get("/v1/check", api.check),
+        get("/v1/hosts/{name}/loss", api.loss),
+        get("/v1/status", api.status),
+        get("/v1/attachments", api.attachments),
+        get("/v1/guests", api.guests),
+        post("/v1/attachments", api.attach),
+        Call("/v1/attachments/{port}", api.detach, Permission.OPERATE, timeout_s=WRITE_S, method="DELETE"),
+        get("/v1/gateways", api.gateways),
+        get("/v1/gateways/history", api.gateway_history),
+        post("/v1/gateways/drain", api.drain),
+        post("/v1/gateways/undrain", api.undrain),
+        post("/v1/gateways/move", api.move),
+        post("/v1/gateways/rebalance", api.rebalance),
+        Call("/v1/trace", tracer.trace, Permission.READ, timeout_s=CALL_S),
         Call(
-            "/v1/attachments/{port}", api.detach, Permission.OPERATE, timeout_s=WRITE_S, method="DELETE", response=Empty
+            "/v1/connectivity", Connectivity(service, tracer).check, Permission.OPERATE, timeout_s=None, method="POST"
         ),
-        get("/v1/gateways", api.gateways, response=Gateways),
-        get("/v1/gateways/history", api.gateway_history, response=GatewayHistory),
-        post("/v1/gateways/drain", api.drain, response=Drained),
-        post("/v1/gateways/undrain", api.undrain, response=Moves),
-        post("/v1/gateways/move", api.move, response=Moves),
-        post("/v1/gateways/rebalance", api.rebalance, response=Moves),
-        Call("/v1/trace", tracer.trace, Permission.READ, timeout_s=CALL_S, response=Trace),
-        Call(
-            "/v1/connectivity",
-            Connectivity(service, tracer).check,
-            Permission.OPERATE,
-            timeout_s=None,
-            method="POST",
-            response=ProbeResults,
-        ),
-        Call(
-            "/v1/security-groups/{name}/counters",
-            RuleCounts(service).counts,
-            Permission.READ,
-            timeout_s=COUNTS_S,
-            response=RuleCounters,
-        ),
-        get("/v1/schema", api.schema, response=ManifestSchema),
+        Call("/v1/security-groups/{name}/counters", counters, Permission.READ, timeout_s=COUNTS_S),
+        get("/v1/schema", api.schema),
         *history_calls(service),
         *restore_hosts_calls(service),
         *log_calls(service),
@@ -312,12 +305,12 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
         if call.is_mutating:
             call.respond = events.recording_refusals(call.respond)
 
-    async def openapi(_: Request) -> Any:
+    async def openapi(_: Request) -> OpenApiDocument:
         """Return this OpenAPI document."""
         network_only = [trust_call(service), *join_calls(service, partial(leave, service, layout))]
         return await asyncio.to_thread(openapi_document, [*calls, *network_only])
 
-    calls.append(get("/v1/openapi.json", openapi, response=OpenApiDocument))
+    calls.append(get("/v1/openapi.json", openapi))
     return calls
 
 

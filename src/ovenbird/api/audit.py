@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
-
+from ovenbird.api.schemas.diagnosis import Audit
 from ovenbird.controller.election.leadership import LeadershipLost
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Unavailable
@@ -12,7 +11,7 @@ MAX_LISTED = 100
 """Maximum number of steps, and of conflicts, that are listed. The counts cover all of them."""
 
 
-async def audit_json(service: ControllerService) -> dict[str, Any]:
+async def audit_json(service: ControllerService) -> Audit:
     """Return the response to `GET /v1/audit`. Raises Unavailable (`not_acting`) on a standby controller."""
     try:
         plan = await service.reconciler.audit()

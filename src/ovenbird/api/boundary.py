@@ -12,13 +12,19 @@ import logging
 import uuid
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Any
+from dataclasses import fields
+from enum import Enum
+from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar, cast
 
 from starlette.exceptions import HTTPException
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 
 from ovenbird.model.errors import Bug, OvenbirdError, Refused, Timeout, Unavailable, UserError, storage_error
+from ovenbird.model.replies import Error, Failure, HealthCheck, Reply
+
+if TYPE_CHECKING:
+    from _typeshed import DataclassInstance
 
 API_BUG = "api.bug"
 MAX_BODY_BYTES = 32 * 1024 * 1024
@@ -51,7 +57,10 @@ _STATUS = {
 """Error codes that have a more specific HTTP status than their class."""
 
 _LOG = logging.getLogger("ovenbird.api")
-Handler = Callable[[Request], Awaitable[Any]]
+R = TypeVar("R", bound="Reply | DataclassInstance")
+Result: TypeAlias = "Reply | DataclassInstance | Response"
+"""What a handler may return."""
+Handler = Callable[[Request], Awaitable[Result]]
 Endpoint = Callable[[Request], Awaitable[Response]]
 
 
@@ -75,24 +84,42 @@ def http_status(error: OvenbirdError) -> int:
     return 503
 
 
-def json_response(data: Any, status: int = 200) -> Response:
-    """Return data as a JSON response. Lone surrogates, which UTF-8 cannot encode, are written as JSON escapes."""
-    text = json.dumps(data, ensure_ascii=False).encode("utf-8", "backslashreplace")
-    return Response(text, status_code=status, media_type="application/json")
+def json_text(data: Reply | DataclassInstance, *, ensure_ascii: bool = False) -> str:
+    """Return a reply as JSON."""
+    return json.dumps(data, ensure_ascii=ensure_ascii, default=_plain)
 
 
-def health_response(is_ok: bool, reason: str) -> Response:
+def _plain(value: Any) -> Any:
+    """Convert an enum or a dataclass, which replies may contain."""
+    return value.value if isinstance(value, Enum) else {each.name: getattr(value, each.name) for each in fields(value)}
+
+
+class JsonResponse(Response, Generic[R]):
+    """A reply of type `R`, for a handler that sets the status or a header, or that encodes in a thread."""
+
+    media_type = "application/json"
+
+    def __init__(self, data: R, status: int = 200) -> None:
+        # Lone surrogates, which UTF-8 cannot encode, are written as JSON escapes.
+        super().__init__(json_text(data).encode("utf-8", "backslashreplace"), status_code=status)
+
+
+def health_response(is_ok: bool, reason: str) -> JsonResponse[HealthCheck]:
     """Return the response to a health check."""
-    return json_response({"ok": is_ok, "reason": reason}, 200 if is_ok else 503)
+    return JsonResponse({"ok": is_ok, "reason": reason}, 200 if is_ok else 503)
 
 
 def error_response(error: OvenbirdError) -> Response:
     """Return an error as a JSON response."""
     status = http_status(error)
-    refused = json_response({"error": error.to_json()}, status)
+    refused = _failure(error, status)
     if status == 401:
         refused.headers["WWW-Authenticate"] = "Bearer"
     return refused
+
+
+def _failure(error: OvenbirdError, status: int) -> JsonResponse[Failure]:
+    return JsonResponse({"error": cast("Error", error.to_json())}, status)
 
 
 async def drain_body(request: Request) -> None:
@@ -106,14 +133,14 @@ async def drain_body(request: Request) -> None:
 def endpoint(handler: Handler, *, timeout_s: float | None) -> Endpoint:
     """Wrap a handler in an endpoint with a deadline and error handling.
 
-    The handler returns JSON data or a complete response. With `timeout_s=None` it enforces its own deadline.
+    The handler returns a reply or a complete response. With `timeout_s=None` it enforces its own deadline.
     """
 
     async def guarded(request: Request) -> Response:
         try:
             async with asyncio.timeout(timeout_s):
                 found = await handler(request)
-                return found if isinstance(found, Response) else json_response(found)
+                return found if isinstance(found, Response) else JsonResponse(found)
         except OvenbirdError as error:
             if isinstance(error, Refused):
                 setattr(request.state, REFUSED, error)
@@ -175,7 +202,7 @@ async def on_http_exception(request: Request, error: Exception) -> Response:
     status = error.status_code if isinstance(error, HTTPException) else 500
     code = NOT_FOUND if status == 404 else BAD_REQUEST
     user_error = UserError(f"{request.method} {request.url.path}: {error}", code=code)
-    return json_response({"error": user_error.to_json()}, status)
+    return _failure(user_error, status)
 
 
 async def read_body(request: Request, max_bytes: int) -> bytearray:

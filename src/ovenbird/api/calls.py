@@ -5,14 +5,18 @@ On a central host's Unix socket, anyone who can open the socket may call every e
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Awaitable, Callable
+from dataclasses import is_dataclass
 from enum import Enum
-from typing import Any, get_type_hints
+from types import UnionType
+from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
 
 from starlette.requests import Request
 from starlette.routing import Route
+from typing_extensions import is_typeddict
 
-from ovenbird.api.boundary import DRY_RUN, Handler, endpoint
+from ovenbird.api.boundary import DRY_RUN, Handler, JsonResponse, Result, endpoint
 from ovenbird.api.schemas.base import Body, Query
 from ovenbird.api.validation import validated
 
@@ -36,27 +40,28 @@ class Call(Route):
     """One endpoint. Every endpoint must name its permission.
 
     The handler gets the request, and the validated `body` and `query` if it has parameters with these names. Their
-    annotations are the models (`ovenbird.api.schemas`). `response` is the `Reply` type of a JSON response, or the media
-    type of any other. `around` wraps both validation and the handler.
+    annotations are the models (`ovenbird.api.schemas`). Its return annotation is the response that OpenAPI publishes:
+    a reply, a union of replies, `JsonResponse[REPLY]` or `Annotated[Response, MEDIA_TYPE]`. Its docstring is the
+    endpoint's description in the manual. `around` wraps both validation and the handler.
     """
 
     def __init__(
         self,
         path: str,
-        handler: Callable[..., Awaitable[Any]],
+        handler: Callable[..., Awaitable[Result]],
         right: Permission,
         *,
         timeout_s: float | None,
         method: str = "GET",
-        response: Any = None,
         around: Callable[[Handler], Handler] = lambda handler: handler,
     ) -> None:
         models = get_type_hints(handler)
         self.body: type[Body] | None = models.get("body")
         self.query: type[Query] | None = models.get("query")
-        self.response = response
+        self.response = _response_of(handler)
+        """The type of a JSON response, or the media type of any other."""
 
-        async def handle(request: Request) -> Any:
+        async def handle(request: Request) -> Result:
             arguments = await validated(request, self.body, self.query)
             setattr(request.state, DRY_RUN, getattr(arguments.get("body"), "dry_run", False))
             return await handler(request, **arguments)
@@ -68,4 +73,17 @@ class Call(Route):
         """Whether the endpoint changes state."""
         self.has_deadline = timeout_s is not None
         """Whether it responds as soon as it can, within a deadline. Other endpoints wait for a condition."""
-        self.summary = (handler.__doc__ or "").partition("\n")[0]
+        self.description = inspect.getdoc(handler) or ""
+
+
+def _response_of(handler: Callable[..., Awaitable[Result]]) -> Any:
+    """Return what a handler's return annotation declares. Raises TypeError if that says nothing about the response."""
+    declared = get_type_hints(handler, include_extras=True).get("return")
+    if get_origin(declared) is Annotated:
+        return get_args(declared)[1]
+    if get_origin(declared) is JsonResponse:
+        declared = get_args(declared)[0]
+    choices = get_args(declared) if get_origin(declared) in (Union, UnionType) else (declared,)
+    if not all(is_typeddict(each) or is_dataclass(each) for each in choices):
+        raise TypeError(f"{handler.__qualname__} must be annotated with its reply, not with {declared}")
+    return declared

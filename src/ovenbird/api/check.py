@@ -9,8 +9,8 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
-from typing import Any
 
+from ovenbird.api.schemas.diagnosis import Findings
 from ovenbird.central.member_probes import local_raft_statuses, probe_members, with_raft_membership
 from ovenbird.central.topology_rows import read_chassis, read_ports_and_switches
 from ovenbird.controller.service import ControllerService
@@ -34,7 +34,7 @@ from ovenbird.plan.host.switch import Datapath
 READ_TIMEOUT_S = 3.0
 
 
-async def check_json(service: ControllerService, layout: Layout | None = None) -> dict[str, Any]:
+async def check_json(service: ControllerService, layout: Layout | None = None) -> Findings:
     """Return the response to `GET /v1/check`. `layout` locates this host's control sockets."""
     unknown: list[str] = []
     chassis: Mapping[str, ChassisView] | None = None
@@ -82,10 +82,21 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
         *flood_findings(site.view, topology.places or {}),
         *recirculation_findings(site.view, site.capabilities, gateways, set((topology.places or {}).values())),
     )
-    found = [
-        one.to_json() for one in (*findings(topology), *limits, *object_findings(site), *_foreign_findings(service))
-    ]
-    return {"cluster": service.cluster.name, "observer": service.node, "findings": found, "unknown": unknown}
+    return {
+        "cluster": service.cluster.name,
+        "observer": service.node,
+        "findings": [
+            {
+                "severity": one.severity,
+                "rule": one.rule,
+                "subject": one.subject,
+                "message": one.message,
+                "hint": one.hint,
+            }
+            for one in (*findings(topology), *limits, *object_findings(site), *_foreign_findings(service))
+        ],
+        "unknown": unknown,
+    }
 
 
 def object_findings(site: Site) -> list[Weakness]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 from functools import partial
-from typing import Any
 
 from starlette.requests import Request
 
@@ -30,17 +29,17 @@ class ClientHandlers:
         self._service = service
         self._clients = Clients(service)
 
-    async def list_clients(self, _request: Request) -> Any:
+    async def list_clients(self, _request: Request) -> schemas.Clients:
         """List the clients of NB and SB, and what each needs."""
         await self._service.store.ready(READY_S)
         return {"clients": [self._json(each.name) for each in read_clients(self._service.store.state.marks)]}
 
-    async def show(self, request: Request) -> Any:
+    async def show(self, request: Request) -> schemas.Client:
         """Return one client."""
         await self._service.store.ready(READY_S)
         return self._json(request.path_params["name"])
 
-    async def add(self, _request: Request, body: schemas.AddClient) -> Any:
+    async def add(self, _request: Request, body: schemas.AddClient) -> schemas.CertifiedClient:
         """Add a client, and return its certificate."""
         await self._ready()
         if body.system not in _REQUIRED:
@@ -57,9 +56,9 @@ class ClientHandlers:
             servers=self._clients.servers(),
         )
         await self._clients.add(_with_required_access(client))
-        return self._json(body.name) | files
+        return {**self._json(body.name), "certificate": files["certificate"], "trusted": files["trusted"]}
 
-    async def change(self, request: Request, body: schemas.ChangeClient) -> Any:
+    async def change(self, request: Request, body: schemas.ChangeClient) -> schemas.Client:
         """Change a client's addresses, databases or inactivity probe."""
         await self._ready()
 
@@ -74,21 +73,21 @@ class ClientHandlers:
         await self._clients.change(request.path_params["name"], "changed", changed)
         return self._json(request.path_params["name"])
 
-    async def renew(self, request: Request, body: schemas.RenewClient) -> Any:
+    async def renew(self, request: Request, body: schemas.RenewClient) -> schemas.CertifiedClient:
         """Issue a new certificate to a client. The old one stays valid."""
         await self._ready()
         name = self._clients.get(request.path_params["name"]).name
         certificate, files = self._clients.issue(name, body.request, body.valid_s)
         await self._clients.change(name, "renewed the certificate of", lambda old: replace(old, renewed=certificate))
-        return self._json(name) | files
+        return {**self._json(name), "certificate": files["certificate"], "trusted": files["trusted"]}
 
-    async def confirm(self, request: Request) -> Any:
+    async def confirm(self, request: Request) -> schemas.Client:
         """Record that a client was restarted with its newest files and the current addresses."""
         await self._ready()
         await self._clients.confirm(request.path_params["name"])
         return self._json(request.path_params["name"])
 
-    async def remove(self, request: Request) -> Any:
+    async def remove(self, request: Request) -> Empty:
         """Remove a client, and close its connections."""
         await self._ready()
         await self._clients.remove(request.path_params["name"])
@@ -98,7 +97,7 @@ class ClientHandlers:
         await self._service.store.ready(READY_S)
         check_schema_supported(self._service)
 
-    def _json(self, name: str) -> dict[str, Any]:
+    def _json(self, name: str) -> schemas.Client:
         client, site = self._clients.get(name), client_site(self._service)
         databases = (each for each in PORTS if each.short in client.databases)
         return {
@@ -129,11 +128,11 @@ def client_calls(service: ControllerService) -> list[Call]:
     handlers, one = ClientHandlers(service), "/v1/clients/{name}"
     post = partial(Call, right=Permission.CENTRAL, timeout_s=READ_S, method="POST")
     return [
-        Call("/v1/clients", handlers.list_clients, Permission.READ, timeout_s=READ_S, response=schemas.Clients),
-        post("/v1/clients", handlers.add, response=schemas.CertifiedClient),
-        Call(one, handlers.show, Permission.READ, timeout_s=READ_S, response=schemas.Client),
-        post(one, handlers.change, response=schemas.Client),
-        Call(one, handlers.remove, Permission.CENTRAL, timeout_s=READ_S, method="DELETE", response=Empty),
-        post(f"{one}/renew", handlers.renew, response=schemas.CertifiedClient),
-        post(f"{one}/confirm", handlers.confirm, right=Permission.OPERATE, response=schemas.Client),
+        Call("/v1/clients", handlers.list_clients, Permission.READ, timeout_s=READ_S),
+        post("/v1/clients", handlers.add),
+        Call(one, handlers.show, Permission.READ, timeout_s=READ_S),
+        post(one, handlers.change),
+        Call(one, handlers.remove, Permission.CENTRAL, timeout_s=READ_S, method="DELETE"),
+        post(f"{one}/renew", handlers.renew),
+        post(f"{one}/confirm", handlers.confirm, right=Permission.OPERATE),
     ]

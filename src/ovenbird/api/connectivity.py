@@ -8,17 +8,17 @@ from __future__ import annotations
 
 import time
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import asdict
 from functools import partial
 from itertools import islice
-from typing import Any
 
 from starlette.requests import Request
 
 from ovenbird.api.host_requests import RequestKind, request_from_hosts
 from ovenbird.api.ports import attachments_json
-from ovenbird.api.schemas.diagnosis import Probe
-from ovenbird.api.trace import Tracer
+from ovenbird.api.schemas import diagnosis as schemas
+from ovenbird.api.schemas.diagnosis import Probe, ProbeResult, ProbeResults, ProbeState, Trace
+from ovenbird.api.schemas.workloads import Workload
+from ovenbird.api.trace import Tracer, reason_json
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.echoes import CLOSED, MARK, OPEN, Echo, EchoBatchRequest, EchoReport
 from ovenbird.model.errors import OvenbirdError, Refused, UserError
@@ -28,7 +28,9 @@ from ovenbird.plan.declared.mtu import CompileContext
 from ovenbird.plan.packet.connectivity import DEFAULT_PING_BYTES, Ping, ping_to, pings_of, sample_ports
 from ovenbird.plan.packet.endpoints import Endpoint, resolve_target
 from ovenbird.plan.packet.flow import DropReason, Protocol
+from ovenbird.plan.packet.path import TraceResult
 from ovenbird.plan.packet.tunnels import Crossing, crossings, find_failing_tunnel
+from ovenbird.plan.workloads.workload_inventory import State
 
 READY_S = 4.0
 RESPONSE_TIMEOUT_S = 10.0
@@ -37,6 +39,7 @@ MAX_LISTED = 20
 MAX_TRACED = 8
 """Maximum number of failed probes that are traced: each trace takes a second or more."""
 BUSY = "another connectivity check is running"
+_REPLY_STATES: dict[int, ProbeState] = {0: "silent", CLOSED: "closed", OPEN: "answered"}
 
 Reports = Mapping[str, EchoReport | None]
 """Each host's report; None if it sent none."""
@@ -49,7 +52,7 @@ class Connectivity:
         self._service = service
         self._tracer = tracer
 
-    async def check(self, request: Request, body: Probe) -> Any:
+    async def check(self, request: Request, body: Probe) -> ProbeResults:
         """Send probes between workloads and to external networks, and report which ones fail and why."""
         named = body.ports
         protocol = Protocol("tcp", body.tcp) if body.tcp else Protocol("udp", body.udp) if body.udp else Protocol()
@@ -107,9 +110,7 @@ class Connectivity:
         )
         return {host: each if each and not each.trouble else None for host, each in reports.items()}
 
-    async def _explain(
-        self, pings: Sequence[Ping], answers: Sequence[dict[str, Any]], places: Mapping[str, str]
-    ) -> None:
+    async def _explain(self, pings: Sequence[Ping], answers: Sequence[ProbeResult], places: Mapping[str, str]) -> None:
         """Add the cause to each failed probe: OVN's logical flows, or else a tunnel on its path."""
         failed = [
             at for state in ("silent", "sent", "small") for at, one in enumerate(answers) if one["state"] == state
@@ -122,9 +123,9 @@ class Connectivity:
         for at, some in crossed.items():
             is_small = answers[at]["state"] == "small"
             if stop := find_failing_tunnel(some, path_mtus, self._service.cluster.underlay_mtu, is_small=is_small):
-                answers[at].update(state="small" if is_small else "silent", why=asdict(stop))
+                answers[at].update({"state": "small" if is_small else "silent", "why": reason_json(stop)})
 
-    async def _trace(self, ping: Ping, answer: dict[str, Any]) -> list[Crossing]:
+    async def _trace(self, ping: Ping, answer: ProbeResult) -> list[Crossing]:
         """Add the result of ovn-trace to a probe's result. Return the tunnels that could be the cause instead."""
         try:
             traced = await self._tracer.follow(ping.source, ping.target, ping.flow.protocol)
@@ -132,9 +133,9 @@ class Connectivity:
             answer["why"] = {"rule": error.code, "message": error.message, "hint": error.hint}
             return []
         if answer["state"] == "silent" or (answer["state"] == "sent" and traced["why"] is not None):
-            answer["why"] = _failure_reason(ping, traced)
-            answer["state"] = "refused" if answer["why"]["rule"] == "security_group" else "silent"
-        if traced["verdict"] == "dropped" and answer["state"] != "small":
+            answer["why"] = why = _failure_reason(ping, traced)
+            answer["state"] = "refused" if why["rule"] == "security_group" else "silent"
+        if traced["verdict"] is TraceResult.DROPPED and answer["state"] != "small":
             return []
         return crossings((hop["object"], hop["host"]) for hop in traced["hops"])
 
@@ -170,9 +171,9 @@ class Connectivity:
         }
 
 
-def _failure_reason(ping: Ping, traced: Mapping[str, Any]) -> dict[str, str]:
+def _failure_reason(ping: Ping, traced: Trace) -> schemas.DropReason:
     """Return why a probe got no reply, or what the user should check."""
-    found: dict[str, str] | None = traced["why"]
+    found = traced["why"]
     notes = [note for hop in traced["hops"] for note in hop["notes"]]
     if found is not None and found["rule"] == "not_learnt":  # although real packets have triggered ARP or ND
         asked = next(
@@ -188,7 +189,7 @@ def _failure_reason(ping: Ping, traced: Mapping[str, Any]) -> dict[str, str]:
     hint = "check the return path too: run `ovenbird trace` with the endpoints swapped"
     is_translated = any(note.startswith("sender becomes") for note in notes)
     if (
-        traced["verdict"] == "arrives"
+        traced["verdict"] is TraceResult.ARRIVES
         and any(note.startswith("receiver becomes") for note in notes)
         and not is_translated
     ):
@@ -197,15 +198,15 @@ def _failure_reason(ping: Ping, traced: Mapping[str, Any]) -> dict[str, str]:
             "internal address"
         )
         return {"rule": "not_translated", "message": message, "hint": "use the internal address instead"}
-    if traced["verdict"] == "leaves" and not is_translated:
+    if traced["verdict"] is TraceResult.LEAVES and not is_translated:
         hint = f"check that the destination has a route back to {ping.flow.source}, which is not source-NATed"
     message = f"OVN does not drop the packet; check that {ping.target} responds to {ping.flow.protocol}"
     return {"rule": "no_answer", "message": message, "hint": hint}
 
 
-def _workload_hosts(attachments: Mapping[str, Mapping[str, Any]], named: Sequence[str]) -> dict[str, str]:
+def _workload_hosts(attachments: Mapping[str, Workload], named: Sequence[str]) -> dict[str, str]:
     """Return the host of each attached workload. Raises UserError if a named port is not attached."""
-    able = {port: str(each["node"]) for port, each in attachments.items() if each["status"].get("state") == "attached"}
+    able = {port: each["node"] for port, each in attachments.items() if each["status"].get("state") == State.ATTACHED}
     for port in named:
         if port not in able:
             status = attachments[port]["status"] if port in attachments else {}
@@ -219,13 +220,15 @@ def _workload_hosts(attachments: Mapping[str, Mapping[str, Any]], named: Sequenc
     return able
 
 
-def _unattached(attachments: Mapping[str, Mapping[str, Any]]) -> dict[str, str]:
+def _unattached(attachments: Mapping[str, Workload]) -> dict[str, str]:
     """Return up to `MAX_LISTED` workloads whose attachment is not up, each with the reason."""
-    found = ((port, each["status"]) for port, each in attachments.items() if each["status"].get("state") != "attached")
+    found = (
+        (port, each["status"]) for port, each in attachments.items() if each["status"].get("state") != State.ATTACHED
+    )
     return {port: str(status.get("detail") or "") for port, status in islice(found, MAX_LISTED)}
 
 
-def _planned(ping: Ping) -> dict[str, Any]:
+def _planned(ping: Ping) -> ProbeResult:
     return {
         "about": ping.about,
         "from": str(ping.source),
@@ -256,7 +259,7 @@ def _echo(number: int, ping: Ping, places: Mapping[str, str]) -> Echo:
     )
 
 
-def _state(ping: Ping, number: int, reports: Reports, places: Mapping[str, str]) -> str:
+def _state(ping: Ping, number: int, reports: Reports, places: Mapping[str, str]) -> ProbeState:
     """Return the result of one probe."""
     report = reports.get(ping.host)
     if report is None:
@@ -265,7 +268,7 @@ def _state(ping: Ping, number: int, reports: Reports, places: Mapping[str, str])
     if not ping.flow.protocol.port:
         return "answered" if size >= ping.mtu else "small" if size else "silent"
     if size or ping.flow.protocol.name == "tcp":
-        return {0: "silent", CLOSED: "closed", OPEN: "answered"}.get(size, "unknown")
+        return _REPLY_STATES.get(size, "unknown")
     if ping.receiver not in places:
         return "sent"  # a UDP receiver need not reply
     receiver_report = reports.get(places[ping.receiver])

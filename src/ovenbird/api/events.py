@@ -13,7 +13,7 @@ import zlib
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import asdict
-from typing import Any
+from typing import Annotated
 
 from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
@@ -21,7 +21,7 @@ from starlette.responses import Response, StreamingResponse
 from ovenbird.api.access import check_schema_supported
 from ovenbird.api.boundary import BAD_REQUEST, DRY_RUN, REFUSED, Endpoint
 from ovenbird.api.calls import Call, Permission
-from ovenbird.api.schemas.events import EventFilter, Events, StreamStart
+from ovenbird.api.schemas.events import Event, EventFilter, Events, StreamStart
 from ovenbird.client.event_stream import MAX_DELAY_MS
 from ovenbird.controller.declared import event_log
 from ovenbird.controller.declared.records import EventRecord
@@ -68,7 +68,7 @@ class EventCalls:
         if len(self._known) > most:
             self._known = dict.fromkeys(deque(self._known, maxlen=most // 2))
 
-    async def list_events(self, request: Request, query: EventFilter) -> Any:
+    async def list_events(self, request: Request, query: EventFilter) -> Events:
         """List events, newest first. Works from the local replica while the database is unreachable."""
         await self._check_schema_supported()
         return {"events": [event_json(each) for each in reversed(self.since(query.since_ms))]}
@@ -77,7 +77,7 @@ class EventCalls:
         """Return the events since `at_ms`, oldest first."""
         return sorted((each for each in self._store.state.events if each.at_ms >= at_ms), key=lambda each: each.at_ms)
 
-    async def stream(self, request: Request, query: StreamStart) -> Response:
+    async def stream(self, request: Request, query: StreamStart) -> Annotated[Response, STREAM_TYPE]:
         """Stream events as server-sent events, starting after `Last-Event-ID` or at `since_ms`."""
         last = request.headers.get("Last-Event-ID") or query.after
         await self._store.ready(READY_S)  # a partitioned host would send nothing; let the client try another
@@ -167,8 +167,8 @@ class EventCalls:
 def event_calls(events: EventCalls) -> list[Call]:
     """Return the event endpoints."""
     return [
-        Call("/v1/events", events.list_events, Permission.READ, timeout_s=READ_S, response=Events),
-        Call("/v1/events/stream", events.stream, Permission.READ, timeout_s=None, response=STREAM_TYPE),
+        Call("/v1/events", events.list_events, Permission.READ, timeout_s=READ_S),
+        Call("/v1/events/stream", events.stream, Permission.READ, timeout_s=None),
     ]
 
 
@@ -178,9 +178,19 @@ def event_id(event: EventRecord) -> str:
     return f"{event.at_ms}-{zlib.crc32(content.encode('utf-8', 'backslashreplace')):08x}"
 
 
-def event_json(event: EventRecord) -> dict[str, Any]:
+def event_json(event: EventRecord) -> Event:
     """Return an event as JSON."""
-    return {"id": event_id(event), **asdict(event)}
+    return {
+        "id": event_id(event),
+        "at_ms": event.at_ms,
+        "host": event.host,
+        "kind": event.kind,
+        "subject": event.subject,
+        "text": event.text,
+        "by": event.by,
+        "address": event.address,
+        "revision": event.revision,
+    }
 
 
 def _sse_message(event: EventRecord) -> str:

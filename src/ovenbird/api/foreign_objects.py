@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from ovenbird.api.objects import gateway_port_json, rows_json
 from ovenbird.api.ports import where_bound
+from ovenbird.api.schemas.gateways import GatewayPort
+from ovenbird.api.schemas.objects import ForeignObject
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Unavailable, UserError
 from ovenbird.ovsdb import OvsdbError, Transaction
@@ -29,13 +29,13 @@ async def foreign_networks(service: ControllerService) -> ForeignNetworks:
     return ForeignNetworks(service.nb.index, dynamic, {row.uuid: row["load_balancer"] for row in found.rows(1)})
 
 
-async def describe_foreign(service: ControllerService, kind: str, name: str) -> dict[str, Any]:
+async def describe_foreign(service: ControllerService, kind: str, name: str) -> ForeignObject:
     """Return a foreign port, router or network. Raises UserError `not_found`."""
     networks = await foreign_networks(service)
     row = networks.named(kind, name) if kind in TABLES else None
     if row is None:
         raise UserError(f"no other system has a {kind} named {name}", code="not_found", subject=f"{kind}/{name}")
-    found = {"kind": kind, "name": row.columns["name"], "label": label_of(row), "rows": rows_json([row])}
+    found: ForeignObject = {"kind": kind, "name": row.columns["name"], "label": label_of(row), "rows": rows_json([row])}
     if kind == "Router":
         own = [*networks.children(row, "ports", "Logical_Router_Port"), *networks.children(row, "nat", "NAT")]
         return found | {"legs": _gateway_ports(service, row), "rows": rows_json([row, *own])}
@@ -50,7 +50,7 @@ async def describe_foreign(service: ControllerService, kind: str, name: str) -> 
     }
 
 
-def _gateway_ports(service: ControllerService, router: ActualRow) -> list[dict[str, Any]]:
+def _gateway_ports(service: ControllerService, router: ActualRow) -> list[GatewayPort]:
     view, homes, active = service.gateways.foreign, service.store.state.homes, service.sb.carriers()
     return [
         gateway_port_json(

@@ -7,17 +7,16 @@ full snapshot that `status` takes.
 from __future__ import annotations
 
 from starlette.requests import Request
-from starlette.responses import Response
 
-from ovenbird.api.boundary import NOT_FOUND, health_response
+from ovenbird.api.boundary import NOT_FOUND, JsonResponse, health_response
 from ovenbird.api.calls import Call, Permission
-from ovenbird.api.schemas.status import HealthCheck
 from ovenbird.api.status import StatusReporter
 from ovenbird.central.member_probes import probe_member
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import UserError
 from ovenbird.model.facts import NorthdState
+from ovenbird.model.replies import HealthCheck
 from ovenbird.plan.declared.gateway_ports import router_of
 from ovenbird.plan.health.conditions import Conditions
 from ovenbird.plan.health.observation import MemberState
@@ -33,11 +32,11 @@ class HealthChecks:
         self._service = service
         self._reporter = reporter
 
-    async def live(self, _request: Request) -> Response:
+    async def live(self, _request: Request) -> JsonResponse[HealthCheck]:
         """Report that the agent is responding."""
         return health_response(True, f"the agent on {self._service.node} is responding")
 
-    async def ready(self, _request: Request) -> Response:
+    async def ready(self, _request: Request) -> JsonResponse[HealthCheck]:
         """Report whether this host can serve reads and writes."""
         service = self._service
         reached = {"ovenbird": service.store.synced, "nb": service.nb.synced, "sb": service.sb.synced}
@@ -49,7 +48,7 @@ class HealthChecks:
         )
         return health_response(not lost, reason)
 
-    async def leader(self, request: Request) -> Response:
+    async def leader(self, request: Request) -> JsonResponse[HealthCheck]:
         """Report whether this host's member is the leader of a database."""
         database = next(one for one in Database if one.short == request.url.path.split("/")[2])
         host = self._service.cluster.host(self._service.node)
@@ -58,14 +57,14 @@ class HealthChecks:
         reason = f"the {database.short} member on {host.name} is {member.state.value}{because(member.why)}"
         return health_response(member.state is MemberState.LEADER, reason)
 
-    async def northd(self, _request: Request) -> Response:
+    async def northd(self, _request: Request) -> JsonResponse[HealthCheck]:
         """Report whether this host's ovn-northd is active."""
         seen = await self._reporter.local_northd()
         return health_response(
             seen.state is NorthdState.ACTIVE, f"ovn-northd on {seen.host} is {seen.state.value}{because(seen.why)}"
         )
 
-    async def gateway(self, request: Request) -> Response:
+    async def gateway(self, request: Request) -> JsonResponse[HealthCheck]:
         """Report whether all gateway ports of a router, or the one named, are active on a working gateway."""
         name = request.path_params["router"]
         snapshot, health = await self._reporter.cached_status()
@@ -93,6 +92,5 @@ def health_routes(checks: HealthChecks) -> list[Call]:
         "gateway/{router}": checks.gateway,
     }
     return [
-        Call(f"/health/{path}", handler, Permission.MONITOR, timeout_s=READ_S, response=HealthCheck)
-        for path, handler in handlers.items()
+        Call(f"/health/{path}", handler, Permission.MONITOR, timeout_s=READ_S) for path, handler in handlers.items()
     ]

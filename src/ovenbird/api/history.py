@@ -5,15 +5,16 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from dataclasses import replace
-from typing import Any
 
 from starlette.requests import Request
 
 from ovenbird.api.boundary import NOT_FOUND
 from ovenbird.api.calls import Call, Permission
-from ovenbird.api.objects import outcome_json
+from ovenbird.api.objects import change_json, outcome_json
 from ovenbird.api.restoring import revert
+from ovenbird.api.schemas import objects as schemas
 from ovenbird.api.schemas.history import OneRevision, RevisionChanges, Rollback, RolledBack
+from ovenbird.api.schemas.objects import Outcome
 from ovenbird.controller.declared import history
 from ovenbird.controller.declared.proposals import ApplyOutcome
 from ovenbird.controller.declared.reverting import EarlierState, Overtaken
@@ -37,7 +38,7 @@ class History:
         self._service = service
         self._store = service.store
 
-    async def changes(self, request: Request, query: OneRevision) -> Any:
+    async def changes(self, request: Request, query: OneRevision) -> RevisionChanges:
         """Return the changes that a revision made, with old and new values. Passwords are hidden."""
         await self._catch_up(query.revision)
         if not query.revision:
@@ -47,14 +48,14 @@ class History:
         changes = await asyncio.to_thread(lambda: [_change_json(each) for each in since.first_changes(objects)])
         return {"revision": query.revision, "changes": changes}
 
-    async def rollback(self, request: Request, body: Rollback) -> Any:
+    async def rollback(self, request: Request, body: Rollback) -> RolledBack:
         """Return the network objects to their state at a revision, as one new revision."""
         for _ in range(RETRIES):
             with suppress(Overtaken):
                 return await self._roll_back(body)
         return await self._roll_back(body)
 
-    async def _roll_back(self, body: Rollback) -> Any:
+    async def _roll_back(self, body: Rollback) -> RolledBack:
         await self._catch_up(body.revision)
         current, failure = self._store.revision, f"cannot roll back to revision {body.revision}"
         ports = frozenset(self._store.inventory.of_kind("Port"))
@@ -72,7 +73,8 @@ class History:
         message = f"differs from revision {body.revision}, but a rollback does not change Host and Cluster objects"
         hint = "see `ovenbird docs rollback#hosts-and-cluster-settings`"
         warnings = [Problem(message=message, kind=key.kind, name=key.name, hint=hint) for key in hosts]
-        return {**await asyncio.to_thread(_outcome_json, outcome, warnings), "from_revision": current}
+        found = await asyncio.to_thread(_outcome_json, outcome, warnings)
+        return {**found, "from_revision": current}
 
     async def _catch_up(self, revision: int) -> None:
         """Wait for the latest state. Raises an error if it has no history, or has not reached the revision."""
@@ -106,23 +108,23 @@ def _unavailable(error: OvsdbError) -> Unavailable:
     return Unavailable("the history cannot be read", code="store_unavailable", evidence=str(error), hint=hint)
 
 
-def _outcome_json(outcome: ApplyOutcome, warnings: list[Problem]) -> dict[str, Any]:
+def _outcome_json(outcome: ApplyOutcome, warnings: list[Problem]) -> Outcome:
     changes = tuple(each for each in outcome.changes if each.action != "unchanged")
     return outcome_json(replace(outcome, changes=changes, warnings=(*outcome.warnings, *warnings)))
 
 
-def _change_json(change: Change) -> dict[str, Any]:
+def _change_json(change: Change) -> schemas.Change:
     """Return a change as `apply` does, but a deleted object with the fields that it had."""
     if change.action != "delete":
-        return change.to_json()
+        return change_json(change)
     had = Change(action="create", key=change.key, new=change.old).fields
-    return {**change.to_json(), "fields": {name: [value, None] for name, (_, value) in had.items()}}
+    return {**change_json(change), "fields": {name: (value, None) for name, (_, value) in had.items()}}
 
 
 def history_calls(service: ControllerService) -> list[Call]:
     """Return the history endpoints."""
     api = History(service)
     return [
-        Call("/v1/history", api.changes, Permission.READ, timeout_s=CALL_S, response=RevisionChanges),
-        Call("/v1/rollback", api.rollback, Permission.OPERATE, timeout_s=CALL_S, method="POST", response=RolledBack),
+        Call("/v1/history", api.changes, Permission.READ, timeout_s=CALL_S),
+        Call("/v1/rollback", api.rollback, Permission.OPERATE, timeout_s=CALL_S, method="POST"),
     ]

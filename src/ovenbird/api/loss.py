@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-from typing import Any
-
+from ovenbird.api.schemas.diagnosis import FailureImpact
 from ovenbird.api.status import StatusReporter
 from ovenbird.controller.service import ControllerService
 from ovenbird.operations.records import unknown_host
 from ovenbird.plan.health.failure_impact import consequences
 
 
-async def loss_json(service: ControllerService, reporter: StatusReporter, host: str) -> dict[str, Any]:
+async def loss_json(service: ControllerService, reporter: StatusReporter, host: str) -> FailureImpact:
     """Return the response to `GET /v1/hosts/{name}/loss`."""
     names = [one.name for one in service.cluster.hosts]
     if host not in names:
         raise unknown_host(host, names)
     snapshot, _ = await reporter.cached_status()
-    found = consequences(snapshot, host)
-    return {"host": host, "consequences": [{"fate": each.fate.value, "text": each.text} for each in found]}
+    return {"host": host, "consequences": list(consequences(snapshot, host))}

@@ -2,30 +2,27 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict
-from typing import Any
-
 from starlette.requests import Request
 
 from ovenbird.api.calls import Call, Permission
 from ovenbird.api.pausing import READ_S, READY_S
-from ovenbird.api.schemas.losses import Loss, Losses
+from ovenbird.api.schemas.losses import Losses
 from ovenbird.controller.declared.marks import drop_mark
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import UserError
-from ovenbird.model.losses import read_losses
+from ovenbird.model.losses import Loss, read_losses
 
 
 def loss_calls(service: ControllerService) -> list[Call]:
     """Return the endpoints for lost changes."""
     store = service.store
 
-    async def losses(_request: Request) -> Any:
+    async def losses(_request: Request) -> Losses:
         """List the losses of changes that have not been acknowledged."""
         await store.ready(READY_S)
-        return {"losses": [asdict(loss) for loss in read_losses(store.state.marks)]}
+        return {"losses": list(read_losses(store.state.marks))}
 
-    async def acknowledge(request: Request) -> Any:
+    async def acknowledge(request: Request) -> Loss:
         """Acknowledge a loss of changes, which ends its warning and its alert."""
         await store.ready(READY_S)
         wanted = request.path_params["id"]
@@ -34,9 +31,9 @@ def loss_calls(service: ControllerService) -> list[Call]:
             hint = "`ovenbird db lost` lists them"
             raise UserError(f"there is no unacknowledged loss {wanted}", code="not_found", subject=wanted, hint=hint)
         await store.write(lambda: drop_mark(store.state, loss.mark, f"acknowledged the loss {loss.id}"))
-        return asdict(loss)
+        return loss
 
     return [
-        Call("/v1/losses", losses, Permission.READ, timeout_s=READ_S, response=Losses),
-        Call("/v1/losses/{id}", acknowledge, Permission.OPERATE, timeout_s=READ_S, method="DELETE", response=Loss),
+        Call("/v1/losses", losses, Permission.READ, timeout_s=READ_S),
+        Call("/v1/losses/{id}", acknowledge, Permission.OPERATE, timeout_s=READ_S, method="DELETE"),
     ]

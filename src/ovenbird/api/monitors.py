@@ -12,6 +12,7 @@ import time
 from collections import Counter
 from collections.abc import Mapping
 from types import ModuleType
+from typing import Annotated
 
 from starlette.requests import Request
 from starlette.responses import Response
@@ -68,7 +69,7 @@ class Monitors:
         self.checks = HealthChecks(service, reporter)
         self._failovers = Failovers(1000 * time.time())
 
-    async def metrics(self, _request: Request) -> Response:
+    async def metrics(self, _request: Request) -> Annotated[Response, METRICS_TYPE]:
         """Return the metrics in the Prometheus text format."""
         service = self._service
         local_stats, metrics = await asyncio.to_thread(_load)
@@ -96,6 +97,6 @@ def _load() -> tuple[ModuleType, ModuleType]:
 def monitor_routes(monitors: Monitors) -> list[Call]:
     """Return the monitoring endpoints."""
     return [
-        Call("/metrics", monitors.metrics, Permission.MONITOR, timeout_s=READ_S, response=METRICS_TYPE),
+        Call("/metrics", monitors.metrics, Permission.MONITOR, timeout_s=READ_S),
         *health_routes(monitors.checks),
     ]

@@ -4,21 +4,31 @@ from __future__ import annotations
 
 import difflib
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import asdict
 from datetime import UTC, datetime
 from typing import Any
 
-from starlette.responses import Response
-
-from ovenbird.api.boundary import NOT_FOUND, json_response
+from ovenbird.api.boundary import NOT_FOUND, JsonResponse
 from ovenbird.api.ports import port_json
-from ovenbird.api.schemas.objects import File
+from ovenbird.api.schemas import objects as schemas
+from ovenbird.api.schemas.gateways import ConnectionReplication, GatewayPort
+from ovenbird.api.schemas.objects import (
+    Assigned,
+    DeclaredObject,
+    File,
+    KindDetails,
+    NorthboundRow,
+    ObjectDetails,
+    Objects,
+    Outcome,
+    Realisation,
+    RevisionProgress,
+)
 from ovenbird.api.targets import targets_json
 from ovenbird.controller.declared.event_log import current_requester
 from ovenbird.controller.declared.proposals import ApplyOutcome
-from ovenbird.controller.declared.records import GatewayChangeRecord
 from ovenbird.controller.gateways.latest import active_since, latest_changes
 from ovenbird.controller.gateways.scheduler import placement_in_nb
+from ovenbird.controller.reconcile.realisation import WaitReport
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.connection_replication import PortReplication
 from ovenbird.model.declared_cluster import objects_from_cluster
@@ -30,6 +40,7 @@ from ovenbird.model.redaction import without_passwords
 from ovenbird.model.rendering import spec_to_json
 from ovenbird.plan.admission.hosts import HOST_KINDS
 from ovenbird.plan.declared.addressing6 import addresses6_of
+from ovenbird.plan.declared.change import Change
 from ovenbird.plan.declared.gateway_ports import gateway_ports_of
 from ovenbird.plan.northbound.view import ActualRow
 
@@ -53,7 +64,7 @@ def parse_files(files: Sequence[File]) -> list[Document]:
     return documents
 
 
-def object_json(declared: Declared) -> dict[str, Any]:
+def object_json(declared: Declared) -> DeclaredObject:
     """Return an object as JSON. Passwords are hidden from read-only users."""
     by = current_requester.get()
     spec = spec_to_json(declared.spec)
@@ -61,20 +72,64 @@ def object_json(declared: Declared) -> dict[str, Any]:
         "kind": declared.kind,
         "name": declared.name,
         "spec": spec if by is None or by.may_change else without_passwords(spec),
-        "assigned": {key: value for key, value in asdict(declared.assigned).items() if value},
+        "assigned": _assigned(declared),
         "revision": declared.revision,
     }
 
 
-def list_response(revision: int, kinds: Sequence[Sequence[Declared]]) -> Response:
+def _assigned(declared: Declared) -> Assigned:
+    found: Assigned = {}
+    if declared.assigned.address:
+        found["address"] = declared.assigned.address
+    if declared.assigned.mac:
+        found["mac"] = declared.assigned.mac
+    if declared.assigned.others:
+        found["others"] = list(declared.assigned.others)
+    return found
+
+
+def list_response(revision: int, kinds: Sequence[Sequence[Declared]]) -> JsonResponse[Objects]:
     """Return the response that lists objects, sorted by name within each kind."""
     objects = [object_json(each) for of_kind in kinds for each in sorted(of_kind, key=lambda one: one.name)]
-    return json_response({"revision": revision, "objects": objects})
+    return JsonResponse({"revision": revision, "objects": objects})
 
 
-def outcome_json(outcome: ApplyOutcome) -> dict[str, Any]:
+def outcome_json(outcome: ApplyOutcome) -> Outcome:
     """Return the outcome of an apply or delete, or of its dry run, with its warnings."""
-    return {**outcome.to_json(), "warnings": [asdict(problem) for problem in outcome.warnings]}
+    return {
+        "revision": outcome.revision,
+        "changes": [change_json(each) for each in outcome.changes],
+        "widens": [{"objects": [str(key) for key in each.objects], "message": each.message} for each in outcome.widens],
+        "attached": [{"port": each.port, "node": each.node} for each in outcome.attached],
+        "detached": [{"port": each.port, "node": each.node} for each in outcome.detached],
+        "rollback_to": outcome.rollback_to,
+        "warnings": list(outcome.warnings),
+    }
+
+
+def change_json(change: Change) -> schemas.Change:
+    """Return the change to one object."""
+    return {"kind": change.key.kind, "name": change.key.name, "action": change.action, "fields": dict(change.fields)}
+
+
+def progress_json(report: WaitReport) -> RevisionProgress:
+    """Return the response to `POST /v1/wait`."""
+    return {
+        "revision": report.revision,
+        "nb_cfg": report.nb_cfg,
+        "state": report.state,
+        "detail": report.detail,
+        "chassis": [
+            {
+                "name": each.name,
+                "state": each.state,
+                "nb_cfg": each.nb_cfg,
+                "detail": each.detail,
+                "took_ms": report.took_ms.get(each.name),
+            }
+            for each in report.chassis
+        ],
+    }
 
 
 def of_kind(service: ControllerService, kind: str) -> Mapping[str, Declared]:
@@ -89,7 +144,7 @@ def of_kind(service: ControllerService, kind: str) -> Mapping[str, Declared]:
     }
 
 
-def describe_object(service: ControllerService, key: Key) -> dict[str, Any]:
+def describe_object(service: ControllerService, key: Key) -> ObjectDetails:
     """Return an object with its status and related information. Raises UserError `not_found`."""
     inventory = service.store.inventory
     declared = of_kind(service, key.kind).get(key.name)
@@ -101,30 +156,36 @@ def describe_object(service: ControllerService, key: Key) -> dict[str, Any]:
             hint=similar_name_hint(of_kind(service, key.kind), key),
         )
     rows = service.nb.index.rows_of(key) if service.nb.synced else ()
+    details: KindDetails = {}
+    if addresses6 := addresses6_of(declared, inventory):
+        details["addresses6"] = list(addresses6)
+    if key.kind == "Router":
+        details["legs"] = _gateways(service, key)
+    elif key.kind == "Port":
+        details |= port_json(service, key.name)
+    elif key.kind == "LoadBalancer":
+        details["targets"] = targets_json(service, key.name)
     return {
         **object_json(declared),
         "realised": _realised(service, declared),
-        "problems": [trouble.to_json() for trouble in service.problems.get(key, ())],
-        **({"addresses6": found} if (found := addresses6_of(declared, inventory)) else {}),
-        **(_gateways(service, key) if key.kind == "Router" else {}),
-        **(port_json(service, key.name) if key.kind == "Port" else {}),
-        **({"targets": targets_json(service, key.name)} if key.kind == "LoadBalancer" else {}),
+        "problems": list(service.problems.get(key, ())),
+        **details,
         "used_by": sorted(str(user) for user in inventory.users(key)),
         "rows": rows_json(rows),
     }
 
 
-def rows_json(rows: Iterable[ActualRow]) -> list[dict[str, Any]]:
+def rows_json(rows: Iterable[ActualRow]) -> list[NorthboundRow]:
     """Return NB rows as JSON."""
     return [{"table": row.table, "uuid": row.uuid, "columns": _plain(row.columns)} for row in rows]
 
 
-def _gateways(service: ControllerService, key: Key) -> dict[str, Any]:
+def _gateways(service: ControllerService, key: Key) -> list[GatewayPort]:
     """Return a router's gateway ports, each with its active gateway and its gateways' priorities and health."""
     declared = service.store.inventory.get(key)
     placement = placement_in_nb(service.store.inventory, service.nb.index, service.sb.names)
     active = service.gateways.active_gateways()
-    ports = [
+    return [
         gateway_port_json(
             service,
             port.name,
@@ -136,7 +197,6 @@ def _gateways(service: ControllerService, key: Key) -> dict[str, Any]:
         )
         for port in (gateway_ports_of(declared) if declared is not None else ())
     ]
-    return {"legs": ports}
 
 
 def gateway_port_json(
@@ -148,24 +208,27 @@ def gateway_port_json(
     active: str | None,
     preferred: str,
     gateways: Iterable[tuple[str, int]],
-) -> dict[str, Any]:
+) -> GatewayPort:
     """Return a gateway port with its latest change and the health of its gateways.
 
     `router_port` is "" for a gateway router.
     """
     unhealthy = service.failed_checks().get(name, {})
+    change = active_since(latest_changes(service.store.state.gateway_changes), name, active)
+    at = datetime.fromtimestamp(change["since_ms"] // 1000, UTC) if change["since_ms"] else None
     return {
         "name": name,
         "address": address,
         "active": active,
-        **_since(latest_changes(service.store.state.gateway_changes), name, active),
+        "since": f"{at:%Y-%m-%d %H:%M:%S} UTC" if at else None,
+        "cause": change["cause"],
         "home": preferred,
         "gateways": [{"chassis": host, "priority": rank, "unfit": unhealthy.get(host, "")} for host, rank in gateways],
         "connection_replication": _replication(service, router_port, active or ""),
     }
 
 
-def _replication(service: ControllerService, router_port: str, active: str) -> dict[str, Any]:
+def _replication(service: ControllerService, router_port: str, active: str) -> ConnectionReplication:
     """Return when a port's connections are replicated and, if that is always, how many."""
     cluster, node = service.cluster, service.store.state.nodes.get(active)
     mode = cluster.connection_replication if router_port and cluster.replicates_connections else "off"
@@ -174,17 +237,18 @@ def _replication(service: ControllerService, router_port: str, active: str) -> d
     report = node.facts.replication if node is not None and service.gateways.has_heartbeat(active) else None
     if report is None or report.problem:
         return {"mode": mode, "problem": report.problem if report else "the active gateway does not report it"}
-    return {"mode": mode, **asdict(report.ports.get(router_port, PortReplication()))}
+    port = report.ports.get(router_port, PortReplication())
+    return {
+        "mode": mode,
+        "standby": port.standby,
+        "connections": port.connections,
+        "replicated": port.replicated,
+        "lag_s": port.lag_s,
+        "problem": port.problem,
+    }
 
 
-def _since(latest: Mapping[str, GatewayChangeRecord], port: str, active: str | None) -> dict[str, Any]:
-    found = active_since(latest, port, active)
-    at_ms = found["since_ms"]
-    at = datetime.fromtimestamp(int(at_ms) // 1000, UTC) if at_ms else None
-    return {"since": f"{at:%Y-%m-%d %H:%M:%S} UTC" if at else None, "cause": found["cause"]}
-
-
-def _realised(service: ControllerService, declared: Declared) -> dict[str, Any]:
+def _realised(service: ControllerService, declared: Declared) -> Realisation:
     """Return whether NB matches the declared object; None if unknown. `wait` covers the chassis."""
     control = service.nb.control
     if control is None:

@@ -2,34 +2,73 @@
 
 from __future__ import annotations
 
+import ast
+import inspect
 import re
+import sys
 from collections.abc import Iterable, Mapping
+from functools import cache
+from itertools import pairwise
 from typing import Any
 
 from pydantic import TypeAdapter
-from pydantic.json_schema import JsonSchemaMode
+from pydantic.json_schema import CoreModeRef, CoreRef, DefsRef, GenerateJsonSchema, JsonSchemaMode, JsonSchemaValue
+from pydantic_core.core_schema import DataclassSchema, TypedDictSchema
 
 from ovenbird import __version__
 from ovenbird.api.calls import Call, Permission
-from ovenbird.api.schemas.base import Failure
-from ovenbird.api.schemas.status import HealthCheck
+from ovenbird.api.schemas.documents import OpenApiDocument
+from ovenbird.model import errors
+from ovenbird.model.membership import Removal
+from ovenbird.model.replies import Failure, HealthCheck
+from ovenbird.plan.health import observation
 
 _PARAMETER = re.compile(r"{(\w+)}")
 _REQUEST: JsonSchemaMode = "validation"
 _RESPONSE: JsonSchemaMode = "serialization"
+_PUBLISHED_NAMES: dict[type, str] = {
+    errors.Problem: "InputProblem",
+    observation.Autonomy: "GatewayAutonomy",
+    observation.GatewayHealthView: "FailedChecks",
+    observation.Problem: "UnrealisedObject",
+    Removal: "RemovalRecord",
+}
+"""The dataclasses that have another name in the document. Generated clients depend on these names."""
 
 Schemas = Mapping[tuple[Any, JsonSchemaMode], Any]
 
 
-def openapi_document(calls: Iterable[Call]) -> dict[str, Any]:
+class _Generator(GenerateJsonSchema):
+    """Describes replies. A dataclass has its published name, and all its fields are required: all are always sent."""
+
+    def get_defs_ref(self, core_mode_ref: CoreModeRef) -> DefsRef:
+        ref, mode = core_mode_ref
+        names = (name for cls, name in _PUBLISHED_NAMES.items() if ref.startswith(f"{cls.__module__}.{cls.__name__}:"))
+        return super().get_defs_ref((CoreRef(next(names, ref)), mode))
+
+    def typed_dict_schema(self, schema: TypedDictSchema) -> JsonSchemaValue:
+        return _with_docstrings(super().typed_dict_schema(schema), schema["cls"])
+
+    def dataclass_schema(self, schema: DataclassSchema) -> JsonSchemaValue:
+        found = _with_docstrings(super().dataclass_schema(schema), schema["cls"])
+        for each in found["properties"].values():
+            each.pop("default", None)
+        return found | {
+            "title": _PUBLISHED_NAMES.get(schema["cls"], found["title"]),
+            "required": list(found["properties"]),
+        }
+
+
+def openapi_document(calls: Iterable[Call]) -> OpenApiDocument:
     """Return the OpenAPI document for these endpoints. It takes a while: call it in a thread."""
     calls = list(calls)
     used: list[tuple[Any, JsonSchemaMode]] = [(Failure, _RESPONSE)]
     used += [(call.body, _REQUEST) for call in calls if call.body is not None]
-    used += [(call.response, _RESPONSE) for call in calls if not isinstance(call.response, str | None)]
+    used += [(call.response, _RESPONSE) for call in calls if not isinstance(call.response, str)]
     schemas, shared = TypeAdapter.json_schemas(
         [(model, mode, TypeAdapter(model)) for model, mode in dict.fromkeys(used)],
         ref_template="#/components/schemas/{model}",
+        schema_generator=_Generator,
     )
     paths: dict[str, dict[str, Any]] = {}
     for call in calls:
@@ -45,12 +84,37 @@ def openapi_document(calls: Iterable[Call]) -> dict[str, Any]:
     }
 
 
+def _with_docstrings(schema: JsonSchemaValue, cls: type) -> JsonSchemaValue:
+    for name, text in _field_docstrings(cls).items():
+        schema["properties"][name]["description"] = text
+    return schema
+
+
+@cache
+def _field_docstrings(cls: type) -> dict[str, str]:
+    """Return the docstrings of a reply's fields. Pydantic would omit those of inherited fields."""
+    if not cls.__module__.startswith("ovenbird."):
+        return {}
+    bases = getattr(cls, "__orig_bases__", cls.__bases__)
+    found = {name: text for base in bases if isinstance(base, type) for name, text in _field_docstrings(base).items()}
+    for statements in pairwise(_class_body(cls)):
+        match statements:
+            case ast.AnnAssign(target=ast.Name(name)), ast.Expr(ast.Constant(str(text))):
+                found[name] = inspect.cleandoc(text)
+    return found
+
+
+def _class_body(cls: type) -> list[ast.stmt]:
+    parsed = ast.parse(inspect.getsource(sys.modules[cls.__module__]))
+    return next((each.body for each in parsed.body if isinstance(each, ast.ClassDef) and each.name == cls.__name__), [])
+
+
 def _operation(call: Call, schemas: Schemas) -> dict[str, Any]:
     """Return the OpenAPI operation object of one endpoint."""
     success: dict[str, Any] = {"description": "Success"}
     if isinstance(call.response, str):
         success["content"] = {call.response: {"schema": {"type": "string"}}}
-    elif call.response is not None:
+    else:
         success["content"] = _json(schemas[call.response, _RESPONSE])
     failure = {"description": "An error", "content": _json(schemas[Failure, _RESPONSE])}
     responses = {"200": success, "default": failure}
@@ -58,7 +122,7 @@ def _operation(call: Call, schemas: Schemas) -> dict[str, Any]:
         unhealthy = {"anyOf": [schemas[HealthCheck, _RESPONSE], schemas[Failure, _RESPONSE]]}
         responses["503"] = {"description": "The check failed", "content": _json(unhealthy)}
     operation: dict[str, Any] = {
-        "description": call.summary,
+        "description": call.description,
         "x-right": call.right.value,
         "parameters": _parameters(call),
         "responses": responses,

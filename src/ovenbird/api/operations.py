@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import TypeVar, cast
 
 from starlette.requests import Request
 
@@ -14,8 +14,9 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Refused
 from ovenbird.model.layout import Layout
 from ovenbird.model.operation import Kind, Operation
+from ovenbird.model.replies import OperationInfo, Reply
 from ovenbird.operations.procedures import runner_of
-from ovenbird.operations.records import Records, Started
+from ovenbird.operations.records import Records
 
 READY_S = 4.0
 READ_S = 10.0
@@ -23,18 +24,33 @@ WRITE_S = 30.0
 _CENTRAL_ONLY = (Kind.ENCRYPT, Kind.CONVERT)
 """Kinds that a remote user cannot start, and therefore cannot abort."""
 
+R = TypeVar("R", bound=Reply)
+
 
 async def respond(
-    service: ControllerService, started: Started, *, wait: bool, until: Callable[[Operation], bool] = lambda _: False
-) -> dict[str, Any]:
+    service: ControllerService,
+    started: Operation | R,
+    *,
+    wait: bool,
+    until: Callable[[Operation], bool] = lambda _: False,
+) -> R | OneOperation:
     """Return the operation at once, or its result when it has ended or `until` holds."""
+    if isinstance(started, Operation) and not wait:
+        return {"operation": Records(service).to_json(started)}
+    return await result_of(service, started, until)
+
+
+async def result_of(service: ControllerService, started: Operation | R, until: Callable[[Operation], bool]) -> R:
+    """Return an operation's result when it has ended or `until` holds.
+
+    After a dry run, or if there was nothing to do, `started` is the response. A stored result has the same type.
+    """
     if not isinstance(started, Operation):
         return started
-    records = Records(service)
-    return dict((await records.wait(started.id, until)).result) if wait else {"operation": records.to_json(started)}
+    return cast("R", dict((await Records(service).wait(started.id, until)).result))
 
 
-def open_operations(service: ControllerService) -> list[dict[str, Any]]:
+def open_operations(service: ControllerService) -> list[OperationInfo]:
     """Return the operations in progress, oldest first."""
     records = Records(service)
     return [records.to_json(each) for each in records.all() if each.is_open]
@@ -44,16 +60,16 @@ def operation_calls(service: ControllerService, layout: Layout) -> list[Call]:
     """Return the routes under /v1/operations."""
     records, runner = Records(service), runner_of(service, layout)
 
-    async def listed(_: Request) -> Any:
+    async def listed(_: Request) -> OperationList:
         """List the open and the most recent operations."""
         await service.store.ready(READY_S)
         return {"operations": [records.to_json(each) for each in reversed(records.all())]}
 
-    async def one(request: Request) -> Any:
+    async def one(request: Request) -> OneOperation:
         """Return one operation with its progress."""
         return {"operation": records.to_json(await records.find(request.path_params["id"]))}
 
-    async def abort(request: Request, body: Abort) -> Any:
+    async def abort(request: Request, body: Abort) -> OneOperation:
         """Ask for an operation to be aborted. It stays in the state `aborting` until its hosts are back in service."""
         operation, by = await records.find(request.path_params["id"]), current_requester.get()
         if operation.kind in _CENTRAL_ONLY and by is not None and by.address:
@@ -63,9 +79,7 @@ def operation_calls(service: ControllerService, layout: Layout) -> list[Call]:
 
     path = "/v1/operations"
     return [
-        Call(path, listed, Permission.READ, timeout_s=READ_S, response=OperationList),
-        Call(f"{path}/{{id}}", one, Permission.READ, timeout_s=READ_S, response=OneOperation),
-        Call(
-            f"{path}/{{id}}/abort", abort, Permission.OPERATE, timeout_s=WRITE_S, method="POST", response=OneOperation
-        ),
+        Call(path, listed, Permission.READ, timeout_s=READ_S),
+        Call(f"{path}/{{id}}", one, Permission.READ, timeout_s=READ_S),
+        Call(f"{path}/{{id}}/abort", abort, Permission.OPERATE, timeout_s=WRITE_S, method="POST"),
     ]

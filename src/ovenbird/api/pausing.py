@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import time
-from dataclasses import asdict
-from typing import Any
 
 from starlette.requests import Request
 
@@ -27,11 +25,6 @@ def cluster_pause(service: ControllerService) -> Pause | None:
     """Return the current pause, if any."""
     record = service.store.state.cluster
     return current_pause(record.marks, time.time()) if record is not None else None
-
-
-def pause_json(pause: Pause | None) -> dict[str, Any] | None:
-    """Return a pause as JSON."""
-    return asdict(pause) if pause is not None else None
 
 
 def describe_until(pause: Pause) -> str:
@@ -68,7 +61,7 @@ def pause_calls(service: ControllerService) -> list[Call]:
     """Return the pause endpoints."""
     store = service.store
 
-    async def pause(request: Request, body: StartPause) -> Any:
+    async def pause(request: Request, body: StartPause) -> Paused:
         """Suspend reconciliation by the controller and the agents for a limited time."""
         reason, for_s = body.reason.strip(), body.for_s
         if not reason or len(reason) > MAX_REASON_LENGTH:
@@ -85,16 +78,16 @@ def pause_calls(service: ControllerService) -> list[Call]:
             lambda: put_mark(store.state, MARK, wanted.to_text(), f"paused the cluster {describe_until(wanted)}")
         )
         pinned = sorted({router_of(port) for port in service.gateways.pinned})
-        return {**asdict(wanted), "without_failover": pinned}
+        return Paused(by=wanted.by, reason=reason, since_s=now_s, until_s=wanted.until_s, without_failover=pinned)
 
-    async def resume(_request: Request) -> Any:
+    async def resume(_request: Request) -> Resumed:
         """End a pause and resume reconciliation."""
         await store.ready(READY_S)
         ended = cluster_pause(service)
         await store.write(lambda: drop_mark(store.state, MARK, "resumed the cluster"))
-        return {"ended": pause_json(ended)}
+        return {"ended": ended}
 
     return [
-        Call("/v1/pause", pause, Permission.OPERATE, timeout_s=READ_S, method="POST", response=Paused),
-        Call("/v1/pause", resume, Permission.OPERATE, timeout_s=READ_S, method="DELETE", response=Resumed),
+        Call("/v1/pause", pause, Permission.OPERATE, timeout_s=READ_S, method="POST"),
+        Call("/v1/pause", resume, Permission.OPERATE, timeout_s=READ_S, method="DELETE"),
     ]

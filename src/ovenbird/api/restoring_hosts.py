@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
-from typing import Any
 
 from starlette.requests import Request
 
@@ -34,7 +33,7 @@ def restore_hosts_calls(service: ControllerService) -> list[Call]:
     """Return the endpoint."""
     store = service.store
 
-    async def restore_hosts(request: Request, body: RestoreHosts) -> Any:
+    async def restore_hosts(request: Request, body: RestoreHosts) -> Outcome:
         """Declare the hosts of a backup that are not central, and their settings, in a cluster without networks."""
         backup = await asyncio.to_thread(state_from_rows, dict(body.rows))
         await store.ready(READY_S)
@@ -51,7 +50,7 @@ def restore_hosts_calls(service: ControllerService) -> list[Call]:
         return outcome_json(replace(outcome, warnings=(*outcome.warnings, *warnings)))
 
     path = "/v1/restore/hosts"
-    return [Call(path, restore_hosts, Permission.OPERATE, timeout_s=CALL_S, method="POST", response=Outcome)]
+    return [Call(path, restore_hosts, Permission.OPERATE, timeout_s=CALL_S, method="POST")]
 
 
 def _require_new_cluster(service: ControllerService) -> None:

@@ -10,13 +10,13 @@ import asyncio
 import time
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict, replace
-from typing import Any
 
 from ovenbird.api.hosts.contact import contact_hosts
 from ovenbird.api.northd_progress import NorthdProgress
 from ovenbird.api.operations import open_operations
-from ovenbird.api.pausing import cluster_pause, pause_json
-from ovenbird.api.render import render_diagnoses, render_status
+from ovenbird.api.pausing import cluster_pause
+from ovenbird.api.render import render_status, render_summary
+from ovenbird.api.schemas.status import Activity, Status, StatusSummary
 from ovenbird.api.southbound import Binding, Southbound, read_southbound
 from ovenbird.api.targets import load_balancer_views
 from ovenbird.central.backups import Backups
@@ -24,7 +24,6 @@ from ovenbird.central.member_probes import (
     CONTROL_TIMEOUT_S,
     local_raft_statuses,
     probe_members,
-    quorum_json,
     reprobe_slow_members,
     with_inconsistent,
     with_raft_membership,
@@ -36,7 +35,7 @@ from ovenbird.controller.declared.nb_watch import NbChange
 from ovenbird.controller.declared.records import NodeRecord as Node
 from ovenbird.controller.events import DRIFT_REPAIRED
 from ovenbird.controller.gateways.health import gateway_measurements
-from ovenbird.controller.gateways.latest import active_since, latest_changes
+from ovenbird.controller.gateways.latest import latest_changes
 from ovenbird.controller.gateways.partition_groups import partitions_in_nb
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.clients import read_clients
@@ -115,32 +114,24 @@ class StatusReporter:
             self._confirmed_s = time.monotonic()
         self._northd.on_nb_change(change)
 
-    async def report(self) -> dict[str, Any]:
+    async def report(self) -> Status:
         """Return the response to `GET /v1/status`."""
         snapshot = await self.take_snapshot()
         health = evaluate_health(snapshot)
-        answer = render_status(snapshot, health)
-        answer["matters"] = render_diagnoses(
-            snapshot, health, {each.name: each.address for each in self._service.cluster.hosts}
-        )
         latest = latest_changes(self._service.store.state.gateway_changes)
-        for router in answer["routers"] or ():
-            router.update(active_since(latest, router["name"], router["active"]))
-        answer["tasks"] = [
-            {"what": each.what, "by": each.by.value, "why": each.why}
-            for each in feature_support(self._service.nb.capabilities)
-        ]
-        answer["pause"] = pause_json(cluster_pause(self._service))
-        answer["operations"] = open_operations(self._service)
-        answer["backup"] = self.newest_backup()
-        for view in snapshot.databases:
-            answer["databases"][view.name] |= quorum_json(view)
-        return answer
+        features = feature_support(self._service.nb.capabilities)
+        return render_status(snapshot, health, self.summary(snapshot, health), latest, features)
 
-    def newest_backup(self) -> dict[str, Any]:
-        """Return the time of this host's newest backup; `made_s` is None if it has none."""
-        backups = Backups(self._service.cluster.name, self._service.node, self.layout)
-        return {"host": self._service.node, "made_s": max(backups.times(), default=None)}
+    def summary(self, snapshot: Snapshot, health: Health) -> StatusSummary:
+        """Return the part of the status that the web UI shows too."""
+        service = self._service
+        backups = Backups(service.cluster.name, service.node, self.layout)
+        activity: Activity = {
+            "pause": cluster_pause(service),
+            "operations": open_operations(service),
+            "backup": {"host": service.node, "made_s": max(backups.times(), default=None)},
+        }
+        return render_summary(snapshot, health, {host.name: host.address for host in service.cluster.hosts}, activity)
 
     async def cached_status(self) -> tuple[Snapshot, Health]:
         """Return a status that is at most `CACHE_S` old, so that concurrent requests share one snapshot."""

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
-
+from ovenbird.api.schemas.gateways import SwitchOff
 from ovenbird.api.status import StatusReporter
 from ovenbird.controller.gateway_operations import GatewayOperations
 from ovenbird.controller.service import ControllerService
@@ -14,7 +13,7 @@ from ovenbird.plan.health.switch_off import Dependent, Kind, dependents, is_safe
 
 async def switch_off_json(
     service: ControllerService, reporter: StatusReporter, host: str, *, dry_run: bool
-) -> dict[str, Any]:
+) -> SwitchOff:
     """Return what depends on a gateway now. The verdict of a dry run is for the time after the moves."""
     try:
         found = [*await _traffic(service, host), *await _databases(service, reporter, host)]

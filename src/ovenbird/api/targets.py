@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Any
 
+from ovenbird.api.schemas.objects import TargetHealth
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.objects import Declared, Key, LoadBalancer
 from ovenbird.model.targets import ServiceMonitor, TargetView
@@ -17,7 +17,7 @@ Monitors = Mapping[tuple[str, str, int, str], ServiceMonitor]
 """Keyed by port, address, port number and protocol."""
 
 
-def targets_json(service: ControllerService, name: str) -> list[dict[str, Any]]:
+def targets_json(service: ControllerService, name: str) -> list[TargetHealth]:
     """Return the health check results for a load balancer's targets. `answers` is None while it is unknown."""
     declared = service.store.inventory.get(Key("LoadBalancer", name))
     inventory = service.store.inventory

@@ -8,14 +8,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Iterator
-from dataclasses import asdict, replace
-from typing import Any
+from dataclasses import replace
 
 from starlette.requests import Request
 
 from ovenbird.api.foreign_objects import foreign_networks
 from ovenbird.api.ports import attachment_json, where_bound
-from ovenbird.api.schemas.diagnosis import Packet
+from ovenbird.api.schemas import diagnosis as schemas
+from ovenbird.api.schemas.diagnosis import Packet, Trace
 from ovenbird.api.targets import usable_targets
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import bracketed
@@ -31,6 +31,7 @@ from ovenbird.plan.packet.foreign import as_address, datapath_name
 from ovenbird.plan.packet.gaps import Continuation, Gaps
 from ovenbird.plan.packet.path import Bindings, Hop, PacketPath, TraceResult, bindings_of, packet_path
 from ovenbird.plan.packet.trace_output import Step, parse_trace
+from ovenbird.plan.workloads.workload_inventory import State
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.keys import tls_options
 
@@ -59,7 +60,7 @@ class Tracer:
         self._service = service
         self._lock = asyncio.Lock()
 
-    async def trace(self, request: Request, query: Packet) -> Any:
+    async def trace(self, request: Request, query: Packet) -> Trace:
         """Trace the path of a packet, and report where and why it is dropped."""
         protocol = Protocol() if query.protocol == "icmp" else Protocol(query.protocol, query.port)
         await self._service.store.ready(READY_S)
@@ -79,9 +80,7 @@ class Tracer:
             )
         return await self.follow(source, target, protocol, is_raw=query.raw)
 
-    async def follow(
-        self, source: Endpoint, target: Endpoint, protocol: Protocol, *, is_raw: bool = False
-    ) -> dict[str, Any]:
+    async def follow(self, source: Endpoint, target: Endpoint, protocol: Protocol, *, is_raw: bool = False) -> Trace:
         """Return the trace between two resolved endpoints."""
         if not target.address:
             raise UserError(
@@ -116,19 +115,19 @@ class Tracer:
 
     def _json(
         self, source: str, target: str, protocol: Protocol, path: PacketPath, warnings: Iterable[str], raw: str | None
-    ) -> dict[str, Any]:
-        return {
+    ) -> Trace:
+        found: Trace = {
             "from": source,
             "to": target,
             "protocol": str(protocol),
-            "verdict": path.verdict.value,
-            "why": asdict(path.why) if path.why else None,
+            "verdict": path.verdict,
+            "why": reason_json(path.why) if path.why else None,
             "hops": [{"object": hop.name, "host": hop.host, "notes": list(hop.notes)} for hop in path.hops],
             "warnings": [*warnings, *self._warnings(path.hops)],
-            **({} if raw is None else {"raw": raw.splitlines()}),
         }
+        return found if raw is None else {**found, "raw": raw.splitlines()}
 
-    async def _trace_foreign(self, query: Packet, protocol: Protocol, *, to: str = "") -> dict[str, Any] | None:
+    async def _trace_foreign(self, query: Packet, protocol: Protocol, *, to: str = "") -> Trace | None:
         """Return the trace of a packet from or to a port or router of another system; None if neither end is one.
 
         `to` is the address of a declared destination.
@@ -248,12 +247,17 @@ class Tracer:
         for hop in hops:
             attachment = service.store.state.attachments.get(hop.binding)
             status = attachment_json(service, attachment)["status"] if attachment else {}
-            if hop.host and status.get("state") not in (None, "attached"):
+            if hop.host and status.get("state") not in (None, State.ATTACHED):
                 yield f"{hop.name} is {status['state']}: {status.get('detail') or 'its host reports no details'}"
         wanted, private = service.sb.nb_cfg, service.sb.chassis_private()
         for host in dict.fromkeys(hop.host for hop in hops if hop.host in private):
             if wanted is not None and private[host]["nb_cfg"] < wanted:
                 yield f"{host} has not applied the latest changes yet; run `ovenbird wait` to wait for it"
+
+
+def reason_json(why: DropReason) -> schemas.DropReason:
+    """Return the reason for a drop as JSON."""
+    return {"rule": why.rule, "message": why.message, "hint": why.hint}
 
 
 def _declared_source(text: str, view: InventoryView) -> Endpoint | None:

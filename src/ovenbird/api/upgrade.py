@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from starlette.requests import Request
 
 from ovenbird.api.calls import Call, Permission
 from ovenbird.api.operations import respond
 from ovenbird.api.pausing import refuse_paused
 from ovenbird.api.schemas.operations import OneOperation
-from ovenbird.api.schemas.upgrade import UpgradeAborted, UpgradeHost, UpgradePlan, UpgradeStage
+from ovenbird.api.schemas.upgrade import UpgradeAborted, UpgradeHost
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.layout import Layout
+from ovenbird.model.replies import UpgradePlan, UpgradeStage
 from ovenbird.operations.procedures import runner_of
 from ovenbird.operations.upgrade import HostUpgrade, is_prepared
 
@@ -25,17 +24,17 @@ def upgrade_calls(service: ControllerService, layout: Layout) -> list[Call]:
     """Return the upgrade endpoints."""
     upgrade = HostUpgrade(service, layout)
 
-    async def view(_: Request) -> Any:
+    async def view(_: Request) -> UpgradePlan:
         """Return the hosts' versions, the next host to upgrade, and any blockers."""
         return await upgrade.view()
 
-    async def advance(_: Request, body: UpgradeHost) -> Any:
+    async def advance(_: Request, body: UpgradeHost) -> UpgradeStage | OneOperation:
         """Prepare a host for its upgrade by moving routers and leadership away, or return its current stage."""
         refuse_paused(service)
         started = await upgrade.request(body.host, again=body.again, dry_run=body.dry_run, force=body.force)
         return await respond(service, started, wait=body.wait, until=is_prepared)
 
-    async def abort(request: Request) -> Any:
+    async def abort(request: Request) -> UpgradeAborted:
         """Abort a host's upgrade and return the host to service."""
         refuse_paused(service)
         name = request.path_params["name"]
@@ -44,11 +43,9 @@ def upgrade_calls(service: ControllerService, layout: Layout) -> list[Call]:
             await upgrade.records.wait(operation.id, lambda now: not now.is_open)
         return {"host": name, "called_off": operation is not None}
 
-    path, stage = "/v1/upgrade/hosts", UpgradeStage | OneOperation
+    path = "/v1/upgrade/hosts"
     return [
-        Call("/v1/upgrade", view, Permission.READ, timeout_s=READ_S, response=UpgradePlan),
-        Call(path, advance, Permission.OPERATE, timeout_s=None, method="POST", response=stage),
-        Call(
-            f"{path}/{{name}}", abort, Permission.OPERATE, timeout_s=ABORT_S, method="DELETE", response=UpgradeAborted
-        ),
+        Call("/v1/upgrade", view, Permission.READ, timeout_s=READ_S),
+        Call(path, advance, Permission.OPERATE, timeout_s=None, method="POST"),
+        Call(f"{path}/{{name}}", abort, Permission.OPERATE, timeout_s=ABORT_S, method="DELETE"),
     ]

@@ -7,25 +7,20 @@ hosts is passed as data, never as markup. Concurrent viewers share one snapshot.
 from __future__ import annotations
 
 import asyncio
-import json
 import secrets
 import time
 from collections.abc import Mapping
-from dataclasses import asdict
 from importlib.resources import files
-from typing import Any
+from typing import Annotated, TypeVar
 
 from starlette.requests import Request
 from starlette.responses import Response
 
-from ovenbird.api.boundary import json_response
+from ovenbird.api.boundary import JsonResponse, json_text
 from ovenbird.api.calls import Call, Permission
 from ovenbird.api.events import EventCalls, event_json
 from ovenbird.api.monitors import Monitors
-from ovenbird.api.operations import open_operations
-from ovenbird.api.pausing import cluster_pause, pause_json
-from ovenbird.api.render import render_diagnoses
-from ovenbird.api.schemas.web_ui import Page
+from ovenbird.api.schemas.web_ui import Page, PageHost, PageHosts, PageItem, PageRouter, PageRouters
 from ovenbird.api.web_ui_tables import tables
 from ovenbird.client.remote import CUT_OFF_HEADER
 from ovenbird.controller.gateways.latest import active_since, latest_changes
@@ -34,8 +29,9 @@ from ovenbird.model.cluster import Host, Role
 from ovenbird.model.facts import NorthdState
 from ovenbird.model.heartbeat import is_silent
 from ovenbird.model.problems import first_few
+from ovenbird.model.replies import ActiveSince, GatewayChange
 from ovenbird.plan.health.assessment import Health, active_controller, gateway_liveness, why_unhealthy
-from ovenbird.plan.health.conditions import WORST_FIRST, Conditions
+from ovenbird.plan.health.conditions import WORST_FIRST, Condition, Conditions
 from ovenbird.plan.health.diagram import draw
 from ovenbird.plan.health.observation import RouterView, Snapshot
 
@@ -51,6 +47,8 @@ _FILES = files("ovenbird.api") / "web"
 _SCRIPT_ESCAPES = {ord(each): f"\\u{ord(each):04x}" for each in "<>&\u2028\u2029"}
 """Characters that could end a script element or a line in it."""
 
+AnyResponse = TypeVar("AnyResponse", bound=Response)
+
 
 class WebUi:
     """Handlers of the web UI endpoints."""
@@ -60,51 +58,41 @@ class WebUi:
         self._reporter = monitors.reporter
         self._events = events
         self._lock = asyncio.Lock()
-        self._cached: tuple[float, dict[str, Any]] | None = None
+        self._cached: tuple[float, Page] | None = None
 
-    async def page(self, _request: Request) -> Response:
+    async def page(self, _request: Request) -> Annotated[Response, "text/html"]:
         """Return the HTML of the web UI, which `ovenbird ui` forwards to the browser."""
         shown = await self._current()
         return _with_cut_off_header(html(shown), shown)
 
-    async def data(self, _request: Request) -> Any:
+    async def data(self, _request: Request) -> JsonResponse[Page]:
         """Return the current data of the web UI."""
         shown = await self._current()
-        return _with_cut_off_header(json_response(shown), shown)
+        return _with_cut_off_header(JsonResponse(shown), shown)
 
-    async def _current(self) -> dict[str, Any]:
+    async def _current(self) -> Page:
         async with self._lock:
             if self._cached is None or time.monotonic() - self._cached[0] > CACHE_S:
                 self._cached = time.monotonic(), self._build(*await self._reporter.cached_status())
             return self._cached[1]
 
-    def _build(self, snapshot: Snapshot, health: Health) -> dict[str, Any]:
+    def _build(self, snapshot: Snapshot, health: Health) -> Page:
         service = self._service
         conditions = Conditions(snapshot, health)
-        addresses = {host.name: host.address for host in service.cluster.hosts}
         newest = self._events.since(0)[-MAX_EVENTS:]
         return {
-            "cluster": snapshot.cluster,
-            "observer": snapshot.observer,
-            "at_s": round(snapshot.at_s, 3),
-            "cut_off": any(reason.rule == "database.cut_off" for reason in health.reasons),
-            "verdict": health.verdict.value,
+            **self._reporter.summary(snapshot, health),
             "traffic": traffic(snapshot, health),
-            "pause": pause_json(cluster_pause(service)),
-            "operations": open_operations(service),
-            "matters": render_diagnoses(snapshot, health, addresses),
-            "warnings": list(snapshot.warnings),
             "hosts": hosts(conditions, service.cluster.hosts),
-            "backup": self._reporter.newest_backup(),
-            "picture": asdict(draw(conditions, service.cluster.hosts, service.store.inventory)),
+            "picture": draw(conditions, service.cluster.hosts, service.store.inventory),
             "tables": tables(conditions, service.store.inventory),
             "routers": self._routers(conditions, health),
             "events": [event_json(each) for each in reversed(newest)],
         }
 
-    def _routers(self, conditions: Conditions, health: Health) -> dict[str, Any]:
+    def _routers(self, conditions: Conditions, health: Health) -> PageRouters:
         """Return each router's active gateway, standbys and latest changes, with unhealthy routers first."""
-        changes: dict[str, list[dict[str, Any]]] = {}
+        changes: dict[str, list[GatewayChange]] = {}
         pinned = self._service.gateways.pinned
         known = self._service.store.state.gateway_changes
         for _, change in sorted(known.items(), reverse=True):
@@ -118,11 +106,14 @@ class WebUi:
             "are_known": snapshot.routers is not None,
             "count": len(ports),
             "shown": [
-                {
-                    **_router_json(conditions, health, port, live),
-                    **active_since(latest, port.name, port.active),
-                    "changes": changes.get(port.name, []),
-                }
+                _router_json(
+                    conditions,
+                    health,
+                    port,
+                    live,
+                    active_since(latest, port.name, port.active),
+                    changes.get(port.name, []),
+                )
                 for port in shown[:MAX_ROUTERS]
             ],
         }
@@ -131,26 +122,26 @@ class WebUi:
 def web_ui_calls(page: WebUi) -> list[Call]:
     """Return the web UI endpoints."""
     return [
-        Call("/page", page.page, Permission.READ, timeout_s=READ_S, response="text/html"),
-        Call("/v1/page", page.data, Permission.READ, timeout_s=READ_S, response=Page),
+        Call("/page", page.page, Permission.READ, timeout_s=READ_S),
+        Call("/v1/page", page.data, Permission.READ, timeout_s=READ_S),
     ]
 
 
-def _with_cut_off_header(response: Response, shown: Mapping[str, Any]) -> Response:
+def _with_cut_off_header(response: AnyResponse, shown: Page) -> AnyResponse:
     """Add the header that shows that this host is partitioned, if it is."""
     if shown["cut_off"]:
         response.headers[CUT_OFF_HEADER] = "yes"
     return response
 
 
-def html(data: Mapping[str, Any]) -> Response:
+def html(data: Page) -> Response:
     """Return the HTML with embedded data. Its CSP allows only our script, and requests only to the same origin."""
     nonce = secrets.token_urlsafe(16)
     parts = {
         "{{nonce}}": nonce,
         "{{style}}": (_FILES / "page.css").read_text("utf-8"),
         "{{script}}": (_FILES / "page.js").read_text("utf-8"),
-        "{{data}}": json.dumps(data).translate(_SCRIPT_ESCAPES),
+        "{{data}}": json_text(data, ensure_ascii=True).translate(_SCRIPT_ESCAPES),
     }
     text = (_FILES / "page.html").read_text("utf-8")
     for name, part in parts.items():  # the data comes last, so nothing in it is treated as a placeholder
@@ -178,7 +169,7 @@ def traffic(snapshot: Snapshot, health: Health) -> str:
     return f"{len(stranded)} of {len(snapshot.routers)} routers have no active gateway: {first_few(stranded)}"
 
 
-def hosts(conditions: Conditions, declared: tuple[Host, ...]) -> dict[str, Any]:
+def hosts(conditions: Conditions, declared: tuple[Host, ...]) -> PageHosts:
     """Return each host's state and activity, with unhealthy hosts first."""
     snapshot = conditions.snapshot
     members = {(member.host, view.name): member.state.value for view in snapshot.databases for member in view.members}
@@ -189,7 +180,7 @@ def hosts(conditions: Conditions, declared: tuple[Host, ...]) -> dict[str, Any]:
     for router in snapshot.routers or ():
         routers_by_gateway.setdefault(router.active or "", []).append(router.name)
 
-    def host_json(host: Host) -> dict[str, Any]:
+    def host_json(host: Host) -> PageHost:
         states = {view.name: members.get((host.name, view.name), "") for view in snapshot.databases}
         age_s = silent.get(host.name)
         found = conditions.host(host.name)
@@ -217,24 +208,33 @@ def hosts(conditions: Conditions, declared: tuple[Host, ...]) -> dict[str, Any]:
 
 
 def _router_json(
-    conditions: Conditions, health: Health, port: RouterView, live: Mapping[str, bool | None]
-) -> dict[str, Any]:
+    conditions: Conditions,
+    health: Health,
+    port: RouterView,
+    live: Mapping[str, bool | None],
+    since: ActiveSince,
+    changes: list[GatewayChange],
+) -> PageRouter:
     snapshot = conditions.snapshot
     names = dict.fromkeys((*(name for name, _ in port.gateways), *filter(None, (port.active,))))
     return {
-        "name": port.name,
+        **_item(port.name, conditions.router_port(port)),
         "mode": port.mode,
         "verdict": health.about("router", port.name).value,
-        **asdict(conditions.router_port(port)),
         "active": port.active,
         "gateways": [
             {
-                "name": name,
+                **_item(name, conditions.gateway(name, port)),
                 "alive": live.get(name),
                 "drained": name in snapshot.drained,
                 "unfit": why_unhealthy(snapshot, port, name),
-                **asdict(conditions.gateway(name, port)),
             }
             for name in names
         ],
+        **since,
+        "changes": changes,
     }
+
+
+def _item(name: str, condition: Condition) -> PageItem:
+    return {"name": name, "state": condition.state, "note": condition.note}

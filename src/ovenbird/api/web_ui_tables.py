@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Iterable, Iterator
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
+from ovenbird.api.schemas.web_ui import PageTable
 from ovenbird.model.objects import FloatingIP
 from ovenbird.model.problems import first_few
 from ovenbird.plan.declared.inventory import InventoryView
@@ -22,7 +23,7 @@ class _Row(NamedTuple):
     condition: Condition
 
 
-def tables(conditions: Conditions, view: InventoryView) -> list[dict[str, Any]]:
+def tables(conditions: Conditions, view: InventoryView) -> list[PageTable]:
     """Return the tables that have rows."""
     running = conditions.snapshot.running
     workloads = (
@@ -52,7 +53,7 @@ def _floating_ips(conditions: Conditions, view: InventoryView) -> Iterator[_Row]
             yield _Row(name, f"{declared.assigned.address} → {spec.port}", conditions.floating_ip(name, spec, router))
 
 
-def _table(title: str, command: str, rows: Iterable[_Row]) -> dict[str, Any]:
+def _table(title: str, command: str, rows: Iterable[_Row]) -> PageTable:
     found = list(rows)
     shown = heapq.nsmallest(MAX_ROWS, found, key=lambda row: (WORST_FIRST.index(row.condition.state), row.name))
     return {

@@ -6,7 +6,6 @@ import asyncio
 import errno
 from collections.abc import Collection, Mapping
 from dataclasses import replace
-from typing import Any
 
 from ovenbird.central.archives import read_position
 from ovenbird.central.consistency import is_inconsistent
@@ -157,15 +156,6 @@ async def first_unsettled_member(cluster: Cluster, node: str, layout: Layout) ->
             if member.state not in (MemberState.LEADER, MemberState.FOLLOWER):
                 return f"{database.short} on {member.host} is not ready"
     return ""
-
-
-def quorum_json(view: DatabaseView) -> dict[str, Any]:
-    """Return a database's voter count, quorum and unexpected members as JSON."""
-    strangers = [
-        {"host": one.host, "remote": one.remote, "state": one.state.value, "why": one.why, "sid": one.sid}
-        for one in view.stale_members
-    ]
-    return {"counted": len(view.voters), "majority": view.quorum, "strangers": strangers}
 
 
 def with_terms(views: tuple[DatabaseView, ...], terms: Terms) -> tuple[DatabaseView, ...]:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Protocol
+from typing import Protocol
 
 from ovenbird.controller.declared.marks import require_same_operations
 from ovenbird.controller.declared.nb_watch import NbWatch
@@ -18,7 +18,7 @@ from ovenbird.controller.declared.records import GatewayChangeRecord, gateway_uu
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.declared.writer import Proposal
-from ovenbird.controller.gateways.latest import active_since, latest_changes
+from ovenbird.controller.gateways.latest import latest_changes
 from ovenbird.controller.gateways.scheduler import placement_in_nb
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.model.errors import Unavailable
@@ -44,13 +44,6 @@ class MovePlan:
     moves: tuple[Move, ...]
     later: tuple[PendingFailback, ...] = ()
 
-    def to_json(self) -> dict[str, Any]:
-        """Return the API representation."""
-        return {
-            "moves": [_move_json(move) for move in self.moves],
-            "later": [{**_move_json(later.move), "after_s": later.after_s} for later in self.later],
-        }
-
 
 @dataclass(frozen=True, slots=True)
 class GatewayOverview:
@@ -67,42 +60,16 @@ class GatewayOverview:
     unverified: Mapping[str, str] = field(default_factory=dict)
     """Gateway -> description of a missing measurement or a failing agent task."""
 
-    def to_json(self) -> dict[str, Any]:
-        """Return the API representation."""
-        return {
-            "at_s": round(time.time(), 3),
-            "gateways": [
-                {
-                    "name": name,
-                    "drained": name in self.gateways.drained,
-                    "unfit": any(name in router.unhealthy for router in self.routers),
-                    "good": self._is_healthy(name),
-                    "why": self.readiness[name].why or self._failed_checks(name) or self.unverified.get(name, ""),
-                    "carries": sorted(router.name for router in self.routers if router.active == name),
-                    "home_of": sorted(router.name for router in self.routers if router.preferred == name),
-                }
-                for name in self.names
-            ],
-            "routers": [
-                {
-                    "name": router.name,
-                    "mode": router.mode,
-                    "active": router.active,
-                    "home": router.preferred,
-                    "order": list(router.order),
-                    "failback": router.failback.value,
-                    **active_since(self.latest, router.name, router.active),
-                }
-                for router in self.routers
-            ],
-        }
-
-    def _is_healthy(self, name: str) -> bool | None:
+    def is_healthy(self, name: str) -> bool | None:
         """Return the health shown to users. Placement evaluates readiness and health checks separately."""
         if any(name in gateways for gateways in self.lacking.values()):
             return False
         healthy = self.readiness[name].healthy
         return None if healthy and name in self.unverified else healthy
+
+    def why(self, name: str) -> str:
+        """Return why a gateway is not known to be healthy, or ""."""
+        return self.readiness[name].why or self._failed_checks(name) or self.unverified.get(name, "")
 
     def _failed_checks(self, name: str) -> str:
         """Describe a gateway's failed health checks and the routers that they affect."""
@@ -272,7 +239,3 @@ def _begin_transaction(comment: str, state: DeclaredState) -> Transaction:
 def _abbreviate(names: Sequence[str]) -> str:
     more = len(names) - MAX_SHOWN
     return ", ".join(names[:MAX_SHOWN]) + (f" and {more} more" if more > 0 else "")
-
-
-def _move_json(move: Move) -> dict[str, Any]:
-    return {"router": move.router, "from": move.before, "to": move.after}

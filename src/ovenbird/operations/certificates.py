@@ -5,18 +5,14 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Collection, Mapping
-from dataclasses import asdict
-from typing import Any
 
 from ovenbird.controller.declared.marks import put_mark
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Problem, Refused, Timeout
 from ovenbird.model.facts import CertificateReport
-from ovenbird.model.operation import Kind
 from ovenbird.operations.records import Records, unknown_host
-from ovenbird.plan.health.certificates import DAY_S, MARK, rejoin_hint, remaining_validity_s, requested_serial
-from ovenbird.plan.health.unfinished import rotation_warning
+from ovenbird.plan.health.certificates import MARK, rejoin_hint, remaining_validity_s, requested_serial
 from ovenbird.plan.operations.preflight import Requirements
 
 RENEWED_S = 30.0
@@ -30,42 +26,8 @@ def reported_certificates(service: ControllerService) -> dict[str, CertificateRe
     return {name: one for name, one in reported.items() if one is not None}
 
 
-def list_certificates(service: ControllerService) -> dict[str, Any]:
-    """Return the response of `GET /v1/certificates`."""
-    reported, now_s, records = reported_certificates(service), time.time(), Records(service)
-    return {
-        "cluster": service.cluster.name,
-        "observer": service.node,
-        "encrypted": bool(service.cluster.tls),
-        "certificates": [
-            _certificate_json(host.name, reported.get(host.name), now_s) | {"current": records.is_reporting(host.name)}
-            for host in service.cluster.hosts
-        ],
-        "rotation": _rotation_json(service, reported),
-    }
-
-
-def _rotation_json(service: ControllerService, reported: Mapping[str, CertificateReport]) -> dict[str, str] | None:
-    records = Records(service)
-    for each in records.all():
-        if each.is_open and each.kind is Kind.ROTATE_CA:
-            return {"operation": each.id, "detail": records.stuck_reason(each) or each.waiting}
-    warning = rotation_warning(service.cluster, service.store.state.marks, reported)
-    return {"operation": "", "detail": warning} if warning else None
-
-
-def _certificate_json(host: str, reported: CertificateReport | None, now_s: float) -> dict[str, Any]:
-    """Return one host's certificate as JSON, with null for unknown fields."""
-    known = reported or CertificateReport()
-    shown = asdict(known)
-    shown = {"issued_to": shown.pop("host"), "days_left": int(remaining_validity_s(known, now_s) // DAY_S), **shown}
-    if not known.serial:
-        shown = dict.fromkeys(shown) | {"trouble": known.trouble}
-    return {"host": host, **shown}
-
-
-async def renew_certificates(service: ControllerService, name: str) -> dict[str, Any]:
-    """Renew the certificate of one host, or of all hosts if `name` is empty, and return the new certificates."""
+async def renew_certificates(service: ControllerService, name: str) -> list[str]:
+    """Renew the certificate of one host, or of all hosts if `name` is empty, and return the hosts."""
     hosts = select_hosts(service, name)
     before = reported_certificates(service)
     check_can_renew(service, hosts)
@@ -86,8 +48,7 @@ async def renew_certificates(service: ControllerService, name: str) -> dict[str,
             problems=[Problem(message=reported[one].trouble or "no response", kind="Host", name=one) for one in late],
             hint="the agents keep retrying; run `journalctl -u ovenbird` on those hosts for details",
         ) from None
-    answer = list_certificates(service)
-    return {**answer, "certificates": [one for one in answer["certificates"] if one["host"] in hosts]}
+    return hosts
 
 
 def select_hosts(service: ControllerService, name: str) -> list[str]:

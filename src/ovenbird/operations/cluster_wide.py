@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from abc import abstractmethod
-from typing import Any
 
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.operation import Kind, Operation
+from ovenbird.model.replies import Progress
 from ovenbird.operations.procedure import Procedure
 from ovenbird.plan.operations.progress import Advanced, Step, Waiting
 
@@ -69,6 +69,6 @@ def has_begun(operation: Operation) -> bool:
     return ANNOUNCED in operation.checkpoint
 
 
-def not_started(text: str, *, is_over: bool = False) -> dict[str, Any]:
+def not_started(text: str, *, is_over: bool = False) -> Progress:
     """Return the response to a dry run, or to a request that has nothing to do."""
     return {"text": text, "waits": False, "is_over": is_over}

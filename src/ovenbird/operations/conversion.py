@@ -16,6 +16,7 @@ from ovenbird.model.declared_cluster import objects_from_cluster
 from ovenbird.model.documents import Document
 from ovenbird.model.errors import OvenbirdError, Problem, Refused, UserError
 from ovenbird.model.operation import Activity, Kind, Operation, State
+from ovenbird.model.replies import Progress
 from ovenbird.operations.cluster_wide import (
     ANNOUNCED,
     COMMITTED,
@@ -27,7 +28,7 @@ from ovenbird.operations.cluster_wide import (
     not_started,
 )
 from ovenbird.operations.declared_hosts import declared_cluster
-from ovenbird.operations.records import READY_S, Started
+from ovenbird.operations.records import READY_S
 from ovenbird.operations.replicas import active_hosts, with_replicas
 from ovenbird.pacemaker.host import PACKAGES, is_externally_managed
 from ovenbird.pacemaker.shared import new_shared, read_shared, write_shared
@@ -58,7 +59,7 @@ class ConvertDatabases(ClusterWideProcedure):
 
     kind = Kind.CONVERT
 
-    async def request(self, to: str, address: str, accepted_risk: str, *, dry_run: bool) -> Started:
+    async def request(self, to: str, address: str, accepted_risk: str, *, dry_run: bool) -> Operation | Progress:
         """Start or join a conversion, or reverse the one in progress."""
         service = self.service
         await service.store.ready(READY_S)

@@ -11,7 +11,6 @@ import logging
 import time
 from contextlib import suppress
 from dataclasses import replace
-from typing import Any
 
 from ovenbird.central.maintenance import DatabaseMaintenance
 from ovenbird.central.voters import MAINTENANCE_PROBE_S, Voters, check_membership_known, probe_voters
@@ -20,6 +19,7 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError, Refused, Unavailable
 from ovenbird.model.layout import Layout
+from ovenbird.model.replies import MaintenanceStep
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.raft.quorum import Liveness, MemberRestart, has_quorum, remedy, unresponsive_members
 
@@ -85,7 +85,7 @@ class Worker:
         now = latest_request(self._service.store.state)
         return now is not None and now.id == request.id and not now.is_over
 
-    async def _run_step(self, database: Database, *, restarts: bool) -> dict[str, Any]:
+    async def _run_step(self, database: Database, *, restarts: bool) -> MaintenanceStep:
         began_s = time.monotonic()
         voters = await probe_voters(self._service.cluster, self._layout, MAINTENANCE_PROBE_S)
         check_membership_known(voters, self._host.name)
@@ -99,7 +99,7 @@ class Worker:
         hosts = {
             self._service.cluster.raft_remote(each, database): each.name for each in self._service.cluster.centrals
         }
-        step = step_json(database, pause) | {"leader": hosts.get(leader, leader), "took_ms": took_ms}
+        step: MaintenanceStep = {**step_json(database, pause), "leader": hosts.get(leader, leader), "took_ms": took_ms}
         _log.warning(STEP_DONE, extra={"restarts": restarts, **step})
         return step
 
@@ -149,6 +149,6 @@ def check_pause(voters: Voters, database: Database, host: str, *, restarts: bool
     )
 
 
-def step_json(database: Database, pause: MemberRestart) -> dict[str, Any]:
+def step_json(database: Database, pause: MemberRestart) -> MaintenanceStep:
     """Return the JSON fields that every step has."""
     return {"database": database.short, "host": pause.restarting.name, "arithmetic": pause.quorum_check}

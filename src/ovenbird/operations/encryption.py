@@ -23,6 +23,7 @@ from ovenbird.model.errors import Problem, Refused
 from ovenbird.model.objects import Key
 from ovenbird.model.operation import Activity, Kind, Operation, State
 from ovenbird.model.problems import first_few
+from ovenbird.model.replies import Progress
 from ovenbird.operations.certificates import reported_certificates
 from ovenbird.operations.cluster_wide import (
     COMMITTED,
@@ -34,7 +35,7 @@ from ovenbird.operations.cluster_wide import (
 )
 from ovenbird.operations.declared_hosts import declared_cluster, signing_ca
 from ovenbird.operations.maintenance import maintenance_step
-from ovenbird.operations.records import READY_S, Started
+from ovenbird.operations.records import READY_S
 from ovenbird.pki.ca import fingerprint
 from ovenbird.pki.key_files import CA_KEY
 from ovenbird.pki.renewal import short_fingerprint
@@ -63,7 +64,7 @@ class EnableTls(ClusterWideProcedure):
 
     kind = Kind.ENCRYPT
 
-    async def request(self, *, dry_run: bool) -> Started:
+    async def request(self, *, dry_run: bool) -> Operation | Progress:
         """Start or join the migration, unless there is nothing to do or this is a dry run."""
         service, cluster = self.service, self.service.cluster
         await service.store.ready(READY_S)
@@ -88,7 +89,7 @@ class EnableTls(ClusterWideProcedure):
             )
         return await self.records.start(replace(_REQUEST, checkpoint={"hosts": hosts}))
 
-    async def _request_rest(self, *, dry_run: bool) -> Started:
+    async def _request_rest(self, *, dry_run: bool) -> Operation | Progress:
         """Resume a migration that has no open record."""
         plain = self.service.cluster.unencrypted
         if not plain and self._offer() is None:

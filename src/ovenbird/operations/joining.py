@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import time
-from typing import Any
 
 from ovenbird.controller.declared import predecessors
 from ovenbird.controller.declared.join_tokens import store_token
@@ -16,6 +15,7 @@ from ovenbird.model.explain import name_hint
 from ovenbird.model.names import NAME_PATTERN
 from ovenbird.model.objects import Host
 from ovenbird.model.operation import read_operations
+from ovenbird.model.replies import Invited
 from ovenbird.operations.declared_hosts import declared_cluster, signing_ca
 from ovenbird.pki.ca import fingerprint
 from ovenbird.pki.token import Scope, Token, hash_secret
@@ -34,7 +34,7 @@ def check_host_name(host: str) -> None:
         raise UserError(f"{host!r} is not a valid host name", subject=host, hint=name_hint(host))
 
 
-async def create_join_token(service: ControllerService, host: str, valid_s: int, scope: Scope) -> dict[str, Any]:
+async def create_join_token(service: ControllerService, host: str, valid_s: int, scope: Scope) -> Invited:
     """Create a join token for a host and return it with its expiry time. Raises Refused if hosts cannot join."""
     check_host_name(host)
     if not 0 < valid_s <= MAX_TOKEN_LIFETIME_S:

@@ -23,9 +23,10 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Refused, Timeout, UserError
 from ovenbird.model.layout import Layout
 from ovenbird.model.operation import Activity, Kind, Operation
+from ovenbird.model.replies import Maintained
 from ovenbird.operations.database_worker import STEP_S, check_pause, step_json
 from ovenbird.operations.procedure import Procedure
-from ovenbird.operations.records import Started, unknown_host
+from ovenbird.operations.records import unknown_host
 from ovenbird.operations.replicas import switch_over
 from ovenbird.plan.operations.progress import Failed, Finished, Step, Waiting
 
@@ -37,7 +38,7 @@ _OWN_PREFIX = "op-"
 
 async def check_maintenance(
     service: ControllerService, layout: Layout, name: str, databases: Collection[str] = (), *, restarts: bool
-) -> dict[str, Any]:
+) -> Maintained:
     """Return the steps that maintenance on a host would take, as the response to a dry run. Raises Refused."""
     await service.store.ready(READY_S)
     _check_names(service, name, databases)
@@ -116,7 +117,9 @@ def _outcome(request: MaintenanceRequest) -> Waiting | Finished | Failed:
 class Maintenance(Procedure):
     """Restarts a host's databases, or transfers their leadership."""
 
-    async def request(self, name: str, databases: Collection[str], *, restarts: bool, dry_run: bool) -> Started:
+    async def request(
+        self, name: str, databases: Collection[str], *, restarts: bool, dry_run: bool
+    ) -> Operation | Maintained:
         """Start the operation. A dry run, or a switchover that has nothing to do, returns its response instead."""
         await self.service.store.ready(READY_S)
         _check_names(self.service, name, databases)

@@ -6,7 +6,7 @@ import contextlib
 import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
-from typing import Any
+from typing import cast
 from uuid import uuid4
 
 from ovenbird import __version__
@@ -20,6 +20,7 @@ from ovenbird.model.explain import did_you_mean
 from ovenbird.model.heartbeat import is_reporting, is_silent
 from ovenbird.model.objects import Key, Spec
 from ovenbird.model.operation import MARK, Activity, Kind, Operation, State, read_operations, with_operation
+from ovenbird.model.replies import Error, OperationInfo
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.admission.hosts import HOST_KINDS
 from ovenbird.plan.operations.conflicts import conflict_error, conflicting, superseded
@@ -30,9 +31,6 @@ from ovenbird.plan.operations.progress import STUCK_S, Finished, after_step, stu
 READY_S = 4.0
 POLL_S = 1.0
 _CHANGES_DATABASES = (Kind.UPGRADE, Kind.ENCRYPT, Kind.CONVERT, Kind.REMOVE_HOST, Kind.REPLACE_HOST)
-
-Started = Operation | dict[str, Any]
-"""The outcome of a request: its operation, or the response to a dry run or to a request that has nothing to do."""
 
 
 class Records:
@@ -204,7 +202,7 @@ class Records:
         with contextlib.suppress(TimeoutError):
             await self._store.wait_for(lambda: self._store.state.marks.get(MARK) != before, timeout_s=timeout_s)
 
-    def to_json(self, operation: Operation) -> dict[str, Any]:
+    def to_json(self, operation: Operation) -> OperationInfo:
         """Return an operation as the API shows it."""
         return {
             "id": operation.id,
@@ -223,7 +221,7 @@ class Records:
             "needs_operator": operation.needs_operator,
             "stuck": self.stuck_reason(operation),
             "result": dict(operation.result),
-            "error": dict(operation.error) or None,
+            "error": cast("Error", dict(operation.error)) if operation.error else None,
         }
 
     def _needs_backup(self, request: Operation) -> bool:

@@ -20,9 +20,10 @@ from ovenbird.model.cluster import Host
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.layout import Layout
 from ovenbird.model.operation import MARK, Activity, Kind, Operation, State, with_operation
+from ovenbird.model.replies import Removed
 from ovenbird.operations.declared_hosts import declared_cluster
 from ovenbird.operations.procedure import Procedure
-from ovenbird.operations.records import READY_S, Started
+from ovenbird.operations.records import READY_S
 from ovenbird.operations.removal_checks import Leaving, RemovalChecks
 from ovenbird.operations.replicas import active_hosts
 from ovenbird.plan.operations.preflight import Requirements
@@ -53,7 +54,7 @@ class HostRemoval(Procedure):
         super().__init__(service, layout)
         self.checks = RemovalChecks(service, layout)
 
-    async def request(self, name: str, *, dry_run: bool, force: bool) -> Started:
+    async def request(self, name: str, *, dry_run: bool, force: bool) -> Operation | Removed:
         """Start or join a host's removal. Return the result instead for a dry run, and for leftover members."""
         host, checked = await self.declared_host(name), self.records.hosts()
         if not dry_run and (running := await self.rejoin(Kind.REMOVE_HOST, name, force=force)) is not None:

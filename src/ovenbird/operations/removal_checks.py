@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 from ovenbird.controller.gateway_operations import GatewayOperations
 from ovenbird.controller.service import ControllerService
@@ -13,6 +12,7 @@ from ovenbird.model.cluster import Host, Role
 from ovenbird.model.errors import Refused, Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.model.operation import Activity
+from ovenbird.model.replies import Removed, RemovedHost
 from ovenbird.operations.certificates import reported_certificates
 from ovenbird.operations.raft_members import RaftMembers
 from ovenbird.operations.records import READY_S, Records
@@ -55,10 +55,15 @@ class Leaving:
         """Whether it is a gateway that can hand over its routers."""
         return Role.GATEWAY in self.host.roles and not self.is_down
 
-    def to_json(self, *, dry_run: bool = False) -> dict[str, Any]:
+    def to_json(self, *, dry_run: bool = False) -> Removed:
         """Return the result of its removal."""
-        left = {"host": self.host.name, "routers": list(self.routers), "workloads": list(self.workloads)}
-        return {"removed": removals_json(self.removals), "left": left | {"dry_run": dry_run}, "dry_run": dry_run}
+        left: RemovedHost = {
+            "host": self.host.name,
+            "routers": list(self.routers),
+            "workloads": list(self.workloads),
+            "dry_run": dry_run,
+        }
+        return {"removed": removals_json(self.removals), "left": left, "dry_run": dry_run}
 
 
 class RemovalChecks:

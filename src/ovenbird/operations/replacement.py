@@ -7,7 +7,7 @@ that is up is removed last, so that the cluster can tolerate a failure throughou
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Any
+from typing import cast
 
 from ovenbird.central.voters import probe_voters
 from ovenbird.controller.declared import join_tokens, predecessors
@@ -18,6 +18,7 @@ from ovenbird.model.documents import Document
 from ovenbird.model.errors import Refused
 from ovenbird.model.objects import Host, Port
 from ovenbird.model.operation import Activity, Kind, Operation
+from ovenbird.model.replies import Replaced
 from ovenbird.operations.declared_hosts import declared_cluster, signing_ca
 from ovenbird.operations.joining import TOKEN_LIFETIME_S, check_host_name, create_join_token
 from ovenbird.operations.records import READY_S
@@ -44,7 +45,7 @@ JOINED = "joined"
 class HostReplacement(HostRemoval):
     """The replacement of a central host: a removal, and before or after it the wait for the successor."""
 
-    async def begin(self, old: str, new: str, *, dry_run: bool, force: bool) -> tuple[Operation | None, dict[str, Any]]:
+    async def begin(self, old: str, new: str, *, dry_run: bool, force: bool) -> tuple[Operation | None, Replaced]:
         """Start or join a replacement. Return it, unless this is a dry run, and its expected result.
 
         Only this result has the join command: its token is a secret, so a repeated request creates a new one.
@@ -61,13 +62,16 @@ class HostReplacement(HostRemoval):
         else:
             request = await self._request(old, new, settings, force=force)
             if dry_run:
-                left = {"left": {**request.result["left"], "dry_run": True}} if "left" in request.result else {}
-                return None, {**request.result, **left, "dry_run": True}
+                result = cast("Replaced", request.result) | {"dry_run": True}
+                if "left" in result:
+                    result["left"] = result["left"] | {"dry_run": True}
+                return None, result
             operation = await self.records.start(request, checked=checked)
+        result = cast("Replaced", dict(operation.result))
         if not needs_token:
-            return operation, dict(operation.result)
+            return operation, result
         invited = await create_join_token(self.service, new, TOKEN_LIFETIME_S, Scope(Purpose.HOST, settings.roles))
-        return operation, {**operation.result, "join": join_command(invited["token"], settings)}
+        return operation, {**result, "join": join_command(invited["token"], settings)}
 
     async def next_step(self, operation: Operation) -> Step:
         """Run the next step of the removal, or wait for the successor."""

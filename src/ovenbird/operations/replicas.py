@@ -9,7 +9,6 @@ import time
 from collections.abc import Iterable
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
-from typing import Any
 
 from ovenbird.central.member_probes import probe_members
 from ovenbird.central.promotion import PeerAttributes
@@ -20,6 +19,7 @@ from ovenbird.model.errors import Refused, Timeout
 from ovenbird.model.facts import MEMBER, MemberReport
 from ovenbird.model.heartbeat import is_reporting
 from ovenbird.model.layout import Layout
+from ovenbird.model.replies import Maintained, MaintenanceStep, MemberLists
 from ovenbird.plan.health.observation import DatabaseView, Member, MemberState
 from ovenbird.plan.pacemaker.resources import CLONE, promotion_ban
 from ovenbird.process.command import run
@@ -57,7 +57,7 @@ def _replica_member(member: Member, report: MemberReport) -> Member:
     return replace(member, state=MemberState.DISCONNECTED, why=report.status)
 
 
-async def replica_status(service: ControllerService, layout: Layout) -> dict[str, Any]:
+async def replica_status(service: ControllerService, layout: Layout) -> MemberLists:
     """Return the active host and the replicas of each database, in the format of `GET /v1/hosts`."""
     views = with_replicas(await probe_members(service.cluster), service.store.nodes(), layout, time.time())
     serving = (MemberState.LEADER, MemberState.FOLLOWER)
@@ -99,13 +99,13 @@ async def check_not_active(service: ControllerService, name: str) -> None:
         raise Refused(f"the databases are active on {name}", code="is_active", subject=name, hint=hint)
 
 
-async def switch_over(service: ControllerService, layout: Layout, name: str, *, dry_run: bool) -> dict[str, Any]:
+async def switch_over(service: ControllerService, layout: Layout, name: str, *, dry_run: bool) -> Maintained:
     """Have Pacemaker promote the replicas on another host, and return the steps with the new active host."""
     views = with_replicas(await probe_members(service.cluster), service.store.nodes(), layout, time.time())
     ready = {one.host for one in views[0].members if all(_is_replicating(view, one.host) for view in views)}
-    response = {"host": name, "restarts": False, "dry_run": dry_run}
+    response: Maintained = {"host": name, "restarts": False, "dry_run": dry_run, "steps": []}
     if name not in await active_hosts(service):
-        return response | {"steps": []}
+        return response
     if not ready:
         raise Refused(
             f"no other host has an in-sync replica of the databases on {name}",
@@ -113,7 +113,7 @@ async def switch_over(service: ControllerService, layout: Layout, name: str, *, 
             subject=name,
             hint="check `ovenbird status`, and bring a standby host back first",
         )
-    steps = [
+    steps: list[MaintenanceStep] = [
         {"database": database.short, "host": name, "arithmetic": _describe_in_sync(ready)} for database in Database
     ]
     if dry_run:
@@ -133,8 +133,8 @@ async def switch_over(service: ControllerService, layout: Layout, name: str, *, 
         await _wait_for_scores(name, there)
     finally:
         await run("crm_resource", "--resource", CLONE, "--promoted", "--node", name, "--clear")
-    done = {"leader": ", ".join(sorted(there)), "took_ms": took_ms}
-    return response | {"steps": [step | done for step in steps]}
+    leader = ", ".join(sorted(there))
+    return response | {"steps": [{**step, "leader": leader, "took_ms": took_ms} for step in steps]}
 
 
 async def _wait_for_scores(former: str, active: Iterable[str]) -> None:

@@ -10,7 +10,6 @@ import asyncio
 import time
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any
 
 from ovenbird.controller.declared.marks import drop_mark, put_mark
 from ovenbird.controller.declared.records import NodeRecord
@@ -19,10 +18,11 @@ from ovenbird.controller.gateway_operations import GatewayOperations
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError, Problem, Refused
 from ovenbird.model.operation import Activity, Kind, Operation, State
+from ovenbird.model.replies import UpgradePlan, UpgradeStage
 from ovenbird.model.upgrading import MARK, Upgrading, read_upgrading
 from ovenbird.operations.maintenance import cancel_maintenance, check_maintenance, maintenance_step
 from ovenbird.operations.procedure import Procedure
-from ovenbird.operations.records import Started, unknown_host
+from ovenbird.operations.records import unknown_host
 from ovenbird.plan.operations.conflicts import conflict_error, conflicting
 from ovenbird.plan.operations.progress import Advanced, Failed, Finished, Step, Waiting
 from ovenbird.plan.operations.upgrade_steps import (
@@ -63,7 +63,7 @@ def is_prepared(operation: Operation) -> bool:
 class HostUpgrade(Procedure):
     """Reports on the rolling upgrade, and runs the upgrade of one host."""
 
-    async def view(self) -> dict[str, Any]:
+    async def view(self) -> UpgradePlan:
         """Return the hosts in upgrade order with their impact and blockers, and the databases' schema versions."""
         service = self.service
         await service.store.ready(READY_S)
@@ -97,7 +97,7 @@ class HostUpgrade(Procedure):
             "ovn_path": ovn_path(hosts),
         }
 
-    async def request(self, name: str, *, again: bool, dry_run: bool, force: bool) -> Started:
+    async def request(self, name: str, *, again: bool, dry_run: bool, force: bool) -> Operation | UpgradeStage:
         """Start to prepare a host, or return its current stage. Raises Refused with all blockers."""
         await self.service.store.ready(READY_S)
         checked, hosts = self.records.hosts(), await self._hosts()
@@ -291,7 +291,7 @@ def _prepare_again(operation: Operation) -> Operation:
     return replace(operation, checkpoint=checkpoint, result={}, waiting="")
 
 
-def _stage_json(one: HostUpgradeState, stage: Stage, *, dry_run: bool) -> dict[str, Any]:
+def _stage_json(one: HostUpgradeState, stage: Stage, *, dry_run: bool) -> UpgradeStage:
     return {
         "host": one.host.name,
         "stage": stage.value,

@@ -387,7 +387,7 @@ def test_assignments_survive_an_update():
     assert change.action == "update"
     assert change.new
     assert (change.new.assigned, change.new.revision) == (was, 9)
-    assert change.to_json()["fields"] == {"port_security": [None, False]}
+    assert change.fields == {"port_security": (None, False)}
 
 
 def test_port_moved_to_another_network_gets_a_new_address():

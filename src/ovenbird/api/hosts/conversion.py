@@ -9,20 +9,20 @@ from __future__ import annotations
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
-from typing import Any
 
 from starlette.requests import Request
 
 from ovenbird.api.calls import Call, Permission
 from ovenbird.api.operations import respond
-from ovenbird.api.schemas.conversion import Convert, Encrypt, Progress
+from ovenbird.api.schemas.conversion import Convert, Encrypt
 from ovenbird.api.schemas.operations import OneOperation
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.layout import Layout
 from ovenbird.model.operation import Kind, Operation
+from ovenbird.model.replies import Progress
 from ovenbird.operations.conversion import ConvertDatabases
 from ovenbird.operations.encryption import EnableTls
-from ovenbird.operations.records import READY_S, Records, Started
+from ovenbird.operations.records import READY_S, Records
 
 JUST_ENDED_S = 5.0
 """A repeated request within this time gets the outcome. Otherwise it would start an aborted operation again."""
@@ -33,8 +33,11 @@ def conversion_routes(service: ControllerService, layout: Layout) -> list[Call]:
     records, tls, databases = Records(service), EnableTls(service, layout), ConvertDatabases(service, layout)
 
     async def run(
-        kind: Kind, arguments: Mapping[str, str], body: Encrypt | Convert, request: Callable[[], Awaitable[Started]]
-    ) -> Any:
+        kind: Kind,
+        arguments: Mapping[str, str],
+        body: Encrypt | Convert,
+        request: Callable[[], Awaitable[Operation | Progress]],
+    ) -> Progress | OneOperation:
         if body.dry_run or not body.wait:
             return await respond(service, await request(), wait=False)
         await service.store.ready(READY_S)
@@ -44,22 +47,22 @@ def conversion_routes(service: ControllerService, layout: Layout) -> list[Call]:
         started = await request()
         return _progress(started) if isinstance(started, Operation) else started
 
-    async def encrypt(_: Request, body: Encrypt) -> Any:
+    async def encrypt(_: Request, body: Encrypt) -> Progress | OneOperation:
         """Start or follow the migration from plain TCP to TLS."""
         return await run(Kind.ENCRYPT, {}, body, partial(tls.request, dry_run=body.dry_run))
 
-    async def convert(_: Request, body: Convert) -> Any:
+    async def convert(_: Request, body: Convert) -> Progress | OneOperation:
         """Start, follow or reverse the conversion between Raft and active-backup."""
         request = partial(databases.request, body.databases, body.address, body.accepted_risk, dry_run=body.dry_run)
         return await run(Kind.CONVERT, {"databases": body.databases, "address": body.address}, body, request)
 
     return [
-        Call(path, handler, Permission.CENTRAL, timeout_s=None, method="POST", response=Progress | OneOperation)
+        Call(path, handler, Permission.CENTRAL, timeout_s=None, method="POST")
         for path, handler in (("/v1/encryption", encrypt), ("/v1/databases", convert))
     ]
 
 
-def _progress(operation: Operation) -> dict[str, Any]:
+def _progress(operation: Operation) -> Progress:
     text = operation.steps[-1] if operation.steps else f"started the {operation.title} (operation {operation.id})"
     text += f"; {operation.waiting}" if operation.waiting else ""
     return {"text": text, "waits": operation.is_open, "is_over": not operation.is_open}

@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from starlette.requests import Request
 
 from ovenbird.api.calls import Call, Permission
-from ovenbird.api.operations import respond
-from ovenbird.api.schemas.hosts import Invite, Invited, MemberLists, Removed, RemoveHost, Replaced, ReplaceHost
+from ovenbird.api.operations import respond, result_of
+from ovenbird.api.schemas.hosts import Invite, RemoveHost, ReplaceHost
 from ovenbird.api.schemas.operations import OneOperation
 from ovenbird.central.voters import probe_voters
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Role
 from ovenbird.model.errors import UserError
 from ovenbird.model.layout import Layout
+from ovenbird.model.replies import DatabaseMembers, Invited, MemberLists, Removed, Replaced
 from ovenbird.operations.joining import create_join_token
 from ovenbird.operations.records import Records
 from ovenbird.operations.removal import HostRemoval, is_deleted
@@ -27,17 +26,17 @@ READ_S = 10.0
 START_S = 60.0
 
 
-async def leave(service: ControllerService, layout: Layout, name: str, force: bool) -> dict[str, Any]:
+async def leave(service: ControllerService, layout: Layout, name: str, force: bool) -> Removed:
     """Remove a host at its own request. The response cannot wait for its members, because the API restarts."""
     started = await HostRemoval(service, layout).request(name, dry_run=False, force=force)
-    return await respond(service, started, wait=True, until=is_deleted)
+    return await result_of(service, started, is_deleted)
 
 
 def host_routes(service: ControllerService, layout: Layout) -> list[Call]:
     """Return the routes under /v1/hosts."""
     removal, replacement = HostRemoval(service, layout), HostReplacement(service, layout)
 
-    async def listed(_: Request) -> Any:
+    async def listed(_: Request) -> MemberLists:
         """List the members and the quorum of each database."""
         if service.cluster.is_active_backup:
             return await replica_status(service, layout)
@@ -45,13 +44,13 @@ def host_routes(service: ControllerService, layout: Layout) -> list[Call]:
         databases = {database.short: _membership_json(each) for database, each in voters.items()}
         return {"cluster": service.cluster.name, "observer": service.node, "databases": databases}
 
-    async def remove(_: Request, body: RemoveHost) -> Any:
+    async def remove(_: Request, body: RemoveHost) -> Removed | OneOperation:
         """Remove a host from the cluster, or remove the leftover members with that name from all databases."""
         started = await removal.request(body.host, dry_run=body.dry_run, force=body.force)
         is_own_host = body.host == service.node  # its API stops for good, so a client could not follow the operation
         return await respond(service, started, wait=body.wait or is_own_host, until=is_deleted)
 
-    async def replace(_: Request, body: ReplaceHost) -> Any:
+    async def replace(_: Request, body: ReplaceHost) -> Replaced:
         """Start the replacement of a central host, and return the command that joins its successor."""
         started, result = await replacement.begin(body.old, body.new, dry_run=body.dry_run, force=body.force)
         if started is not None and body.old == service.node:
@@ -59,16 +58,16 @@ def host_routes(service: ControllerService, layout: Layout) -> list[Call]:
             return result
         return result if started is None else {**result, "operation": Records(service).to_json(started)}
 
-    async def invite(_: Request, body: Invite) -> Any:
+    async def invite(_: Request, body: Invite) -> Invited:
         """Create a join token. This revokes the previous token for the same name."""
         return await create_join_token(service, body.host, body.valid_s, _scope(body.witness, body.roles))
 
     path, operate = "/v1/hosts", Permission.OPERATE
     return [
-        Call(f"{path}/invite", invite, Permission.CENTRAL, timeout_s=READ_S, method="POST", response=Invited),
-        Call(path, listed, Permission.READ, timeout_s=READ_S, response=MemberLists),
-        Call(f"{path}/remove", remove, operate, timeout_s=START_S, method="POST", response=Removed | OneOperation),
-        Call(f"{path}/replace", replace, operate, timeout_s=START_S, method="POST", response=Replaced),
+        Call(f"{path}/invite", invite, Permission.CENTRAL, timeout_s=READ_S, method="POST"),
+        Call(path, listed, Permission.READ, timeout_s=READ_S),
+        Call(f"{path}/remove", remove, operate, timeout_s=START_S, method="POST"),
+        Call(f"{path}/replace", replace, operate, timeout_s=START_S, method="POST"),
     ]
 
 
@@ -81,7 +80,7 @@ def _scope(is_witness: bool, roles: list[str]) -> Scope:
     return Scope(Purpose.WITNESS if is_witness else Purpose.HOST, tuple(role for role in known if role in roles))
 
 
-def _membership_json(voters: tuple[Voter, ...]) -> dict[str, Any]:
+def _membership_json(voters: tuple[Voter, ...]) -> DatabaseMembers:
     return {
         "counted": len(voters),
         "majority": majority(len(voters)),

@@ -28,7 +28,6 @@ from ovenbird.api.hosts.limits import Limits, attribute_to
 from ovenbird.api.hosts.membership import answer_membership, check_original
 from ovenbird.api.hosts.witness import REGISTER_TIMEOUT_S, register_witness
 from ovenbird.api.monitor_token import client_address
-from ovenbird.api.schemas.hosts import Removed
 from ovenbird.api.schemas.joining import (
     AskMembership,
     Authority,
@@ -52,8 +51,8 @@ from ovenbird.model.declared_cluster import objects_from_cluster
 from ovenbird.model.documents import Document
 from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.explain import explain
-from ovenbird.model.lenient_json import to_json
 from ovenbird.model.objects import Host, Key
+from ovenbird.model.replies import Removed
 from ovenbird.operations.declared_hosts import declared_cluster, signing_ca
 from ovenbird.operations.joining import admit_join
 from ovenbird.pacemaker.shared import read_shared
@@ -76,19 +75,19 @@ _log = logging.getLogger(__name__)
 
 
 def make_join_app(
-    service: ControllerService, remove: Callable[[str, bool], Awaitable[Any]], further: Sequence[BaseRoute] = ()
+    service: ControllerService, remove: Callable[[str, bool], Awaitable[Removed]], further: Sequence[BaseRoute] = ()
 ) -> Starlette:
     """Return the ASGI application. The routes in `further` do their own authentication."""
     routes = [*join_calls(service, remove), *further]
     return Starlette(routes=routes, exception_handlers={HTTPException: on_http_exception})
 
 
-def join_calls(service: ControllerService, remove: Callable[[str, bool], Awaitable[Any]]) -> list[Call]:
+def join_calls(service: ControllerService, remove: Callable[[str, bool], Awaitable[Removed]]) -> list[Call]:
     """Return the join endpoints. `remove(host, force)` removes a host."""
     endpoint = JoinEndpoint(service)
     call = partial(Call, right=Permission.NONE, around=Limits().wrap)
 
-    async def leave(request: Request, body: Leave) -> Any:
+    async def leave(request: Request, body: Leave) -> Removed:
         """Remove the calling host from the cluster."""
         host = getattr(request.state, PEER)
         if not host:
@@ -98,27 +97,21 @@ def join_calls(service: ControllerService, remove: Callable[[str, bool], Awaitab
         check_original(service.store.state, host, client_address(request), body.boot_id)
         return await remove(host, body.force)
 
-    async def membership(request: Request, body: AskMembership) -> Any:
+    async def membership(request: Request, body: AskMembership) -> Membership:
         """Say whether an installation is a member. It needs no certificate, because its CA may have been replaced."""
-        return to_json(answer_membership(service, body, client_address(request)))
+        return answer_membership(service, body, client_address(request))
 
-    async def witness(request: Request, body: RegisterWitness) -> Any:
+    async def witness(request: Request, body: RegisterWitness) -> WitnessSigningRequest | WitnessRegistered:
         """Register a witness."""
         return await register_witness(service, request, body)
 
     return [
-        call(
-            "/v1/witness",
-            witness,
-            timeout_s=REGISTER_TIMEOUT_S,
-            method="POST",
-            response=WitnessSigningRequest | WitnessRegistered,
-        ),
-        call("/v1/authority", endpoint.authority, timeout_s=JOIN_S, response=Authority),
-        call("/v1/join", endpoint.join, timeout_s=JOIN_S, method="POST", response=Joined),
-        call("/v1/certificate", endpoint.certificate, timeout_s=JOIN_S, method="POST", response=Credentials),
-        call(MEMBERSHIP_PATH, membership, timeout_s=JOIN_S, method="POST", response=Membership),
-        call("/v1/leave", leave, timeout_s=LEAVE_S, method="POST", response=Removed),
+        call("/v1/witness", witness, timeout_s=REGISTER_TIMEOUT_S, method="POST"),
+        call("/v1/authority", endpoint.authority, timeout_s=JOIN_S),
+        call("/v1/join", endpoint.join, timeout_s=JOIN_S, method="POST"),
+        call("/v1/certificate", endpoint.certificate, timeout_s=JOIN_S, method="POST"),
+        call(MEMBERSHIP_PATH, membership, timeout_s=JOIN_S, method="POST"),
+        call("/v1/leave", leave, timeout_s=LEAVE_S, method="POST"),
     ]
 
 
@@ -128,13 +121,14 @@ class JoinEndpoint:
     def __init__(self, service: ControllerService) -> None:
         self._service = service
 
-    async def authority(self, request: Request) -> Any:
+    async def authority(self, request: Request) -> Authority:
         """Return the CA certificate, the settings for the join preflight checks, and whether the caller was removed."""
         cluster, host = self._service.cluster, getattr(request.state, PEER)
         is_known = bool(host) and self._service.store.synced
         is_removed = is_known and self._is_removed(request)
         is_member = is_known and not is_removed and host in self._service.store.inventory.of_kind("Host")
-        settings = {
+        return {
+            "certificate": signing_ca(cluster).certificate,
             "time_s": time.time(),
             "underlay_mtu": cluster.underlay_mtu,
             "databases": cluster.databases,
@@ -144,9 +138,8 @@ class JoinEndpoint:
             "is_removed": is_removed,
             "description": render_cluster(declared_cluster(self._service)) if is_member else "",
         }
-        return {"certificate": signing_ca(cluster).certificate, **settings}
 
-    async def join(self, request: Request, body: Join) -> Any:
+    async def join(self, request: Request, body: Join) -> Joined:
         """Add a host to the cluster. Return the configuration, its certificate and, for a central host, the CA key."""
         attribute_to(body.host, request)
         name, secret, signing_request, settings = body.host, body.secret, body.request, body.settings
@@ -161,7 +154,7 @@ class JoinEndpoint:
         uuid = self._service.store.state.cluster_uuid
         return {**answer, "access": self._service.cluster.access.value, "cluster_uuid": uuid}
 
-    async def certificate(self, request: Request, body: Certify) -> Any:
+    async def certificate(self, request: Request, body: Certify) -> Credentials:
         """Issue a new certificate to a cluster host that authenticates with a join token or its current certificate."""
         attribute_to(body.host, request)
         name, secret, signing_request, shown = body.host, body.secret, body.request, getattr(request.state, PEER)
@@ -248,7 +241,7 @@ class JoinEndpoint:
 
     def _issue(
         self, authority: CertificateAuthority, signing_request: str, name: str, join_id: str
-    ) -> tuple[Declared, dict[str, Any]]:
+    ) -> tuple[Declared, Credentials]:
         """Return a cluster host and its credentials. Only central hosts receive the CA key."""
         cluster = declared_cluster(self._service)
         host, keys = cluster.host(name), Path(cluster.tls)

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from functools import partial
-from typing import Any
 
 from starlette.requests import Request
 
 from ovenbird.api.calls import Call, Permission
 from ovenbird.api.host_requests import RequestKind, request_from_hosts
-from ovenbird.api.schemas.diagnosis import Logs
+from ovenbird.api.schemas.diagnosis import HostLogs, Logs
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.log_requests import MARK, LogReport, LogRequest, unpack
 
@@ -30,11 +29,13 @@ LOG_REQUEST = RequestKind(
 def log_calls(service: ControllerService) -> list[Call]:
     """Return the route of the log endpoint."""
 
-    async def logs(request: Request) -> Any:
+    async def logs(request: Request) -> Logs:
         """Collect the log tails of the other hosts."""
         store = service.store
         await store.ready(READY_S)
-        found: dict[str, Any] = {host: {"logs": {}, "why": why} for host, why in service.gateways.unreachable().items()}
+        found: dict[str, HostLogs] = {
+            host: {"logs": {}, "why": why} for host, why in service.gateways.unreachable().items()
+        }
         there = sorted(store.state.nodes.keys() - found.keys() - {service.node})
         for hosts in _batches(there):
             order = partial(LogRequest, hosts=hosts)
@@ -44,14 +45,14 @@ def log_calls(service: ControllerService) -> list[Call]:
             found |= {host: _logs_json(report) for host, report in reports.items()}
         return {"hosts": found}
 
-    return [Call("/v1/hosts/logs", logs, Permission.CENTRAL, timeout_s=None, method="POST", response=Logs)]
+    return [Call("/v1/hosts/logs", logs, Permission.CENTRAL, timeout_s=None, method="POST")]
 
 
 def _batches(hosts: Sequence[str]) -> Iterator[tuple[str, ...]]:
     return (tuple(hosts[at : at + BATCH_SIZE]) for at in range(0, len(hosts), BATCH_SIZE))
 
 
-def _logs_json(report: LogReport | None) -> dict[str, Any]:
+def _logs_json(report: LogReport | None) -> HostLogs:
     """Return a host's logs by name, or the reason why there are none."""
     if report is None:
         return {"logs": {}, "why": "did not respond"}

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from starlette.requests import Request
 
 from ovenbird.api.calls import Call, Permission
 from ovenbird.api.operations import respond
-from ovenbird.api.schemas.maintenance import Maintained, MoveLeader, Restart
+from ovenbird.api.schemas.maintenance import MoveLeader, Restart
 from ovenbird.api.schemas.operations import OneOperation
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.layout import Layout
+from ovenbird.model.replies import Maintained
 from ovenbird.operations.maintenance import Maintenance
 
 
@@ -19,17 +18,17 @@ def maintenance_routes(service: ControllerService, layout: Layout) -> list[Call]
     """Return the routes for database maintenance on central hosts."""
     maintenance = Maintenance(service, layout)
 
-    async def restart(_: Request, body: Restart) -> Any:
+    async def restart(_: Request, body: Restart) -> Maintained | OneOperation:
         """Restart a host's database servers one at a time, and then its ovn-northd."""
         started = await maintenance.request(body.host, (), restarts=True, dry_run=body.dry_run)
         return await respond(service, started, wait=body.wait)
 
-    async def move_leader(_: Request, body: MoveLeader) -> Any:
+    async def move_leader(_: Request, body: MoveLeader) -> Maintained | OneOperation:
         """Transfer database leadership away from a host."""
         started = await maintenance.request(body.host, body.databases, restarts=False, dry_run=body.dry_run)
         return await respond(service, started, wait=body.wait)
 
     return [
-        Call(path, handler, Permission.OPERATE, timeout_s=None, method="POST", response=Maintained | OneOperation)
+        Call(path, handler, Permission.OPERATE, timeout_s=None, method="POST")
         for path, handler in (("/v1/hosts/restart", restart), ("/v1/hosts/move-leader", move_leader))
     ]

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import time
 
-from ovenbird.api.schemas.joining import AskMembership
+from ovenbird.api.schemas.joining import AskMembership, Membership
 from ovenbird.controller.declared import joins
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Refused
 from ovenbird.model.heartbeat import BOOT_RUNNING_S, is_reporting
-from ovenbird.model.membership import Answer, Installation, Standing
+from ovenbird.model.membership import Installation, Standing
 from ovenbird.model.objects import Host
 from ovenbird.plan.host.membership import Records, standing_in
 
 
-def answer_membership(service: ControllerService, body: AskMembership, address: str) -> Answer:
+def answer_membership(service: ControllerService, body: AskMembership, address: str) -> Membership:
     """Return the standing of an installation that asks from `address`, and log the return of a removed one."""
     state = service.store.state
     asker = Installation(host=body.host, id=body.id, begins_s=body.begins_s, address=body.address, key=body.key)
@@ -34,8 +34,12 @@ def answer_membership(service: ControllerService, body: AskMembership, address: 
         removal = None
     if removal is not None and not body.is_leaving:
         service.installations.log_return(removal, address)
-    members = _members(state) if records.is_current and standing in (Standing.REMOVED, Standing.UNDECLARED) else None
-    return Answer(standing=standing, cluster_uuid=state.cluster_uuid, removal=removal, members=members)
+    answer: Membership = {"standing": standing.value, "cluster_uuid": state.cluster_uuid}
+    if removal is not None:
+        answer["removal"] = removal
+    if records.is_current and standing in (Standing.REMOVED, Standing.UNDECLARED) and (members := _members(state)):
+        answer["members"] = list(members)
+    return answer
 
 
 def check_original(state: DeclaredState, name: str, address: str, boot_id: str) -> None:

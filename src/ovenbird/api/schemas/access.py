@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from ovenbird.api.schemas.base import Body, Reply, one_of
+from ovenbird.api.schemas.base import Body
 from ovenbird.model.access import Role
+from ovenbird.model.replies import Reply, one_of
 
 
 class Grant(Body):

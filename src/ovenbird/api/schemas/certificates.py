@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from pydantic import Field
 
-from ovenbird.api.schemas.base import Body, Reply
+from ovenbird.api.schemas.base import Body
 from ovenbird.api.schemas.operations import Wait
+from ovenbird.model.replies import Reply
 
 
 class Renew(Body):

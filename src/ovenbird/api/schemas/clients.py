@@ -6,8 +6,9 @@ from typing import Annotated
 
 from pydantic import Field
 
-from ovenbird.api.schemas.base import Body, Reply, one_of
+from ovenbird.api.schemas.base import Body
 from ovenbird.model.clients import DEFAULT_PROBE_S, INCUS, NEUTRON
+from ovenbird.model.replies import Reply, one_of
 
 DAY_S = 24 * 3600
 ProbeSeconds = Annotated[int, Field(ge=1, le=3600)]

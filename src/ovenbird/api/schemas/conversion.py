@@ -6,7 +6,7 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
-from ovenbird.api.schemas.base import Body, DryRun, Reply
+from ovenbird.api.schemas.base import Body, DryRun
 
 Poll = Annotated[
     bool,
@@ -31,12 +31,3 @@ class Convert(Body):
     """`two-actives` accepts the risk of split brain."""
     dry_run: DryRun = False
     wait: Poll = True
-
-
-class Progress(Reply):
-    """The latest step. Repeat the request until `is_over` is true."""
-
-    text: str
-    waits: bool
-    """Whether to pause before the next request."""
-    is_over: bool

@@ -6,12 +6,14 @@ from typing import Annotated, Literal, NotRequired, Self
 
 from pydantic import Field, model_validator
 
-from ovenbird.api.schemas.base import Body, DryRun, FromTo, Query, Reply
-from ovenbird.plan.health.failure_impact import Impact
+from ovenbird.api.schemas.base import Body, DryRun, Query
+from ovenbird.model.replies import FromTo, Reply
+from ovenbird.plan.health.failure_impact import Consequence
 from ovenbird.plan.health.topology import Severity
 from ovenbird.plan.packet.path import TraceResult
 
 PortNumber = Annotated[int, Field(ge=0, le=65535)]
+ProbeState = Literal["answered", "arrived", "sent", "closed", "small", "silent", "refused", "unknown"]
 
 
 class Packet(Query):
@@ -85,7 +87,7 @@ class ProbeResult(Reply, FromTo):
     about: str
     host: str
     bytes: int
-    state: Literal["answered", "arrived", "sent", "closed", "small", "silent", "refused", "unknown"] | None
+    state: ProbeState | None
     """Null in a dry run."""
     why: DropReason | None
 
@@ -139,13 +141,6 @@ class Findings(Reply):
     """What could not be checked."""
 
 
-class Consequence(Reply):
-    """The effect of a failure on one service. `weaker` means that it continues with less redundancy."""
-
-    fate: Impact
-    text: str
-
-
 class FailureImpact(Reply):
     """The impact that the failure of a host would have now."""
 
@@ -157,7 +152,8 @@ class Audit(Reply):
     """What a full audit would still change in NB."""
 
     revision: int
-    epoch: int
+    epoch: int | None
+    """Null if the controller became a standby during the audit."""
     holder: str
     steps: int
     conflicts: int

@@ -6,7 +6,7 @@ from typing import Any
 
 from typing_extensions import TypedDict
 
-from ovenbird.api.schemas.base import Reply
+from ovenbird.model.replies import Reply
 
 _Keywords = TypedDict("_Keywords", {"$schema": str, "$defs": dict[str, Any], "oneOf": list[Any]})
 

@@ -6,7 +6,8 @@ from typing import Annotated
 
 from pydantic import Field
 
-from ovenbird.api.schemas.base import Query, Reply
+from ovenbird.api.schemas.base import Query
+from ovenbird.model.replies import Reply
 
 UnixMs = Annotated[int, Field(ge=0, description="Unix time in milliseconds.")]
 

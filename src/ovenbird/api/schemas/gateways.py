@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import NotRequired
 
-from ovenbird.api.schemas.base import Body, DryRun, FromTo, Query, Reply
+from ovenbird.api.schemas.base import Body, DryRun, Query
+from ovenbird.model.replies import ActiveSince, GatewayChange, Reply, RouterMove
 
 
 class Drain(Body):
@@ -38,13 +39,6 @@ class HistoryFilter(Query):
 
     router: str = ""
     """If omitted, all routers."""
-
-
-class ActiveSince(Reply):
-    """When and why a gateway became active; null if that is no longer recorded."""
-
-    since_ms: int | None
-    cause: str | None
 
 
 class Gateway(Reply):
@@ -100,12 +94,6 @@ class Gateways(ForeignRouters):
     routers: list[RouterPlacement]
 
 
-class RouterMove(Reply, FromTo):
-    """A router that moves to another gateway."""
-
-    router: str
-
-
 class DelayedMove(RouterMove):
     """A move that happens once the target gateway has been healthy for `after_s` seconds."""
 
@@ -130,28 +118,16 @@ class Dependent(Reply):
     """Whether the drain ends this dependency without further action."""
 
 
-class Drained(Moves, ForeignRouters):
-    """The routers that move, and what still depends on the host."""
+class SwitchOff(Reply):
+    """What still depends on a host."""
 
     safe_to_switch_off: bool | None
     """Now, or in a dry run after the moves; null if that is unknown."""
     dependents: list[Dependent]
 
 
-class GatewayChange(RouterMove):
-    """A change of active gateway. The durations are estimates, and null if unknown."""
-
-    at_ms: int
-    cause: str
-    decided_by: str
-    detected_ms: int | None
-    outage_ms: int | None
-    outside: str
-    """Whether the upstream router responded to the new gateway."""
-    outside_ms: int | None
-    felt_by: str
-    """The affected traffic, if only some was affected."""
-    evidence: str
+class Drained(Moves, ForeignRouters, SwitchOff):
+    """The routers that move, and what still depends on the host."""
 
 
 class GatewayHistory(Reply):

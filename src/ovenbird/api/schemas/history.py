@@ -6,8 +6,9 @@ from typing import Annotated
 
 from pydantic import Field
 
-from ovenbird.api.schemas.base import Body, DryRun, Force, Query, Reply
+from ovenbird.api.schemas.base import Body, DryRun, Force, Query
 from ovenbird.api.schemas.objects import Change, Outcome
+from ovenbird.model.replies import Reply
 
 Revision = Annotated[int, Field(ge=0, lt=2**63)]
 

@@ -6,8 +6,10 @@ from typing import Any, ClassVar, NotRequired
 
 from pydantic import Field
 
-from ovenbird.api.schemas.base import Body, Reply
+from ovenbird.api.schemas.base import Body
+from ovenbird.model.membership import Removal
 from ovenbird.model.names import Name
+from ovenbird.model.replies import Reply
 
 MAX_BODY_BYTES = 64 * 1024
 """Anyone can reach these endpoints. The largest valid request, from a witness with two certificates, is about 4 kB."""
@@ -121,27 +123,13 @@ class Joined(Credentials):
     cluster_uuid: str
 
 
-class RemovalRecord(Reply):
-    """The record of an installation's removal. Times are in Unix seconds."""
-
-    cluster_uuid: str
-    host: str
-    id: str
-    address: str
-    was_central: bool
-    removed_s: int
-    last_begins_s: int
-    signatures: list[str]
-    """By the CAs that the cluster had at the time."""
-
-
 class Membership(Reply):
     """Whether an installation is a member of the cluster."""
 
     standing: str
     """member, duplicate, removed, undeclared or unknown."""
     cluster_uuid: str
-    removal: NotRequired[RemovalRecord]
+    removal: NotRequired[Removal]
     members: NotRequired[list[str]]
     """For an installation that is not a member: the server ID prefixes of all Raft members, such as `nb:1f2e`."""
 

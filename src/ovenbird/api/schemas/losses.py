@@ -2,19 +2,8 @@
 
 from __future__ import annotations
 
-from ovenbird.api.schemas.base import Reply
-
-
-class Loss(Reply):
-    """Acknowledged changes that only an archived database file has."""
-
-    id: str
-    host: str
-    """The host that has the archive, and on which `ovenbird db lost ID` shows the changes."""
-    database: str
-    archive: str
-    at_s: int
-    summary: str
+from ovenbird.model.losses import Loss
+from ovenbird.model.replies import Reply
 
 
 class Losses(Reply):

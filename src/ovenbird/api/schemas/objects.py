@@ -6,10 +6,13 @@ from typing import Annotated, Any, NotRequired, Self
 
 from pydantic import Field, SkipValidation, field_validator, model_validator
 
-from ovenbird.api.schemas.base import Body, DryRun, Force, InputProblem, Query, Reply, one_of
+from ovenbird.api.schemas.base import Body, DryRun, Force, Query
 from ovenbird.api.schemas.gateways import GatewayPort
 from ovenbird.api.schemas.workloads import FloatingAddresses, Placement
+from ovenbird.controller.declared.problems import ObjectProblem
+from ovenbird.model.errors import Problem
 from ovenbird.model.objects import KINDS
+from ovenbird.model.replies import Reply, one_of
 from ovenbird.plan.declared.change import Action
 from ovenbird.plan.health.realised import Realised
 
@@ -153,7 +156,7 @@ class Outcome(Reply):
     detached: list[PortOnHost]
     rollback_to: int | None
     """The revision to roll back to in order to undo the changes; null if a rollback cannot undo them."""
-    warnings: list[InputProblem]
+    warnings: list[Problem]
 
 
 class Assigned(Reply, total=False):
@@ -189,13 +192,6 @@ class Realisation(Reply):
     detail: str
 
 
-class ObjectProblem(Reply):
-    """Why an object is not realised."""
-
-    code: str
-    detail: str
-
-
 class NorthboundRow(Reply):
     """A row of NB."""
 
@@ -212,26 +208,31 @@ class TargetHealth(Reply):
     answers: bool | None
 
 
-class ObjectDetails(DeclaredObject):
+class KindDetails(Reply, total=False):
+    """The keys that only some kinds of object have."""
+
+    addresses6: list[str]
+    legs: list[GatewayPort]
+    """Of a Router: its gateway ports."""
+    attachment: Placement | None
+    """Of a Port; null if it is not attached."""
+    host: str | None
+    """Of a Port: the host that it is bound to; "" if it is unbound, null if unknown."""
+    held_by: str
+    """Of a virtual IP: the port that holds it now."""
+    floating_ips: list[FloatingAddresses]
+    security_groups: list[str]
+    targets: list[TargetHealth]
+    """Of a LoadBalancer."""
+
+
+class ObjectDetails(DeclaredObject, KindDetails):
     """An object with its status, the objects that refer to it, and its rows in NB."""
 
     realised: Realisation
     problems: list[ObjectProblem]
     used_by: list[str]
     rows: list[NorthboundRow]
-    addresses6: NotRequired[list[str]]
-    legs: NotRequired[list[GatewayPort]]
-    """Of a Router: its gateway ports."""
-    attachment: NotRequired[Placement | None]
-    """Of a Port; null if it is not attached."""
-    host: NotRequired[str | None]
-    """Of a Port: the host that it is bound to; "" if it is unbound, null if unknown."""
-    held_by: NotRequired[str]
-    """Of a virtual IP: the port that holds it now."""
-    floating_ips: NotRequired[list[FloatingAddresses]]
-    security_groups: NotRequired[list[str]]
-    targets: NotRequired[list[TargetHealth]]
-    """Of a LoadBalancer."""
 
 
 class ForeignObject(Reply):

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Annotated
 
-from ovenbird.api.schemas.base import Body, Reply, published
+from ovenbird.api.schemas.base import Body
+from ovenbird.model.pause import Pause
+from ovenbird.model.replies import Reply, published
 
 
 class StartPause(Body):
@@ -14,15 +17,7 @@ class StartPause(Body):
     for_s: Annotated[int, published(minimum=1, maximum=24 * 3600)] = 30 * 60
 
 
-class Pause(Reply):
-    """A pause of reconciliation."""
-
-    by: str
-    reason: str
-    since_s: int
-    until_s: int
-
-
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Paused(Pause):
     """The pause that has started."""
 

@@ -4,20 +4,15 @@ from __future__ import annotations
 
 from typing import NotRequired
 
-from ovenbird.api.schemas.base import Reply
-from ovenbird.api.schemas.gateways import ActiveSince, GatewayPriority
-from ovenbird.api.schemas.operations import OperationInfo
-from ovenbird.api.schemas.pause import Pause
+from ovenbird.api.schemas.gateways import GatewayPriority
 from ovenbird.model.facts import NorthdState
-from ovenbird.plan.health.observation import MemberState, Reach
+from ovenbird.model.pause import Pause
+from ovenbird.model.replies import ActiveSince, OperationInfo, Reply
+from ovenbird.plan.capabilities import FeatureSupport
+from ovenbird.plan.health.advice import Diagnosis
+from ovenbird.plan.health.observation import Autonomy as GatewayAutonomy
+from ovenbird.plan.health.observation import Drift, GatewayHealthView, MemberState, Problem, Reach
 from ovenbird.plan.health.reason import HealthStatus
-
-
-class HealthCheck(Reply):
-    """The result of a health check, with status 200 or 503."""
-
-    ok: bool
-    reason: str
 
 
 class Reason(Reply):
@@ -29,17 +24,6 @@ class Reason(Reply):
     message: str
     hint: str
     unknown: bool
-
-
-class Diagnosis(Reply):
-    """The reasons that have one cause, and the steps to take."""
-
-    verdict: HealthStatus
-    title: str
-    steps: list[str]
-    effects: list[str]
-    signs: list[str]
-    """The evidence."""
 
 
 class DatabaseServer(Reply):
@@ -161,53 +145,11 @@ class RouterStatus(ActiveSince):
     why: str
 
 
-class FailedChecks(Reply):
-    """The failed health checks of a gateway on one physical network."""
-
-    name: str
-    physnet: str
-    bad: list[str]
-    unfit: str | None
-
-
-class GatewayAutonomy(Reply):
-    """Whether a gateway can take over without the central hosts."""
-
-    name: str
-    works_alone: bool | None
-    path: str
-    relay: str
-    why: str
-    failed_peer: str
-
-
 class Autonomy(Reply):
     """Whether gateways can fail over without the central hosts."""
 
     works_without_central: bool | None
     gateways: list[GatewayAutonomy]
-
-
-class UnrealisedObject(Reply):
-    """An object that the controller cannot realise."""
-
-    subject: str
-    detail: str
-
-
-class Drift(Reply):
-    """A change to NB that the controller has reverted."""
-
-    at_s: float
-    detail: str
-
-
-class FeatureSupport(Reply):
-    """Whether OVN or Ovenbird implements a feature with this OVN version."""
-
-    what: str
-    by: str
-    why: str
 
 
 class NewestBackup(Reply):
@@ -217,7 +159,16 @@ class NewestBackup(Reply):
     made_s: float | None
 
 
-class StatusSummary(Reply):
+class Activity(Reply):
+    """The part of the status that is read from the responding host, not from a snapshot."""
+
+    pause: Pause | None
+    operations: list[OperationInfo]
+    """The operations in progress, oldest first."""
+    backup: NewestBackup
+
+
+class StatusSummary(Activity):
     """The cluster's health as `observer` sees it."""
 
     verdict: HealthStatus
@@ -228,10 +179,6 @@ class StatusSummary(Reply):
     """Whether the observer is partitioned from the other central hosts."""
     matters: list[Diagnosis]
     warnings: list[str]
-    pause: Pause | None
-    operations: list[OperationInfo]
-    """The operations in progress, oldest first."""
-    backup: NewestBackup
 
 
 class Status(StatusSummary):
@@ -250,10 +197,10 @@ class Status(StatusSummary):
     bfd: list[BfdSession]
     bfd_detect_ms: int
     routers: list[RouterStatus] | None
-    fitness: list[FailedChecks]
+    fitness: list[GatewayHealthView]
     autonomy: Autonomy
     apart: list[str]
     """Pairs of gateways that are kept out of the same HA chassis group."""
-    problems: list[UnrealisedObject] | None
+    problems: list[Problem] | None
     drift: list[Drift] | None
     tasks: list[FeatureSupport]

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from ovenbird.api.schemas.base import Reply
 from ovenbird.api.schemas.events import Event
-from ovenbird.api.schemas.gateways import ActiveSince, GatewayChange
 from ovenbird.api.schemas.status import StatusSummary
+from ovenbird.model.replies import ActiveSince, GatewayChange, Reply
 from ovenbird.plan.health.diagram import Diagram
 
 

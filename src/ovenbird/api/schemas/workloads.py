@@ -6,7 +6,8 @@ from typing import Literal, NotRequired
 
 from pydantic import Field
 
-from ovenbird.api.schemas.base import Body, Force, Reply
+from ovenbird.api.schemas.base import Body, Force
+from ovenbird.model.replies import Reply
 from ovenbird.plan.workloads.workload_inventory import Fault, State
 
 

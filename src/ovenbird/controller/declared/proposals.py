@@ -75,18 +75,6 @@ class ApplyOutcome:
     rollback_to: int | None = None
     """The revision to roll back to in order to undo the changes; None if a rollback cannot undo them."""
 
-    def to_json(self) -> dict[str, Any]:
-        """Return the API representation."""
-        changes, widens = [each.to_json() for each in self.changes], [each.to_json() for each in self.widens]
-        return {
-            "revision": self.revision,
-            "changes": changes,
-            "widens": widens,
-            "attached": [{"port": each.port, "node": each.node} for each in self.attached],
-            "detached": [{"port": each.port, "node": each.node} for each in self.detached],
-            "rollback_to": self.rollback_to,
-        }
-
 
 def apply(
     state: DeclaredState,

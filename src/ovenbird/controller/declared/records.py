@@ -17,6 +17,7 @@ from pydantic import TypeAdapter, ValidationError
 from ovenbird.model import untrusted_json
 from ovenbird.model.facts import NO_FACTS, HostFacts, read_facts
 from ovenbird.model.objects import KINDS, Assigned, Declared, Key
+from ovenbird.model.replies import GatewayChange
 from ovenbird.plan.declared.rows import row_uuid
 from ovenbird.plan.gateways.failback import Cause
 from ovenbird.plan.health.outage_estimate import NO_ESTIMATE, Estimate, read_estimate
@@ -120,7 +121,7 @@ class GatewayChangeRecord:
     estimate: Estimate = NO_ESTIMATE
     """The estimated outage, which is filled in later."""
 
-    def to_json(self, *, pinned: bool = False) -> dict[str, Any]:
+    def to_json(self, *, pinned: bool = False) -> GatewayChange:
         """Return the API representation. `pinned` means a gateway router, which OVN never moves on its own."""
         by = _DECIDED_BY.get(self.cause, "controller" if pinned else "ovn")
         return {

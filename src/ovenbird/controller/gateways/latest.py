@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from ovenbird.controller.declared.records import GatewayChangeRecord
+from ovenbird.model.replies import ActiveSince
 
 
 def latest_changes(changes: Mapping[tuple[int, str], GatewayChangeRecord]) -> dict[str, GatewayChangeRecord]:
@@ -16,9 +17,7 @@ def latest_changes(changes: Mapping[tuple[int, str], GatewayChangeRecord]) -> di
     return found
 
 
-def active_since(
-    latest: Mapping[str, GatewayChangeRecord], port: str, active: str | None
-) -> dict[str, int | str | None]:
+def active_since(latest: Mapping[str, GatewayChangeRecord], port: str, active: str | None) -> ActiveSince:
     """Return when (Unix ms) and why a gateway port moved to `active`; both are None if no longer recorded."""
     last = latest.get(port)
     if last is None or not active or last.after != active:

@@ -10,8 +10,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import asdict, dataclass, field
-from typing import Any
+from dataclasses import dataclass, field
 
 from ovenbird.controller.declared.attached import is_machine, pending_settings
 from ovenbird.controller.declared.nb_watch import NbWatch
@@ -46,19 +45,6 @@ class WaitReport:
     chassis: tuple[ChassisProgress, ...] = ()
     took_ms: Mapping[str, int] = field(default_factory=dict)
     """Chassis -> time from the nb_cfg increment until its confirmation was seen."""
-
-    def to_json(self) -> dict[str, Any]:
-        """Return the API representation."""
-        return {
-            "revision": self.revision,
-            "nb_cfg": self.nb_cfg,
-            "state": self.state.value,
-            "detail": self.detail,
-            "chassis": [
-                {**asdict(each), "state": each.state.value, "took_ms": self.took_ms.get(each.name)}
-                for each in self.chassis
-            ],
-        }
 
 
 class Realisation:

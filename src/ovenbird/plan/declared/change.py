@@ -39,11 +39,6 @@ class Change:
         names = (*after, *(name for name in before if name not in after))
         return {name: (before.get(name), after.get(name)) for name in names if before.get(name) != after.get(name)}
 
-    def to_json(self) -> dict[str, Any]:
-        """Return the change as the API shows it."""
-        fields = {name: list(values) for name, values in self.fields.items()}
-        return {"kind": self.key.kind, "name": self.key.name, "action": self.action, "fields": fields}
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Widening:
@@ -51,10 +46,6 @@ class Widening:
 
     objects: tuple[Key, ...]
     message: str
-
-    def to_json(self) -> dict[str, Any]:
-        """Return the widening as the API shows it."""
-        return {"objects": [str(key) for key in self.objects], "message": self.message}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

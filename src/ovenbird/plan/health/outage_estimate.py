@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from ovenbird.model.facts import ClaimReport, ClaimState
+from ovenbird.model.replies import Outage
 from ovenbird.plan.gateways.failback import Cause
 from ovenbird.plan.gateways.health import BRIDGE, NEXT_HOP, OVN_CONTROLLER, OVS_VSWITCHD, UPLINK
 from ovenbird.plan.host.next_hop_answers import REPORT_FOR_S
@@ -49,7 +50,7 @@ class Estimate:
     """`NEW_CONNECTIONS` if established connections were forwarded throughout; "" if that is unknown."""
     evidence: str = ""
 
-    def to_json(self) -> dict[str, Any]:
+    def to_json(self) -> Outage:
         """Return the estimate in the API's format."""
         return {
             "detected_ms": self.detected_ms,

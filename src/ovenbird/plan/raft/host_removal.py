@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Mapping
-from typing import Any
 
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.explain import did_you_mean
 from ovenbird.model.operation import Activity
+from ovenbird.model.replies import RemovedMember
 from ovenbird.plan.raft.quorum import Liveness, MemberRemoval, Voter, has_quorum, remedy
 
 Voters = Mapping[Database, tuple[Voter, ...]]
@@ -129,7 +129,7 @@ def next_dead_member(voters: Voters, deleted: Collection[Members]) -> tuple[Data
     return None
 
 
-def removals_json(removals: Removals) -> list[dict[str, Any]]:
+def removals_json(removals: Removals) -> list[RemovedMember]:
     """Return the members to remove, each with its quorum check, as stored in a result."""
     return [
         {

@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from enum import Enum
+from enum import Enum, StrEnum
 
 
 class Kind(Enum):
@@ -19,7 +19,7 @@ class Kind(Enum):
     """Its port was created by another system, such as Neutron or Incus."""
 
 
-class State(Enum):
+class State(StrEnum):
     """Whether a workload has network connectivity."""
 
     ATTACHED = "attached"
@@ -31,7 +31,7 @@ class State(Enum):
     """Its host is down, or SB cannot be read."""
 
 
-class Fault(Enum):
+class Fault(StrEnum):
     """Why a running workload has no network."""
 
     UNBOUND = "unbound"
