@@ -1,9 +1,11 @@
 """Simulated compute hosts for `bench.hosts`: many in one process, each with its own certificate and connections.
 
-Each uses the agent's clients and reporter, and has the agent's subscriptions. On a third connection it registers a
-chassis, subscribes like an ovn-controller without workloads, and confirms nb_cfg. It forwards no packets.
+A host runs the agent's own tasks for the Ovenbird database, on a chassis that has one workload and no switch. It also
+has the agent's monitors of SB, and a third connection that stands for ovn-controller. It forwards no packets.
 
     python -m bench.simulated_hosts declare|run DIRECTORY COUNT        (in a lab's node)
+
+While it runs, it answers each line of its input with what all hosts have received so far (`Traffic`).
 """
 
 from __future__ import annotations
@@ -11,45 +13,67 @@ from __future__ import annotations
 import asyncio
 import gc
 import json
+import random
 import resource
 import sys
 import time
+from collections import Counter
+from collections.abc import Mapping
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from functools import cache
 from ipaddress import IPv4Address
+from itertools import cycle
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
 
+from ovenbird.agent import cluster_config, reporter
 from ovenbird.agent.clients import agent_client
-from ovenbird.agent.cluster_config import read_cluster_config
-from ovenbird.agent.reporter import Reporter
+from ovenbird.agent.cluster_config import ConfigWatcher, read_cluster_config
+from ovenbird.agent.cluster_requests import ClusterRequests
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.events import Events
-from ovenbird.host.chassis import nat_sweep
-from ovenbird.host.workload import attachments, next_hops
+from ovenbird.host.chassis import acl_sweep, nat_sweep
+from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.gateway.move_pause import MovePause
+from ovenbird.host.workload import migration, next_hops
+from ovenbird.host.workload.attachments import Attachments
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.cluster_file import parse_cluster
 from ovenbird.model.declared_cluster import objects_from_cluster
 from ovenbird.model.documents import Document
 from ovenbird.model.facts import HostFacts, read_facts
 from ovenbird.model.layout import Layout
-from ovenbird.ovsdb import Backoff, Client, OvsdbError, Replica, Transaction, remotes
+from ovenbird.ovsdb import Backoff, OvsdbError, Replica, Transaction, remotes, session
+from ovenbird.ovsdb.connection import Connection
+from ovenbird.ovsdb.schema import ZERO_UUID
+from ovenbird.ovsdb.server import ServerDatabase, judge
+from ovenbird.ovsdb.session import Session
+from ovenbird.pki import renewal
 from ovenbird.plan.declared.rows import row_uuid
 from ovenbird.process.keys import tls_of
 
-TIMEOUT_S, AT_ONCE = 120.0, 8
+TIMEOUT_S, AT_ONCE = 120.0, 16
+HOSTS_PER_NETWORK = 25
 WHOLE_TABLES = (
     *("SB_Global", "Chassis", "Encap", "Datapath_Binding", "HA_Chassis", "HA_Chassis_Group", "Gateway_Chassis"),
     *("Address_Set", "Port_Group", "Meter", "Meter_Band", "DHCP_Options", "DHCPv6_Options", "Service_Monitor", "BFD"),
 )
 """The tables that ovn-controller monitors without a condition."""
-OVN_BACKOFF = Backoff(first_ms=1000, cap_ms=8000, factor=2)
+OVN_BACKOFF, OVN_PROBE_MS = Backoff(first_ms=1000, cap_ms=8000, factor=2), 5000
+SB = Database.SB.value
 
 
 def simulated(count: int) -> list[Host]:
     """Return the first hosts. Nothing answers at their addresses."""
     roles, first = frozenset({Role.COMPUTE}), IPv4Address("198.18.0.1")
     return [Host(name=f"s{number}", address=str(first + number), roles=roles) for number in range(count)]
+
+
+def port_of(host: Host) -> str:
+    """Return the name of a host's workload."""
+    return f"vm-{host.name}"
 
 
 async def declare(count: int) -> None:
@@ -62,105 +86,253 @@ async def declare(count: int) -> None:
         await store.apply(documents, joining={each.name for each in documents})
 
 
-class SimulatedHost:
-    """One host's three connections."""
+class Traffic:
+    """Counts what the hosts receive, as `DATABASE_connections`, `_messages`, `_bytes` and `_keepalives`."""
 
-    def __init__(self, cluster: Cluster, host: Host, facts: HostFacts, other_config: dict[str, str]) -> None:
-        certificate = facts.certificate and replace(facts.certificate, host=host.name, addresses=(host.address,))
-        self._host, self._other_config = host, other_config
-        self._facts = replace(facts, chassis=host.name, certificate=certificate, bfd=())
-        self._own, self._sb = (agent_client(cluster, host, each) for each in (Database.OVENBIRD, Database.SB))
-        members, tls = cluster.remotes(Database.SB), tls_of(cluster)
-        self._ovn = Client(Database.SB.value, members, tls=tls, leader_only=False, backoff=OVN_BACKOFF, patience_s=5)
-        """With patience, it tries one member at a time, as ovn-controller does."""
-        self._marks: dict[str, str] = {}
+    def __init__(self) -> None:
+        self.counts = Counter[str]()
 
-    async def connect(self, stack: AsyncExitStack, group: asyncio.TaskGroup) -> None:
-        """Connect, register the chassis, and start to report."""
-        for client in (self._own, self._sb, self._ovn):
-            await stack.enter_async_context(client)
-            await client.wait_connected(timeout_s=TIMEOUT_S)
-        name, query = self._host.name, Transaction()
+    def watch(self) -> None:
+        """Count on all connections of this process from now on."""
+        counts, opened = self.counts, Connection.__init__
+        names = {each.client_port: each.short for each in Database}
+
+        def counting(connection: Any, remote: remotes.Remote, reader: Any, *rest: Any) -> None:
+            name, read, handle, pending_bytes = names[remote.port], reader.read, connection._handle, 0
+
+            async def counted_read(most: int) -> Any:
+                nonlocal pending_bytes
+                data = await read(most)
+                pending_bytes += len(data)
+                return data
+
+            async def counted_handle(message: dict[str, Any]) -> None:
+                nonlocal pending_bytes
+                if _is_keepalive(message):
+                    counts[f"{name}_keepalives"] += 1
+                else:
+                    counts[f"{name}_messages"] += 1
+                    counts[f"{name}_bytes"] += pending_bytes
+                pending_bytes = 0
+                await handle(message)
+
+            counts[f"{name}_connections"] += 1
+            reader.read, connection._handle = counted_read, counted_handle
+            opened(connection, remote, reader, *rest)
+
+        Connection.__init__ = counting  # type: ignore[method-assign,assignment]
+
+    async def answer(self) -> None:
+        """Print the counts for each line of input."""
+        lines = asyncio.StreamReader()
+        await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
+        while await lines.readline():
+            print(json.dumps({**self.counts, "simulator_cpu_s": time.process_time()}), flush=True)
+
+
+def _is_keepalive(message: Mapping[str, Any]) -> bool:
+    """Whether a message is an echo, or the reply to one or to `Session.ping`. No change causes those."""
+    match message:
+        case {"method": "echo"} | {"result": []}:
+            return True
+        case {"result": [{"rows": [{"index": _, **others}]}]}:
+            return not others
+    return False
+
+
+class Controller:
+    """Stands for ovn-controller: registers the chassis, claims its port, monitors SB and confirms nb_cfg.
+
+    It tries one member at a time, receives the log index at every commit, and keeps no rows.
+    """
+
+    def __init__(self, cluster: Cluster, host: Host, other_config: Mapping[str, str]) -> None:
+        self._cluster, self._host, self._other_config = cluster, host, other_config
+        self._datapath, self._last_id = "", ZERO_UUID
+        self._wanted = self._confirmed = 0
+        self._changed = asyncio.Event()
+        self.is_registered, self.may_monitor, self.has_rows = asyncio.Event(), asyncio.Event(), asyncio.Event()
+
+    async def run(self) -> None:
+        """Stay connected until cancelled."""
+        members, tls, failures = self._cluster.remotes(Database.SB), tls_of(self._cluster), 0
+        for member in map(remotes.parse_remote, cycle(random.sample(members, len(members)))):
+            with suppress(OSError, OvsdbError):
+                own = await Session.open(member, tls, SB, _accept, probe_interval_ms=OVN_PROBE_MS, timeout_s=TIMEOUT_S)
+                own.ended.add_done_callback(lambda _: self._changed.set())
+                try:
+                    await self._follow(own)
+                    failures = 0
+                finally:
+                    await own.connection.close()
+            failures += 1
+            await asyncio.sleep(OVN_BACKOFF.delay_ms(failures, 0) / 1000)
+
+    async def _follow(self, own: Session) -> None:
+        name = self._host.name
+        if not self.is_registered.is_set():
+            await self._register(own)
+        await self.may_monitor.wait()
+        datapath = ["uuid", self._datapath]
+        where: dict[str, Any] = {table: [True] for table in WHOLE_TABLES} | {
+            "Chassis_Private": [["name", "==", name]],
+            "Port_Binding": [["datapath", "==", datapath], ["type", "==", "patch"], ["type", "==", "chassisredirect"]],
+            "Multicast_Group": [["datapath", "==", datapath]],
+            "Logical_Flow": [["logical_datapath", "==", datapath], ["logical_dp_group", "!=", ["set", []]]],
+        }
+        # Without `columns`, the server would also send `_version`.
+        request = {
+            table: [{"columns": list(own.schema.tables[table].columns), "where": conditions}]
+            for table, conditions in where.items()
+        }
+        own.connection.subscribe("rows", self._on_update)
+        params = [SB, "rows", request, self._last_id]
+        await own.connection.call("monitor_cond_since", params, timeout_s=TIMEOUT_S, on_reply=self._on_reply)
+        self.has_rows.set()
+        while not own.is_over:
+            self._changed.clear()
+            if (wanted := self._wanted) != self._confirmed:
+                txn, columns = Transaction(), {"nb_cfg": wanted, "nb_cfg_timestamp": int(1000 * time.time())}
+                txn.update("Chassis_Private", columns, uuid=row_uuid("Chassis_Private", name))
+                await _transact(own, txn)
+                self._confirmed = wanted
+            await self._changed.wait()
+
+    async def _register(self, own: Session) -> None:
+        name, query, txn = self._host.name, Transaction(), Transaction("register")
         query.select("Chassis", where=[("name", "==", name)], columns=["name"])
-        if not (await self._ovn.transact(query, timeout_s=TIMEOUT_S)).rows(0):
-            txn, encap, chassis = Transaction("register"), row_uuid("Encap", name), row_uuid("Chassis", name)
+        query.select("Port_Binding", where=[("logical_port", "==", port_of(self._host))], columns=["datapath"])
+        known, bindings = (each["rows"] for each in await _transact(own, query))
+        if (binding := next(iter(bindings), None)) is None:
+            raise OvsdbError("ovn-northd has not created the port yet")
+        self._datapath, encap, chassis = binding["datapath"][1], row_uuid("Encap", name), row_uuid("Chassis", name)
+        if not known:
             txn.insert("Encap", {"type": "geneve", "ip": self._host.address, "chassis_name": name}, uuid=encap)
             columns = {"name": name, "hostname": name, "encaps": [encap], "other_config": self._other_config}
             txn.insert("Chassis", columns, uuid=chassis)
-            txn.insert("Chassis_Private", {"name": name, "chassis": chassis})
-            await self._ovn.transact(txn, timeout_s=TIMEOUT_S)
-        marks = await stack.enter_async_context(Replica(self._own, {"Cluster": ("marks",)}))
-        group.create_task(self._follow_marks(marks))
-        await marks.ready(timeout_s=TIMEOUT_S)
-        group.create_task(Reporter(self._host, self._own, self._gather, marks=self._marks).run())
+            txn.insert("Chassis_Private", {"name": name, "chassis": chassis}, uuid=row_uuid("Chassis_Private", name))
+            txn.update("Port_Binding", {"chassis": chassis, "up": True}, uuid=binding["_uuid"][1])
+            await _transact(own, txn)
+        self.is_registered.set()
 
-    async def subscribe(self, stack: AsyncExitStack, group: asyncio.TaskGroup) -> None:
-        """Monitor what the agent and ovn-controller do."""
-        name = self._host.name
-        shared_ports = [("type", "==", kind) for kind in ("patch", "chassisredirect", "external")]
-        ovn = Replica(
-            self._ovn,
-            dict.fromkeys((*WHOLE_TABLES, "Chassis_Private", "Port_Binding")),
-            where={"Chassis_Private": [("name", "==", name)], "Port_Binding": shared_ports},
-        )
-        hosts = {"Object": [("kind", "==", "Host"), ("kind", "==", "Cluster")]}
-        for replica in (
-            Replica(self._own, {"Object": ("kind", "name", "spec")}, where=hosts),
-            Replica(self._own, attachments.TABLES, where={"Attachment": [("node", "==", name)]}),
-            Replica(self._own, next_hops.TABLES, where=next_hops.WHERE),
-            Replica(self._own, {"Handover": None}),
-            Replica(self._sb, nat_sweep.TABLES, where=nat_sweep.WHERE),
-            ovn,
+    async def _on_reply(self, result: list[Any]) -> None:
+        await self._on_update("update3", result)
+
+    async def _on_update(self, _method: str, params: list[Any]) -> None:
+        _, self._last_id, tables = params
+        for change in tables.get("SB_Global", {}).values():
+            self._wanted = (next(iter(change.values())) or {}).get("nb_cfg", self._wanted)
+            self._changed.set()
+
+
+def _accept(server: ServerDatabase) -> None:
+    judge(server, leader_only=False, cluster_id=None, min_index={})
+
+
+async def _transact(own: Session, txn: Transaction) -> Any:
+    operations = [json.loads(each) for part in txn.parts(own.schema) for each in part]
+    answers = await own.connection.call("transact", [SB, *operations], timeout_s=TIMEOUT_S)
+    if errors := [each for each in answers if each and "error" in each]:
+        print(errors, file=sys.stderr)
+        raise OvsdbError(str(errors))
+    return answers
+
+
+class SameHosts(ConfigWatcher):
+    """Receives the declared hosts, but does not parse them: they do not change during a simulation."""
+
+    def _read(self, replica: Replica) -> Cluster:
+        return self._cluster
+
+
+class Workloads(Attachments):
+    """Follows its attachments and their settings, but creates no interfaces."""
+
+    async def _attach(self, port: str, spec: Mapping[str, Any]) -> dict[str, Any]:
+        settings = await self._declared.settings(port)
+        address = settings.address.partition("/")[0]
+        return {"state": "attached", "address": address, "detail": "simulated", "settings": settings.to_json()}
+
+
+class SimulatedHost:
+    """One host's three connections."""
+
+    def __init__(self, cluster: Cluster, host: Host, layout: Layout, facts: HostFacts, config: dict[str, str]) -> None:
+        certificate = facts.certificate and replace(facts.certificate, host=host.name, addresses=(host.address,))
+        workloads = facts.workloads and replace(facts.workloads, plugged=1)
+        self._cluster, self._host, self._layout = replace(cluster, tls=str(layout.keys)), host, layout
+        self._facts = replace(facts, chassis=host.name, certificate=certificate, workloads=workloads, bfd=())
+        self._own, self._sb = (agent_client(self._cluster, host, each) for each in (Database.OVENBIRD, Database.SB))
+        self._controller = Controller(self._cluster, host, config)
+
+    async def connect(self, stack: AsyncExitStack, group: asyncio.TaskGroup) -> None:
+        """Connect, register the chassis, and start the agent's tasks."""
+        cluster, host, layout, client = self._cluster, self._host, self._layout, self._own
+        group.create_task(self._controller.run())
+        for each in (client, self._sb):
+            await stack.enter_async_context(each)
+        await client.wait_connected(timeout_s=TIMEOUT_S)
+        settled, news, marks = asyncio.Event(), asyncio.Event(), dict[str, str]()
+        settled.set()
+        ports = {port_of(host): "simulated"}
+        chassis = cast("Chassis", SimpleNamespace(settled=settled, news=news, replica=None, workloads=lambda: ports))
+        requests = ClusterRequests(host.name, None, layout, client, marks, news)
+
+        async def gather() -> HostFacts:
+            return self._facts
+
+        for task in (
+            requests.run(),
+            SameHosts(cluster, host.name, client, layout).run(),
+            Workloads(cluster, host.name, chassis, client, layout).run(),
+            next_hops.WorkloadHops(chassis, client, cluster.underlay_mtu).run(),
+            MovePause(host, chassis, client)._watch(),
         ):
-            await stack.enter_async_context(replica)
+            group.create_task(task)
+        await self._controller.is_registered.wait()
+        group.create_task(reporter.Reporter(host, client, gather, news=news, marks=marks).run())
+
+    async def subscribe(self, stack: AsyncExitStack, _group: asyncio.TaskGroup) -> None:
+        """Monitor SB as the agent and ovn-controller do."""
+        self._controller.may_monitor.set()
+        own_ports = {"Port_Binding": [("logical_port", "==", port_of(self._host))]}
+        for tables, where in (
+            (nat_sweep.TABLES, nat_sweep.WHERE),
+            (acl_sweep.TABLES, own_ports),
+            (migration._TABLES, migration._WHERE),
+        ):
+            replica = await stack.enter_async_context(Replica(self._sb, tables, where=where))
             await replica.ready(timeout_s=TIMEOUT_S)
-        group.create_task(self._confirm(ovn))
-        group.create_task(self._receive_commits())
+        await self._controller.has_rows.wait()
 
-    async def _receive_commits(self) -> None:
-        """Have the server announce its log index at every commit, as it does to ovn-controller, and discard that."""
-        session, request = None, ["_Server", "commits", {"Database": [{"columns": ["index"]}]}]
-        while True:
-            session = await self._ovn.session_after(session)
-            with suppress(OvsdbError):
-                await self._ovn.call("monitor_cond", request, timeout_s=TIMEOUT_S)
 
-    async def _gather(self) -> HostFacts:
-        return self._facts
-
-    async def _follow_marks(self, replica: Replica) -> None:
-        async for _ in replica.changes():
-            self._marks.clear()
-            self._marks.update(next((row["marks"] for row in replica.table("Cluster").values()), {}))
-
-    async def _confirm(self, replica: Replica) -> None:
-        async for _ in replica.changes():
-            wanted = next((row["nb_cfg"] for row in replica.table("SB_Global").values()), 0)
-            for uuid in [uuid for uuid, row in replica.table("Chassis_Private").items() if row["nb_cfg"] != wanted]:
-                txn = Transaction()
-                txn.update(
-                    "Chassis_Private", {"nb_cfg": wanted, "nb_cfg_timestamp": int(1000 * time.time())}, uuid=uuid
-                )
-                with suppress(OvsdbError):  # a reconnect yields a change, which retries
-                    await self._ovn.transact(txn, timeout_s=TIMEOUT_S)
+def _share_work() -> None:
+    """Do once what each real host does on its own CPU, and drop timers that cause no traffic."""
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    gc.disable()  # a collection would stall all hosts at once
+    schemas, parse = dict[str, Any](), vars(session)["parse_schema"]
+    vars(session)["parse_schema"] = lambda data: (
+        schemas.get(data["name"]) or schemas.setdefault(data["name"], parse(data))
+    )
+    vars(renewal)["parse_cluster"] = cache(parse_cluster)
+    vars(cluster_config)["write_secret"] = lambda *_: None
+    remotes._context = cache(remotes._context.__wrapped__)
+    reporter.STARTUP_S, next_hops.IDLE_S = 0.0, 60.0
 
 
 async def run(directory: Path, count: int) -> None:
     """Run the hosts until killed. The directory has their keys, and a real host's configuration and report."""
-    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    gc.set_threshold(100_000, 100, 1000)  # a full collection would stall all hosts at once
-    remotes._context = cache(remotes._context.__wrapped__)  # each real host has its own cache of TLS contexts
-    cluster = parse_cluster((directory / "cluster.yaml").read_text()).cluster
+    _share_work()
+    cluster = replace(parse_cluster((directory / "cluster.yaml").read_text()).cluster, declared=True)
     facts, config = read_facts((directory / "facts").read_text()), json.loads((directory / "config").read_text())
-    hosts = [
-        SimulatedHost(replace(cluster, tls=str(directory / host.name)), host, facts, config)
-        for host in simulated(count)
-    ]
+    hosts = [SimulatedHost(cluster, host, Layout(directory / host.name), facts, config) for host in simulated(count)]
+    traffic = Traffic()
+    traffic.watch()
     async with AsyncExitStack() as stack, asyncio.TaskGroup() as group:
         for step in (SimulatedHost.connect, SimulatedHost.subscribe):
             for at in range(0, count, AT_ONCE):
                 await asyncio.gather(*(step(host, stack, group) for host in hosts[at : at + AT_ONCE]))
-        (directory / "ready").touch()
+        await traffic.answer()
 
 
 if __name__ == "__main__":
