@@ -15,7 +15,7 @@ from ovenbird.api.calls import Call, Permission
 from ovenbird.api.connections import PEER, PEER_CERTIFICATE
 from ovenbird.api.host_requests import RequestKind, request_from_hosts
 from ovenbird.api.schemas.base import Empty
-from ovenbird.api.schemas.diagnosis import Logs
+from ovenbird.api.schemas.diagnosis import HostLogs, Logs
 from ovenbird.api.schemas.joining import SendLogs
 from ovenbird.controller.declared import joins
 from ovenbird.controller.service import ControllerService
@@ -41,7 +41,7 @@ def log_calls(service: ControllerService) -> list[Call]:
     awaited: dict[str, dict[str, str]] = {}
     """ID of a running request -> its hosts -> the logs that each has sent."""
 
-    async def collect(hosts: tuple[str, ...]) -> dict[str, Any]:
+    async def collect(hosts: tuple[str, ...]) -> dict[str, HostLogs]:
         cluster, received, ids = service.cluster, dict.fromkeys(hosts, ""), list[str]()
         send_to = service.node if cluster.declared and cluster.tls and not cluster.unencrypted else ""
 
@@ -73,19 +73,21 @@ def log_calls(service: ControllerService) -> list[Call]:
         received[host] = body.packed
         return {}
 
-    async def logs(request: Request) -> Any:
+    async def logs(request: Request) -> Logs:
         """Collect the log tails of the other hosts."""
         store = service.store
         await store.ready(READY_S)
-        found: dict[str, Any] = {host: {"logs": {}, "why": why} for host, why in service.gateways.unreachable().items()}
+        found: dict[str, HostLogs] = {
+            host: {"logs": {}, "why": why} for host, why in service.gateways.unreachable().items()
+        }
         there = sorted(store.state.nodes.keys() - found.keys() - {service.node})
         for hosts in _batches(there):
             found |= await collect(hosts)
         return {"hosts": found}
 
     return [
-        Call("/v1/hosts/logs", logs, Permission.CENTRAL, timeout_s=None, method="POST", response=Logs),
-        Call(PATH, receive, Permission.MONITOR, timeout_s=ANSWER_S, method="POST", response=Empty),
+        Call("/v1/hosts/logs", logs, Permission.CENTRAL, timeout_s=None, method="POST"),
+        Call(PATH, receive, Permission.MONITOR, timeout_s=ANSWER_S, method="POST"),
     ]
 
 
@@ -93,7 +95,7 @@ def _batches(hosts: Sequence[str]) -> Iterator[tuple[str, ...]]:
     return (tuple(hosts[at : at + BATCH_SIZE]) for at in range(0, len(hosts), BATCH_SIZE))
 
 
-def _logs_json(report: LogReport | None) -> dict[str, Any]:
+def _logs_json(report: LogReport | None) -> HostLogs:
     """Return a host's logs by name, or the reason why there are none."""
     if report is None:
         return {"logs": {}, "why": "did not respond"}
