@@ -39,6 +39,8 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.gateway.move_pause import MovePause
 from ovenbird.host.workload import migration, next_hops
 from ovenbird.host.workload.attachments import Attachments
+from ovenbird.host.workload.declared_port import ObjectWatch
+from ovenbird.host.workload.request_handler import MarkWatch
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.cluster_file import parse_cluster
 from ovenbird.model.declared_cluster import objects_from_cluster
@@ -276,16 +278,19 @@ class SimulatedHost:
         settled.set()
         ports = {port_of(host): "simulated"}
         chassis = cast("Chassis", SimpleNamespace(settled=settled, news=news, replica=None, workloads=lambda: ports))
-        requests = ClusterRequests(host.name, None, layout, client, marks, news)
+        watch, objects = MarkWatch(client, host), ObjectWatch(client)
+        requests = ClusterRequests(host.name, lambda: cluster, None, layout, watch, marks, news)
 
         async def gather() -> HostFacts:
             return self._facts
 
         for task in (
+            watch.run(),
+            objects.run(),
             requests.run(),
             SameHosts(cluster, host.name, client, layout).run(),
-            Workloads(cluster, host.name, chassis, client, layout).run(),
-            next_hops.WorkloadHops(chassis, client, cluster.underlay_mtu).run(),
+            Workloads(cluster, host.name, chassis, objects, layout).run(),
+            next_hops.WorkloadHops(chassis, objects, cluster.underlay_mtu).run(),
             MovePause(host, chassis, client)._watch(),
         ):
             group.create_task(task)

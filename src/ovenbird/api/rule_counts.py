@@ -11,13 +11,13 @@ from collections import defaultdict
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Any
 
 from starlette.requests import Request
 
 from ovenbird.api.boundary import NOT_FOUND
 from ovenbird.api.host_requests import RequestKind, request_from_hosts, running_request
 from ovenbird.api.objects import similar_name_hint
+from ovenbird.api.schemas.diagnosis import RuleCounters
 from ovenbird.controller.declared.event_log import current_requester
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Unavailable, UserError
@@ -47,7 +47,7 @@ class RuleCounts:
         self._service = service
         self._lock = asyncio.Lock()
 
-    async def counts(self, request: Request) -> Any:
+    async def counts(self, request: Request) -> RuleCounters:
         """Return the packets that each rule of a security group has allowed or dropped since it was installed."""
         key = Key("SecurityGroup", request.path_params["name"])
         store = self._service.store
