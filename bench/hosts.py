@@ -31,9 +31,9 @@ from bench.simulated_hosts import HOSTS_PER_NETWORK, port_of, simulated
 from ovenbird.agent.main import AGENT_STARTED
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError
+from ovenbird.model.heartbeat import HEARTBEAT_STALE_S
 from ovenbird.model.layout import Layout
 from ovenbird.pki import ca, key_files
-from ovenbird.plan.health.observation import HEARTBEAT_STALE_S
 from ovenbird_lab.drill.load.testbed import attach, document, wait_attached
 from ovenbird_lab.drill.run.lab_api import LabApi
 from ovenbird_lab.lab.lab import Lab, remove
