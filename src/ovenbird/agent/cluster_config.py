@@ -13,11 +13,13 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import random
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
+from ovenbird.agent.clients import is_one_of_many
 from ovenbird.agent.leaving import ask_other_centrals
 from ovenbird.agent.rbac import read_access
 from ovenbird.install.enable_tls import uses_cluster_file
@@ -32,7 +34,7 @@ from ovenbird.model.membership import Standing
 from ovenbird.model.objects import KINDS, Key, Spec
 from ovenbird.model.removed_hosts import removal_time_s
 from ovenbird.model.untrusted_json import read_object
-from ovenbird.ovsdb import Client, Replica, Transaction
+from ovenbird.ovsdb import Client, DeadlineExceeded, Replica, Transaction
 from ovenbird.ovsdb.transaction import Condition
 from ovenbird.pki.ca import BACKDATE
 from ovenbird.pki.key_files import write_secret
@@ -46,6 +48,8 @@ CONFIG_CHANGED = "description.changed"
 CONFIG_INVALID = "description.odd"
 POLL_S = 10.0
 FIRST_RETRY_S = 1.0
+TURN_PER_HOST_S = 0.25
+"""However many hosts have lost the database, a central host's agent then answers about ten requests a second."""
 JOIN_QUIET_S = 1.0
 """After a host has joined, the agent waits this long for the next one, so that it restarts once for all of them."""
 MAX_JOIN_WAITS = 5
@@ -121,14 +125,28 @@ class ConfigWatcher:
         own = self._cluster.host(self._host)
         is_central, is_confirmed, delay_s = own is not None and own.is_central, False, FIRST_RETRY_S
         while True:
-            if is_central or not (is_confirmed and self._client.state.connected):
+            if is_central or not is_confirmed or await self._is_cut_off():
                 standing = (await ask_other_centrals(self._cluster, self._host, self._layout)).standing
                 if standing is Standing.REMOVED:
                     self.has_host = False
                     return
                 is_confirmed = standing is not Standing.UNKNOWN
             delay_s = POLL_S if is_confirmed else min(POLL_S, 2 * delay_s)
-            await asyncio.sleep(delay_s)
+            await asyncio.sleep(delay_s + (0 if is_confirmed else self._turn_s()))
+
+    def _turn_s(self) -> float:
+        """Return how much longer one of many hosts waits before it asks the central hosts."""
+        own = self._cluster.host(self._host)
+        if own is None or not is_one_of_many(self._cluster, own):
+            return 0.0
+        return random.uniform(0.5, 1) * TURN_PER_HOST_S * len(self._cluster.hosts)
+
+    async def _is_cut_off(self) -> bool:
+        """Whether the database is unreachable for longer than this host's turn. After an election, all are briefly."""
+        if turn_s := self._turn_s():
+            with suppress(DeadlineExceeded):
+                await self._client.wait_connected(timeout_s=turn_s)
+        return not self._client.connected
 
     async def _poll_central_hosts(self) -> None:
         """Return when the central hosts report that the databases have moved, or that this host was removed.
@@ -139,7 +157,7 @@ class ConfigWatcher:
         times = 0
         while times < REMOVAL_CONFIRMATIONS:
             await asyncio.sleep(POLL_S)
-            if self._client.state.connected:
+            if not await self._is_cut_off():
                 times = 0
                 continue
             with suppress(OvenbirdError):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
@@ -18,7 +19,8 @@ from types import MappingProxyType
 from ovenbird.model.cluster import Host
 from ovenbird.model.facts import NO_FACTS, HostFacts
 from ovenbird.model.heartbeat import HEARTBEAT_S, HEARTBEAT_STALE_S
-from ovenbird.model.heartbeat_locks import HELD, MARK, lock_name
+from ovenbird.model.heartbeat_locks import HELD, REPLY_S, lock_name
+from ovenbird.model.marks import HEARTBEAT_LOCKS_MARK
 from ovenbird.ovsdb import Client, OvsdbError, Transaction, TransactionError
 from ovenbird.plan.declared.rows import row_uuid
 from ovenbird.process.task_health import task_health
@@ -60,13 +62,14 @@ class Reporter:
         self._gather = gather
         self._news = news or asyncio.Event()
         self._marks = marks
-        self._lock = client.lock(lock_name(host.name))
+        self._lock = client.lock(lock_name(host.name), timeout_s=REPLY_S)
         self._locked_session: object = None
         self._heartbeat_s = 0
         self._refusals = 0
         """Consecutive refused writes."""
         self._boot_id = BOOT_ID.read_text(encoding="ascii").strip()
         self._latest = 0.0, NO_FACTS
+        self._gathering_since_s = math.inf
 
     def latest(self) -> HostFacts:
         """Return the last report gathered, whether or not it was written; an empty one if it is stale."""
@@ -87,7 +90,7 @@ class Reporter:
         """Give up the lock when heartbeats would stop, because gathering the report hangs."""
         while True:
             await asyncio.sleep(HEARTBEAT_S)
-            if self._lock.held and time.monotonic() - self._latest[0] > COMPUTE_POLL_S + HEARTBEAT_S:
+            if self._lock.held and time.monotonic() - self._gathering_since_s > HEARTBEAT_S:
                 await self._lock.release()
 
     async def _report(self) -> None:
@@ -95,9 +98,10 @@ class Reporter:
         written, written_at = "", 0.0
         poll_s = COMPUTE_POLL_S if self._host.is_compute_only else POLL_S
         while True:
-            polled = time.monotonic()
-            uses_lock = self._host.is_compute_only and MARK in self._marks
+            polled = self._gathering_since_s = time.monotonic()
+            uses_lock = self._host.is_compute_only and HEARTBEAT_LOCKS_MARK in self._marks
             seen = await self._gather()
+            self._gathering_since_s = math.inf
             self._latest, facts = (polled, seen), (replace(seen, heartbeat_locks=HELD) if uses_lock else seen).to_text()
             now = time.monotonic()
             is_due = now - written_at >= (LOCKED_HEARTBEAT_S if uses_lock else HEARTBEAT_S)
@@ -158,8 +162,9 @@ class Reporter:
         }
         txn = Transaction("ovenbird agent: heartbeat")
         txn.update("Node", columns, uuid=uuid)
-        result = await self._client.transact(txn, timeout_s=HEARTBEAT_S)
+        timeout_s = REPLY_S if self._lock.held else HEARTBEAT_S
+        result = await self._client.transact(txn, timeout_s=timeout_s)
         if result.count(0) == 0:
             txn = Transaction("ovenbird agent: first report")
             txn.insert("Node", columns, uuid=uuid)
-            await self._client.transact(txn, timeout_s=HEARTBEAT_S)
+            await self._client.transact(txn, timeout_s=timeout_s)

@@ -27,6 +27,7 @@ from ovenbird.plan.raft.election_timer import (
     is_caught_up,
     needed_ms,
     next_election_timer_ms,
+    reconnect_ms,
     wanted_timer_ms,
 )
 from ovenbird.process import daemon
@@ -100,6 +101,7 @@ class ElectionTimer:
             return
         cells = _CELLS.search(await daemon.appctl(self._member.spec, "memory/show"))
         needed = needed_ms(int(cells[1]) if cells else 0, self._samples)
+        needed = max(needed, reconnect_ms(self._member.database, self._member.host_count))
         before_ms = status.election_timer_ms
         wanted_ms = wanted_timer_ms(needed, before_ms, self._least_ms)
         while status.is_leader and (step_ms := next_election_timer_ms(status.election_timer_ms, wanted_ms)) is not None:

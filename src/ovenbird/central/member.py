@@ -195,6 +195,11 @@ class Member:
         self._hosts.clear()  # `Removal` shares it
         self._hosts.update({cluster.raft_remote(each, self.database): each.name for each in cluster.centrals})
 
+    @property
+    def host_count(self) -> int:
+        """The number of hosts in the cluster."""
+        return len(self._cluster.hosts)
+
     def report(self, status: RaftStatus) -> MemberReport:
         """Return this member's entry in the host report."""
         entry = member_report(status, self._hosts, self._recovery.replaced)

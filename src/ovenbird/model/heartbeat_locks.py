@@ -6,8 +6,8 @@ import hashlib
 
 LARGE_CLUSTER = 20
 """From this many hosts, compute hosts use locks and spread their reconnections."""
-MARK = ":heartbeat-locks"
-"""Key in `Cluster.marks` while compute hosts may use locks: the cluster is large, and all central hosts watch them."""
+REPLY_S = 60.0
+"""Time limit for a request that all these hosts make at once. To repeat it sooner would only lengthen the queue."""
 HELD, WATCHED = "held", "watched"
 """The values of `HostFacts.heartbeat_locks` on a compute host and on a central host."""
 

@@ -20,7 +20,7 @@ from typing import Any, Self
 from ovenbird.ovsdb.backoff import Backoff
 from ovenbird.ovsdb.connection import Connection, RawJson
 from ovenbird.ovsdb.errors import DeadlineExceeded, NotConnected, OvsdbError
-from ovenbird.ovsdb.lock import Lock
+from ovenbird.ovsdb.lock import LOCK_CALL_S, Lock
 from ovenbird.ovsdb.remotes import Remote, Tls, describe, parse_remote
 from ovenbird.ovsdb.schema import Schema
 from ovenbird.ovsdb.server import ServerDatabase, ServerInfo, judge
@@ -35,8 +35,12 @@ ENCODE_SLICE = 500
 """Operations encoded before yielding to the event loop: about 10 ms."""
 BULK_BYTES = 128 * 1024
 """A transaction with this many characters or more is a bulk transaction, even if it has few operations."""
-HANDSHAKE_S = 5.0
-"""Time limit for each step of a handshake: the connection, and each request."""
+HANDSHAKE_S, MAX_HANDSHAKE_S = 5.0, 50.0
+"""Time limit for each step of a handshake: the connection, and each request. It doubles whenever it was too short.
+
+A server accepts one connection in each pass over all its connections. If those in its queue gave up before their turn,
+it would serve none, however long they tried.
+"""
 LINGER_S = 2.0
 """How long to wait for outstanding replies when leaving a server. A deposed leader still forwards requests."""
 RETIRED_S = 10.0
@@ -82,7 +86,8 @@ class Client:
         after about two seconds if another server passes the checks (`ovenbird.ovsdb.successor`).
 
         `patience_s` is for one of many clients: it asks for the server's log index that often instead of receiving
-        it at every commit, and waits a random part of that time before it reconnects.
+        it at every commit, waits a random part of that time before it reconnects, and gives a handshake the longest
+        time at once.
         """
         self.database = database
         self._remotes = _parsed(remotes)
@@ -246,10 +251,13 @@ class Client:
         if self._session is not None:
             self._session.connection.hold(0)
 
-    def lock(self, name: str) -> Lock:
-        """Return the handle of a named lock (one per name), without requesting the lock."""
+    def lock(self, name: str, *, timeout_s: float = LOCK_CALL_S) -> Lock:
+        """Return the handle of a named lock (one per name), without requesting the lock.
+
+        A request that has no reply within `timeout_s` ends the session, because its outcome is unknown.
+        """
         if name not in self._locks:
-            self._locks[name] = Lock(name, self)
+            self._locks[name] = Lock(name, self, timeout_s)
         return self._locks[name]
 
     async def session_after(self, previous: Session | None) -> Session:
@@ -389,25 +397,26 @@ class Client:
             self._reasons[remote.text] = reason
             refused.set()
 
-        failures = 0
+        failures, timeout_s = 0, MAX_HANDSHAKE_S if self._patience_s else HANDSHAKE_S
         while True:
             try:
-                return await self._open(remote, not_yet)
+                return await self._open(remote, timeout_s, not_yet)
             except (TimeoutError, DeadlineExceeded):
-                not_yet(f"no response within {HANDSHAKE_S:g} s")
+                not_yet(f"no response within {timeout_s:g} s")
+                timeout_s = min(2 * timeout_s, MAX_HANDSHAKE_S)
             except (OSError, OvsdbError) as error:
                 not_yet(error.details if isinstance(error, OvsdbError) else describe(error))
             failures += 1
             await asyncio.sleep(self._backoff.delay_ms(failures, random.random()) / 1000)
 
-    async def _open(self, remote: Remote, on_wait: Callable[[str], None]) -> Session:
+    async def _open(self, remote: Remote, timeout_s: float, on_wait: Callable[[str], None]) -> Session:
         session = await Session.open(
             remote,
             self.tls,
             self.database,
             self._check_server,
             probe_interval_ms=self._probe_interval_ms,
-            timeout_s=HANDSHAKE_S,
+            timeout_s=timeout_s,
             with_bulk=self._bulk_operations is not None,
             polls_index=self._patience_s > 0,
             on_wait=on_wait,

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from ovenbird.ovsdb.session import Session
 
 log = logging.getLogger(__name__)
-_CALL_S = 10.0
+LOCK_CALL_S = 10.0
 
 
 class _Client(Protocol):
@@ -32,8 +32,9 @@ class _Client(Protocol):
 class Lock:
     """A named lock. A requested lock is requested again after each reconnect."""
 
-    def __init__(self, name: str, client: _Client) -> None:
+    def __init__(self, name: str, client: _Client, timeout_s: float = LOCK_CALL_S) -> None:
         self.name = name
+        self._timeout_s = timeout_s
         self._client = client
         self._held = False
         self._wanted = False
@@ -88,7 +89,7 @@ class Lock:
         self._wanted = True
         session = self._client.session
         if session is None:
-            await self._client.echo(timeout_s=_CALL_S)  # raises NotConnected with the reasons
+            await self._client.echo(timeout_s=self._timeout_s)  # raises NotConnected with the reasons
             return
         if self._asked is session:
             await self._drop(session)
@@ -98,7 +99,7 @@ class Lock:
         """Release the lock or leave the queue. Never fails, because without a connection the lock is already gone."""
         self._wanted = False
         session = self._client.session
-        if session is not None and self._asked is session:
+        if session is not None and self._asked is session and not session.is_over:
             try:
                 await self._drop(session)
             except OvsdbError as error:
@@ -136,7 +137,7 @@ class Lock:
             self._asked = session
             session.connection.subscribe(self.name, self._on_notice)
             try:
-                await session.connection.call(method, [self.name], timeout_s=_CALL_S, on_reply=self._on_reply)
+                await session.connection.call(method, [self.name], timeout_s=self._timeout_s, on_reply=self._on_reply)
             except DeadlineExceeded:
                 session.end(f"lock {self.name}: the outcome of the request is unknown")
                 raise
@@ -147,7 +148,7 @@ class Lock:
                 return
             self._asked = None
             session.connection.unsubscribe(self.name)
-            await session.connection.call("unlock", [self.name], timeout_s=_CALL_S)
+            await session.connection.call("unlock", [self.name], timeout_s=self._timeout_s)
             self._set_held(False)
 
     async def _on_reply(self, result: Any) -> None:

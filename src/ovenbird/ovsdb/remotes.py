@@ -18,8 +18,8 @@ from ovenbird.ovsdb.errors import OvsdbError
 
 READ_BYTES = 128 * 1024
 """Maximum bytes read and decoded at a time, which blocks the event loop for about 5 ms."""
-FIRST_ATTEMPT_S = 0.3
-"""Timeout of the first connection attempt. It doubles with each further attempt."""
+FIRST_ATTEMPT_S, LAST_ATTEMPT_S = 0.3, 2.4
+"""Timeouts of the attempts to connect. Each is twice the previous one."""
 
 
 class RemoteError(OvsdbError):
@@ -126,7 +126,7 @@ async def _connected(remote: Remote) -> socket.socket:
             async with asyncio.timeout(timeout_s):
                 return await _connect(remote)
         except TimeoutError:
-            timeout_s *= 2
+            timeout_s = min(2 * timeout_s, LAST_ATTEMPT_S)
 
 
 async def _connect(remote: Remote) -> socket.socket:

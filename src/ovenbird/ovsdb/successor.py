@@ -13,6 +13,8 @@ backoff, and would detect the move up to twice as late as necessary.
 from __future__ import annotations
 
 import asyncio
+import random
+import time
 from collections.abc import Callable, Sequence
 
 from ovenbird.ovsdb.errors import OvsdbError
@@ -46,14 +48,18 @@ async def watch_for_successor(
         if not is_due or await _is_alive(session, echo_s):
             continue
         # An election may be in progress, so keep querying for as long as this server stays unresponsive.
-        while session.connection.silent_s >= ECHO_S and not session.ended.done():
-            leaders = await asyncio.gather(*(_leads(remote, session.database, tls, judge) for remote in others))
+        silent_since_s = time.monotonic()
+        if session.polls_index:  # one of many clients, whose queries together would stall the election
+            await asyncio.sleep(random.uniform(0, echo_s))
+        while session.connection.silent_s >= time.monotonic() - silent_since_s and not session.ended.done():
+            queries = (_leads(remote, session.database, tls, judge, ASK_S * echo_s / ECHO_S) for remote in others)
+            leaders = await asyncio.gather(*queries)
             if successor := next((remote for remote, leads in zip(others, leaders, strict=True) if leads), None):
                 # Do not wait for late replies. Outstanding requests fail now with an unknown outcome.
                 reason = f"no response for {session.connection.silent_s:.1f} s"
                 session.abort(f"{reason}, and {successor.text} is available")
                 break
-            await asyncio.sleep(ASK_AGAIN_S * echo_s / ECHO_S)
+            await asyncio.sleep(echo_s if session.polls_index else ASK_AGAIN_S)
 
 
 async def watch_for_move(session: Session, tls: Tls | None, judge: Callable[[ServerDatabase], None]) -> None:
@@ -80,9 +86,11 @@ async def _is_alive(session: Session, within_s: float = ECHO_S) -> bool:
     return True
 
 
-async def _leads(remote: Remote, database: str, tls: Tls | None, judge: Callable[[ServerDatabase], None]) -> bool:
+async def _leads(
+    remote: Remote, database: str, tls: Tls | None, judge: Callable[[ServerDatabase], None], timeout_s: float = ASK_S
+) -> bool:
     try:
-        for row in await probe_server(remote.text, tls=tls, timeout_s=ASK_S):
+        for row in await probe_server(remote.text, tls=tls, timeout_s=timeout_s):
             if row.name == database:
                 judge(row)
                 return True

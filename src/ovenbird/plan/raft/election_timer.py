@@ -30,6 +30,8 @@ UPSTREAM_BYTES_PER_MS = 100
 database and 3.6 MB in NB. They block the SB leader for up to 11 s of CPU time, which took 33 s with a third of a
 CPU.
 """
+RECONNECT_MS_PER_HOST = 6
+"""`BUSY_FACTOR` times the work for one host in a pass in which all of them open a monitor."""
 MIN_UPSTREAM_BYTES = 100_000
 """Host reports and single changes are smaller than this."""
 MAX_TIMER_MS = 64_000
@@ -102,6 +104,14 @@ def needed_ms(cells: int, samples: Iterable[Sample]) -> float:
         busy_ms, upstream_bytes = max(busy_ms, sample.busy_ms), max(upstream_bytes, sample.upstream_bytes)
     upstream_ms = upstream_bytes / UPSTREAM_BYTES_PER_MS if upstream_bytes >= MIN_UPSTREAM_BYTES else 0.0
     return max(BUSY_FACTOR * busy_ms, cells / CELLS_PER_MS, upstream_ms)
+
+
+def reconnect_ms(database: Database, hosts: int) -> float:
+    """Return the election timer that a new leader needs while all hosts connect to it. Hosts do not use NB.
+
+    A leader that loses its term meanwhile starts the next storm. It cannot measure this load before it is too late.
+    """
+    return 0.0 if database is Database.NB else RECONNECT_MS_PER_HOST * hosts
 
 
 def wanted_timer_ms(needed: float, now_ms: int, least_ms: int) -> int:
