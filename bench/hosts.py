@@ -157,8 +157,6 @@ def declare_hosts(lab: Lab, count: int, program: list[str]) -> None:
         central.run([*program, "declare", DIRECTORY, str(count)], timeout_s=READY_S).checked(subject="declare")
     wait_for("the hosts are declared", lambda: simulated(count)[-1].address in cached.read_text())
     (directory / "cluster.yaml").write_text(cached.read_text())
-    for host in new.values():
-        api.post("/v1/attachments", {"port": port_of(host), "node": host.name, "spec": {"type": "namespace"}})
 
 
 @contextlib.contextmanager

@@ -79,13 +79,16 @@ def port_of(host: Host) -> str:
 
 
 async def declare(count: int) -> None:
-    """Declare the hosts as `join` would, on a central host."""
+    """Declare the hosts as `join` would, and attach their ports. Runs on a central host."""
     cluster = read_cluster_config(Layout()).cluster
     objects = objects_from_cluster(replace(cluster, hosts=tuple(simulated(count))))
     documents = [Document(key.kind, key.name, spec) for key, spec in objects.items() if key.kind == "Host"]
     async with Store(cluster, Events("bench")) as store:
         await store.ready(TIMEOUT_S)
         await store.apply(documents, joining={each.name for each in documents})
+        store.cluster = replace(cluster, hosts=tuple(simulated(count)))
+        for host in store.cluster.hosts:
+            await store.attach(port_of(host), host.name, {"type": "namespace"})
 
 
 class Traffic:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import signal
+import time
 from collections.abc import Iterator
 
 import pytest
@@ -12,12 +13,15 @@ from tests.lab.labs import Topology
 from tests.lab.test_joining import ovenbird
 from tests.waiting import eventually_sync
 
+from ovenbird.model.cluster import Database
+from ovenbird.model.heartbeat import HEARTBEAT_STALE_S, is_reporting, is_silent
 from ovenbird.model.heartbeat_locks import LARGE_CLUSTER
 from ovenbird_lab.drill.run.lab_api import LabApi
 from ovenbird_lab.lab.faults import Stop
 from ovenbird_lab.lab.lab import Lab
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400), pytest.mark.topology(Topology.sized(agents=False))]
+CENTRALS = ("c1", "c2", "c3")
 
 
 @pytest.fixture(scope="module")
@@ -31,19 +35,27 @@ def cluster(shared_lab: Lab) -> Iterator[tuple[Lab, int]]:
         yield shared_lab, starts
 
 
-def written_age_s(lab: Lab) -> float:
-    """Return how much older a simulated host's row is than that of a host that writes heartbeats."""
+def written_s(lab: Lab) -> dict[str, int]:
+    """Return when each host last wrote its row."""
     query = ["Ovenbird", {"op": "select", "table": "Node", "where": [], "columns": ["name", "heartbeat_s"]}]
     done = lab.node("c1").run(["ovsdb-client", "query", "unix:/run/ovenbird/db.sock", json.dumps(query)])
     assert done.ok, done.stderr  # the server may be restarting
-    written = {row["name"]: row["heartbeat_s"] for row in json.loads(done.stdout)[0]["rows"]}
+    return {row["name"]: row["heartbeat_s"] for row in json.loads(done.stdout)[0]["rows"]}
+
+
+def written_age_s(lab: Lab) -> float:
+    """Return how much older a simulated host's row is than that of a host that writes heartbeats."""
+    written = written_s(lab)
     return written["g1"] - written["s0"]
 
 
-def stale_hosts(lab: Lab, central: str) -> list[str]:
+def ages_s(lab: Lab, central: str) -> dict[str, float | None]:
     seen = json.loads(ovenbird(lab.node(central), "status", "-o", "json").stdout)
-    ages_s = {each["name"]: each["heartbeat_age_s"] for each in seen["chassis"]}
-    return [name for name, age_s in ages_s.items() if age_s is None or age_s > 15]
+    return {each["name"]: each["heartbeat_age_s"] for each in seen["chassis"]}
+
+
+def stale_hosts(lab: Lab, central: str) -> list[str]:
+    return [name for name, age_s in ages_s(lab, central).items() if not is_reporting(age_s)]
 
 
 def test_adding_and_changing_compute_hosts_restarts_no_other_agent(cluster) -> None:
@@ -64,7 +76,7 @@ def test_hosts_stay_up_without_writing_and_a_hung_agent_is_reported_everywhere(c
     hang.inject()
     try:
         eventually_sync(lambda: written_age_s(lab) > 20, within_s=60, every_s=1)
-        for central in ("c1", "c2", "c3"):
+        for central in CENTRALS:
             eventually_sync(lambda central=central: stale_hosts(lab, central) == ["n1"], within_s=30, every_s=1)
         text = ovenbird(lab.node("c1"), "status").stdout
         assert "23 chassis, 1 with problems" in text
@@ -75,11 +87,23 @@ def test_hosts_stay_up_without_writing_and_a_hung_agent_is_reported_everywhere(c
     wait_healthy(LabApi(lab))
 
 
-def test_locks_are_taken_again_on_a_new_leader(cluster) -> None:
+def test_no_host_is_reported_down_while_a_new_leader_admits_them_slowly(cluster) -> None:
     lab, _ = cluster
     eventually_sync(lambda: written_age_s(lab) > 10, within_s=60, every_s=1)
     leader = LabApi(lab).get("/v1/status")["databases"]["ovenbird"]["leader"]
+    syn = f"ip saddr {lab.node(SIMULATOR).spec.address} tcp dport {Database.OVENBIRD.client_port} tcp flags syn"
+    rule = f"type filter hook input priority -10; {syn} limit rate over 40/minute burst 1 packets drop;"
+    for central in CENTRALS:
+        lab.node(central).run(["nft", f"table ip slow {{ chain input {{ {rule} }}; }}"]).checked()
+    killed_s, down = time.time(), set[str]()
     lab.node(leader).pids()["db"].signal(signal.SIGKILL)
-    eventually_sync(lambda: lab.node(leader).pids().get("db") and written_age_s(lab) < 5, within_s=30, every_s=0.5)
+
+    def all_have_returned() -> bool:
+        down.update(name for name, age_s in ages_s(lab, leader).items() if is_silent(age_s))
+        return all(at_s > killed_s for at_s in written_s(lab).values())
+
+    eventually_sync(all_have_returned, within_s=150, every_s=1)
+    assert max(written_s(lab).values()) - killed_s > HEARTBEAT_STALE_S + 5, "the hosts were not slowed down"
+    assert down == set()
     eventually_sync(lambda: written_age_s(lab) > 20, within_s=60, every_s=1)
-    assert [stale_hosts(lab, central) for central in ("c1", "c2", "c3")] == [[], [], []]
+    assert [stale_hosts(lab, central) for central in CENTRALS] == [[], [], []]

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import pytest
-from tests.ovsdb.servers import OvsdbServer, free_port
+from tests.ovsdb.servers import NB_SCHEMA, OvsdbServer, free_port
+from tests.waiting import eventually
 
 from ovenbird.ovsdb import Client, DeadlineExceeded
 from ovenbird.ovsdb import client as client_module
@@ -43,6 +45,42 @@ async def test_handshake_may_take_longer_than_the_limit_of_each_step(server, mon
     async with proxy(server, delay_s=0.3) as (remote, _), Client(server.database, [remote]) as client:
         await client.wait_connected(timeout_s=15)
         assert client.schema.tables
+
+
+async def test_client_connects_to_a_server_that_is_slower_than_the_limit_of_a_step(server, monkeypatch) -> None:
+    monkeypatch.setattr(client_module, "HANDSHAKE_S", 0.1)
+    async with proxy(server, delay_s=0.3) as (remote, _), Client(server.database, [remote]) as client:
+        await client.wait_connected(timeout_s=15)
+
+
+async def test_one_of_many_clients_keeps_its_place_in_the_queue_of_a_slow_server(server, monkeypatch) -> None:
+    monkeypatch.setattr(client_module, "HANDSHAKE_S", 0.1)
+    async with (
+        proxy(server, delay_s=0.3) as (remote, accepted),
+        Client(server.database, [remote], patience_s=1) as client,
+    ):
+        await client.wait_connected(timeout_s=15)
+        assert len(accepted) == 1
+
+
+async def test_one_of_many_clients_rarely_asks_other_members_while_its_server_is_silent(server) -> None:
+    patience_s = 1.5
+    async with (
+        OvsdbServer(schema=NB_SCHEMA.with_name("ovn-sb.ovsschema")) as unusable,
+        proxy(unusable) as (other, accepted),
+        Client(server.database, [server.remote], patience_s=patience_s) as client,
+    ):
+        await client.wait_connected(timeout_s=15)
+        client.set_remotes([server.remote, other])
+        server.pause()
+        try:
+            await eventually(lambda: accepted, within_s=20)
+            first_s = time.monotonic()
+            await eventually(lambda: len(accepted) >= 3, within_s=20)
+            assert time.monotonic() - first_s > patience_s
+        finally:
+            server.resume()
+        assert client.connected
 
 
 async def test_waiting_for_a_follower_takes_one_connection(cluster, monkeypatch) -> None:

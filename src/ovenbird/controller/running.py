@@ -226,7 +226,7 @@ class RunningView:
         for each in self._store.attachments():
             attached[each.node][each.port] = str(each.status.get("state", "")), str(each.status.get("detail", ""))
         declared = {host.name: host for host in self._store.cluster.hosts}
-        before, self._hosts = self._hosts, {}
+        before, self._hosts, is_readable = self._hosts, {}, self._is_readable
         for name in sorted({*declared, *chassis, *attached}):
             evidence = Evidence(
                 host=declared.get(name) or Host(name=name, address="", roles=frozenset()),
@@ -234,7 +234,7 @@ class RunningView:
                 attachments=attached.get(name, {}),
                 mapped=sb_ports.mapped_physnets(chassis[name]) if name in chassis else frozenset(),
                 is_down=name in down,
-                is_sb_readable=self._is_readable,
+                is_sb_readable=is_readable,
             )
             evidence = self._with_report(evidence, facts.get(name, NO_FACTS))
             if name in before and before[name][0] == evidence:
@@ -252,7 +252,7 @@ class RunningView:
         }
         # A localport, such as Neutron's metadata port, is plugged in on every host and bound to none.
         strays = tuple(port for port, found in types.items() if "localport" not in found)
-        others = [bindings for name, (_, bindings) in self._bindings.items() if name != evidence.host.name]
+        others = [each for name, (_, each) in self._bindings.items() if name != evidence.host.name] if strays else []
         return replace(
             evidence,
             report=facts.workloads,

@@ -38,3 +38,27 @@ def test_host_that_was_silent_before_an_outage_stays_silent():
 
 def test_observer_that_has_just_started_knows_only_recent_heartbeats():
     assert [heard(0).age_s(age_s, 1) for age_s in (4, 3600)] == [4, None]
+
+
+def returning(hosts_by_time: dict[int, str], until_s: int) -> Reception:
+    """Return the state after an election at 102 s, when these hosts hold their locks again from these times on."""
+    state = STEADY.heard(102, is_new_session=True)
+    for now_s in range(103, until_s + 1):
+        held = frozenset(host for at_s, host in hosts_by_time.items() if at_s <= now_s < at_s + 5)
+        state = state.heard(now_s).checked_locks(now_s, held=held, unchecked=frozenset())
+    return state
+
+
+def test_timeout_begins_when_the_last_host_has_returned_from_an_election():
+    slowly = {110: "a", 122: "b", 134: "c"}
+    assert [returning(slowly, now_s).age_s(now_s - 98, now_s) for now_s in (120, 148, 150)] == [None, None, 52]
+
+
+def test_neither_a_flapping_nor_a_late_host_hides_a_silent_one():
+    assert returning({110: "a", 120: "a"}, 126).age_s(28, 126) == 28
+    assert returning({110: "a", 126: "b"}, 130).age_s(20, 130) == 20
+
+
+def test_host_is_not_silent_before_its_lock_was_checked():
+    state = STEADY.checked_locks(101, held=frozenset(), unchecked=frozenset({"a"}))
+    assert [state.age_s(20, 102, host) for host in "ab"] == [None, 20]

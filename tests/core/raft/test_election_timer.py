@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ovenbird.model.cluster import Database
 from ovenbird.model.raft_status import Member, RaftStatus
 from ovenbird.plan.election.controller_election import Timers
 from ovenbird.plan.raft.election_timer import (
@@ -19,6 +20,7 @@ from ovenbird.plan.raft.election_timer import (
     needed_ms,
     next_contact,
     next_election_timer_ms,
+    reconnect_ms,
     wanted_timer_ms,
 )
 
@@ -120,3 +122,9 @@ def test_member_is_watched_until_it_has_had_a_leader_for_some_time():
 
 def test_only_a_follower_without_a_leader_waits_for_one():
     assert [each for each in (FOLLOWING, STARTED, CANDIDATE, JOINING) if is_waiting_for_leader(each)] == [STARTED]
+
+
+@pytest.mark.parametrize(("hosts", "timers_ms"), [(100, (1000, 1000, 1000)), (500, (4000, 1000, 4000))])
+def test_leader_of_a_large_cluster_has_time_to_admit_all_hosts(hosts: int, timers_ms: tuple[int, ...]) -> None:
+    databases = (Database.OVENBIRD, Database.NB, Database.SB)
+    assert tuple(wanted_timer_ms(reconnect_ms(each, hosts), 1000, 1000) for each in databases) == timers_ms

@@ -2,7 +2,7 @@
 
 Heartbeats travel through the Ovenbird database. While it is down or hangs, or the observer is away, all of them age
 together. So a host counts as silent only if it has missed a whole timeout during which other heartbeats arrived. In a
-large cluster, a slow server needs longer than that to admit all hosts, so the timeout begins with the last that returns.
+large cluster, a slow server needs longer than that to admit all hosts, so the timeout begins at the last return.
 """
 
 from __future__ import annotations
