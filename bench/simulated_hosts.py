@@ -17,6 +17,7 @@ import random
 import resource
 import sys
 import time
+from asyncio.sslproto import SSLProtocol
 from collections import Counter
 from collections.abc import Mapping
 from contextlib import AsyncExitStack, suppress
@@ -47,6 +48,7 @@ from ovenbird.model.declared_cluster import objects_from_cluster
 from ovenbird.model.documents import Document
 from ovenbird.model.facts import HostFacts, read_facts
 from ovenbird.model.layout import Layout
+from ovenbird.model.membership import Answer, Standing
 from ovenbird.ovsdb import Backoff, OvsdbError, Replica, Transaction, remotes, session
 from ovenbird.ovsdb.connection import Connection
 from ovenbird.ovsdb.schema import ZERO_UUID
@@ -56,7 +58,7 @@ from ovenbird.pki import renewal
 from ovenbird.plan.declared.rows import row_uuid
 from ovenbird.process.keys import tls_of
 
-TIMEOUT_S, AT_ONCE = 120.0, 16
+TIMEOUT_S, AT_ONCE = 120.0, 32
 HOSTS_PER_NETWORK = 25
 WHOLE_TABLES = (
     *("SB_Global", "Chassis", "Encap", "Datapath_Binding", "HA_Chassis", "HA_Chassis_Group", "Gateway_Chassis"),
@@ -151,9 +153,12 @@ class Controller:
     It tries one member at a time, receives the log index at every commit, and keeps no rows.
     """
 
+    first_id = ZERO_UUID
+    """Only the first one downloads SB at the start. The others continue from its transaction."""
+
     def __init__(self, cluster: Cluster, host: Host, other_config: Mapping[str, str]) -> None:
         self._cluster, self._host, self._other_config = cluster, host, other_config
-        self._datapath, self._last_id = "", ZERO_UUID
+        self._datapath, self._last_id = "", ""
         self._wanted = self._confirmed = 0
         self._changed = asyncio.Event()
         self.is_registered, self.may_monitor, self.has_rows = asyncio.Event(), asyncio.Event(), asyncio.Event()
@@ -191,9 +196,11 @@ class Controller:
             for table, conditions in where.items()
         }
         own.connection.subscribe("rows", self._on_update)
-        params = [SB, "rows", request, self._last_id]
+        params = [SB, "rows", request, self._last_id or Controller.first_id]
         await own.connection.call("monitor_cond_since", params, timeout_s=TIMEOUT_S, on_reply=self._on_reply)
-        self.has_rows.set()
+        if not self.has_rows.is_set():
+            Controller.first_id = self._last_id
+            self.has_rows.set()
         while not own.is_over:
             self._changed.clear()
             if (wanted := self._wanted) != self._confirmed:
@@ -207,7 +214,8 @@ class Controller:
         name, query, txn = self._host.name, Transaction(), Transaction("register")
         query.select("Chassis", where=[("name", "==", name)], columns=["name"])
         query.select("Port_Binding", where=[("logical_port", "==", port_of(self._host))], columns=["datapath"])
-        known, bindings = (each["rows"] for each in await _transact(own, query))
+        query.select("SB_Global", columns=["nb_cfg"])
+        known, bindings, (counters,) = (each["rows"] for each in await _transact(own, query))
         if (binding := next(iter(bindings), None)) is None:
             raise OvsdbError("ovn-northd has not created the port yet")
         self._datapath, encap, chassis = binding["datapath"][1], row_uuid("Encap", name), row_uuid("Chassis", name)
@@ -217,7 +225,9 @@ class Controller:
             txn.insert("Chassis", columns, uuid=chassis)
             txn.insert("Chassis_Private", {"name": name, "chassis": chassis}, uuid=row_uuid("Chassis_Private", name))
             txn.update("Port_Binding", {"chassis": chassis, "up": True}, uuid=binding["_uuid"][1])
-            await _transact(own, txn)
+        self._wanted = self._confirmed = counters["nb_cfg"]
+        txn.update("Chassis_Private", {"nb_cfg": self._wanted}, uuid=row_uuid("Chassis_Private", name))
+        await _transact(own, txn)
         self.is_registered.set()
 
     async def _on_reply(self, result: list[Any]) -> None:
@@ -322,6 +332,24 @@ def _share_work() -> None:
     vars(session)["parse_schema"] = lambda data: (
         schemas.get(data["name"]) or schemas.setdefault(data["name"], parse(data))
     )
+    texts, to_text = dict[object, str](), HostFacts.to_text
+
+    def text(self: HostFacts) -> str:
+        key = self.chassis, self.heartbeat_locks
+        return texts.get(key) or texts.setdefault(key, to_text(self))
+
+    HostFacts.to_text = text  # type: ignore[method-assign]
+    started, ask = set[str](), vars(cluster_config)["ask_other_centrals"]
+
+    async def ask_again(cluster: Cluster, host: str, layout: Layout) -> Any:
+        """Skip the question that an agent asks once, at its start."""
+        if host in started:
+            return await ask(cluster, host, layout)
+        started.add(host)
+        return Answer(standing=Standing.MEMBER)
+
+    vars(cluster_config)["ask_other_centrals"] = ask_again
+    SSLProtocol.max_size = 32 * 1024  # each connection allocates a buffer of this size
     vars(renewal)["parse_cluster"] = cache(parse_cluster)
     vars(cluster_config)["write_secret"] = lambda *_: None
     remotes._context = cache(remotes._context.__wrapped__)
@@ -338,8 +366,10 @@ async def run(directory: Path, count: int) -> None:
     traffic.watch()
     async with AsyncExitStack() as stack, asyncio.TaskGroup() as group:
         for step in (SimulatedHost.connect, SimulatedHost.subscribe):
-            for at in range(0, count, AT_ONCE):
+            await step(hosts[0], stack, group)
+            for at in range(1, count, AT_ONCE):
                 await asyncio.gather(*(step(host, stack, group) for host in hosts[at : at + AT_ONCE]))
+            print(f"{step.__name__} is done after {time.process_time():.0f} s of CPU time", file=sys.stderr)
         await traffic.answer()
 
 

@@ -45,6 +45,10 @@ LINGER_S = 2.0
 """How long to wait for outstanding replies when leaving a server. A deposed leader still forwards requests."""
 RETIRED_S = 10.0
 """How long a server stays in use after its remote was removed. A leaving leader serves until it has a successor."""
+STAY_S = 15.0
+"""How long one of many clients stays with a silent member. All members work through a large transaction in turn, and
+each move makes the next one scan its tables for the client's monitors.
+"""
 STAGGER_S = 0.1
 """Head start of each remote over the next, unless it fails earlier. An unreachable remote costs this much."""
 
@@ -349,8 +353,11 @@ class Client:
         if self._probe_interval_ms == 0 or (remote.kind == "unix" and not others):
             return
         known = self.tls, self._check_server
-        echo_s = max(ECHO_S, self._patience_s)
-        await (watch_for_successor(session, others, *known, echo_s) if others else watch_for_move(session, *known))
+        if not others:
+            await watch_for_move(session, *known)
+            return
+        stay_s = 0.0 if self._leader_only else STAY_S
+        await watch_for_successor(session, others, *known, max(ECHO_S, self._patience_s), stay_s=stay_s)
 
     def _leave(self, session: Session) -> None:
         """Close a session's connections in the background, so that late replies do not delay the next session."""

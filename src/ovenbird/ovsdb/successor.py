@@ -16,6 +16,7 @@ import asyncio
 import random
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 
 from ovenbird.ovsdb.errors import OvsdbError
 from ovenbird.ovsdb.remotes import Remote, Tls
@@ -40,17 +41,26 @@ async def watch_for_successor(
     tls: Tls | None,
     judge: Callable[[ServerDatabase], None],
     echo_s: float = ECHO_S,
+    *,
+    stay_s: float = 0.0,
 ) -> None:
-    """Abort the session if its server is unresponsive and another server is usable. Runs until then or cancelled."""
+    """Abort the session if its server is unresponsive and another server is usable. Runs until then or cancelled.
+
+    One of many clients waits at least `stay_s` more before it queries the other members.
+    """
     while not session.ended.done():
-        await asyncio.sleep(echo_s if session.polls_index else max(echo_s - session.connection.silent_s, ECHO_S))
+        await (
+            _in_step(echo_s)
+            if session.polls_index
+            else asyncio.sleep(max(echo_s - session.connection.silent_s, ECHO_S))
+        )
         is_due = session.polls_index or session.connection.silent_s >= echo_s
         if not is_due or await _is_alive(session, echo_s):
             continue
         # An election may be in progress, so keep querying for as long as this server stays unresponsive.
         silent_since_s = time.monotonic()
-        if session.polls_index:  # one of many clients, whose queries together would stall the election
-            await asyncio.sleep(random.uniform(0, echo_s))
+        if session.polls_index and await _is_alive(session, stay_s + random.uniform(0, echo_s)):
+            continue  # the queries of many clients at once would stall the election
         while session.connection.silent_s >= time.monotonic() - silent_since_s and not session.ended.done():
             queries = (_leads(remote, session.database, tls, judge, ASK_S * echo_s / ECHO_S) for remote in others)
             leaders = await asyncio.gather(*queries)
@@ -60,6 +70,16 @@ async def watch_for_successor(
                 session.abort(f"{reason}, and {successor.text} is available")
                 break
             await asyncio.sleep(echo_s if session.polls_index else ASK_AGAIN_S)
+
+
+async def _in_step(period_s: float) -> None:
+    """Wait for the next multiple of a period on the wall clock, which all hosts share. The timer must be exact.
+
+    A server polls all its connections whenever it wakes up, so requests that arrive together cost it far less.
+    """
+    with suppress(TimeoutError):
+        async with asyncio.timeout(period_s - time.time() % period_s):
+            await asyncio.Event().wait()
 
 
 async def watch_for_move(session: Session, tls: Tls | None, judge: Callable[[ServerDatabase], None]) -> None:
