@@ -17,7 +17,7 @@ from tests.waiting import eventually, eventually_sync
 
 from ovenbird.controller.declared.records import CLUSTER_UUID
 from ovenbird.model.cluster import Cluster, Database, Host, Role
-from ovenbird.model.removed_hosts import MARK as REMOVED_MARK
+from ovenbird.model.marks import REMOVED_MARK
 from ovenbird.ovsdb import Client, Transaction, unixctl
 from ovenbird.pki.ca import CertificateAuthority, new_key, request
 from ovenbird.pki.key_files import write_cas, write_host

@@ -21,7 +21,7 @@ from ovenbird.central.transfer import export
 from ovenbird.cli.backup import make_first_backup
 from ovenbird.client.client import Client
 from ovenbird.model.errors import Refused
-from ovenbird.model.identity import UUID_MARK
+from ovenbird.model.marks import UUID_MARK
 
 NETWORKS = """
 kind: Network

@@ -67,7 +67,8 @@ def install(node: Node, code: Path | None) -> None:
 def declare_everywhere(lab: Lab, when: str) -> None:
     for name in ("c1", "c2", "c3"):
         text = f"{{kind: Network, name: {name}-{when}, spec: {{cidr: 192.168.1.0/24}}}}"
-        wait(lambda name=name, text=text: lab.node(name).run(["ovenbird", "apply", "-f", "-"], stdin=text).ok)
+        apply = partial(lab.node(name).run, ["ovenbird", "apply", "-f", "-"], stdin=text, timeout_s=120)
+        wait(lambda apply=apply: apply().ok)
 
 
 def remove(central: Node, host: Node) -> None:

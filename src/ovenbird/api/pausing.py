@@ -12,7 +12,8 @@ from ovenbird.controller.declared.event_log import current_requester
 from ovenbird.controller.declared.marks import drop_mark, put_mark
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Degraded, Refused, UserError
-from ovenbird.model.pause import MARK, Pause, current_pause
+from ovenbird.model.marks import PAUSE_MARK
+from ovenbird.model.pause import Pause, current_pause
 from ovenbird.plan.declared.gateway_ports import router_of
 
 READ_S = 10.0
@@ -75,7 +76,7 @@ def pause_calls(service: ControllerService) -> list[Call]:
         by, now_s = current_requester.get(), int(time.time())
         wanted = Pause(by=by.name if by else "", reason=reason, since_s=now_s, until_s=now_s + for_s)
         await store.write(
-            lambda: put_mark(store.state, MARK, wanted.to_text(), f"paused the cluster {describe_until(wanted)}")
+            lambda: put_mark(store.state, PAUSE_MARK, wanted.to_text(), f"paused the cluster {describe_until(wanted)}")
         )
         pinned = sorted({router_of(port) for port in service.gateways.pinned})
         return Paused(by=wanted.by, reason=reason, since_s=now_s, until_s=wanted.until_s, without_failover=pinned)
@@ -84,7 +85,7 @@ def pause_calls(service: ControllerService) -> list[Call]:
         """End a pause and resume reconciliation."""
         await store.ready(READY_S)
         ended = cluster_pause(service)
-        await store.write(lambda: drop_mark(store.state, MARK, "resumed the cluster"))
+        await store.write(lambda: drop_mark(store.state, PAUSE_MARK, "resumed the cluster"))
         return {"ended": ended}
 
     return [

@@ -14,14 +14,13 @@ from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Problem, Refused, UserError
+from ovenbird.model.marks import RESTORED_FROM_MARK
 from ovenbird.model.operation import Activity
 from ovenbird.operations.guards import without_conflicts
 from ovenbird.operations.workload_guards import POLL_S, SETTLE_S, WorkloadWarnings, guarded
 from ovenbird.process.waiting import async_attempts
 
 TABLES = frozenset({"Object", "Batch", "Attachment"})
-PREDECESSOR_MARK = ":restored-from"
-"""Key in `Cluster.marks`: the UUID of the cluster whose backup gave this one its first networks."""
 
 
 def state_from_rows(rows: Mapping[str, Sequence[Mapping[str, Any]]]) -> DeclaredState:
@@ -68,10 +67,10 @@ def _check_origin(store: Store, name: str, uuid: str) -> tuple[dict[str, str], l
     backup again for the attachments of hosts that join later.
     """
     own_name, own_uuid = store.cluster.name, store.state.cluster_uuid
-    if not (name or uuid) or (uuid and uuid in (own_uuid, store.state.marks.get(PREDECESSOR_MARK))):
+    if not (name or uuid) or (uuid and uuid in (own_uuid, store.state.marks.get(RESTORED_FROM_MARK))):
         return {}, []
     if not has_network_objects(store):
-        return {PREDECESSOR_MARK: uuid} if uuid and own_uuid else {}, []
+        return {RESTORED_FROM_MARK: uuid} if uuid and own_uuid else {}, []
     if name == own_name and not (uuid and own_uuid):
         message = f"the backup has no cluster UUID, so it may be from another cluster that is also called {name}"
         return {}, [] if uuid else [Problem(message=message)]

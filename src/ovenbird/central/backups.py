@@ -24,9 +24,10 @@ from ovenbird.central.consistency import is_inconsistent
 from ovenbird.model.clients import DatabaseClient, read_clients
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError, Refused, UserError
-from ovenbird.model.identity import UUID_MARK, as_uuid
+from ovenbird.model.identity import as_uuid
 from ovenbird.model.layout import Layout
 from ovenbird.model.lenient_json import from_json
+from ovenbird.model.marks import UUID_MARK
 from ovenbird.model.objects import Host
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import NotConnected, OvsdbError, probe_server

@@ -6,10 +6,10 @@ import json
 from collections.abc import Mapping
 from contextlib import suppress
 
-from ovenbird.model.clients import MARK, PORTS, DatabaseClient, read_clients
+from ovenbird.model.clients import PORTS, DatabaseClient, read_clients
 from ovenbird.model.cluster import Database
-from ovenbird.model.identity import UUID_MARK
 from ovenbird.model.layout import Layout
+from ovenbird.model.marks import CLIENT_MARK, UUID_MARK
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import Client, Transaction
 from ovenbird.process.atomic_file import write_atomically
@@ -30,10 +30,10 @@ class KnownClients:
             self._stored = found if found.get(UUID_MARK) == read_cluster_uuid(layout) else {}
 
     def current(self, marks: Mapping[str, str]) -> tuple[DatabaseClient, ...]:
-        """Return the clients in `Cluster.marks`, or those in the copy until the marks have been read."""
+        """Return the clients in the marks, or those in the copy until the marks have been read."""
         if UUID_MARK not in marks:
             return read_clients(self._stored)
-        found = {key: text for key, text in marks.items() if key.startswith(MARK)}
+        found = {key: text for key, text in marks.items() if key.startswith(CLIENT_MARK)}
         found |= {UUID_MARK: marks[UUID_MARK]} if found else {}
         if found != self._stored:
             with suppress(OSError):  # a full disk must not lock anyone out; the next call retries

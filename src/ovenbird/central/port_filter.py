@@ -56,7 +56,7 @@ class PortFilter:
         self.trouble = ""
         """The error that left the ports open, or "" if they are closed or do not have to be yet."""
         self.marks: Mapping[str, str] = {}
-        """The current `Cluster.marks`, which include the removed hosts."""
+        """The marks that this agent monitors, which include the clients and the removed hosts."""
         self.clients: tuple[DatabaseClient, ...] = ()
         """The clients that the installed rules admit. Their ports must not be opened for any other."""
         self.clients_changed = asyncio.Event()

@@ -1,4 +1,4 @@
-"""Clients: other systems, such as Neutron and Incus, that may connect to NB and SB. Stored in `Cluster.marks`."""
+"""Clients: other systems, such as Neutron and Incus, that may connect to NB and SB. Each is stored in a mark."""
 
 from __future__ import annotations
 
@@ -9,10 +9,9 @@ from zlib import crc32
 
 from ovenbird.model.cluster import Cluster, Database, bracketed
 from ovenbird.model.lenient_json import from_json, to_json
+from ovenbird.model.marks import CLIENT_MARK
 from ovenbird.model.untrusted_json import read_object
 
-MARK = ":client:"
-"""Key prefix, followed by the client's name. The value is a `DatabaseClient` as JSON."""
 PORTS = {Database.NB: 6651, Database.SB: 6652}
 """Clients have listeners of their own, because a long inactivity probe would delay the failover of ovn-northd."""
 NEUTRON, INCUS = "neutron", "incus"
@@ -71,7 +70,7 @@ class DatabaseClient:
 
 def read_clients(marks: Mapping[str, str]) -> tuple[DatabaseClient, ...]:
     """Return the clients in name order."""
-    found = (from_json(DatabaseClient, read_object(text)) for key, text in marks.items() if key.startswith(MARK))
+    found = (from_json(DatabaseClient, read_object(text)) for key, text in marks.items() if key.startswith(CLIENT_MARK))
     return tuple(sorted(filter(None, found), key=lambda each: each.name))
 
 

@@ -1,4 +1,4 @@
-"""Losses of acknowledged changes, which stay in `Cluster.marks` until an operator acknowledges them."""
+"""Losses of acknowledged changes, which stay in marks until an operator acknowledges them."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from ovenbird.model.lenient_json import from_json, to_json
+from ovenbird.model.marks import LOSS_MARK
 from ovenbird.model.problems import first_few
 from ovenbird.model.untrusted_json import read_object
 
-MARK_PREFIX = ":lost:"
 CHANGES_LOST = "changes.lost"
 
 
@@ -29,8 +29,8 @@ class Loss:
 
     @property
     def mark(self) -> str:
-        """Its key in `Cluster.marks`."""
-        return MARK_PREFIX + self.id
+        """The key of its mark."""
+        return LOSS_MARK + self.id
 
     @property
     def text(self) -> str:
@@ -38,13 +38,13 @@ class Loss:
         return f"{self.summary}; run `ovenbird db lost {self.id}` on {self.host}"
 
     def to_text(self) -> str:
-        """Return its value in `Cluster.marks`."""
+        """Return the value of its mark."""
         return json.dumps(to_json(self), sort_keys=True)
 
 
 def read_losses(marks: Mapping[str, str]) -> list[Loss]:
     """Return the losses that have not been acknowledged, oldest first."""
-    found = (from_json(Loss, read_object(text)) for key, text in marks.items() if key.startswith(MARK_PREFIX))
+    found = (from_json(Loss, read_object(text)) for key, text in marks.items() if key.startswith(LOSS_MARK))
     return sorted(filter(None, found), key=lambda loss: (loss.at_s, loss.id))
 
 

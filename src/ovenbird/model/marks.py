@@ -138,5 +138,5 @@ def agent_conditions(host: str, *, is_central: bool) -> list[tuple[str, str, str
 
 def all_marks(clusters: Iterable[Mapping[str, Any]], records: Iterable[Mapping[str, Any]]) -> dict[str, str]:
     """Return the marks in rows of `Cluster` and `Record`. The map wins: only an older writer leaves a key in both."""
-    in_map = next((row.get("marks", {}) for row in clusters), {})
+    in_map: Mapping[str, str] = next((row.get("marks", {}) for row in clusters), {})
     return {**{row["key"]: row["value"] for row in records}, **in_map}

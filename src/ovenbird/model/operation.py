@@ -1,6 +1,6 @@
 """The stored record of a multi-step operation, such as an upgrade or the removal of a host.
 
-All records are in one key of `Cluster.marks`, so that one compare-and-swap checks for conflicts and starts an
+All records are in one mark, so that one compare-and-swap checks for conflicts and starts an
 operation. Every host can read that key: a record must never contain a secret.
 """
 
@@ -14,10 +14,9 @@ from functools import lru_cache
 from typing import Any
 
 from ovenbird.model.lenient_json import from_json, to_json
+from ovenbird.model.marks import OPERATIONS_MARK
 from ovenbird.model.untrusted_json import read_object
 
-MARK = ":operations"
-"""Key in `Cluster.marks`: a JSON object that maps IDs to operations."""
 MAX_FINISHED = 10
 MAX_STEPS = 30
 
@@ -124,7 +123,7 @@ class Operation:
 
 def read_operations(marks: Mapping[str, str]) -> tuple[Operation, ...]:
     """Return the stored operations that this version can read, oldest first."""
-    return _parse(marks.get(MARK, ""))
+    return _parse(marks.get(OPERATIONS_MARK, ""))
 
 
 @lru_cache(maxsize=2)  # the runner reads them many times per change of the cluster
@@ -134,8 +133,8 @@ def _parse(text: str) -> tuple[Operation, ...]:
 
 
 def with_operation(marks: Mapping[str, str], operation: Operation) -> str:
-    """Return the value of `MARK` with one operation added or updated. Records of newer versions are kept."""
-    stored = {**read_object(marks.get(MARK, "")), operation.id: to_json(operation)}
+    """Return the value of `OPERATIONS_MARK` with one operation added or updated. Records of newer versions are kept."""
+    stored = {**read_object(marks.get(OPERATIONS_MARK, "")), operation.id: to_json(operation)}
     finished = [each for each in read_operations(marks) if not each.is_open and each.id != operation.id]
     finished.sort(key=lambda each: each.ended_s)
     excess = len(finished) + (not operation.is_open) - MAX_FINISHED

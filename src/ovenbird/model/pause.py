@@ -7,10 +7,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from ovenbird.model.lenient_json import from_json, to_json
+from ovenbird.model.marks import PAUSE_MARK
 from ovenbird.model.untrusted_json import read_object
-
-MARK = ":pause"
-"""Key in `Cluster.marks`. The colon keeps it distinct from the keys that are host names."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,5 +28,5 @@ class Pause:
 
 def current_pause(marks: Mapping[str, str] | None, now_s: float) -> Pause | None:
     """Return the pause that is in effect, if any."""
-    pause = from_json(Pause, read_object((marks or {}).get(MARK, "")))
+    pause = from_json(Pause, read_object((marks or {}).get(PAUSE_MARK, "")))
     return pause if pause is not None and now_s < pause.until_s else None

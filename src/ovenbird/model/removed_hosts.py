@@ -1,14 +1,13 @@
-"""The record of removed hosts in `Cluster.marks`. Their certificates stay valid, so their addresses are blocked."""
+"""The mark that lists removed hosts. Their certificates stay valid, so their addresses are blocked."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Mapping
 
+from ovenbird.model.marks import REMOVED_MARK
 from ovenbird.model.untrusted_json import as_timestamp, read_object
 
-MARK = ":removed"
-"""Key in `Cluster.marks`. The colon keeps it distinct from the keys that are host names."""
 REMOVAL_GRACE_S = 10.0
 """Time that a host has to learn of its removal and delete its rows from the databases."""
 RETENTION_S = 366 * 86400
@@ -35,5 +34,7 @@ def with_removed(marks: Mapping[str, str], address: str, now_s: float) -> str:
 
 
 def _removed(marks: Mapping[str, str]) -> dict[str, float]:
-    times = {address: as_timestamp(removed_s) for address, removed_s in read_object(marks.get(MARK, "")).items()}
+    times = {
+        address: as_timestamp(removed_s) for address, removed_s in read_object(marks.get(REMOVED_MARK, "")).items()
+    }
     return {address: removed_s for address, removed_s in times.items() if removed_s is not None}

@@ -1,4 +1,4 @@
-"""The state of a host upgrade in `Cluster.marks`, in a format that central hosts of every version read."""
+"""The state of a host upgrade in a mark, in a format that central hosts of every version read."""
 
 from __future__ import annotations
 
@@ -7,10 +7,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from ovenbird.model.lenient_json import from_json, to_json
+from ovenbird.model.marks import UPGRADE_MARK
 from ovenbird.model.untrusted_json import read_object
-
-MARK = ":upgrade"
-"""Key in `Cluster.marks`. The colon keeps it distinct from the keys that are host names."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,10 +28,10 @@ class Upgrading:
     """The ID of its operation; "" if an older version started it."""
 
     def to_text(self) -> str:
-        """Serialize the record for `Cluster.marks`."""
+        """Serialize the record for its mark."""
         return json.dumps(to_json(self))
 
 
 def read_upgrading(marks: Mapping[str, str] | None) -> Upgrading | None:
     """Return the record of the current or most recent host upgrade."""
-    return from_json(Upgrading, read_object((marks or {}).get(MARK, "")))
+    return from_json(Upgrading, read_object((marks or {}).get(UPGRADE_MARK, "")))

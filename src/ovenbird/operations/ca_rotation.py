@@ -18,6 +18,7 @@ from ovenbird.controller.declared import join_tokens
 from ovenbird.controller.declared.marks import put_mark
 from ovenbird.model.clients import read_clients
 from ovenbird.model.errors import Refused
+from ovenbird.model.marks import CA_ROTATION_MARK
 from ovenbird.model.operation import Activity, Kind, Operation, State
 from ovenbird.operations.certificates import check_can_renew, reported_certificates, select_hosts
 from ovenbird.operations.cluster_wide import ClusterWideProcedure
@@ -27,7 +28,6 @@ from ovenbird.pki.ca import CertificateAuthority, are_pair, read_certificate
 from ovenbird.pki.key_files import delete_staged_cas, read_cas, read_staged_ca, stage_ca, write_cas
 from ovenbird.pki.renewal import short_fingerprint
 from ovenbird.plan.operations.ca_rotation import (
-    CA_ROTATION_MARK,
     CaRotation,
     Observed,
     Phase,

@@ -14,7 +14,6 @@ from ovenbird.controller.declared.marks import drop_mark, put_mark
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.clients import (
-    MARK,
     PORTS,
     Certificate,
     DatabaseClient,
@@ -27,6 +26,7 @@ from ovenbird.model.cluster import KEY_FILES, Database
 from ovenbird.model.errors import Problem, Refused, Unavailable, UserError
 from ovenbird.model.explain import did_you_mean, name_hint
 from ovenbird.model.heartbeat import is_silent
+from ovenbird.model.marks import CLIENT_MARK
 from ovenbird.model.names import NAME_PATTERN
 from ovenbird.operations.certificates import reported_certificates
 from ovenbird.operations.declared_hosts import declared_cluster, signing_ca
@@ -130,17 +130,21 @@ class Clients:
         """Store a new client."""
 
         def propose() -> Proposal[None]:
-            if self._store.state.marks.get(MARK + client.name, client.to_text()) != client.to_text():
+            if self._store.state.marks.get(CLIENT_MARK + client.name, client.to_text()) != client.to_text():
                 hint = f"run `ovenbird client renew {client.name}` for new files, or `ovenbird client set` to change it"
                 raise Refused(f"client {client.name} already exists", code="exists", subject=client.name, hint=hint)
-            return put_mark(self._store.state, MARK + client.name, client.to_text(), f"added client {client.name}")
+            return put_mark(
+                self._store.state, CLIENT_MARK + client.name, client.to_text(), f"added client {client.name}"
+            )
 
         await self._store.write(propose)
 
     async def change(self, name: str, what: str, changed: Callable[[DatabaseClient], DatabaseClient]) -> None:
         """Replace a client with the result of a function. `what` is for the event log."""
         await self._store.write(
-            lambda: put_mark(self._store.state, MARK + name, changed(self.get(name)).to_text(), f"{what} client {name}")
+            lambda: put_mark(
+                self._store.state, CLIENT_MARK + name, changed(self.get(name)).to_text(), f"{what} client {name}"
+            )
         )
 
     async def confirm(self, name: str) -> None:
@@ -155,7 +159,7 @@ class Clients:
     async def remove(self, name: str) -> None:
         """Delete a client."""
         self.get(name)
-        await self._store.write(lambda: drop_mark(self._store.state, MARK + name, f"removed client {name}"))
+        await self._store.write(lambda: drop_mark(self._store.state, CLIENT_MARK + name, f"removed client {name}"))
 
     def _signing_ca(self) -> CertificateAuthority:
         """Return the CA that will remain. Raises an OvenbirdError unless every central host accepts it."""

@@ -15,6 +15,7 @@ from ovenbird.model.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.declared_cluster import objects_from_cluster
 from ovenbird.model.documents import Document
 from ovenbird.model.errors import OvenbirdError, Problem, Refused, UserError
+from ovenbird.model.marks import OLD_CONVERSION_MARK
 from ovenbird.model.operation import Activity, Kind, Operation, State
 from ovenbird.model.replies import Progress
 from ovenbird.operations.cluster_wide import (
@@ -35,7 +36,6 @@ from ovenbird.pacemaker.shared import new_shared, read_shared, write_shared
 from ovenbird.pacemaker.status import own_addresses, query_pacemaker
 from ovenbird.plan.health.observation import MemberState
 from ovenbird.plan.operations.conversion import (
-    OLD_MARK,
     RAFT,
     TO_RESTORE,
     Change,
@@ -138,8 +138,10 @@ class ConvertDatabases(ClusterWideProcedure):
     async def advance(self, operation: Operation) -> Step:
         """Run the next step. After an abort, the target is the current model, so hosts only get their role back."""
         store, cluster, change = self.service.store, declared_cluster(self.service), _conversion(operation)
-        if OLD_MARK in store.state.marks:
-            await store.write(lambda: drop_mark(store.state, OLD_MARK, f"continuing as operation {operation.id}"))
+        if OLD_CONVERSION_MARK in store.state.marks:
+            await store.write(
+                lambda: drop_mark(store.state, OLD_CONVERSION_MARK, f"continuing as operation {operation.id}")
+            )
         if cluster != self.service.cluster:
             return RESTARTING
         if operation.state is State.ABORTING:

@@ -11,7 +11,6 @@ import time
 from dataclasses import asdict, replace
 
 from ovenbird.central.member_probes import first_unsettled_member
-from ovenbird.controller.declared import maintenance_requests
 from ovenbird.controller.declared.join_tokens import store_token
 from ovenbird.controller.declared.marks import drop_mark, put_mark
 from ovenbird.controller.declared.records import JoinTokenRecord
@@ -20,6 +19,7 @@ from ovenbird.model.cluster import Cluster
 from ovenbird.model.declared_cluster import objects_from_cluster
 from ovenbird.model.documents import Document
 from ovenbird.model.errors import Problem, Refused
+from ovenbird.model.marks import ENCRYPTION_MARK, MAINTENANCE_MARK
 from ovenbird.model.objects import Key
 from ovenbird.model.operation import Activity, Kind, Operation, State
 from ovenbird.model.problems import first_few
@@ -43,7 +43,6 @@ from ovenbird.pki.token import hash_secret, new_secret
 from ovenbird.plan.health.certificates import replace_ca_hint
 from ovenbird.plan.operations.encryption import (
     ENCRYPTED,
-    MARK,
     AwaitCertificates,
     Encrypt,
     Restart,
@@ -126,7 +125,9 @@ class EnableTls(ClusterWideProcedure):
             case Encrypt(host):
                 return await self._encrypt(operation, cluster, host)
             case Finished():
-                await service.store.write(lambda: drop_mark(service.store.state, MARK, "enabled TLS on all databases"))
+                await service.store.write(
+                    lambda: drop_mark(service.store.state, ENCRYPTION_MARK, "enabled TLS on all databases")
+                )
         return step
 
     async def _begin(self, operation: Operation) -> Step:
@@ -163,7 +164,9 @@ class EnableTls(ClusterWideProcedure):
             removed=removed,
             operation=operation.id,
         )
-        await store.write(lambda: put_mark(store.state, MARK, json.dumps(asdict(offer)), "issuing host certificates"))
+        await store.write(
+            lambda: put_mark(store.state, ENCRYPTION_MARK, json.dumps(asdict(offer)), "issuing host certificates")
+        )
 
     def _label(self, host: str) -> str:
         """Return a host without a valid certificate, with the reason if there is one."""
@@ -179,7 +182,7 @@ class EnableTls(ClusterWideProcedure):
         if isinstance(step, Failed):
             await asyncio.sleep(RETRY_RESTART_S)
             store, comment = self.service.store, f"retrying the database restart on {host}"
-            await store.write(lambda: drop_mark(store.state, maintenance_requests.MARK, comment))
+            await store.write(lambda: drop_mark(store.state, MAINTENANCE_MARK, comment))
             return Waiting(f"retrying: {step.error.get('message')}")
         if isinstance(step, Waiting):
             return step

@@ -18,8 +18,9 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Problem, Refused, Timeout, UserError, from_json
 from ovenbird.model.explain import did_you_mean
 from ovenbird.model.heartbeat import is_reporting, is_silent
+from ovenbird.model.marks import OPERATIONS_MARK
 from ovenbird.model.objects import Key, Spec
-from ovenbird.model.operation import MARK, Activity, Kind, Operation, State, read_operations, with_operation
+from ovenbird.model.operation import Activity, Kind, Operation, State, read_operations, with_operation
 from ovenbird.model.replies import Error, OperationInfo
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.admission.hosts import HOST_KINDS
@@ -198,9 +199,11 @@ class Records:
 
     async def changed(self, timeout_s: float) -> None:
         """Wait until any record changes, or for at most `timeout_s`."""
-        before = self._store.state.marks.get(MARK)
+        before = self._store.state.marks.get(OPERATIONS_MARK)
         with contextlib.suppress(TimeoutError):
-            await self._store.wait_for(lambda: self._store.state.marks.get(MARK) != before, timeout_s=timeout_s)
+            await self._store.wait_for(
+                lambda: self._store.state.marks.get(OPERATIONS_MARK) != before, timeout_s=timeout_s
+            )
 
     def to_json(self, operation: Operation) -> OperationInfo:
         """Return an operation as the API shows it."""
@@ -238,8 +241,8 @@ class Records:
     def _put(self, operation: Operation, comment: str, others: Iterable[Operation] = ()) -> Proposal[Operation]:
         marks = self._store.state.marks
         for each in (*others, operation):
-            marks = {MARK: with_operation(marks, each)}
-        put = put_mark(self._store.state, MARK, marks[MARK], comment)
+            marks = {OPERATIONS_MARK: with_operation(marks, each)}
+        put = put_mark(self._store.state, OPERATIONS_MARK, marks[OPERATIONS_MARK], comment)
         return Proposal(operation, put.txn, put.is_applied)
 
 

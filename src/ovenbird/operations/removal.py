@@ -19,7 +19,8 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Host
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.layout import Layout
-from ovenbird.model.operation import MARK, Activity, Kind, Operation, State, with_operation
+from ovenbird.model.marks import OPERATIONS_MARK
+from ovenbird.model.operation import Activity, Kind, Operation, State, with_operation
 from ovenbird.model.replies import Removed
 from ovenbird.operations.declared_hosts import declared_cluster
 from ovenbird.operations.procedure import Procedure
@@ -201,7 +202,7 @@ class HostRemoval(Procedure):
             result["left"]["routers"] = now.result["left"]["routers"]
         step = Advanced(f"deleted Host/{name}", {DELETED: True, MEMBERS: leaving.members}, result)
         text = with_operation(state.marks, after_step(now, step, int(time.time())))
-        txn = put_mark(state, MARK, text, f"remove {name}").txn
+        txn = put_mark(state, OPERATIONS_MARK, text, f"remove {name}").txn
         return delete_host(state, name, txn) if txn is not None else Proposal(None, None)
 
     async def _await_members(self, operation: Operation) -> Step:

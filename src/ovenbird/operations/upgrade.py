@@ -17,9 +17,10 @@ from ovenbird.controller.events import HOST_UPGRADED
 from ovenbird.controller.gateway_operations import GatewayOperations
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError, Problem, Refused
+from ovenbird.model.marks import UPGRADE_MARK
 from ovenbird.model.operation import Activity, Kind, Operation, State
 from ovenbird.model.replies import UpgradePlan, UpgradeStage
-from ovenbird.model.upgrading import MARK, Upgrading, read_upgrading
+from ovenbird.model.upgrading import Upgrading, read_upgrading
 from ovenbird.operations.maintenance import cancel_maintenance, check_maintenance, maintenance_step
 from ovenbird.operations.procedure import Procedure
 from ovenbird.operations.records import unknown_host
@@ -162,7 +163,7 @@ class HostUpgrade(Procedure):
         await cancel_maintenance(self.service, operation)
         if mark is not None and mark.host == operation.host and not mark.ended_s:
             await self._undrain(mark)
-            await store.write(lambda: drop_mark(store.state, MARK, f"returned {mark.host} to service"))
+            await store.write(lambda: drop_mark(store.state, UPGRADE_MARK, f"returned {mark.host} to service"))
         return Finished(f"{operation.host} is back in service")
 
     def unrecorded(self) -> Operation | None:
@@ -176,7 +177,7 @@ class HostUpgrade(Procedure):
             was_drained = name in store.state.drained
             mark = Upgrading(host=name, boot_id=one.boot_id, since_s=int(time.time()), was_drained=was_drained)
         text = replace(mark, operation=operation.id).to_text()
-        await store.write(lambda: put_mark(store.state, MARK, text, f"took {name} out of service"))
+        await store.write(lambda: put_mark(store.state, UPGRADE_MARK, text, f"took {name} out of service"))
         return Advanced("", {"round": 1, "moved": _stage_json(one, Stage.READY, dry_run=False)})
 
     async def _prepare(self, operation: Operation, one: HostUpgradeState, mark: Upgrading) -> Step:
@@ -205,7 +206,7 @@ class HostUpgrade(Procedure):
                 return Waiting("waiting for the pause to end", needs_operator=True)
             await self._undrain(mark)
             ended = replace(mark, ended_s=int(time.time())).to_text()
-            await store.write(lambda: put_mark(store.state, MARK, ended, f"{name} is back in service"))
+            await store.write(lambda: put_mark(store.state, UPGRADE_MARK, ended, f"{name} is back in service"))
             self.service.events.emit(HOST_UPGRADED, host=name)
         return Finished(f"{name} is back in service", _stage_json(one, Stage.DONE, dry_run=False))
 

@@ -9,7 +9,7 @@ import pytest
 
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.facts import CertificateReport
-from ovenbird.model.marks import OLD_RENEWALS_MARK, RENEWAL_MARK
+from ovenbird.model.marks import CA_ROTATION_MARK, OLD_RENEWALS_MARK, RENEWAL_MARK
 from ovenbird.plan.health.certificates import (
     DAY_S,
     ca_source,
@@ -19,7 +19,7 @@ from ovenbird.plan.health.certificates import (
     is_renewal_requested,
     renewal_reason,
 )
-from ovenbird.plan.operations.ca_rotation import CA_ROTATION_MARK, ca_rotation, is_rotated
+from ovenbird.plan.operations.ca_rotation import ca_rotation, is_rotated
 
 NOW_S = 20_000 * DAY_S
 COMPUTE = Host(name="h2", address="10.0.0.2", roles=frozenset({Role.COMPUTE}))

@@ -6,7 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from ovenbird.model.clients import MARK, Certificate, DatabaseClient, Servers, read_clients
+from ovenbird.model.clients import Certificate, DatabaseClient, Servers, read_clients
+from ovenbird.model.marks import CLIENT_MARK
 from ovenbird.plan.health.clients import ClientSite, needs
 
 DAY_S = 86400
@@ -54,5 +55,10 @@ def test_incus_needs_new_files_again_once_the_servers_have_certificates_from_the
 
 
 def test_stored_client_is_read_beside_unreadable_ones():
-    marks = {f"{MARK}incus": CLIENT.to_text(), f"{MARK}a": "{", f"{MARK}b": '{"name": 3}', ":uuid": "x"}
+    marks = {
+        f"{CLIENT_MARK}incus": CLIENT.to_text(),
+        f"{CLIENT_MARK}a": "{",
+        f"{CLIENT_MARK}b": '{"name": 3}',
+        ":uuid": "x",
+    }
     assert read_clients(marks) == (CLIENT,)

@@ -9,10 +9,10 @@ import pytest
 import ovenbird
 from ovenbird.model.cluster import Access
 from ovenbird.model.facts import AccessReport
+from ovenbird.model.marks import ACCESS_MARK
 from ovenbird.plan.declared.host_rbac import PERMISSIONS, rbac_rows, spoofed_nodes
 from ovenbird.plan.declared.rows import row_uuid
 from ovenbird.plan.operations.rbac import (
-    ACCESS_MARK,
     access_blockers,
     access_stage,
     later_stage,

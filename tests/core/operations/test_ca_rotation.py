@@ -12,7 +12,8 @@ from hypothesis import strategies as st
 
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.facts import CertificateReport
-from ovenbird.model.operation import MARK, Activity, Kind, Operation, State, with_operation
+from ovenbird.model.marks import OPERATIONS_MARK
+from ovenbird.model.operation import Activity, Kind, Operation, State, with_operation
 from ovenbird.plan.health.unfinished import unfinished_warnings
 from ovenbird.plan.operations.ca_rotation import (
     CaRotation,
@@ -91,7 +92,7 @@ def rotation_mark(*trusted: str) -> dict[str, str]:
 
 def record(kind: Kind, state: State = State.RUNNING, **result: object) -> dict[str, str]:
     operation = Operation(kind=kind, activity=Activity(kind.value), id="1", state=state, result=result)
-    return {MARK: with_operation({}, operation)}
+    return {OPERATIONS_MARK: with_operation({}, operation)}
 
 
 @pytest.mark.parametrize(

@@ -11,8 +11,8 @@ from pathlib import Path
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from ovenbird.model.marks import OPERATIONS_MARK
 from ovenbird.model.operation import (
-    MARK,
     MAX_FINISHED,
     MAX_STEPS,
     Activity,
@@ -92,7 +92,7 @@ starts = st.tuples(st.sampled_from(Activity), st.sampled_from(["", "h1", "h2", "
 @given(st.lists(starts | st.tuples(st.integers(0, 3), steps), min_size=20, max_size=60))
 def test_open_operations_are_never_lost_and_never_conflict(commands) -> None:
     newer = {"kind": "of-a-later-version", "activity": "upgrade"}
-    marks, expected = {MARK: json.dumps({"newer": newer})}, dict[str, Operation]()
+    marks, expected = {OPERATIONS_MARK: json.dumps({"newer": newer})}, dict[str, Operation]()
     for now_s, (which, what) in enumerate(commands, 1):
         if isinstance(which, Activity):
             if conflicting(which, what, read_operations(marks)):
@@ -102,21 +102,21 @@ def test_open_operations_are_never_lost_and_never_conflict(commands) -> None:
             changed = after_step(list(expected.values())[which % len(expected)], what, now_s)
         else:
             continue
-        marks = {MARK: with_operation(marks, changed)}
+        marks = {OPERATIONS_MARK: with_operation(marks, changed)}
         expected = {id_: one for id_, one in (expected | {changed.id: changed}).items() if one.is_open}
         stored = read_operations(marks)
         assert changed in stored
         assert [one for one in stored if one.is_open] == list(expected.values())
         assert len(stored) - len(expected) <= MAX_FINISHED
         assert all((one.activity, other.activity) in ALLOWED for one, other in combinations(expected.values(), 2))
-    assert json.loads(marks[MARK])["newer"] == newer
+    assert json.loads(marks[OPERATIONS_MARK])["newer"] == newer
 
 
 def test_records_are_bounded_and_keep_the_latest() -> None:
     marks, operation = dict[str, str](), running()
     for number in range(2 * MAX_STEPS):
         operation = after_step(operation, Advanced(str(number)), number)
-        marks = {MARK: with_operation(marks, after_step(running(id=str(number)), Finished(""), number))}
+        marks = {OPERATIONS_MARK: with_operation(marks, after_step(running(id=str(number)), Finished(""), number))}
     assert operation.steps == tuple(map(str, range(MAX_STEPS, 2 * MAX_STEPS)))
     assert [one.id for one in read_operations(marks)] == list(operation.steps[-MAX_FINISHED:])
 

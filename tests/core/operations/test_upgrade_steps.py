@@ -8,7 +8,8 @@ import pytest
 
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.facts import MEMBER, DaemonReport, HostFacts, MemberReport, PackagesReport
-from ovenbird.model.upgrading import MARK, Upgrading, read_upgrading
+from ovenbird.model.marks import UPGRADE_MARK
+from ovenbird.model.upgrading import Upgrading, read_upgrading
 from ovenbird.plan.operations.upgrade_steps import (
     HostUpgradeState,
     Stage,
@@ -111,8 +112,8 @@ def test_host_is_operational_when_all_its_daemons_work() -> None:
 
 def test_upgrade_record_round_trips() -> None:
     there = Upgrading(host="h1", boot_id="a", since_s=1, was_drained=True)
-    assert read_upgrading({MARK: there.to_text()}) == there
-    assert read_upgrading({MARK: "odd"}) is None
+    assert read_upgrading({UPGRADE_MARK: there.to_text()}) == there
+    assert read_upgrading({UPGRADE_MARK: "odd"}) is None
     assert read_upgrading(None) is None
 
 

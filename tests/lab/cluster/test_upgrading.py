@@ -9,15 +9,15 @@ from tests.lab.cluster.site import FULL, GATEWAYS, Site
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import Refused
-from ovenbird.model.upgrading import MARK
+from ovenbird.model.marks import UPGRADE_MARK
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 
 def has_rebooted(site: Site) -> None:
     """Simulate a reboot by changing the stored boot ID, because all lab nodes share their kernel's."""
-    (mark,) = (row["value"] for row in site.ovenbird_rows("Record", "key", "value") if row["key"] == MARK)
-    set_mark(site, MARK, json.dumps({**json.loads(mark), "boot_id": "an earlier one"}))
+    (mark,) = (row["value"] for row in site.ovenbird_rows("Record", "key", "value") if row["key"] == UPGRADE_MARK)
+    set_mark(site, UPGRADE_MARK, json.dumps({**json.loads(mark), "boot_id": "an earlier one"}))
 
 
 def set_mark(site: Site, key: str, value: str) -> None:
@@ -65,7 +65,7 @@ def test_upgrade_that_an_older_version_began_is_finished(breakable: Site) -> Non
     site, standby = breakable, breakable.standby("r1")
     assert site.cli("gateway", "drain", standby).status == 0
     begun = {"host": standby, "boot_id": "an earlier one", "since_s": 1, "was_drained": False, "ended_s": 0}
-    set_mark(site, MARK, json.dumps(begun))
+    set_mark(site, UPGRADE_MARK, json.dumps(begun))
     eventually_sync(lambda: drained(site) == [], within_s=20)
     assert site.cli("operation", "wait").status == 0
     newest = site.api.get("/v1/operations")["operations"][0]

@@ -15,9 +15,7 @@ from ovenbird.controller.declared.marks import put_mark
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.model.errors import Refused
-
-MARK = ":order"
-"""Not a valid host name, so it cannot collide with the keys that are host names."""
+from ovenbird.model.marks import MAINTENANCE_MARK
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,7 +38,7 @@ class MaintenanceRequest:
 def latest_request(state: DeclaredState) -> MaintenanceRequest | None:
     """Return the latest request, or None if there is none that this version can parse."""
     try:
-        stored = json.loads(state.marks.get(MARK, "null"))
+        stored = json.loads(state.marks.get(MAINTENANCE_MARK, "null"))
         return MaintenanceRequest(**{**stored, "databases": tuple(stored["databases"]), "done": tuple(stored["done"])})
     except (ValueError, TypeError, KeyError):
         return None
@@ -76,4 +74,4 @@ def propose_progress(state: DeclaredState, request: MaintenanceRequest) -> Propo
 
 def _put(state: DeclaredState, request: MaintenanceRequest, comment: str) -> Proposal[None]:
     comment = comment or f"database maintenance on {request.host}: request {request.id}"
-    return put_mark(state, MARK, json.dumps(asdict(request)), comment)
+    return put_mark(state, MAINTENANCE_MARK, json.dumps(asdict(request)), comment)

@@ -8,16 +8,14 @@ from __future__ import annotations
 from ovenbird.controller.declared.marks import drop_mark, put_mark
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.writer import Proposal
+from ovenbird.model.marks import REPLACED_MARK
 from ovenbird.model.objects import Host
-
-MARK = ":replaced:"
-"""Key prefix in `Cluster.marks`, followed by the host name. The value is the host's spec as JSON."""
 
 
 def settings_of(state: DeclaredState, name: str) -> Host | None:
     """Return a host's saved settings, or None if there are none that this version can read."""
     try:
-        return Host.model_validate_json(state.marks.get(MARK + name, ""))
+        return Host.model_validate_json(state.marks.get(REPLACED_MARK + name, ""))
     except ValueError:
         return None
 
@@ -25,9 +23,9 @@ def settings_of(state: DeclaredState, name: str) -> Host | None:
 def save(state: DeclaredState, name: str, settings: Host) -> Proposal[None]:
     """Propose to save a host's settings."""
     text = settings.model_dump_json(exclude_defaults=True)
-    return put_mark(state, MARK + name, text, f"saved the settings of {name} for its successor")
+    return put_mark(state, REPLACED_MARK + name, text, f"saved the settings of {name} for its successor")
 
 
 def forget(state: DeclaredState, name: str) -> Proposal[None]:
     """Propose to delete a host's saved settings."""
-    return drop_mark(state, MARK + name, f"deleted the saved settings of {name}")
+    return drop_mark(state, REPLACED_MARK + name, f"deleted the saved settings of {name}")

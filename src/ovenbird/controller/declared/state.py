@@ -33,8 +33,7 @@ from ovenbird.controller.declared.records import (
     read_preferred_gateway,
 )
 from ovenbird.model.heartbeat_locks import HELD
-from ovenbird.model.identity import UUID_MARK
-from ovenbird.model.marks import reads_tables
+from ovenbird.model.marks import UUID_MARK, reads_tables
 from ovenbird.model.objects import Declared, Key
 from ovenbird.plan.declared.inventory import Inventory
 

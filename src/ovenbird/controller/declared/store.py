@@ -34,7 +34,7 @@ from ovenbird.controller.waiting import POLL_S, ChangeNotifier
 from ovenbird.model.cluster import Access, Cluster, Database
 from ovenbird.model.documents import Document
 from ovenbird.model.errors import OvenbirdError, Refused, Unavailable
-from ovenbird.model.identity import UUID_MARK
+from ovenbird.model.marks import ACCESS_MARK, UUID_MARK
 from ovenbird.model.objects import Key
 from ovenbird.model.pause import current_pause
 from ovenbird.ovsdb import Backoff, Client, OvsdbError, Replica, Transaction
@@ -43,7 +43,6 @@ from ovenbird.plan.capabilities import Capabilities
 from ovenbird.plan.declared.host_rbac import RBAC_TABLES, rbac_rows, spoofed_nodes
 from ovenbird.plan.declared.inventory import Inventory
 from ovenbird.plan.health.silence import Reception
-from ovenbird.plan.operations.rbac import ACCESS_MARK
 from ovenbird.process.keys import tls_of
 
 _WHOLE_TABLES: Mapping[str, None] = dict.fromkeys(

@@ -38,6 +38,7 @@ from ovenbird.controller.reconcile.reconcile import Reconciler
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.heartbeat import is_silent
 from ovenbird.model.losses import CHANGES_LOST
+from ovenbird.model.marks import LOGGED_STATE_MARK
 from ovenbird.model.problems import first_few
 from ovenbird.plan.health.state_changes import (
     CONTROLLER,
@@ -51,8 +52,6 @@ from ovenbird.plan.health.state_changes import (
     unreported_repairs,
 )
 
-MARK = ":told"
-"""Key in `Cluster.marks` for the last logged state. It is not a valid host name."""
 CHECK_INTERVAL_S = 2.0
 HOST_REPAIRED = "host.repaired"
 REPAIRS_EVERY_S = 60.0
@@ -171,7 +170,7 @@ class StateEvents:
             state = self._store.state
             if _logged_state(state) != before or not self._leadership.is_leader:
                 return Proposal(None, None)  # another controller has logged it
-            proposal = put_mark(state, MARK, text, "state changes")
+            proposal = put_mark(state, LOGGED_STATE_MARK, text, "state changes")
             if proposal.txn is not None:
                 event_log.append(proposal.txn, events, state.events)
             return proposal
@@ -216,7 +215,7 @@ class StateEvents:
 
 def _logged_state(state: DeclaredState) -> str | None:
     """Return the last logged state in its stored form, or None if the schema cannot store it."""
-    return state.marks.get(MARK, "") if state.keeps_marks else None
+    return state.marks.get(LOGGED_STATE_MARK, "") if state.keeps_marks else None
 
 
 def _describe_repairs(repairs: Sequence[Mapping[str, Any]]) -> str:

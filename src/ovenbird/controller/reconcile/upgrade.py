@@ -18,16 +18,11 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import HostFacts
 from ovenbird.model.heartbeat import REPORT_VALID_S, is_reporting
+from ovenbird.model.marks import ACCESS_MARK
 from ovenbird.model.versions import is_older
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
 from ovenbird.plan.operations.ovn_releases import schema_upgrade_blockers
-from ovenbird.plan.operations.rbac import (
-    ACCESS_MARK,
-    access_stage,
-    later_stage,
-    may_convert_schema,
-    next_access_stage,
-)
+from ovenbird.plan.operations.rbac import access_stage, later_stage, may_convert_schema, next_access_stage
 from ovenbird.process.schemas import packaged_schema, packaged_version
 
 CHECK_INTERVAL_S = 2.0

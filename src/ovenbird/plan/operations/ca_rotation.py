@@ -11,12 +11,10 @@ from enum import IntEnum
 
 from ovenbird.model.facts import CertificateReport
 from ovenbird.model.lenient_json import from_json
+from ovenbird.model.marks import CA_ROTATION_MARK
 from ovenbird.model.problems import first_few
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.plan.operations.progress import Advanced, Finished, Waiting
-
-CA_ROTATION_MARK = ":authority"
-"""Key in `Cluster.marks` during and after a CA rotation: the `CaRotation` as JSON."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

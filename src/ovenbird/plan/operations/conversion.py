@@ -13,12 +13,11 @@ from dataclasses import dataclass, field, replace
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import Problem, Refused
 from ovenbird.model.lenient_json import from_json
+from ovenbird.model.marks import OLD_CONVERSION_MARK
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.plan.operations.progress import Failed, Finished, Waiting
 from ovenbird.plan.pacemaker.site import site_of, site_problems
 
-OLD_MARK = ":databases"
-"""Key in `Cluster.marks` in which versions without operation records kept the `Conversion` as JSON."""
 TO_RESTORE = "to_restore"
 """Key in the operation's result, which outlives a forced abort: the hosts that are owed the role central."""
 RAFT = "raft"
@@ -69,7 +68,7 @@ class Conversion:
 
 def unrecorded_conversion(marks: Mapping[str, str]) -> Conversion | None:
     """Return the conversion that an older version has begun; None if there is none."""
-    return from_json(Conversion, read_object(marks.get(OLD_MARK, "")))
+    return from_json(Conversion, read_object(marks.get(OLD_CONVERSION_MARK, "")))
 
 
 def conversion_problems(cluster: Cluster, change: Conversion) -> Iterator[Problem]:

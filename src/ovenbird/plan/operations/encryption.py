@@ -13,11 +13,10 @@ from dataclasses import dataclass, replace
 
 from ovenbird.model.cluster import Cluster
 from ovenbird.model.lenient_json import from_json
+from ovenbird.model.marks import ENCRYPTION_MARK
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.plan.operations.progress import Finished, Waiting
 
-MARK = ":encryption"
-"""Key in `Cluster.marks`: the `TlsMigration` as JSON."""
 ENCRYPTED = "all databases now accept only TLS connections"
 
 
@@ -40,7 +39,7 @@ class TlsMigration:
 
 def tls_migration(marks: Mapping[str, str]) -> TlsMigration | None:
     """Return the instruction; None if no migration is in progress."""
-    return from_json(TlsMigration, read_object(marks.get(MARK, "")))
+    return from_json(TlsMigration, read_object(marks.get(ENCRYPTION_MARK, "")))
 
 
 @dataclass(frozen=True, slots=True)

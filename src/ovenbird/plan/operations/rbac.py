@@ -11,10 +11,9 @@ from collections.abc import Iterator, Mapping
 
 from ovenbird.model.cluster import Access
 from ovenbird.model.facts import AccessReport
+from ovenbird.model.marks import ACCESS_MARK
 from ovenbird.model.versions import as_numbers
 
-ACCESS_MARK = ":access"
-"""Key in `Cluster.marks`: the stage that all hosts must apply."""
 STAGES = (Access.SHARED, Access.APART, Access.BY_ROLE)
 
 
