@@ -65,8 +65,9 @@ async def write_as_older_version(store: Store, marks: Mapping[str, str]) -> None
 
 async def report(store: Store, host: str, **facts: object) -> None:
     txn = Transaction()
-    txn.delete("Node", where=[("name", "==", host)])
-    txn.insert("Node", {"name": host, "facts": json.dumps(facts)})
+    if host not in store.state.nodes:
+        txn.insert("Node", {"name": host})
+    txn.update("Node", {"facts": json.dumps(facts)}, where=[("name", "==", host)])
     await commit(store, txn)
 
 

@@ -207,6 +207,8 @@ def test_a_host_writes_only_its_own_rows(pair: Lab) -> None:
         assert "prohibit" in written(compute, port, "Listening", {"op": "delete", "table": "Server", "where": []})
     for operation in ({"op": "insert", "row": {}}, {"op": "delete", "where": []}):
         assert "prohibit" in written(compute, 6661, "Ovenbird", {**operation, "table": "History"})
+    for table in ("Record", "Request"):
+        assert "prohibit" in written(compute, 6661, "Ovenbird", {"op": "insert", "table": table, "row": {}})
     assert written(compute, 6661, "Ovenbird", change("Node", "name", "n1", {"name": "n2"})) == "", "it is its own row"
     eventually_sync(lambda: reported(first) == {"c1", "n1"}, within_s=15)
     everything = {"op": "comment", "comment": "nothing"}
