@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from pathlib import Path
 
 from ovenbird.agent.task_supervisor import supervise_task
 from ovenbird.ovsdb import NotConnected
+from ovenbird.process import task_health
 
 
 async def test_task_survives_a_timeout_after_its_task_group_failed() -> None:
@@ -48,3 +50,26 @@ async def test_only_an_unexpected_failure_is_logged_with_a_traceback(caplog) -> 
 
     await supervise_task("task", task)
     assert [bool(record.exc_info) for record in caplog.records if record.levelname == "ERROR"] == [False, True]
+
+
+async def test_backoff_and_repeated_errors_start_over_after_a_stable_run(monkeypatch) -> None:
+    runs = ["a", "a", "b", "stable", "b", "done"]
+    delays_s, repeats = [], []
+
+    async def task() -> None:
+        step = runs.pop(0)
+        monkeypatch.setattr(task_health, "STABLE_S", -1 if step == "stable" else 3600)
+        if step not in ("stable", "done"):
+            raise OSError(step)
+
+    async def sleep(delay_s: float) -> None:
+        delays_s.append(delay_s)
+        if not runs:
+            raise asyncio.CancelledError
+
+    monkeypatch.setattr(asyncio, "sleep", sleep)
+    with suppress(asyncio.CancelledError):
+        await task_health.supervise(
+            "task", task, lambda _, is_repeated: repeats.append(is_repeated), delays_s=(1, 3), until_done=False
+        )
+    assert (delays_s, repeats) == ([1, 2, 3, 1, 2, 3], [False, True, False, False])
