@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.facts import CertificateReport, Finding, GatewayHealthReport, HostFacts, State, TaskReport, Withheld
+from ovenbird.model.heartbeat import HEARTBEAT_STALE_S
 from ovenbird.plan.health.assessment import (
     CONFIRM_STALE_S,
-    HEARTBEAT_STALE_S,
     LAG_GRACE_S,
     HealthStatus,
     evaluate_health,

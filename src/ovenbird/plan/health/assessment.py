@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
 from ovenbird.model.facts import NorthdState
-from ovenbird.model.heartbeat import HEARTBEAT_STALE_S as HEARTBEAT_STALE_S  # noqa: PLC0414 - exported
 from ovenbird.model.heartbeat import is_reporting, is_silent
 from ovenbird.plan.gateways.foreign_states import FOREIGN_KIND
 from ovenbird.plan.health.bfd_sessions import down_by_bfd, sessions_needed
