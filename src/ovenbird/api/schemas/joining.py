@@ -6,8 +6,11 @@ from typing import Any, ClassVar, NotRequired
 
 from pydantic import Field
 
-from ovenbird.api.schemas.base import Body, Reply
+from ovenbird.api.schemas.base import Body
+from ovenbird.model.log_requests import MAX_PACKED_CHARS
+from ovenbird.model.membership import Removal
 from ovenbird.model.names import Name
+from ovenbird.model.replies import Reply
 
 MAX_BODY_BYTES = 64 * 1024
 """Anyone can reach these endpoints. The largest valid request, from a witness with two certificates, is about 4 kB."""
@@ -42,6 +45,17 @@ class Certify(HostBody):
     """The secret of a join token; empty if the host presents its current certificate."""
     request: str
     """A certificate signing request in PEM format."""
+
+
+class SendLogs(HostBody):
+    """The logs that a central host has requested from the calling host."""
+
+    max_bytes: ClassVar[int] = MAX_PACKED_CHARS + 1024
+
+    id: str
+    """The ID of the request."""
+    packed: str
+    """Base85 of the zlib-compressed JSON object that maps file names to their text."""
 
 
 class Leave(HostBody):
@@ -121,27 +135,13 @@ class Joined(Credentials):
     cluster_uuid: str
 
 
-class RemovalRecord(Reply):
-    """The record of an installation's removal. Times are in Unix seconds."""
-
-    cluster_uuid: str
-    host: str
-    id: str
-    address: str
-    was_central: bool
-    removed_s: int
-    last_begins_s: int
-    signatures: list[str]
-    """By the CAs that the cluster had at the time."""
-
-
 class Membership(Reply):
     """Whether an installation is a member of the cluster."""
 
     standing: str
     """member, duplicate, removed, undeclared or unknown."""
     cluster_uuid: str
-    removal: NotRequired[RemovalRecord]
+    removal: NotRequired[Removal]
     members: NotRequired[list[str]]
     """For an installation that is not a member: the server ID prefixes of all Raft members, such as `nb:1f2e`."""
 
