@@ -12,6 +12,8 @@ from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.facts import State
 from ovenbird.model.layout import Layout
 from ovenbird.model.versions import is_older
+from ovenbird.ovsdb import Client, Transaction
+from ovenbird.plan.raft.election_timer import northd_probe_changes
 from ovenbird.process import allocator
 from ovenbird.process.command import run
 from ovenbird.process.daemon import DaemonSpec
@@ -20,6 +22,7 @@ from ovenbird.process.keys import tls_options
 from ovenbird.process.schemas import packaged_version
 
 NORTHD_ENDED = "northd.hung_ended"
+WRITE_S = 10.0
 CHECK_INTERVAL_S = 1.0
 RECHECK_INTERVAL_S = 0.2
 """Check interval while it does not respond. It counts as hung after the third check, within 3 s."""
@@ -59,6 +62,24 @@ def northd_spec(cluster: Cluster, layout: Layout) -> DaemonSpec:
         env=allocator.environment(),
         restart_on_change=True,
     )
+
+
+async def set_northd_inactivity(layout: Layout, inactivity_ms: int) -> bool:
+    """Make every ovn-northd wait this long for a busy server. Return False if `NB_Global` does not exist yet.
+
+    Raises `OvsdbError` unless this host's member is the leader of NB.
+    """
+    async with Client(Database.NB.value, [f"unix:{layout.database_run(Database.NB)}.sock"]) as client:
+        await client.wait_connected(timeout_s=CHECK_INTERVAL_S)
+        query = Transaction("read ovn-northd's probe interval")
+        query.select("NB_Global", columns=["options"])
+        rows = (await client.transact(query, timeout_s=WRITE_S)).rows(0)
+        if rows and (changes := northd_probe_changes(rows[0]["options"], inactivity_ms)):
+            txn = Transaction("set ovn-northd's probe interval")
+            txn.mutate("NB_Global", "options", "delete", frozenset(changes), where=())
+            txn.mutate("NB_Global", "options", "insert", {k: v for k, v in changes.items() if v is not None}, where=())
+            await client.transact(txn, timeout_s=WRITE_S)
+        return bool(rows)
 
 
 async def kill_hung_northd(northd: DaemonSpec) -> None:

@@ -11,7 +11,7 @@ from ovenbird.central.election_hold import ElectionHold
 from ovenbird.central.election_timer import ElectionTimer
 from ovenbird.central.listening import client_listeners
 from ovenbird.central.member import Member
-from ovenbird.central.northd import northd_spec, older_schema
+from ovenbird.central.northd import northd_spec, older_schema, set_northd_inactivity
 from ovenbird.central.port_filter import PortFilter
 from ovenbird.model.clients import DatabaseClient
 from ovenbird.model.cluster import Cluster, Database, Host
@@ -60,6 +60,8 @@ class CentralTier:
         self.port_filter = PortFilter(cluster, self.members, layout)
         self.served_clients: tuple[DatabaseClient, ...] = ()
         self._lacks_schema = False
+        self._northd_inactivity: tuple[str, int, int] | None = None
+        """NB's cluster ID and term, and the timeout that this host has set as their leader."""
 
     @property
     def northd_is_wanted(self) -> bool:
@@ -142,7 +144,7 @@ class CentralTier:
             self.port_filter.clients_changed.clear()
 
     async def _maintain_clients(self) -> None:
-        """Reset ovn-northd's state for recreated databases, and scale the inactivity probe with the election timers."""
+        """Reset ovn-northd's state for recreated databases, and scale the inactivity probes with the election timers."""
         clients = self.port_filter.clients
         for database in OVN_DATABASES:
             self.members[database].listening.for_clients = client_listeners(self._host, database, clients)
@@ -163,6 +165,12 @@ class CentralTier:
                 await self.members[database].listening.keep(silence_ms)
         if not any(self.members[database].listening.trouble for database in statuses):
             self.served_clients = clients
+        nb = statuses[Database.NB]
+        if nb.is_leader and (wanted := (nb.cid, nb.term, silence_ms)) != self._northd_inactivity:
+            self._northd_inactivity = None  # a write that times out may still be committed
+            with suppress(OvsdbError):  # the next check retries
+                if await set_northd_inactivity(self._layout, silence_ms):
+                    self._northd_inactivity = wanted
 
     async def _reset_northd_if_recreated(self, database: Database, cid: str) -> None:
         """Reset ovn-northd's stored index for a recreated database, which it would otherwise reject as stale."""

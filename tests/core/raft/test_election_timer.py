@@ -10,6 +10,8 @@ from ovenbird.model.raft_status import Member, RaftStatus
 from ovenbird.plan.election.controller_election import Timers
 from ovenbird.plan.raft.election_timer import (
     MAX_TIMER_MS,
+    NORTHD_PROBE,
+    OWN_NORTHD_PROBE,
     Contact,
     Sample,
     client_inactivity_ms,
@@ -19,6 +21,7 @@ from ovenbird.plan.raft.election_timer import (
     needed_ms,
     next_contact,
     next_election_timer_ms,
+    northd_probe_changes,
     wanted_timer_ms,
 )
 
@@ -50,6 +53,26 @@ def test_timer_decreases_with_hysteresis():
 @pytest.mark.parametrize(("timers_ms", "silence_ms"), [((1000, 1000), 10_000), ((8000, 64_000), 64_000)])
 def test_client_inactivity_limit_is_the_longest_timer_with_a_minimum(timers_ms, silence_ms):
     assert client_inactivity_ms(timers_ms) == silence_ms
+
+
+def own_probe(value: str | None) -> dict[str, str | None]:
+    return {NORTHD_PROBE: value, OWN_NORTHD_PROBE: value}
+
+
+@pytest.mark.parametrize(
+    ("options", "inactivity_ms", "changes"),
+    [
+        ({}, 10_000, {}),
+        ({}, 64_000, own_probe("32000")),
+        (own_probe("32000"), 64_000, {}),
+        (own_probe("32000"), 16_000, own_probe("8000")),
+        (own_probe("32000"), 10_000, own_probe(None)),
+        ({NORTHD_PROBE: "0"}, 64_000, {}),
+        ({NORTHD_PROBE: "60000", OWN_NORTHD_PROBE: "32000"}, 10_000, {OWN_NORTHD_PROBE: None}),
+    ],
+)
+def test_northd_probe_follows_the_timers_unless_an_operator_set_it(options, inactivity_ms, changes):
+    assert northd_probe_changes(options, inactivity_ms) == changes
 
 
 def test_configured_timer_is_the_minimum():

@@ -13,7 +13,7 @@ A member that joins or returns receives old entries, which the cluster has long 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from ovenbird.model.cluster import Database
@@ -36,6 +36,8 @@ MAX_TIMER_MS = 64_000
 """The longest acceptable time to detect a failed leader. Traffic continues meanwhile, but changes are blocked."""
 MIN_INACTIVITY_MS = 10_000
 """By default, ovsdb-server lets a hung client keep its locks for this long."""
+NORTHD_PROBE, OWN_NORTHD_PROBE = "northd_probe_interval", "ovenbird-northd-probe"
+"""Keys of `NB_Global.options`. The second repeats the first if Ovenbird wrote it."""
 MEMORY_S = 300.0
 """A server that was busy is expected to be busy again for this long."""
 AWAY_S = 30.0
@@ -123,6 +125,23 @@ def _doubled(needed: float, least_ms: int) -> int:
 def client_inactivity_ms(timers_ms: Iterable[int]) -> int:
     """Return how long a client of these databases may be inactive: as long as their leaders, whose load it shares."""
     return max((MIN_INACTIVITY_MS, *timers_ms))
+
+
+def has_foreign_northd_probe(options: Mapping[str, str]) -> bool:
+    """Whether an operator or another system has set ovn-northd's probe interval in these `NB_Global.options`."""
+    return NORTHD_PROBE in options and options[NORTHD_PROBE] != options.get(OWN_NORTHD_PROBE)
+
+
+def northd_probe_changes(options: Mapping[str, str], inactivity_ms: int) -> dict[str, str | None]:
+    """Return the changes to `NB_Global.options` with which ovn-northd waits this long for a server. None deletes a key.
+
+    It disconnects after two probe intervals, which by default are `MIN_INACTIVITY_MS`. As it needs the leader, it can
+    only return to the same server, and must then download and compute everything again.
+    """
+    if has_foreign_northd_probe(options):
+        return {OWN_NORTHD_PROBE: None} if OWN_NORTHD_PROBE in options else {}
+    wanted = str(inactivity_ms // 2) if inactivity_ms > MIN_INACTIVITY_MS else None
+    return {key: wanted for key in (NORTHD_PROBE, OWN_NORTHD_PROBE) if options.get(key) != wanted}
 
 
 def next_election_timer_ms(now_ms: int, wanted_ms: int) -> int | None:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ovenbird.plan.host.adoption_inventory import DIGEST_KEY
+from ovenbird.plan.raft.election_timer import NORTHD_PROBE, has_foreign_northd_probe
 from ovenbird.plan.transfer.nb_import import Content, Row, pairs
 
 GLOBAL = "NB_Global"
@@ -39,6 +40,8 @@ def restored_settings(backup: Content, ours: Content, *, replaces: bool, has_mac
     """
     old, now = _global_row(backup), _global_row(ours)
     kept = _LOCAL_OPTIONS | (_MAC_OPTIONS if has_macs else frozenset())
+    if not has_foreign_northd_probe(pairs(old, "options")):
+        kept |= {NORTHD_PROBE}
     columns = {name: old[name] for name in ("name", "ipsec") if _is_written(name, old, now, replaces)}
     names, mutations = list(columns), list[Any]()
     for column in ("options", "external_ids"):
