@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-from collections.abc import Iterator
+import re
+from collections.abc import Callable, Iterator
 
 import pytest
 from tests.lab.cluster.site import ADDRESS as OTHERS
@@ -194,3 +195,40 @@ def test_connections_outlast_a_restart_of_their_hosts_daemons(site: Site, stream
         assert "upload" not in streams.silent(within_s=3)
     else:
         assert streams.silent(within_s=10) == []
+
+
+@contextlib.contextmanager
+def sent_to_agent(site: Site, host: str) -> Iterator[Callable[[], str]]:
+    """Log SB's messages, and yield a function that returns the updates sent to a host's agent."""
+    logs = {node: node.logs()["ovsdb-server-sb"] for node in site.centrals}
+    offsets = {log: log.stat().st_size for log in logs.values()}
+    update = re.compile(rf':{re.escape(site.lab.node(host).address)}:\d+: send notification.*"replica-')
+
+    def updates() -> str:
+        lines = (line for log, offset in offsets.items() for line in log.read_bytes()[offset:].decode().splitlines())
+        return "\n".join(filter(update.search, lines))
+
+    def set_level(level: str) -> None:
+        for node in logs:
+            shell(node, f"ovs-appctl -t /run/ovn/ovnsb_db.ctl vlog/set jsonrpc:file:{level}")
+
+    set_level("dbg")
+    try:
+        yield updates
+    finally:
+        set_level("info")
+
+
+def test_an_agent_is_not_sent_the_networks_and_migrations_of_other_hosts(site: Site) -> None:
+    network = "{kind: Network, name: elsewhere, spec: {cidr: 192.168.77.0/24, physnet: ext, vlan: 77}}"
+
+    def moving(name: str, *hosts: str) -> str:
+        return f"{{kind: Port, name: {name}, spec: {{network: blue, hosts: {list(hosts)}}}}}"
+
+    with sent_to_agent(site, "n2") as updates:
+        declare(site, "\n---\n".join((network, moving("elsewhere", "n1", "g1"))))
+        declare(site, "\n---\n".join((moving("coming", "n1", "n2"), moving("going", "n2", "n1"))))
+        eventually_sync(lambda: "coming" in updates() and "going" in updates(), within_s=20)
+        unwanted = updates().count("elsewhere")
+    site.delete(*(("Port", name) for name in ("elsewhere", "coming", "going")), ("Network", "elsewhere"))
+    assert unwanted == 0

@@ -179,9 +179,12 @@ class Chassis:
 
     def logical_ports(self) -> set[str]:
         """Return the logical ports that this host forwards for: workload ports and localnet ports."""
+        return {*filter(None, self.workloads()), *self.localnet_ports()}
+
+    def localnet_ports(self) -> set[str]:
+        """Return the localnet ports that ovn-controller has connected to this host's bridges."""
         rows = self.replica.table("Port").values() if self.replica is not None else ()
-        localnets = (row["external_ids"].get("ovn-localnet-port") for row in rows)
-        return {name for name in (*self.workloads(), *localnets) if name}
+        return {name for row in rows if (name := row["external_ids"].get("ovn-localnet-port"))}
 
     def workloads(self) -> dict[str, str]:
         """Return the logical ports that are plugged in on this host, each with its interface name."""

@@ -4,23 +4,56 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
+from collections.abc import Iterable
 from contextlib import aclosing
 
 from ovenbird.host.chassis.conntrack import BATCH, COMMAND_S, SETTLE_S, Conntrack, sweep_when_due
 from ovenbird.ovsdb import Client, Replica, Transaction
+from ovenbird.ovsdb.schema import ZERO_UUID
+from ovenbird.ovsdb.transaction import Condition
 from ovenbird.plan.host.conntrack_entries import Entry
-from ovenbird.plan.host.stale_translations import STAGES, InForce, Rule, Translations, may_leave_stale, with_companions
+from ovenbird.plan.host.stale_translations import (
+    STAGES,
+    InForce,
+    Rule,
+    Translations,
+    datapaths_with_zones,
+    may_leave_stale,
+    with_companions,
+)
 
 FLUSHED = "conntrack.flushed"
 TABLES = {"Logical_Flow": ("logical_datapath", "match", "actions"), "Datapath_Binding": ("external_ids",)}
-WHERE = {"Logical_Flow": [("external_ids", "includes", {"stage-name": stage}) for stage in STAGES]}
+MAX_DATAPATHS = 200
+"""A host with more monitors all of them, because SB evaluates every condition for every row."""
 FIRST_REPEAT_S, MAX_REPEAT_S = 0.5, 30.0
 LAST_PASS_S = 10.0
 """ovn-controller may install a change later than the agent sees it, and the old flows create entries until then."""
 GROUP = 10_000
 """Stale entries are flushed in groups of this size, which bounds the memory of a pass."""
 
+_UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+
 _log = logging.getLogger(__name__)
+
+
+def _where(zones: Iterable[str]) -> dict[str, list[Condition]]:
+    """Return the monitor conditions for a host with these zones.
+
+    A row matches any one condition, so flows can be selected by stage or by router, but not by both. The stages are far
+    fewer rows, because a router has flows for each port behind it.
+    """
+    flows: list[Condition] = [("external_ids", "includes", {"stage-name": stage}) for stage in STAGES]
+    local = sorted(datapaths_with_zones(zones))
+    if len(local) > MAX_DATAPATHS:
+        return {"Logical_Flow": flows}
+    by_uuid: list[Condition] = [("_uuid", "==", each) for each in (ZERO_UUID, *filter(_UUID.fullmatch, local))]
+    by_name: list[Condition] = [("external_ids", "includes", {"name": each}) for each in local]
+    return {"Logical_Flow": flows, "Datapath_Binding": by_uuid + by_name}
+
+
+WHERE = _where(())
 
 
 class NatSweep:
@@ -56,6 +89,9 @@ class NatSweep:
 
     async def _sweep(self) -> None:
         zones = self._conntrack.zones()
+        self._replica.set_where(where := _where(zones))
+        await self._replica.wait_until(lambda replica: replica.where == where, timeout_s=COMMAND_S)
+        await asyncio.sleep(0)  # lets `run` read the routers
         changed, self._changed = self._changed, []
         local = set(self._translations.routers(zones).values())
         is_new = any(may_leave_stale(old, new, local) for old, new in changed)

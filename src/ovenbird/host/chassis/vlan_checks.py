@@ -16,6 +16,7 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.wire.vlan_beacon import BeaconSocket
 from ovenbird.model.cluster import Host
 from ovenbird.ovsdb import Client, Replica
+from ovenbird.ovsdb.transaction import Condition
 from ovenbird.plan.declared.names import vlan_physnet
 
 TICK_S = 1.0
@@ -24,7 +25,11 @@ SILENT_S = 25.0
 MAX_VLANS, MAX_PER_TICK = 256, 32
 """On each physical network."""
 _TABLES = {"Port_Binding": ("logical_port", "options", "tag")}
-_WHERE = {"Port_Binding": [("type", "==", "localnet")]}
+
+
+def _where(ports: Collection[str]) -> dict[str, list[Condition]]:
+    """Return the monitor conditions for these ports. Without the name that no port has, none would select all."""
+    return {"Port_Binding": [("logical_port", "==", name) for name in ("", *sorted(ports))]}
 
 
 @dataclass(slots=True)
@@ -84,7 +89,7 @@ class VlanChecks:
     async def run(self) -> None:
         """Check until cancelled."""
         try:
-            async with Replica(self._southbound, _TABLES, where=_WHERE) as replica:
+            async with Replica(self._southbound, _TABLES, where=_where(())) as replica:
                 while True:
                     await asyncio.sleep(TICK_S)
                     before, self.report = self.report, self._tick(replica)
@@ -95,11 +100,15 @@ class VlanChecks:
                 uplink.close()
 
     def _tick(self, replica: Replica) -> dict[str, bool]:
-        found = dict[str, bool]()
+        found, localnets = dict[str, bool](), self._chassis.localnet_ports()
+        replica.set_where(_where(localnets))
+        connected = localnets if self._chassis.held is False else ()
+        rows = [
+            row for row in replica.table("Port_Binding").values() if row["tag"] and row["logical_port"] in connected
+        ]
         for physnet, uplink in self._uplinks.items():
-            rows = replica.table("Port_Binding").values()
-            tagged = [row for row in rows if row["tag"] and row["options"].get("network_name") == vlan_physnet(physnet)]
-            connected = self._chassis.logical_ports() if tagged and self._chassis.held is False else ()
-            heard = uplink.tick({row["tag"] for row in tagged if row["logical_port"] in connected})
+            heard = uplink.tick(
+                {row["tag"] for row in rows if row["options"].get("network_name") == vlan_physnet(physnet)}
+            )
             found |= {f"{physnet}:{vlan}": is_heard for vlan, is_heard in heard.items()}
         return found

@@ -25,6 +25,8 @@ from ovenbird.model.objects import Key
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Transaction
 from ovenbird.ovsdb.remotes import describe
+from ovenbird.ovsdb.schema import ZERO_UUID
+from ovenbird.ovsdb.transaction import Condition
 from ovenbird.plan.declared.rows import row_uuid
 from ovenbird.plan.host.conntrack_entries import UDP, Entry
 from ovenbird.plan.host.migration import ZONE, Migration, is_copied, migration_of
@@ -43,10 +45,20 @@ UDP_TIMEOUT_S, RENEWAL_S = 120, 10.0
 REPORT_AFTER_S, REPORT_S = 2.0, 600.0
 """A failure is reported once it has lasted, or the guest has arrived, and then for this long."""
 MAX_PROBLEM = 200
-_TABLES = {"Port_Binding": ("logical_port", "options", "additional_chassis")}
-_WHERE = {"Port_Binding": [("requested_additional_chassis", "!=", frozenset[str]())]}
+_TABLES = {
+    "Chassis": ("name",),
+    "Port_Binding": ("logical_port", "options", "additional_chassis", "requested_additional_chassis"),
+}
 
 _log = logging.getLogger(__name__)
+
+
+def _where(chassis: str, uuid: str = ZERO_UUID) -> dict[str, list[Condition]]:
+    """Return the monitor conditions for a chassis and, once its UUID is known, for the ports requested on it."""
+    return {
+        "Chassis": [("name", "==", chassis)],
+        "Port_Binding": [("requested_chassis", "==", uuid), ("requested_additional_chassis", "includes", {uuid})],
+    }
 
 
 @dataclass(slots=True)
@@ -80,12 +92,14 @@ class MigrationCopier:
         return {port: why for port, (_, why) in self._problems.items()}
 
     async def run(self) -> None:
-        """Follow the migrations in SB until cancelled."""
+        """Follow this host's migrations in SB until cancelled."""
         await self._chassis.settled.wait()
         serving: asyncio.Task[None] | None = None
         copying: dict[str, asyncio.Task[None]] = {}
-        async with Replica(self._southbound, _TABLES, where=_WHERE) as replica, asyncio.TaskGroup() as group:
+        name = self._chassis.name
+        async with Replica(self._southbound, _TABLES, where=_where(name)) as replica, asyncio.TaskGroup() as group:
             async for _ in replica.changes():
+                replica.set_where(_where(name, next(iter(replica.table("Chassis")), ZERO_UUID)))
                 incoming = {port for port, each in self._migrations.items() if each.destination == self._host}
                 self._follow(replica)
                 for port in (incoming - self._migrations.keys()) & self._chassis.workloads().keys():
@@ -103,6 +117,7 @@ class MigrationCopier:
         self._migrations = {
             row["logical_port"]: found
             for row in replica.table("Port_Binding").values()
+            if row["requested_additional_chassis"]
             if (found := migration_of(row["options"], names, has_begun=bool(row["additional_chassis"])))
         }
         self._readers = {key: min(end_s, now_s + LINGER_S) for key, end_s in self._readers.items() if end_s > now_s}

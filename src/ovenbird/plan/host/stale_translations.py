@@ -135,6 +135,11 @@ class Translations:
         return InForce(self._rules.values(), self.routers(zones))
 
 
+def datapaths_with_zones(zones: Iterable[str]) -> set[str]:
+    """Return the switches and routers that have NAT zones, each by its UUID or by its name."""
+    return {name.removesuffix(kind) for name in zones for kind in _NAT_ZONES if name.endswith(kind)}
+
+
 def may_leave_stale(old: Rule | None, new: Rule | None, routers: Collection[str]) -> bool:
     """Whether the change of one flow can affect the entries of a host that has zones for these routers."""
     # A listener without a healthy target has no rule, and its clients wait for the first target that recovers.
