@@ -7,17 +7,20 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
+from pathlib import Path
 
 from ovenbird.client.client import Client
 from ovenbird.model.cluster import Cluster, GatewayTimes, Host, Timers
-from ovenbird.model.cluster_file import parse_cluster
-from ovenbird.model.declared_cluster import objects_from_cluster
+from ovenbird.model.cluster_file import parse_cluster, render_cluster
+from ovenbird.model.declared_cluster import cluster_from_objects, objects_from_cluster
 from ovenbird.model.errors import Down, OvenbirdError, Timeout
 from ovenbird.model.layout import Layout
+from ovenbird.model.objects import Key, Spec
+from ovenbird.pki.key_files import write_secret
 from ovenbird_lab.lab.node import Node, ovenbird_command, require_agent, start_agent
 
 STEP_TIMEOUT_S = 120.0
@@ -28,7 +31,7 @@ MAX_PARALLEL_JOINS = 8
 
 def is_member(node: Node) -> bool:
     """Whether `init` or `join` has completed on a running node, and the node has not left the cluster since."""
-    return node.path(str(Layout().cached_cluster_file)).exists()
+    return _cluster_file(node).exists()
 
 
 def init(node: Node, cluster: Cluster) -> None:
@@ -82,8 +85,7 @@ def join(nodes: Sequence[Node], central: Node, cluster: Cluster, joined: Callabl
 def apply_settings(nodes: Sequence[Node], central: Node, cluster: Cluster, *, is_new: bool) -> None:
     """Declare the settings that `init` and `join` have no options for: those of the nodes, and of a new cluster."""
     if is_new:  # `init` has chosen it for the datapath
-        created = parse_cluster(central.path(str(Layout().cached_cluster_file)).read_text("utf-8")).cluster
-        cluster = replace(cluster, connection_replication=created.connection_replication)
+        cluster = replace(cluster, connection_replication=_known_cluster(central).connection_replication)
     names = {node.name for node in nodes}
     hosts = tuple(replace(host, zone="", weight=1, bgp=None) if host.name in names else host for host in cluster.hosts)
     plain = replace(cluster, hosts=hosts)
@@ -91,13 +93,38 @@ def apply_settings(nodes: Sequence[Node], central: Node, cluster: Cluster, *, is
         usual_ms = Cluster(name=cluster.name, hosts=()).election_timer_ms
         plain = replace(plain, election_timer_ms=usual_ms, timers=Timers.NORMAL, own_bfd=None, gateways=GatewayTimes())
     declared = objects_from_cluster(plain)
+    changed = {key: spec for key, spec in objects_from_cluster(cluster).items() if spec != declared[key]}
     documents = [
         json.dumps({"kind": key.kind, "name": key.name, "spec": spec.model_dump(mode="json", exclude_defaults=True)})
-        for key, spec in objects_from_cluster(cluster).items()
-        if spec != declared[key]
+        for key, spec in changed.items()
     ]
     if documents:
         _run(central, "apply", "-f", "-", stdin="\n---\n".join(documents))
+    if is_new:
+        _update_configuration([node for node in nodes if node.agent is None], changed)
+
+
+def _update_configuration(nodes: Sequence[Node], changed: Mapping[Key, Spec]) -> None:
+    """Give nodes the configuration that their agents would fetch, which spares each a restart while it starts.
+
+    The node that joined last knows all hosts.
+    """
+    if not nodes:
+        return
+    latest = max(map(_known_cluster, nodes), key=lambda each: len(each.hosts))
+    specs = {key: changed.get(key, spec) for key, spec in objects_from_cluster(latest).items()}
+    hosts = {key.name: spec for key, spec in specs.items() if key.kind == "Host"}
+    text = render_cluster(cluster_from_objects(latest.name, specs[Key("Cluster", latest.name)], hosts).cluster)
+    for node in nodes:
+        write_secret(_cluster_file(node), text)
+
+
+def _cluster_file(node: Node) -> Path:
+    return node.path(str(Layout().cached_cluster_file))
+
+
+def _known_cluster(node: Node) -> Cluster:
+    return parse_cluster(_cluster_file(node).read_text("utf-8")).cluster
 
 
 def await_configuration(nodes: Sequence[Node]) -> None:
@@ -109,7 +136,7 @@ def await_configuration(nodes: Sequence[Node]) -> None:
     while True:
         for node in nodes:
             require_agent(node)
-        known = {node: node.path(str(Layout().cached_cluster_file)).read_text("utf-8") for node in nodes}
+        known = {node: _cluster_file(node).read_text("utf-8") for node in nodes}
         behind = [node for node, text in known.items() if _is_behind(node.name, text, known[nodes[0]])]
         if not behind:
             return

@@ -144,6 +144,11 @@ class Node:
                     found[path.stem] = owner
         return found
 
+    @property
+    def agent(self) -> Process | None:
+        """The node's agent, if it is running. This is much cheaper than `pids`."""
+        return self._owner(self.path("/run/ovenbird/agent.pid")) if self.is_up else None
+
     def daemon(self, name: str) -> Process:
         """Return one daemon by its name in `pids`, or as nb, sb, ovenbird, vswitchd or northd. Raises `UserError`."""
         self.require_init()
@@ -202,7 +207,7 @@ def start_agent(node: Node, *, variables: Mapping[str, str] | None = None) -> bo
 
     `variables` are added to its environment and are inherited by every daemon that it starts.
     """
-    if "agent" in node.pids():
+    if node.agent is not None:
         return False
     command = ["env", *(f"{key}={value}" for key, value in (variables or {}).items()), *agent_command()]
     script = (
@@ -212,17 +217,17 @@ def start_agent(node: Node, *, variables: Mapping[str, str] | None = None) -> bo
     )
     # The agent's output goes to a file, because it must not keep our pipes open.
     started = node.run(["sh", "-c", script], timeout_s=AGENT_START_S).checked(subject=node.name)
-    # Until the forked shell has executed the agent, `pids` does not recognize it, and it would count as exited.
+    # Until the forked shell has executed the agent, it is not recognized, and it would count as exited.
     child = process.by_inner_pid(node.require_init(), int(started.stdout))
     for _ in attempts(AGENT_START_S, 0.01):
-        if child is None or not child.is_alive or "agent" in node.pids():
+        if child is None or not child.is_alive or node.agent is not None:
             break
     return True
 
 
 def require_agent(node: Node) -> None:
     """Raise `Down`, with the end of its log, if the node's agent has exited. Nothing would restart it."""
-    if "agent" in node.pids():
+    if node.agent is not None:
         return
     log = node.disk("/var/log/ovenbird/agent.log")
     lines = log.read_text(encoding="utf-8", errors="replace").splitlines() if log.exists() else []
@@ -237,7 +242,7 @@ def require_agent(node: Node) -> None:
 
 def restart_agent(node: Node) -> None:
     """Gracefully restart the node's agent while its daemons keep running. Raises `Timeout` if it does not exit."""
-    agent = node.pids().get("agent")
+    agent = node.agent
     if agent is not None:
         agent.signal(signal.SIGTERM)
         if not agent.wait_gone(timeout_s=AGENT_EXIT_S):

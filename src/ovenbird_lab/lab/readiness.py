@@ -17,7 +17,8 @@ from ovenbird.process.waiting import attempts
 from ovenbird_lab.lab.lab import Lab, Progress
 from ovenbird_lab.lab.node import require_agent
 
-POLL_S = 0.2
+POLL_S = 0.5
+"""Each request makes the API probe all database servers, which takes CPU time from the daemons that are starting."""
 REQUEST_TIMEOUT_S = 5.0
 
 
