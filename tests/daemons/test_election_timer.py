@@ -56,6 +56,9 @@ async def test_timer_increases_before_a_large_change_and_decreases_afterwards(
 
     await eventually(lambda: silences() == [16_000, 16_000], within_s=20)
 
+    # ovn-northd would otherwise leave a server after 10 s without a response.
+    await eventually(lambda: _has_northd_probe(site, "8000"), within_s=20)
+
     # A new ElectionTimer has no samples, which simulates their expiry.
     site.stop_agent("c1")
     monkeypatch.setattr(election_timer, "QUERY_INTERVAL_S", 0.1)
@@ -184,6 +187,15 @@ async def _write_much(site: Site) -> None:
         txn = Transaction()
         txn.insert("Node", {"name": "much", "facts": "x" * BYTES})
         await client.transact(txn, timeout_s=30)
+
+
+async def _has_northd_probe(site: Site, interval_ms: str) -> bool:
+    async with Client(Database.NB.value, [f"unix:{site.layout('c1').database_run(Database.NB)}.sock"]) as client:
+        await client.wait_connected(timeout_s=30)
+        txn = Transaction()
+        txn.select("NB_Global", columns=["options"])
+        (row,) = (await client.transact(txn, timeout_s=30)).rows(0)
+    return bool(row["options"].get("northd_probe_interval") == interval_ms)
 
 
 async def _has_members(site: Site, name: str, count: int) -> bool:

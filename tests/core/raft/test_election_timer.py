@@ -24,6 +24,8 @@ from ovenbird.plan.raft.election_timer import (
     northd_probe_changes,
     wanted_timer_ms,
 )
+from ovenbird.plan.transfer.nb_import import Content
+from ovenbird.plan.transfer.nb_settings import restored_settings
 
 DECLARED_BYTES, NB_BYTES = 1_500_000, 3_600_000
 """The growth of the Ovenbird and NB logs for 10,000 ports."""
@@ -73,6 +75,13 @@ def own_probe(value: str | None) -> dict[str, str | None]:
 )
 def test_northd_probe_follows_the_timers_unless_an_operator_set_it(options, inactivity_ms, changes):
     assert northd_probe_changes(options, inactivity_ms) == changes
+
+
+@pytest.mark.parametrize(("options", "names"), [(own_probe("32000"), ()), ({NORTHD_PROBE: "0"}, (NORTHD_PROBE,))])
+def test_only_an_operators_northd_probe_is_restored_from_a_backup(options, names):
+    backup = Content(schema={}, rows={"NB_Global": {"uuid": {"options": ["map", list(options.items())]}}})
+    restored = restored_settings(backup, Content(schema={}, rows={}), replaces=True, has_macs=False)
+    assert restored.names == tuple(f"options:{name}" for name in names)
 
 
 def test_configured_timer_is_the_minimum():
