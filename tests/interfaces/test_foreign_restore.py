@@ -7,6 +7,7 @@ import json
 import shlex
 import subprocess
 import tarfile
+import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -19,14 +20,16 @@ from tests.interfaces.command import PROGRAM, Done, ovenbird
 from tests.interfaces.test_transfer import BY_HAND, DECLARED, append, audit, child, ctl, rows
 from tests.waiting import eventually_sync
 
-from ovenbird.central import transfer
+from ovenbird.central import backups, transfer
 from ovenbird.central.backups import Backups
+from ovenbird.cli import main
 from ovenbird.client.client import Client
 from ovenbird.model.cluster import Database
 from ovenbird.model.cluster_file import render_cluster
 from ovenbird.plan.declared.rows import OWNER
 from ovenbird.plan.transfer.nb_batches import BATCH_ROWS
 from ovenbird.plan.transfer.nb_restore import foreign_rows
+from ovenbird.process.archive import members
 
 MIXED = """
 lsp-add blue by-hand -- ls-lb-add blue lb1 -- pg-add both web vm1
@@ -181,6 +184,16 @@ def test_newer_rows_in_a_live_cluster_are_overwritten_only_on_request(tier: Cent
 
 
 @pytest.mark.long
+def test_backup_is_unpacked_once_and_nothing_is_left(tier: Central, tmp_path: Path, monkeypatch) -> None:
+    file, _ = asyncio.run(Backups("test", "c1", tier.layout("c1")).make(tmp_path / "own/b.tar.gz"))
+    opened = []
+    monkeypatch.setattr(backups, "members", lambda *given: opened.append(given[0]) or members(*given))
+    monkeypatch.setattr(tempfile, "tempdir", str(file.parent))
+    assert main.run(["backup", "verify", str(file)]) == 0
+    assert main.run(["--server", f"unix:{tier.socket()}", "backup", "restore", "--dry-run", str(file)]) == 0
+    assert (opened, list(file.parent.iterdir())) == ([file, file], [file])
+
+
 def test_refusals_change_nothing(lost: tuple, tier: Central) -> None:
     file, before, _ = lost
 

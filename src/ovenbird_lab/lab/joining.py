@@ -6,7 +6,6 @@ Nodes have no systemd, so the lab starts the agents. Every step can be repeated 
 from __future__ import annotations
 
 import json
-import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -21,6 +20,7 @@ from ovenbird.model.errors import Down, OvenbirdError, Timeout
 from ovenbird.model.layout import Layout
 from ovenbird.model.objects import Key, Spec
 from ovenbird.pki.key_files import write_secret
+from ovenbird.process.waiting import attempts
 from ovenbird_lab.lab.node import Node, ovenbird_command, require_agent, start_agent
 
 STEP_TIMEOUT_S = 120.0
@@ -54,17 +54,14 @@ def await_api(centrals: Sequence[Node]) -> Node:
             code="no_central_member",
             hint="restore a backup (`ovenbird docs disaster-recovery`), or create the lab again",
         )
-    deadline_s = time.monotonic() + STEP_TIMEOUT_S
-    while True:
+    for _ in attempts(STEP_TIMEOUT_S, POLL_S):
         for node in centrals:
             require_agent(node)
             with suppress(OvenbirdError):
                 api = Client([node.path(str(Layout().api_socket))])
                 if api.get("/v1/objects", query={"kind": "Host"})["objects"]:
                     return node
-        if time.monotonic() > deadline_s:
-            raise _timeout("no central node serves the API", centrals[0])
-        time.sleep(POLL_S)
+    raise _timeout("no central node serves the API", centrals[0])
 
 
 def join(nodes: Sequence[Node], central: Node, cluster: Cluster, joined: Callable[[Node], None]) -> None:
@@ -132,17 +129,14 @@ def await_configuration(nodes: Sequence[Node]) -> None:
 
     A node gets the configuration of the moment that it joins, and its agent restarts when it learns of later changes.
     """
-    deadline_s = time.monotonic() + STEP_TIMEOUT_S
-    while True:
+    for _ in attempts(STEP_TIMEOUT_S, POLL_S):
         for node in nodes:
             require_agent(node)
         known = {node: _cluster_file(node).read_text("utf-8") for node in nodes}
         behind = [node for node, text in known.items() if _is_behind(node.name, text, known[nodes[0]])]
         if not behind:
             return
-        if time.monotonic() > deadline_s:
-            raise _timeout(f"{behind[0].name} does not have the current cluster configuration", behind[0])
-        time.sleep(POLL_S)
+    raise _timeout(f"{behind[0].name} does not have the current cluster configuration", behind[0])
 
 
 def _is_behind(name: str, text: str, current_text: str) -> bool:

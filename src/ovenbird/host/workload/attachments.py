@@ -36,6 +36,7 @@ from ovenbird.plan.host.attaching import why_not_interface
 from ovenbird.plan.host.switch import Datapath
 from ovenbird.plan.host.unbound_guests import BIND_GRACE_S, MAX_REPORTED
 from ovenbird.process.task_health import task_health
+from ovenbird.process.waiting import async_attempts, wait_event
 
 ATTACHED = "attachment.attached"
 DETACHED = "attachment.detached"
@@ -139,9 +140,7 @@ class Attachments:
                 await self._write_status(port, status)
                 pause_s = CHECK_S if status["state"] == "attached" else RETRY_S
             if version == self._declared.version:
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(pause_s):
-                        await self._declared_change.wait()
+                await wait_event(self._declared_change, pause_s)
 
     async def _attach(self, port: str, spec: Mapping[str, Any]) -> dict[str, Any]:
         """Reconcile one attachment and return its status; fast if nothing changed. Raises `OvsdbError`."""
@@ -231,10 +230,11 @@ class Attachments:
 
     async def _why_not_in_switch(self, workload: Workload) -> str:
         """Request the workload's port and wait briefly for Open vSwitch; return why it is missing, or ""."""
-        port, deadline_s = workload.switch_port(), time.monotonic() + SWITCH_S
+        port = workload.switch_port()
         self._chassis.attach(port)
-        while not (there := self._chassis.has_port(port)) and time.monotonic() < deadline_s:
-            await asyncio.sleep(POLL_S)
+        async for _ in async_attempts(SWITCH_S, POLL_S):
+            if there := self._chassis.has_port(port):
+                break
         if not there or self._chassis.replica is None:
             return NOT_IN_SWITCH
         interfaces = self._chassis.replica.table("Interface").values()

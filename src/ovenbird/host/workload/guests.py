@@ -19,6 +19,7 @@ from ovenbird.model.objects import Key
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Row, Transaction
 from ovenbird.plan.host.guests import IFACE_ID, binding_keys, claimed_port
 from ovenbird.process.repair_pause import repair_pause
+from ovenbird.process.waiting import wait_event
 
 DATABASE = "Open_vSwitch"
 GUEST_BOUND = "guest.bound"
@@ -55,9 +56,7 @@ class GuestBinder:
                 await repair_pause.wait_until_over()
                 self._changed.clear()
                 is_done = await self._bind(client, switch)
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(None if is_done else RETRY_S):
-                        await self._changed.wait()
+                await wait_event(self._changed, None if is_done else RETRY_S)
 
     async def _bind(self, client: Client, switch: Replica) -> bool:
         """Bind the waiting guests; return False if a database did not respond."""

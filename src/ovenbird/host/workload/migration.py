@@ -32,6 +32,8 @@ from ovenbird.plan.host.conntrack_entries import UDP, Entry
 from ovenbird.plan.host.migration import ZONE, Migration, is_copied, migration_of
 from ovenbird.plan.host.replicated_entries import line_of, parse_line
 from ovenbird.process.keys import tls_of
+from ovenbird.process.tasks import batches
+from ovenbird.process.waiting import async_attempts
 
 COPIED, NOT_COPIED = "migration.connections_copied", "migration.connections_not_copied"
 INTERVAL_S, REST_FACTOR = 0.5, 4
@@ -221,9 +223,9 @@ class MigrationCopier:
                 if is_last:
                     break
                 rest_s = max(INTERVAL_S if copy.has_any else 2 * POLL_S, REST_FACTOR * (time.monotonic() - asked_s))
-                until_s = time.monotonic() + rest_s
-                while time.monotonic() < until_s and self._is_awaited(port):
-                    await asyncio.sleep(POLL_S)
+                async for _ in async_attempts(rest_s, POLL_S, strict=True):
+                    if not self._is_awaited(port):
+                        break
         finally:
             if channel is not None:
                 channel.close()
@@ -247,23 +249,21 @@ class MigrationCopier:
             raise Unavailable("the port has no conntrack zone here")
         table, missing = self._conntrack.table, copy.installed - lines
         closed, copy.closed = list(copy.closed & missing), missing
-        for at in range(0, len(closed), BATCH):
+        async for batch in batches(closed, BATCH):
             if self._is_awaited(port):
-                await table.delete(_entries(closed[at : at + BATCH], zone))
-                copy.installed.difference_update(closed[at : at + BATCH])
+                await table.delete(_entries(batch, zone))
+                copy.installed.difference_update(batch)
         new, errors = list(lines - copy.installed), dict[int, str]()
-        for at in range(0, len(new), BATCH):
-            entries = _entries(new[at : at + BATCH], zone)
+        async for batch in batches(new, BATCH):
+            entries = _entries(batch, zone)
             failed = await table.create(entries, udp_timeout_s=UDP_TIMEOUT_S, evicts=self._is_awaited(port))
-            copy.installed.update(line for number, line in enumerate(new[at : at + BATCH]) if number not in failed)
+            copy.installed.update(line for number, line in enumerate(batch) if number not in failed)
             errors |= failed
-            await asyncio.sleep(0)
         if self._is_awaited(port) and time.monotonic() - copy.renewed_s >= RENEWAL_S:
             copy.renewed_s, kept = time.monotonic(), list(copy.installed)
-            for at in range(0, len(kept), BATCH):
-                udp = [each for each in _entries(kept[at : at + BATCH], zone) if each.protocol == UDP]
+            async for batch in batches(kept, BATCH):
+                udp = [each for each in _entries(batch, zone) if each.protocol == UDP]
                 await table.renew(udp, UDP_TIMEOUT_S)
-                await asyncio.sleep(0)
         if errors:
             raise Unavailable(min(errors.values()))
 
