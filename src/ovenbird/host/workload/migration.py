@@ -25,11 +25,15 @@ from ovenbird.model.objects import Key
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Transaction
 from ovenbird.ovsdb.remotes import describe
+from ovenbird.ovsdb.schema import ZERO_UUID
+from ovenbird.ovsdb.transaction import Condition
 from ovenbird.plan.declared.rows import row_uuid
 from ovenbird.plan.host.conntrack_entries import UDP, Entry
 from ovenbird.plan.host.migration import ZONE, Migration, is_copied, migration_of
 from ovenbird.plan.host.replicated_entries import line_of, parse_line
 from ovenbird.process.keys import tls_of
+from ovenbird.process.tasks import batches
+from ovenbird.process.waiting import async_attempts
 
 COPIED, NOT_COPIED = "migration.connections_copied", "migration.connections_not_copied"
 INTERVAL_S, REST_FACTOR = 0.5, 4
@@ -43,10 +47,20 @@ UDP_TIMEOUT_S, RENEWAL_S = 120, 10.0
 REPORT_AFTER_S, REPORT_S = 2.0, 600.0
 """A failure is reported once it has lasted, or the guest has arrived, and then for this long."""
 MAX_PROBLEM = 200
-_TABLES = {"Port_Binding": ("logical_port", "options", "additional_chassis")}
-_WHERE = {"Port_Binding": [("requested_additional_chassis", "!=", frozenset[str]())]}
+_TABLES = {
+    "Chassis": ("name",),
+    "Port_Binding": ("logical_port", "options", "additional_chassis", "requested_additional_chassis"),
+}
 
 _log = logging.getLogger(__name__)
+
+
+def _where(chassis: str, uuid: str = ZERO_UUID) -> dict[str, list[Condition]]:
+    """Return the monitor conditions for a chassis and, once its UUID is known, for the ports requested on it."""
+    return {
+        "Chassis": [("name", "==", chassis)],
+        "Port_Binding": [("requested_chassis", "==", uuid), ("requested_additional_chassis", "includes", {uuid})],
+    }
 
 
 @dataclass(slots=True)
@@ -80,12 +94,14 @@ class MigrationCopier:
         return {port: why for port, (_, why) in self._problems.items()}
 
     async def run(self) -> None:
-        """Follow the migrations in SB until cancelled."""
+        """Follow this host's migrations in SB until cancelled."""
         await self._chassis.settled.wait()
         serving: asyncio.Task[None] | None = None
         copying: dict[str, asyncio.Task[None]] = {}
-        async with Replica(self._southbound, _TABLES, where=_WHERE) as replica, asyncio.TaskGroup() as group:
+        name = self._chassis.name
+        async with Replica(self._southbound, _TABLES, where=_where(name)) as replica, asyncio.TaskGroup() as group:
             async for _ in replica.changes():
+                replica.set_where(_where(name, next(iter(replica.table("Chassis")), ZERO_UUID)))
                 incoming = {port for port, each in self._migrations.items() if each.destination == self._host}
                 self._follow(replica)
                 for port in (incoming - self._migrations.keys()) & self._chassis.workloads().keys():
@@ -103,6 +119,7 @@ class MigrationCopier:
         self._migrations = {
             row["logical_port"]: found
             for row in replica.table("Port_Binding").values()
+            if row["requested_additional_chassis"]
             if (found := migration_of(row["options"], names, has_begun=bool(row["additional_chassis"])))
         }
         self._readers = {key: min(end_s, now_s + LINGER_S) for key, end_s in self._readers.items() if end_s > now_s}
@@ -206,9 +223,9 @@ class MigrationCopier:
                 if is_last:
                     break
                 rest_s = max(INTERVAL_S if copy.has_any else 2 * POLL_S, REST_FACTOR * (time.monotonic() - asked_s))
-                until_s = time.monotonic() + rest_s
-                while time.monotonic() < until_s and self._is_awaited(port):
-                    await asyncio.sleep(POLL_S)
+                async for _ in async_attempts(rest_s, POLL_S, strict=True):
+                    if not self._is_awaited(port):
+                        break
         finally:
             if channel is not None:
                 channel.close()
@@ -232,23 +249,21 @@ class MigrationCopier:
             raise Unavailable("the port has no conntrack zone here")
         table, missing = self._conntrack.table, copy.installed - lines
         closed, copy.closed = list(copy.closed & missing), missing
-        for at in range(0, len(closed), BATCH):
+        async for batch in batches(closed, BATCH):
             if self._is_awaited(port):
-                await table.delete(_entries(closed[at : at + BATCH], zone))
-                copy.installed.difference_update(closed[at : at + BATCH])
+                await table.delete(_entries(batch, zone))
+                copy.installed.difference_update(batch)
         new, errors = list(lines - copy.installed), dict[int, str]()
-        for at in range(0, len(new), BATCH):
-            entries = _entries(new[at : at + BATCH], zone)
+        async for batch in batches(new, BATCH):
+            entries = _entries(batch, zone)
             failed = await table.create(entries, udp_timeout_s=UDP_TIMEOUT_S, evicts=self._is_awaited(port))
-            copy.installed.update(line for number, line in enumerate(new[at : at + BATCH]) if number not in failed)
+            copy.installed.update(line for number, line in enumerate(batch) if number not in failed)
             errors |= failed
-            await asyncio.sleep(0)
         if self._is_awaited(port) and time.monotonic() - copy.renewed_s >= RENEWAL_S:
             copy.renewed_s, kept = time.monotonic(), list(copy.installed)
-            for at in range(0, len(kept), BATCH):
-                udp = [each for each in _entries(kept[at : at + BATCH], zone) if each.protocol == UDP]
+            async for batch in batches(kept, BATCH):
+                udp = [each for each in _entries(batch, zone) if each.protocol == UDP]
                 await table.renew(udp, UDP_TIMEOUT_S)
-                await asyncio.sleep(0)
         if errors:
             raise Unavailable(min(errors.values()))
 
