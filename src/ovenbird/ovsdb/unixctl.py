@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import socket
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -31,18 +32,17 @@ async def unixctl(path: str | Path, command: str, *args: str, timeout_s: float) 
 
 
 async def _ask(path: str, request: dict[str, Any]) -> dict[str, Any]:
-    reader, writer = await asyncio.open_unix_connection(path, limit=READ_BYTES)
-    try:
-        writer.write(json.dumps(request).encode())
+    # Agents poll their daemons this way, and a stream with its transport would double the cost.
+    loop = asyncio.get_running_loop()
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as control:
+        await loop.sock_connect(control, path)
+        await loop.sock_sendall(control, json.dumps(request).encode())
         stream = JsonStream()
-        while True:
-            data = await reader.read(READ_BYTES)
-            if not data:
-                raise ProtocolError(f"{path}: {request['method']}: connection closed without a response")
+        while data := await loop.sock_recv(control, READ_BYTES):
             for message in stream.feed(data):
                 return message
-    finally:
-        writer.transport.abort()
+            await asyncio.sleep(0)  # receiving does not yield while a long reply keeps arriving
+    raise ProtocolError(f"{path}: {request['method']}: connection closed without a response")
 
 
 @dataclass(frozen=True, slots=True)

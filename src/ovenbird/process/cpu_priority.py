@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+_MAX_NAME_BYTES = 16
 NICENESS = -10
 """A daemon's nice value within its session, as set by the upstream start scripts (ovn-ctl(8), ovs-ctl(8))."""
 DAEMON = -5
@@ -73,9 +74,12 @@ def set_realtime(pid: int, threads: frozenset[str]) -> bool:
     if len(os.sched_getaffinity(0)) < 2:
         return False
     try:
-        for task in Path(f"/proc/{pid}/task").iterdir():
-            name = (task / "comm").read_text(encoding="utf-8", errors="replace").strip().rstrip("0123456789")
-            if name in threads and os.sched_getscheduler(int(task.name)) == os.SCHED_OTHER:
+        for task in list(os.scandir(f"/proc/{pid}/task")):
+            if os.sched_getscheduler(int(task.name)) != os.SCHED_OTHER:
+                continue
+            with open(f"{task.path}/comm", "rb", buffering=0) as comm:  # noqa: PTH123 - this is polled
+                name = comm.read(_MAX_NAME_BYTES).decode(errors="replace").strip().rstrip("0123456789")
+            if name in threads:
                 how = os.SCHED_RR | os.SCHED_RESET_ON_FORK
                 os.sched_setscheduler(int(task.name), how, os.sched_param(REALTIME))
     except (FileNotFoundError, ProcessLookupError):

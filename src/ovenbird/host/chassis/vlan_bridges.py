@@ -24,7 +24,7 @@ from ovenbird.process.keys import tls_of
 from ovenbird.process.repair_pause import repair_pause
 
 VLANS_MOVED = "switch.vlans_moved"
-POLL_S = 1.0
+POLL_S, IDLE_POLL_S = 1.0, 10.0
 TIMEOUT_S = 5.0
 
 _log = logging.getLogger(__name__)
@@ -36,10 +36,13 @@ async def move_vlans(host: Host, layout: Layout, chassis: Chassis) -> None:
     while host.uplinks:
         replica = chassis.replica
         root = root_row(replica) if replica is not None and replica.synced else None
-        if replica and root and host.uplinks.keys() & sharing_a_bridge(root["external_ids"].get(MAPPINGS, "")):
+        is_done = root is not None and not host.uplinks.keys() & sharing_a_bridge(
+            root["external_ids"].get(MAPPINGS, "")
+        )
+        if replica and root and not is_done:
             with suppress(OvsdbError):  # the old layout keeps forwarding until the next attempt
                 await _move(replica, await _localnets(chassis.cluster), layout)
-        await asyncio.sleep(POLL_S)
+        await asyncio.sleep(IDLE_POLL_S if is_done else POLL_S)
 
 
 async def _localnets(cluster: Cluster) -> dict[str, str]:

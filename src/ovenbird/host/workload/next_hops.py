@@ -39,6 +39,9 @@ class WorkloadHops:
         self._is_known = False
         """Whether `_wanted` reflects the current desired state."""
         self._objects = ObjectReader(objects, self._invalidate)
+        self._switch: object = None
+        """The state of the switch that `_plugged` reflects. Reading it costs a step for every tunnel."""
+        self._plugged: Mapping[str, str] = {}
         self._local: Mapping[str, str] = {}
         self._wanted: Mapping[str, Target] = {}
         """Port -> the address to probe."""
@@ -114,8 +117,10 @@ class WorkloadHops:
 
     def _interfaces(self) -> Mapping[str, str]:
         """Return the interface of each port that is plugged in here."""
-        is_known = self._chassis.replica is not None and self._chassis.replica.synced
-        return self._chassis.workloads() if is_known else self._local
+        replica = self._chassis.replica
+        if replica is not None and replica.synced and self._switch != (replica, replica.version):
+            self._switch, self._plugged = (replica, replica.version), self._chassis.workloads()
+        return self._plugged
 
 
 def _target(has: PortSettings, vias: Collection[str]) -> Target | None:
