@@ -106,7 +106,8 @@ def gateway_tasks(
     if (tls := tls_of(cluster)) is None or not cluster.replicates_connections:
         return found
     table = PortTable(Conntrack(chassis, layout), rows, announcer, cluster.chassis_names)
-    sender, receiver = Sender(cluster, host, tls, chassis, table, marks), Receiver(cluster, host, tls, chassis, table)
+    sender = Sender(cluster, host, tls, chassis, table, marks.changes)
+    receiver = Receiver(cluster, host, tls, chassis, table)
     replication = Section(
         {"replication-ports": table.run, "replication-sender": sender.run, "replication-receiver": receiver.run},
         lambda facts: replace(facts, replication=sender.report()),

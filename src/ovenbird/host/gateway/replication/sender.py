@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
@@ -19,7 +19,6 @@ from ovenbird.host.gateway.replication.follower import TICK_S, Follower
 from ovenbird.host.gateway.replication.peer import Peer, Snapshot
 from ovenbird.host.gateway.replication.table import PortTable
 from ovenbird.host.wire.replication_protocol import connect
-from ovenbird.host.workload.request_handler import MarkWatch
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.connection_replication import CopyRequest, PortReplication, ReplicationReport, read_requests
 from ovenbird.model.marks import CONNECTION_COPY_MARK
@@ -41,13 +40,15 @@ INCOMPLETE_S = 600.0
 
 Route = tuple[str, str]
 """A port, and the gateway that receives its entries."""
+Marks = Callable[[], AsyncIterator[Mapping[str, str]]]
+"""Yields this host's marks and requests by key, after each change."""
 
 
 class Sender:
     """Replicates the ports that are active on this gateway."""
 
     def __init__(
-        self, cluster: Cluster, host: Host, tls: Tls, chassis: Chassis, table: PortTable, marks: MarkWatch
+        self, cluster: Cluster, host: Host, tls: Tls, chassis: Chassis, table: PortTable, marks: Marks
     ) -> None:
         self._name = host.name
         self._is_continuous = cluster.connection_replication == "continuous"
@@ -123,7 +124,7 @@ class Sender:
         return self._woken.is_set()
 
     async def _watch_requests(self) -> None:
-        async for values in self._marks.changes():
+        async for values in self._marks():
             found = read_requests(values.get(CONNECTION_COPY_MARK, ""))
             before, now_s = self._requested, time.monotonic()
             self._requested = frozenset(each for each in found if each.source == self._name)
