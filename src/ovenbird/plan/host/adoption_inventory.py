@@ -229,7 +229,7 @@ INVENTORY = (
     Rule(_REFUSED, "Port.external_ids", MARK, "the agent would delete the ports of an earlier cluster; remove the key",
          refuses=lambda _setting, mark, _subject: mark in STATIC_MARKS),
 
-    Rule(_KEPT, "NB_Global.options SB_Global.options", "", "not written, except for the BFD timers, and for `northd_probe_interval` if it is not set"),
+    Rule(_KEPT, "NB_Global.options SB_Global.options", "", "only BFD timers and a missing northd probe are set"),
     Rule(_KEPT, "RBAC_Role.permissions", "", "ovn-northd maintains them. Every chassis gets the role ovn-controller"),
     Rule(_CHANGED, "NB_Global.options", " ".join(BFD_KEYS),
          "timers that are set are copied to the Cluster's bfd; without any, Ovenbird's apply", _bfd, is_deferred=True),
