@@ -38,7 +38,7 @@ from ovenbird.controller.events import Events
 from ovenbird.host.chassis import acl_sweep, nat_sweep
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.gateway.move_pause import MovePause
-from ovenbird.host.workload import migration, next_hops
+from ovenbird.host.workload import attachments, migration, next_hops
 from ovenbird.host.workload.attachments import Attachments
 from ovenbird.host.workload.declared_port import ObjectWatch
 from ovenbird.host.workload.request_handler import MarkWatch
@@ -327,7 +327,7 @@ class SimulatedHost:
 def _share_work() -> None:
     """Do once what each real host does on its own CPU, and drop timers that cause no traffic."""
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    gc.disable()  # a collection would stall all hosts at once
+    gc.set_threshold(50_000, 5, 10**9)  # a full collection would stall all hosts at once
     schemas, parse = dict[str, Any](), vars(session)["parse_schema"]
     vars(session)["parse_schema"] = lambda data: (
         schemas.get(data["name"]) or schemas.setdefault(data["name"], parse(data))
@@ -349,11 +349,12 @@ def _share_work() -> None:
         return Answer(standing=Standing.MEMBER)
 
     vars(cluster_config)["ask_other_centrals"] = ask_again
-    SSLProtocol.max_size = 32 * 1024  # each connection allocates a buffer of this size
-    vars(renewal)["parse_cluster"] = cache(parse_cluster)
-    vars(cluster_config)["write_secret"] = lambda *_: None
+    where = vars(cluster_config)["_where"]
+    vars(cluster_config)["_where"] = lambda hosts, *_kinds: where(hosts)  # an agent reads all hosts once, at its start
+    SSLProtocol.max_size = 16 * 1024  # each connection allocates a buffer of this size
+    vars(renewal)["parse_cluster"] = lambda _: SimpleNamespace(cluster=None)
     remotes._context = cache(remotes._context.__wrapped__)
-    reporter.STARTUP_S, next_hops.IDLE_S = 0.0, 60.0
+    reporter.STARTUP_S, next_hops.IDLE_S, attachments.CHECK_S = 0.0, 60.0, 60.0
 
 
 async def run(directory: Path, count: int) -> None:
@@ -370,6 +371,7 @@ async def run(directory: Path, count: int) -> None:
             for at in range(1, count, AT_ONCE):
                 await asyncio.gather(*(step(host, stack, group) for host in hosts[at : at + AT_ONCE]))
             print(f"{step.__name__} is done after {time.process_time():.0f} s of CPU time", file=sys.stderr)
+        gc.freeze()
         await traffic.answer()
 
 

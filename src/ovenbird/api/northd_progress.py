@@ -14,11 +14,14 @@ from collections import deque
 
 from ovenbird.controller.declared.nb_watch import NbChange
 from ovenbird.controller.service import ControllerService
+from ovenbird.model.heartbeat_locks import LARGE_CLUSTER
 
 SETTLE_S = 3.0
 """Changes within this interval share one increment."""
 SETTLE_PER_OBJECT_S = 0.002
 """For each increment, northd in OVN 23.03 recomputes everything three times, which delays the next change."""
+PER_HOST_S = 0.04
+"""Each chassis confirms an increment with a commit, which SB announces to all of them. Added to both times."""
 TIMEOUT_S = 15.0
 TIMEOUT_PER_OBJECT_S = 0.002
 """northd needs a minute or more for a large network, so 60,000 declared objects get two minutes."""
@@ -47,7 +50,7 @@ class NorthdProgress:
         if revision > self._requested_revision and self._service.leadership.is_leader:
             if self._timer is None:
                 settle_s = SETTLE_S + SETTLE_PER_OBJECT_S * len(self._service.store.inventory)
-                self._timer = asyncio.get_running_loop().call_later(settle_s, self._bump_nb_cfg)
+                self._timer = asyncio.get_running_loop().call_later(settle_s + self._confirming_s, self._bump_nb_cfg)
             self._requested_revision, self._nb_cfg_at_revision = revision, self.nb_cfg
 
     def _bump_nb_cfg(self) -> None:
@@ -87,4 +90,9 @@ class NorthdProgress:
     @property
     def timeout_s(self) -> float:
         """How long northd, or a chassis, may take to catch up."""
-        return TIMEOUT_S + TIMEOUT_PER_OBJECT_S * len(self._service.store.inventory)
+        return TIMEOUT_S + TIMEOUT_PER_OBJECT_S * len(self._service.store.inventory) + self._confirming_s
+
+    @property
+    def _confirming_s(self) -> float:
+        hosts = len(self._service.cluster.hosts)
+        return PER_HOST_S * hosts if hosts >= LARGE_CLUSTER else 0.0

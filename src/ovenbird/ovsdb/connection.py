@@ -29,6 +29,8 @@ from ovenbird.ovsdb.remotes import READ_BYTES, Remote, Tls, describe, open_strea
 Notify = Callable[[str, list[Any]], Awaitable[None]]
 OnReply = Callable[[Any], Awaitable[None]]
 ConverterForTable = Callable[[str], Converter | None]
+PATIENT_S = 30.0
+"""A client that waits this long for a connection does not hurry its first attempts, which a full queue would drop."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +105,7 @@ class Connection:
         """Connect within the deadline. Raises OSError, RemoteError or DeadlineExceeded."""
         try:
             async with asyncio.timeout(timeout_s):
-                reader, writer = await open_streams(remote, tls)
+                reader, writer = await open_streams(remote, tls, is_urgent=timeout_s < PATIENT_S)
         except TimeoutError as error:
             raise DeadlineExceeded(f"no connection within {timeout_s:g} s") from error
         return cls(remote, reader, writer, probe_interval_ms)

@@ -95,17 +95,20 @@ def describe(error: OSError) -> str:
     return f"{text}: {error.filename}" if error.filename else text
 
 
-async def open_streams(remote: Remote, tls: Tls | None) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+async def open_streams(
+    remote: Remote, tls: Tls | None, *, is_urgent: bool = True
+) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """Connect. Raises OSError (ssl.SSLError is one) or RemoteError; the caller sets the deadline."""
+    first_s = FIRST_ATTEMPT_S if is_urgent else LAST_ATTEMPT_S
     if remote.kind == "unix":
         return await asyncio.open_unix_connection(remote.path, limit=READ_BYTES)
     if remote.kind == "tcp":
-        return await asyncio.open_connection(sock=await _connected(remote), limit=READ_BYTES)
+        return await asyncio.open_connection(sock=await _connected(remote, first_s), limit=READ_BYTES)
     if tls is None:
         raise RemoteError(f"{remote.text} needs a private key, a certificate and a CA certificate")
     context = _context(tls, *(file.read_bytes() for file in (tls.certificate, tls.private_key, tls.ca_certificate)))
     return await asyncio.open_connection(
-        sock=await _connected(remote), limit=READ_BYTES, ssl=context, server_hostname=remote.host
+        sock=await _connected(remote, first_s), limit=READ_BYTES, ssl=context, server_hostname=remote.host
     )
 
 
@@ -115,12 +118,11 @@ def _context(tls: Tls, *_contents: bytes) -> ssl.SSLContext:
     return tls.context()
 
 
-async def _connected(remote: Remote) -> socket.socket:
+async def _connected(remote: Remote, timeout_s: float) -> socket.socket:
     """Connect to a server whose address may be moving to another host.
 
     The kernel retransmits an unanswered SYN only after 1 s, 3 s and 7 s, whereas a new attempt sends one immediately.
     """
-    timeout_s = FIRST_ATTEMPT_S
     while True:
         try:
             async with asyncio.timeout(timeout_s):

@@ -120,6 +120,14 @@ class JoinEndpoint:
 
     def __init__(self, service: ControllerService) -> None:
         self._service = service
+        self._described: tuple[object, str] = None, ""
+
+    def _description(self) -> str:
+        """Return the cluster file. With hundreds of hosts, rendering it for each would block the agent."""
+        objects = [dict(self._service.store.inventory.of_kind(kind)) for kind in ("Cluster", "Host")]
+        if self._described[0] != objects:
+            self._described = objects, render_cluster(declared_cluster(self._service))
+        return self._described[1]
 
     async def authority(self, request: Request) -> Authority:
         """Return the CA certificate, the settings for the join preflight checks, and whether the caller was removed."""
@@ -136,7 +144,7 @@ class JoinEndpoint:
             "needs_central": self._service.store.synced and Role.CENTRAL.value in self._default_roles({}),
             "adopted": self._adopted_digest(),
             "is_removed": is_removed,
-            "description": render_cluster(declared_cluster(self._service)) if is_member else "",
+            "description": self._description() if is_member else "",
         }
 
     async def join(self, request: Request, body: Join) -> Joined:
