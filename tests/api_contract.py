@@ -11,17 +11,10 @@ from typing import Any
 
 import pytest
 from jsonschema import Draft202012Validator
+from tools import api_reference
 
 from ovenbird.api import boundary, calls
-from ovenbird.api.access import trust_call
-from ovenbird.api.app import calls_of
-from ovenbird.api.hosts.join_endpoint import join_calls
-from ovenbird.api.monitors import Monitors
 from ovenbird.api.openapi import openapi_document
-from ovenbird.api.status import StatusReporter
-from ovenbird.controller.service import ControllerService
-from ovenbird.model.cluster import Cluster, Host, Role
-from ovenbird.model.layout import Layout
 
 IN_LAB = {
     "GET /v1/trace",
@@ -45,10 +38,7 @@ IN_LAB = {
 @cache
 def every_call() -> list[calls.Call]:
     """Return all endpoints, of a host that is not running."""
-    host = Host(name="c1", address="127.0.0.1", roles=frozenset({Role.CENTRAL}))
-    service: Any = ControllerService(Cluster(name="test", hosts=(host,)), "c1")
-    local = calls_of(service, Monitors(service, StatusReporter(service, Layout())))
-    return [*local, trust_call(service), *join_calls(service, service)]
+    return api_reference.every_call()
 
 
 @cache
@@ -89,9 +79,7 @@ class Contract:
         matching = (each for each in self._endpoints if re.fullmatch(re.sub(r"{\w+}", "[^/]+", each), request))
         endpoint = request if request in self._endpoints else next(matching)
         responses = self._endpoints[endpoint]["responses"]
-        content = responses.get(str(status), responses["default"]).get("content")
-        if content is None:
-            return  # reported by test_every_endpoint_is_described
+        content = responses.get(str(status), responses["default"])["content"]
         schema = content["application/json"]["schema"]
         for error in Draft202012Validator({**schema, "components": self._components}).iter_errors(response):
             self.mismatches |= {

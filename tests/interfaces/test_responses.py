@@ -10,18 +10,22 @@ from http.client import HTTPSConnection
 from pathlib import Path
 from typing import Any
 
-from tests.api_contract import IN_LAB, checking_responses, document, endpoints, every_call
+import pytest
+from starlette.responses import Response
+from tests.api_contract import IN_LAB, checking_responses, document, endpoints
 from tests.interfaces.joining import Site, joinable
 from tests.interfaces.test_api import ask, files
 from tests.interfaces.test_host_access import certificate_request, join_request, send
 from tests.interfaces.test_leaving import ask_to_leave, write_keys
 from tests.waiting import eventually_sync
+from tools import api_reference
 
-from ovenbird.api.calls import Permission
+from ovenbird.api.boundary import JsonResponse
+from ovenbird.api.calls import Call, Permission
+from ovenbird.api.schemas.base import Empty
 from ovenbird.client.client import Client
 from ovenbird.model.cluster import JOIN_PORT, Database
 from ovenbird.model.losses import Loss
-from ovenbird.model.spellings import fields_of
 from ovenbird.pki.ca import new_key, request
 from ovenbird.pki.login_token import read_login
 
@@ -62,23 +66,23 @@ def json_schemas() -> Iterator[tuple[str, Any]]:
 
 
 def test_every_endpoint_is_described() -> None:
-    assert not [name for name, each in endpoints().items() if "content" not in each["responses"]["200"]]
     assert not [name for name, each in endpoints().items() if not each["description"]]
     assert not [name for name in document()["components"]["schemas"] if not name.isalnum()], "two models share a name"
 
 
-def test_the_manual_names_every_endpoint_and_request_key() -> None:
-    page = (Path(__file__).parents[2] / "docs/reference/api.md").read_text()
-    assert not [name for name in endpoints() if " /v1/" in name and name not in page]
-    models = {
-        model
-        for call in every_call()
-        if call.right is not Permission.NONE
-        for model in (call.body, call.query)
-        if model is not None
-    }
-    keys = {key for model in models for key in fields_of(model)}
-    assert not [key for key in keys if f'"{key}"' not in page and f"`{key}`" not in page]
+def test_the_reference_is_up_to_date() -> None:
+    assert api_reference.PAGE.read_text() == api_reference.page(), "run scripts/reference-api"
+
+
+@pytest.mark.parametrize(
+    "returned", [Any, dict[str, Any], Response, JsonResponse, JsonResponse[Any], Empty | Any, None]
+)
+def test_a_handler_must_declare_its_reply(returned: Any) -> None:
+    async def handler(request): ...
+
+    handler.__annotations__ = {} if returned is None else {"return": returned}
+    with pytest.raises(TypeError, match="handler must be annotated with its reply"):
+        Call("/v1/new", handler, Permission.READ, timeout_s=1)
 
 
 def test_every_object_in_a_response_has_named_fields() -> None:

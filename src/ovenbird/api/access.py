@@ -45,7 +45,7 @@ class AccessHandlers:
         return {"access": [_access_json(each) for _, each in sorted(self._store.state.access.items())]}
 
     async def add(self, request: Request, body: Grant) -> Granted:
-        """Grant a user access and return the login token, which cannot be retrieved again."""
+        """Grant a user access, and return the token for `ovenbird login`, which cannot be retrieved again."""
         name, role, valid_s = body.name, body.role, body.valid_s
         if not _NAME.fullmatch(name):
             raise UserError(f"{name!r} is not a valid name", subject=name, hint=name_hint(name))
@@ -77,7 +77,10 @@ class AccessHandlers:
         return {}
 
     async def context(self, _request: Request) -> Context:
-        """Return the calling user's role, the addresses of the central hosts and the trusted CA certificates."""
+        """Return the calling user's role, the addresses of the central hosts and the trusted CA certificates.
+
+        It works only with a login token.
+        """
         caller = current_requester.get()
         user = self._store.state.access.get(caller.name) if caller is not None else None
         if user is None:
@@ -122,7 +125,7 @@ def trust_call(service: ControllerService) -> Call:
     """Return the endpoint that serves the cluster's CA certificates, which clients verify against their token."""
 
     async def trusted(_request: Request) -> TrustedCertificates:
-        """Return the cluster's CA certificates."""
+        """Return the cluster's CA certificates, for `ovenbird login`. It needs no authentication."""
         return {"trusted": _trusted_cas(service.cluster)}
 
     return Call("/v1/trusted", trusted, Permission.NONE, timeout_s=READ_S)

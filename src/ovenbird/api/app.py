@@ -72,6 +72,7 @@ from ovenbird.controller.declared.proposals import Guard
 from ovenbird.controller.gateway_operations import GatewayOperations
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import UserError
+from ovenbird.model.layout import Layout
 from ovenbird.model.objects import KINDS, Key
 from ovenbird.model.schema import json_schema
 from ovenbird.operations.guards import without_conflicts
@@ -100,7 +101,7 @@ class Api:
         self._members = RaftMembers(service, monitors.reporter.layout)
 
     async def apply(self, request: Request, body: Apply) -> Outcome:
-        """Create or update objects."""
+        """Create or update the objects in manifests, all in one transaction."""
         dry_run, force = body.dry_run, body.force
         documents = await asyncio.to_thread(parse_files, body.documents)
         quorum_warnings = await self._members.check_roles(documents)
@@ -118,7 +119,12 @@ class Api:
         return await asyncio.to_thread(outcome_json, replace(outcome, warnings=warnings))
 
     async def restore(self, request: Request, body: Restore) -> Outcome:
-        """Restore the objects in a backup."""
+        """Restore objects and attachments from the rows of the Ovenbird database in a backup.
+
+        If `cluster` or `cluster_uuid` is given, a different cluster refuses the request with the code `other_cluster`,
+        in a dry run too: see `ovenbird docs backup#backups-of-another-cluster`. It never writes the rows of other
+        systems: see `ovenbird docs backup#rows-of-other-systems`.
+        """
         backup_state = await asyncio.to_thread(state_from_rows, dict(body.rows))
         await self._store.ready(READ_S)
         origin = {"cluster": body.cluster, "cluster_uuid": body.cluster_uuid}
@@ -128,7 +134,7 @@ class Api:
         return await asyncio.to_thread(outcome_json, outcome)
 
     async def delete(self, request: Request, body: Delete) -> Outcome:
-        """Delete objects."""
+        """Delete objects. The request has either `objects` or `documents`."""
         documents = await asyncio.to_thread(parse_files, body.documents)
         keys = [Key(each.kind, each.name) for each in body.objects] + [each.key for each in documents]
         delete = partial(self._store.delete, keys, dry_run=body.dry_run, detach=body.detach)
@@ -145,25 +151,31 @@ class Api:
         return await asyncio.to_thread(list_response, self._store.revision, found)
 
     async def one_object(self, request: Request) -> ObjectDetails:
-        """Return one object with its status and related information."""
+        """Return one object with its status, the objects that refer to it, and its rows in NB."""
         key = Key(_kind(request.path_params["kind"]), request.path_params["name"])
         await self._store.ready(READY_S)
         found = describe_object(self._service, key)
         return {**found, **(await where_bound(self._service, key.name))} if key.kind == "Port" else found
 
     async def foreign_object(self, request: Request) -> ForeignObject:
-        """Return a port, router or network that another system created."""
+        """Return a `Port`, `Router` or `Network` that another system created.
+
+        `name` is its name in NB, or its name or ID in Neutron.
+        """
         return await describe_foreign(self._service, _kind(request.path_params["kind"]), request.path_params["name"])
 
     async def wait(self, request: Request, body: Wait) -> RevisionProgress:
-        """Wait until a revision is realised."""
+        """Wait until every chassis has applied a revision of the desired state."""
         # A partitioned host would wait for a revision that is already realised. Fail, so the client tries another.
         await self._store.ready(READY_S)
         refuse_waiting(self._service, body.revision)
         return progress_json(await self._service.realisation.wait(body.revision, body.timeout_s))
 
     async def audit(self, request: Request) -> Audit:
-        """Return the changes that a full audit would make to NB. Only the active controller serves this."""
+        """Return the changes that a full audit would still make to NB.
+
+        Only the active controller's host serves this. The others return 503 with the code `not_acting`.
+        """
         await self._store.ready(READY_S)
         return await audit_json(self._service)
 
@@ -173,21 +185,30 @@ class Api:
         return await check_json(self._service)
 
     async def loss(self, request: Request) -> FailureImpact:
-        """Return the impact that the failure of a host would have now."""
+        """Return the impact that the failure of a host would have now.
+
+        `weaker` means that a service continues with less redundancy.
+        """
         await self._store.ready(READY_S)
         return await loss_json(self._service, self._reporter, request.path_params["name"])
 
     async def status(self, request: Request) -> Status:
-        """Return the health of the cluster and its components."""
+        """Return the health of the cluster and its components, as `ovenbird status -o json` prints it.
+
+        Anything that could not be queried is null or `unknown`, and the adjacent `why` gives the reason.
+        """
         return await self._reporter.report()
 
     async def attachments(self, request: Request) -> Attachments:
-        """List the attachments."""
+        """List the ports that Ovenbird has attached."""
         await self._store.ready(READY_S)
         return {"attachments": attachments_json(self._service)}
 
     async def guests(self, request: Request) -> Guests:
-        """List the workloads that other systems have plugged in."""
+        """List the workloads that other systems have plugged in.
+
+        Their type is `guest` or `foreign`: see `ovenbird docs workloads`.
+        """
         await self._store.ready(READY_S)
         return {"guests": guests_json(self._service)}
 
@@ -205,11 +226,19 @@ class Api:
         return {}
 
     async def gateways(self, request: Request) -> Gateways:
-        """List the gateways, and the routers that are active on them."""
+        """List the gateways, and the routers that are active on them.
+
+        An active-active router has one entry per gateway port. The routers of other systems that Ovenbird moves are
+        also in `routers`: see `ovenbird docs foreign-routers`.
+        """
         return gateways_json(await self._gateways.view(), self._service.running.now())
 
     async def drain(self, request: Request, body: Drain) -> Drained:
-        """Move all routers off a gateway."""
+        """Move all routers off a gateway.
+
+        `foreign_routers` lists the other systems' routers on the gateway that Ovenbird does not manage. To wait for a
+        drain, repeat it as a dry run with `force` until no entry of `dependents` is moving.
+        """
         refuse_paused(self._service)
         outcome = await self._gateways.drain(body.node, force=body.force, dry_run=body.dry_run)
         verdict = await switch_off_json(self._service, self._reporter, body.node, dry_run=body.dry_run)
@@ -226,7 +255,7 @@ class Api:
         return moves_json(await self._gateways.move(body.router, body.to, force=body.force, dry_run=body.dry_run))
 
     async def rebalance(self, request: Request, body: DryRunOnly) -> Moves:
-        """Spread the routers evenly over the gateways."""
+        """Spread the routers evenly over the healthy gateways."""
         refuse_paused(self._service)
         return moves_json(await self._gateways.rebalance(dry_run=body.dry_run))
 
@@ -306,12 +335,16 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
             call.respond = events.recording_refusals(call.respond)
 
     async def openapi(_: Request) -> OpenApiDocument:
-        """Return this OpenAPI document."""
-        network_only = [trust_call(service), *join_calls(service, partial(leave, service, layout))]
-        return await asyncio.to_thread(openapi_document, [*calls, *network_only])
+        """Return the OpenAPI document."""
+        return await asyncio.to_thread(openapi_document, [*calls, *network_only_calls(service, layout)])
 
     calls.append(get("/v1/openapi.json", openapi))
     return calls
+
+
+def network_only_calls(service: ControllerService, layout: Layout) -> list[Call]:
+    """Return the endpoints that are not served on the Unix socket, for the OpenAPI document."""
+    return [trust_call(service), *join_calls(service, partial(leave, service, layout))]
 
 
 def make_app(calls: Iterable[Call]) -> Starlette:

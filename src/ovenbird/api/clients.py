@@ -30,7 +30,10 @@ class ClientHandlers:
         self._clients = Clients(service)
 
     async def list_clients(self, _request: Request) -> schemas.Clients:
-        """List the clients of NB and SB, and what each needs."""
+        """List the clients of NB and SB, and what each needs.
+
+        See `ovenbird docs clients`.
+        """
         await self._service.store.ready(READY_S)
         return {"clients": [self._json(each.name) for each in read_clients(self._service.store.state.marks)]}
 

@@ -53,7 +53,10 @@ class Connectivity:
         self._tracer = tracer
 
     async def check(self, request: Request, body: Probe) -> ProbeResults:
-        """Send probes between workloads and to external networks, and report which ones fail and why."""
+        """Send probes between workloads and to external networks, and report which ones fail and why.
+
+        The probes are pings, unless either `tcp` or `udp` is a port number.
+        """
         named = body.ports
         protocol = Protocol("tcp", body.tcp) if body.tcp else Protocol("udp", body.udp) if body.udp else Protocol()
         await self._service.store.ready(READY_S)

@@ -69,7 +69,10 @@ class EventCalls:
             self._known = dict.fromkeys(deque(self._known, maxlen=most // 2))
 
     async def list_events(self, request: Request, query: EventFilter) -> Events:
-        """List events, newest first. Works from the local replica while the database is unreachable."""
+        """List events, newest first.
+
+        It works from the local replica while the database is unreachable. See `ovenbird docs events`.
+        """
         await self._check_schema_supported()
         return {"events": [event_json(each) for each in reversed(self.since(query.since_ms))]}
 
@@ -78,7 +81,12 @@ class EventCalls:
         return sorted((each for each in self._store.state.events if each.at_ms >= at_ms), key=lambda each: each.at_ms)
 
     async def stream(self, request: Request, query: StreamStart) -> Annotated[Response, STREAM_TYPE]:
-        """Stream events as server-sent events, starting after `Last-Event-ID` or at `since_ms`."""
+        """Stream events as server-sent events (`text/event-stream`).
+
+        The stream starts after the id in the header `Last-Event-ID` or in `after`, at `since_ms`, or else with the next
+        event. After a disconnection, you can resume on any central host. Events from the last 10 seconds may then be
+        repeated with the same ids.
+        """
         last = request.headers.get("Last-Event-ID") or query.after
         await self._store.ready(READY_S)  # a partitioned host would send nothing; let the client try another
         await self._check_schema_supported()

@@ -33,7 +33,10 @@ class HealthChecks:
         self._reporter = reporter
 
     async def live(self, _request: Request) -> JsonResponse[HealthCheck]:
-        """Report that the agent is responding."""
+        """Report that the agent is responding.
+
+        Every health check responds with status 200 or 503: see `ovenbird docs monitoring#health-check-endpoints`.
+        """
         return health_response(True, f"the agent on {self._service.node} is responding")
 
     async def ready(self, _request: Request) -> JsonResponse[HealthCheck]:

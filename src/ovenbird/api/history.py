@@ -39,7 +39,11 @@ class History:
         self._store = service.store
 
     async def changes(self, request: Request, query: OneRevision) -> RevisionChanges:
-        """Return the changes that a revision made, with old and new values. Passwords are hidden."""
+        """Return the changes that a revision made, with old and new values.
+
+        A deleted object has its last values as the old values. Passwords are hidden from all users. The errors are
+        those of a rollback.
+        """
         await self._catch_up(query.revision)
         if not query.revision:
             return {"revision": 0, "changes": []}
@@ -49,7 +53,12 @@ class History:
         return {"revision": query.revision, "changes": changes}
 
     async def rollback(self, request: Request, body: Rollback) -> RolledBack:
-        """Return the network objects to their state at a revision, as one new revision."""
+        """Return the network objects to their state at a revision, as one new revision.
+
+        The error code is `not_found` for a revision that does not exist yet, and `revision_too_old`,
+        `revision_too_large` or `older_database` if the history does not reach back to it: see
+        `ovenbird docs rollback#limits-of-the-history`.
+        """
         for _ in range(RETRIES):
             with suppress(Overtaken):
                 return await self._roll_back(body)

@@ -18,7 +18,10 @@ def loss_calls(service: ControllerService) -> list[Call]:
     store = service.store
 
     async def losses(_request: Request) -> Losses:
-        """List the losses of changes that have not been acknowledged."""
+        """List the losses of changes that have not been acknowledged, oldest first.
+
+        See `ovenbird docs OvenbirdChangesLost`.
+        """
         await store.ready(READY_S)
         return {"losses": list(read_losses(store.state.marks))}
 

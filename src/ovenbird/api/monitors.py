@@ -70,7 +70,10 @@ class Monitors:
         self._failovers = Failovers(1000 * time.time())
 
     async def metrics(self, _request: Request) -> Annotated[Response, METRICS_TYPE]:
-        """Return the metrics in the Prometheus text format."""
+        """Return the metrics in the Prometheus text format.
+
+        See `ovenbird docs metrics`.
+        """
         service = self._service
         local_stats, metrics = await asyncio.to_thread(_load)
         snapshot, health = await self.reporter.cached_status()

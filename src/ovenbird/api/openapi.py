@@ -100,7 +100,7 @@ def _field_docstrings(cls: type) -> dict[str, str]:
     for statements in pairwise(_class_body(cls)):
         match statements:
             case ast.AnnAssign(target=ast.Name(name)), ast.Expr(ast.Constant(str(text))):
-                found[name] = inspect.cleandoc(text)
+                found[name] = re.sub(r"\bNone\b", "null", inspect.cleandoc(text))
     return found
 
 

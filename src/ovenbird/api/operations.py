@@ -61,7 +61,7 @@ def operation_calls(service: ControllerService, layout: Layout) -> list[Call]:
     records, runner = Records(service), runner_of(service, layout)
 
     async def listed(_: Request) -> OperationList:
-        """List the open and the most recent operations."""
+        """List the open operations and the last ten that have ended, newest first."""
         await service.store.ready(READY_S)
         return {"operations": [records.to_json(each) for each in reversed(records.all())]}
 
@@ -70,7 +70,11 @@ def operation_calls(service: ControllerService, layout: Layout) -> list[Call]:
         return {"operation": records.to_json(await records.find(request.path_params["id"]))}
 
     async def abort(request: Request, body: Abort) -> OneOperation:
-        """Ask for an operation to be aborted. It stays in the state `aborting` until its hosts are back in service."""
+        """Ask for an operation to be aborted.
+
+        It stays in the state `aborting` until its hosts are back in service. A conversion or a migration to TLS needs
+        the permission `central`.
+        """
         operation, by = await records.find(request.path_params["id"]), current_requester.get()
         if operation.kind in _CENTRAL_ONLY and by is not None and by.address:
             message = f"only a local user of a central host may abort the {operation.title}"

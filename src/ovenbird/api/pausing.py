@@ -62,7 +62,10 @@ def pause_calls(service: ControllerService) -> list[Call]:
     store = service.store
 
     async def pause(request: Request, body: StartPause) -> Paused:
-        """Suspend reconciliation by the controller and the agents for a limited time."""
+        """Suspend reconciliation by the controller and the agents for `for_s` seconds.
+
+        See `ovenbird docs maintenance-mode`.
+        """
         reason, for_s = body.reason.strip(), body.for_s
         if not reason or len(reason) > MAX_REASON_LENGTH:
             raise UserError(f"a pause needs a reason of 1 to {MAX_REASON_LENGTH} characters", code="reason")

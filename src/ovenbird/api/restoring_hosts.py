@@ -34,7 +34,11 @@ def restore_hosts_calls(service: ControllerService) -> list[Call]:
     store = service.store
 
     async def restore_hosts(request: Request, body: RestoreHosts) -> Outcome:
-        """Declare the hosts of a backup that are not central, and their settings, in a cluster without networks."""
+        """Declare the hosts in a backup that are not central and not declared yet.
+
+        Hosts that are declared get the backup's settings that they lack, and the cluster gets `manage_foreign_routers`.
+        A cluster that already has networks refuses the request with the code `has_networks`.
+        """
         backup = await asyncio.to_thread(state_from_rows, dict(body.rows))
         await store.ready(READY_S)
         _require_new_cluster(service)

@@ -61,7 +61,10 @@ class Tracer:
         self._lock = asyncio.Lock()
 
     async def trace(self, request: Request, query: Packet) -> Trace:
-        """Trace the path of a packet, and report where and why it is dropped."""
+        """Trace the path of a packet, and report where and why it is dropped.
+
+        See `ovenbird docs packet-tracing`.
+        """
         protocol = Protocol() if query.protocol == "icmp" else Protocol(query.protocol, query.port)
         await self._service.store.ready(READY_S)
         view = self._service.store.inventory

@@ -25,11 +25,14 @@ def upgrade_calls(service: ControllerService, layout: Layout) -> list[Call]:
     upgrade = HostUpgrade(service, layout)
 
     async def view(_: Request) -> UpgradePlan:
-        """Return the hosts' versions, the next host to upgrade, and any blockers."""
+        """List the hosts in upgrade order, with their versions and blockers."""
         return await upgrade.view()
 
     async def advance(_: Request, body: UpgradeHost) -> UpgradeStage | OneOperation:
-        """Prepare a host for its upgrade by moving routers and leadership away, or return its current stage."""
+        """Prepare a host for its upgrade by moving routers and leadership away.
+
+        Repeating the request returns the current stage. See `ovenbird docs upgrade`.
+        """
         refuse_paused(service)
         started = await upgrade.request(body.host, again=body.again, dry_run=body.dry_run, force=body.force)
         return await respond(service, started, wait=body.wait, until=is_prepared)

@@ -66,7 +66,7 @@ class WebUi:
         return _with_cut_off_header(html(shown), shown)
 
     async def data(self, _request: Request) -> JsonResponse[Page]:
-        """Return the current data of the web UI."""
+        """Return the data of the web UI. Its format may change in any version."""
         shown = await self._current()
         return _with_cut_off_header(JsonResponse(shown), shown)
 

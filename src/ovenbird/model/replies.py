@@ -68,8 +68,9 @@ class Outage(Reply):
     outside: str
     """Whether the upstream router responded to the new gateway."""
     outside_ms: int | None
+    """When it responded."""
     felt_by: str
-    """The affected traffic, if only some was affected."""
+    """The affected traffic, such as new connections, if only some was affected."""
     evidence: str
 
 
@@ -123,6 +124,7 @@ class MemberAddress(Reply):
     sid: str
     """The first four digits of its server ID; empty with active-backup databases."""
     life: Literal["lives", "away", "unknown", "gone for good", "is to leave"]
+    """Up, down, unknown, permanently lost, or up on a host that is no longer central."""
 
 
 class ListedMember(MemberAddress):
@@ -135,9 +137,13 @@ class DatabaseMembers(Reply):
     """The members and the quorum of one database."""
 
     counted: int
+    """The number of members."""
     majority: int
+    """The quorum."""
     living: int
+    """The number of members that are up."""
     may_fail: int
+    """The number of further failures that the database can tolerate."""
     members: list[ListedMember]
 
 
@@ -202,6 +208,7 @@ class MaintenanceStep(Reply):
     arithmetic: str
     """The quorum check."""
     leader: NotRequired[str]
+    """Absent in a dry run, like `took_ms`."""
     took_ms: NotRequired[int]
 
 
@@ -210,6 +217,7 @@ class Maintained(Reply):
 
     host: str
     restarts: bool
+    """False if only leadership is transferred."""
     dry_run: bool
     steps: list[MaintenanceStep]
 
@@ -228,11 +236,13 @@ class UpgradeStage(Reply):
 
     host: str
     stage: str
+    """`ready`, `half`, `reboot`, `away`, `returning` or `done`."""
     routers: list[str]
     """The routers that other gateways take over."""
     databases: list[str]
     """The databases whose leadership other hosts take over."""
     interrupted: list[str]
+    """What its reboot interrupts."""
     dry_run: bool
 
 
@@ -245,7 +255,9 @@ class HostToUpgrade(Reply):
     behind: bool
     why: str
     costs: list[str]
+    """The impact of upgrading it."""
     blocked: list[str]
+    """Its blockers."""
 
 
 class UpgradeInProgress(Reply):
@@ -253,6 +265,7 @@ class UpgradeInProgress(Reply):
 
     host: str
     stage: str
+    """`ready`, `half`, `reboot`, `away`, `returning` or `done`."""
 
 
 class UpgradePlan(Reply):
@@ -261,9 +274,12 @@ class UpgradePlan(Reply):
     cluster: str
     hosts: list[HostToUpgrade]
     schemas: dict[str, str | None]
+    """The schema version of each database."""
     next: str | None
     under_way: UpgradeInProgress | None
+    """The current or most recent upgrade of a host."""
     way_back: str
+    """Describes the rollback."""
     ovn_path: str
 
 

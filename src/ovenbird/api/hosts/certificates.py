@@ -41,7 +41,7 @@ def certificate_routes(service: ControllerService, layout: Layout) -> list[Call]
         return list_certificates(service)
 
     async def renew(_: Request, body: Renew) -> Certificates:
-        """Renew the certificate of one host or of all hosts."""
+        """Renew the certificate of one host or of all hosts, and return the new certificates."""
         await service.store.ready(READY_S)
         hosts = await renew_certificates(service, body.host)
         found = list_certificates(service)
@@ -55,11 +55,17 @@ def certificate_routes(service: ControllerService, layout: Layout) -> list[Call]
         return {**list_certificates(service), "people": result["people"]}
 
     async def to_generated(_: Request, body: Rotate) -> Rotated | OneOperation:
-        """Replace the cluster CA with a generated one, or join the rotation in progress."""
+        """Replace the cluster CA with a generated one, or join the rotation in progress.
+
+        A request that waits gets its response once no host trusts the old CA.
+        """
         return await rotated(None, wait=body.wait)
 
     async def to_own(_: Request, body: OwnAuthority) -> Rotated | OneOperation:
-        """Replace the cluster CA with a CA supplied by the operator."""
+        """Replace the cluster CA with an external one, whose `certificate` and `key` are in PEM format.
+
+        During a rotation to another CA, the request is refused with the code `busy`.
+        """
         return await rotated(external_ca(body.certificate, body.key), wait=body.wait)
 
     path = "/v1/certificates"

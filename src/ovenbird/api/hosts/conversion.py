@@ -48,11 +48,17 @@ def conversion_routes(service: ControllerService, layout: Layout) -> list[Call]:
         return _progress(started) if isinstance(started, Operation) else started
 
     async def encrypt(_: Request, body: Encrypt) -> Progress | OneOperation:
-        """Start or follow the migration from plain TCP to TLS."""
+        """Start or join the migration from plain TCP to TLS.
+
+        The migration restarts the API, so the response is its latest step. See `ovenbird docs enable-tls`.
+        """
         return await run(Kind.ENCRYPT, {}, body, partial(tls.request, dry_run=body.dry_run))
 
     async def convert(_: Request, body: Convert) -> Progress | OneOperation:
-        """Start, follow or reverse the conversion between Raft and active-backup."""
+        """Start or join the conversion between Raft and active-backup, or reverse the one in progress.
+
+        The conversion restarts the API, so the response is its latest step. See `ovenbird docs convert-databases`.
+        """
         request = partial(databases.request, body.databases, body.address, body.accepted_risk, dry_run=body.dry_run)
         return await run(Kind.CONVERT, {"databases": body.databases, "address": body.address}, body, request)
 

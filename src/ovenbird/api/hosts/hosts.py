@@ -37,7 +37,7 @@ def host_routes(service: ControllerService, layout: Layout) -> list[Call]:
     removal, replacement = HostRemoval(service, layout), HostReplacement(service, layout)
 
     async def listed(_: Request) -> MemberLists:
-        """List the members and the quorum of each database."""
+        """List the members and the quorum of each database, according to the database's own member list."""
         if service.cluster.is_active_backup:
             return await replica_status(service, layout)
         voters = await probe_voters(service.cluster, layout)
@@ -45,13 +45,21 @@ def host_routes(service: ControllerService, layout: Layout) -> list[Call]:
         return {"cluster": service.cluster.name, "observer": service.node, "databases": databases}
 
     async def remove(_: Request, body: RemoveHost) -> Removed | OneOperation:
-        """Remove a host from the cluster, or remove the leftover members with that name from all databases."""
+        """Remove a host from the cluster, or remove the leftover members with that name from all databases.
+
+        Only the removal of a declared host is an operation. A request that waits gets its response when the Host object
+        is deleted, because the API then restarts. The operation ends when the members have left.
+        """
         started = await removal.request(body.host, dry_run=body.dry_run, force=body.force)
         is_own_host = body.host == service.node  # its API stops for good, so a client could not follow the operation
         return await respond(service, started, wait=body.wait or is_own_host, until=is_deleted)
 
     async def replace(_: Request, body: ReplaceHost) -> Replaced:
-        """Start the replacement of a central host, and return the command that joins its successor."""
+        """Start or join the replacement of a central host, and return the operation and its expected result at once.
+
+        `join` contains a new join token, which only local users of a central host can get. See
+        `ovenbird docs replace-host`.
+        """
         started, result = await replacement.begin(body.old, body.new, dry_run=body.dry_run, force=body.force)
         if started is not None and body.old == service.node:
             await Records(service).wait(started.id, is_deleted)
@@ -59,7 +67,10 @@ def host_routes(service: ControllerService, layout: Layout) -> list[Call]:
         return result if started is None else {**result, "operation": Records(service).to_json(started)}
 
     async def invite(_: Request, body: Invite) -> Invited:
-        """Create a join token. This revokes the previous token for the same name."""
+        """Create a join token for `ovenbird join`, or with `witness` for `ovenbird host witness`.
+
+        This revokes the previous token for the same name. See `ovenbird docs security#join-tokens`.
+        """
         return await create_join_token(service, body.host, body.valid_s, _scope(body.witness, body.roles))
 
     path, operate = "/v1/hosts", Permission.OPERATE

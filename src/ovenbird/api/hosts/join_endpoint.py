@@ -88,7 +88,11 @@ def join_calls(service: ControllerService, remove: Callable[[str, bool], Awaitab
     call = partial(Call, right=Permission.NONE, around=Limits().wrap)
 
     async def leave(request: Request, body: Leave) -> Removed:
-        """Remove the calling host from the cluster."""
+        """Remove the calling host from the cluster.
+
+        It needs the host's certificate, and must come from its declared address. A copy of the host is refused with the
+        code `copied_host`.
+        """
         host = getattr(request.state, PEER)
         if not host:
             raise Refused("leaving the cluster requires a host certificate of this cluster", code="no_certificate")
@@ -98,11 +102,14 @@ def join_calls(service: ControllerService, remove: Callable[[str, bool], Awaitab
         return await remove(host, body.force)
 
     async def membership(request: Request, body: AskMembership) -> Membership:
-        """Say whether an installation is a member. It needs no certificate, because its CA may have been replaced."""
+        """Say whether an installation is a member or was removed.
+
+        It needs no certificate, because its CA may have been replaced. See `ovenbird docs security#removed-hosts`.
+        """
         return answer_membership(service, body, client_address(request))
 
     async def witness(request: Request, body: RegisterWitness) -> WitnessSigningRequest | WitnessRegistered:
-        """Register a witness."""
+        """Register a witness. It needs a join token."""
         return await register_witness(service, request, body)
 
     return [
@@ -122,7 +129,10 @@ class JoinEndpoint:
         self._service = service
 
     async def authority(self, request: Request) -> Authority:
-        """Return the CA certificate, the settings for the join preflight checks, and whether the caller was removed."""
+        """Return the CA certificate, the settings for the join preflight checks, and whether the caller was removed.
+
+        It needs no authentication.
+        """
         cluster, host = self._service.cluster, getattr(request.state, PEER)
         is_known = bool(host) and self._service.store.synced
         is_removed = is_known and self._is_removed(request)
@@ -140,7 +150,10 @@ class JoinEndpoint:
         }
 
     async def join(self, request: Request, body: Join) -> Joined:
-        """Add a host to the cluster. Return the configuration, its certificate and, for a central host, the CA key."""
+        """Add a host to the cluster. Return the configuration, its certificate and, for a central host, the CA key.
+
+        It needs a join token.
+        """
         attribute_to(body.host, request)
         name, secret, signing_request, settings = body.host, body.secret, body.request, body.settings
         authority, key = signing_ca(self._service.cluster), _public_key_of(signing_request)

@@ -30,7 +30,7 @@ def log_calls(service: ControllerService) -> list[Call]:
     """Return the route of the log endpoint."""
 
     async def logs(request: Request) -> Logs:
-        """Collect the log tails of the other hosts."""
+        """Return the most recent log lines of all other hosts."""
         store = service.store
         await store.ready(READY_S)
         found: dict[str, HostLogs] = {

@@ -19,7 +19,10 @@ def maintenance_routes(service: ControllerService, layout: Layout) -> list[Call]
     maintenance = Maintenance(service, layout)
 
     async def restart(_: Request, body: Restart) -> Maintained | OneOperation:
-        """Restart a host's database servers one at a time, and then its ovn-northd."""
+        """Restart a central host's database servers one at a time, and then its ovn-northd.
+
+        It does not restart the host.
+        """
         started = await maintenance.request(body.host, (), restarts=True, dry_run=body.dry_run)
         return await respond(service, started, wait=body.wait)
 

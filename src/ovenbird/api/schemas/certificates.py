@@ -13,6 +13,7 @@ class Renew(Body):
     """The host whose certificate to renew; "" means every host."""
 
     host: str = ""
+    """If omitted, every host."""
 
 
 class Rotate(Body):
@@ -33,10 +34,12 @@ class HostCertificate(Reply):
 
     host: str
     issued_to: str | None
+    """Null, like the other details, if the host has not reported a certificate."""
     addresses: list[str] | None
     issuer: str | None
     serial: str | None
     begins_s: int | None
+    """With `ends_s`, the validity period."""
     ends_s: int | None
     days_left: int | None
     trusted: list[str] | None
@@ -45,6 +48,7 @@ class HostCertificate(Reply):
     signs: bool | None
     """Whether the host has the CA key."""
     trouble: str
+    """Describes any problem."""
     current: bool
     """Whether the host's agent is reporting."""
 
@@ -65,6 +69,7 @@ class Certificates(Reply):
     encrypted: bool
     certificates: list[HostCertificate]
     rotation: RotationProgress | None
+    """Null unless a CA rotation is unfinished."""
 
 
 class Rotated(Certificates):

@@ -108,6 +108,7 @@ class RuleCounter(Reply):
     """The traffic that a rule has allowed or dropped since it was installed."""
 
     rule: str
+    """Its direction and number, such as `in 1`."""
     text: str
     packets: int
     bytes: int
@@ -156,9 +157,10 @@ class Audit(Reply):
     """Null if the controller became a standby during the audit."""
     holder: str
     steps: int
+    """The number of changes."""
     conflicts: int
     shown: list[str]
-    """Up to 100 steps and 100 conflicts."""
+    """Describes up to 100 steps and 100 conflicts."""
 
 
 class HostLogs(Reply):
@@ -166,6 +168,7 @@ class HostLogs(Reply):
 
     logs: dict[str, str]
     why: str
+    """Why the host sent no logs."""
 
 
 class Logs(Reply):

@@ -47,7 +47,9 @@ class Gateway(Reply):
     name: str
     drained: bool
     unfit: bool
+    """Whether it is unhealthy for any router."""
     good: bool | None
+    """Whether it is healthy."""
     why: str
     carries: list[str]
     """The routers that are active on it."""
@@ -105,6 +107,7 @@ class Moves(Reply):
 
     moves: list[RouterMove]
     later: list[DelayedMove]
+    """The moves that happen once the target gateway has been healthy for `after_s` seconds."""
 
 
 class Dependent(Reply):
@@ -122,8 +125,12 @@ class SwitchOff(Reply):
     """What still depends on a host."""
 
     safe_to_switch_off: bool | None
-    """Now, or in a dry run after the moves; null if that is unknown."""
+    """True if nothing depends on the host, and null if only the kind `unknown` does.
+
+    A dry run ignores the dependents that are moving.
+    """
     dependents: list[Dependent]
+    """What depends on the host now: see `ovenbird docs gateway-maintenance#what-stays-on-a-drained-gateway`."""
 
 
 class Drained(Moves, ForeignRouters, SwitchOff):

@@ -16,6 +16,7 @@ class Invite(Body):
     host: str
     valid_s: int = 24 * 3600
     roles: list[Annotated[str, one_of(role.value for role in Role)]] = Field(default_factory=list)
+    """If empty, the host chooses them when it first joins."""
     witness: bool = False
 
 

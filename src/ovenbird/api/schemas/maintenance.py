@@ -23,5 +23,6 @@ class MoveLeader(Body):
 
     host: str
     databases: list[Annotated[str, one_of(each.short for each in Database)]] = Field(default_factory=list)
+    """If empty, all databases."""
     dry_run: DryRun = False
     wait: Wait = True

@@ -57,7 +57,7 @@ class Delete(Body):
     objects: list[Named] = Field(default_factory=list)
     documents: list[File] = Field(default_factory=list)
     detach: bool = False
-    """Also detach the ports that are deleted. Otherwise, an attached port is refused."""
+    """Detach the deleted ports in the same transaction. Otherwise, an attached port is refused with `attached`."""
     dry_run: DryRun = False
     force: Force = False
 
@@ -152,10 +152,14 @@ class Outcome(Reply):
     revision: int
     changes: list[Change]
     widens: list[Widening]
+    """See `ovenbird docs security-groups#review-changes-that-widen-access`."""
     attached: list[PortOnHost]
     detached: list[PortOnHost]
     rollback_to: int | None
-    """The revision to roll back to in order to undo the changes; null if a rollback cannot undo them."""
+    """The revision to roll back to in order to undo the changes.
+
+    Null in a dry run, if no network object changed, or if the history does not have the change.
+    """
     warnings: list[Problem]
 
 
@@ -212,6 +216,7 @@ class KindDetails(Reply, total=False):
     """The keys that only some kinds of object have."""
 
     addresses6: list[str]
+    """Of a Router or a Port: its IPv6 addresses, if it has any."""
     legs: list[GatewayPort]
     """Of a Router: its gateway ports."""
     attachment: Placement | None
@@ -221,9 +226,11 @@ class KindDetails(Reply, total=False):
     held_by: str
     """Of a virtual IP: the port that holds it now."""
     floating_ips: list[FloatingAddresses]
+    """Of a Port."""
     security_groups: list[str]
+    """Of a Port, including its network's. Of a virtual IP: the groups that it is a member of as a peer."""
     targets: list[TargetHealth]
-    """Of a LoadBalancer."""
+    """Of a LoadBalancer: the results of its health check, if it has one."""
 
 
 class ObjectDetails(DeclaredObject, KindDetails):
@@ -247,7 +254,9 @@ class ForeignObject(Reply):
     legs: NotRequired[list[GatewayPort]]
     """Of a Router: its gateway ports."""
     network: NotRequired[str]
+    """Of a Port."""
     addresses: NotRequired[list[str]]
+    """Of a Port."""
     external_addresses: NotRequired[list[str]]
     """Of a Port: its floating IPs."""
     host: NotRequired[str | None]

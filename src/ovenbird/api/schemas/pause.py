@@ -29,3 +29,4 @@ class Resumed(Reply):
     """The pause that has ended; null if the cluster was not paused."""
 
     ended: Pause | None
+    """Null if the cluster was not paused."""

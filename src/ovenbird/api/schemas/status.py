@@ -163,9 +163,11 @@ class Activity(Reply):
     """The part of the status that is read from the responding host, not from a snapshot."""
 
     pause: Pause | None
+    """Null unless the cluster is paused."""
     operations: list[OperationInfo]
     """The operations in progress, oldest first."""
     backup: NewestBackup
+    """The newest backup on `observer`; `made_s` is null if it has none."""
 
 
 class StatusSummary(Activity):
@@ -178,6 +180,7 @@ class StatusSummary(Activity):
     cut_off: bool
     """Whether the observer is partitioned from the other central hosts."""
     matters: list[Diagnosis]
+    """The `reasons`, grouped by cause."""
     warnings: list[str]
 
 
@@ -199,8 +202,12 @@ class Status(StatusSummary):
     routers: list[RouterStatus] | None
     fitness: list[GatewayHealthView]
     autonomy: Autonomy
+    """Whether gateways can fail over without the central hosts."""
     apart: list[str]
-    """Pairs of gateways that are kept out of the same HA chassis group."""
+    """Pairs of gateways that are kept out of the same HA chassis group, such as `partition g1 g2` or `unpaired g1 g2`.
+
+    A dead gateway is named first.
+    """
     problems: list[Problem] | None
     drift: list[Drift] | None
     tasks: list[FeatureSupport]

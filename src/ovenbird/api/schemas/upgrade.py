@@ -24,3 +24,4 @@ class UpgradeAborted(Reply):
 
     host: str
     called_off: bool
+    """False if the host was not being upgraded."""

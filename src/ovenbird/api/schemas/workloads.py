@@ -51,6 +51,7 @@ class Placement(Reply):
     node: str
     spec: Connection
     status: WorkloadStatus
+    """Empty until the host reports it."""
 
 
 class FloatingAddresses(Reply):
@@ -70,6 +71,7 @@ class Workload(Attachment):
     """A port on a host, with its network and addresses if it is declared."""
 
     network: NotRequired[str]
+    """Only a declared port has this key, `addresses` and `floating_ips`."""
     addresses: NotRequired[list[str]]
     floating_ips: NotRequired[list[FloatingAddresses]]
 
