@@ -103,7 +103,7 @@ def _bodies(endpoint: str, operation: Schema) -> dict[str, Schema]:
 
 
 class Outlines:
-    """Renders schemas as outlines. An object that is small or used once is written in place, and any other by its name."""
+    """Renders schemas as outlines. An object is written in place if it is small or used once."""
 
     def __init__(self, schemas: dict[str, Schema], roots: list[Schema]) -> None:
         self.schemas = schemas
@@ -141,7 +141,7 @@ class Outlines:
             case {"anyOf": choices}:
                 return " or ".join(self._outline(each, column) for each in choices)
             case {"enum": values}:
-                return json.dumps("|".join(filter(None, values)))
+                return "|".join(map(json.dumps, values))
             case {"properties": properties} as found:
                 required = found.get("required", ())
                 return _filled(
