@@ -30,9 +30,9 @@ from ovenbird.host.gateway.replication.receiver import Receiver
 from ovenbird.host.gateway.replication.sender import Sender
 from ovenbird.host.gateway.replication.table import PortTable
 from ovenbird.host.gateway.stale_flows import StaleFlows
+from ovenbird.host.workload.request_handler import MarkWatch
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.layout import Layout
-from ovenbird.ovsdb import Client
 from ovenbird.process.keys import tls_of
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ def gateway_tasks(
     chassis: Chassis,
     southbound: Southbound,
     gateway_health: GatewayHealthChecks,
-    client: Client,
+    marks: MarkWatch,
     bird: Bird | None,
 ) -> GatewayTasks:
     """Return the tasks that announce active gateway ports, hand them over without an outage, and release them."""
@@ -67,7 +67,7 @@ def gateway_tasks(
     rows = SouthboundRows(cluster, southbound.shared)
     outside = NextHopConfirmation(host, chassis, gateway_health.upstreams, gateways)
     rules = BridgeRules(host, chassis, layout)
-    moves = MovePause(host, chassis, client, gateways=gateways)
+    moves = MovePause(host, chassis, marks.client, gateways=gateways)
 
     def is_ours() -> bool:
         return not (gateway_health.controller_is_bad or moves.holding)
@@ -84,7 +84,7 @@ def gateway_tasks(
     if host.bgp is not None and bird is not None:
         from ovenbird.host.gateway.routed import Routed
 
-        arguments = (host.bgp, chassis, layout, client)
+        arguments = (host.bgp, chassis, layout, marks.client)
         routed = Routed(*arguments, may_add=may_add, is_blocked=lambda: isolated.is_blocked)
         tasks |= {"routed": routed.run, "bird": bird.run}
     tasks |= {
@@ -99,14 +99,14 @@ def gateway_tasks(
         peer = next(each for each in cluster.hosts if each.name in gateways and each.name != host.name)
         tasks["responder"] = partial(run_responder, host, chassis, layout)
         tasks["peer-watch"] = PeerWatch(cluster, host, peer, chassis, southbound, rows, announcer, gateway_health).run
-    addresses = address_section(host, chassis, client, announcer, lambda: is_ours() and not isolated.is_blocked)
+    addresses = address_section(host, chassis, marks, announcer, lambda: is_ours() and not isolated.is_blocked)
     found = GatewayTasks(
         tasks, outside, lambda: len(rows.claimed_by(host.chassis_name)) + moves.holding, (addresses,), lambda: False
     )
     if (tls := tls_of(cluster)) is None or not cluster.replicates_connections:
         return found
     table = PortTable(Conntrack(chassis, layout), rows, announcer, cluster.chassis_names)
-    sender, receiver = Sender(cluster, host, tls, chassis, table, client), Receiver(cluster, host, tls, chassis, table)
+    sender, receiver = Sender(cluster, host, tls, chassis, table, marks), Receiver(cluster, host, tls, chassis, table)
     replication = Section(
         {"replication-ports": table.run, "replication-sender": sender.run, "replication-receiver": receiver.run},
         lambda facts: replace(facts, replication=sender.report()),

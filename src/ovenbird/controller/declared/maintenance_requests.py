@@ -1,4 +1,4 @@
-"""The current database maintenance request and its progress, stored in `Cluster.marks`.
+"""The current database maintenance request and its progress, stored in a mark.
 
 The cluster has one request at a time, because two hosts that restart together could lose quorum. A request expires if
 it makes no progress, so that a host that was down does not execute it a day later.
@@ -15,9 +15,7 @@ from ovenbird.controller.declared.marks import put_mark
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.model.errors import Refused
-
-MARK = ":order"
-"""Not a valid host name, so it cannot collide with the keys that are host names."""
+from ovenbird.model.marks import MAINTENANCE_MARK
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -39,9 +37,8 @@ class MaintenanceRequest:
 
 def latest_request(state: DeclaredState) -> MaintenanceRequest | None:
     """Return the latest request, or None if there is none that this version can parse."""
-    marks = state.cluster.marks if state.cluster is not None else None
     try:
-        stored = json.loads((marks or {}).get(MARK, "null"))
+        stored = json.loads(state.marks.get(MAINTENANCE_MARK, "null"))
         return MaintenanceRequest(**{**stored, "databases": tuple(stored["databases"]), "done": tuple(stored["done"])})
     except (ValueError, TypeError, KeyError):
         return None
@@ -50,7 +47,7 @@ def latest_request(state: DeclaredState) -> MaintenanceRequest | None:
 def propose_request(state: DeclaredState, request: MaintenanceRequest, now_s: float) -> Proposal[None]:
     """Propose a request. Raises Refused while another one is in progress."""
     current = latest_request(state)
-    if state.cluster is None or state.cluster.marks is None:
+    if not state.keeps_marks:
         raise Refused(
             "the schema of the Ovenbird database is too old to store maintenance requests",
             code="older_database",
@@ -77,4 +74,4 @@ def propose_progress(state: DeclaredState, request: MaintenanceRequest) -> Propo
 
 def _put(state: DeclaredState, request: MaintenanceRequest, comment: str) -> Proposal[None]:
     comment = comment or f"database maintenance on {request.host}: request {request.id}"
-    return put_mark(state, MARK, json.dumps(asdict(request)), comment)
+    return put_mark(state, MAINTENANCE_MARK, json.dumps(asdict(request)), comment)

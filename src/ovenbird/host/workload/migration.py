@@ -10,7 +10,7 @@ import asyncio
 import logging
 import math
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import aclosing, closing, suppress
 from dataclasses import dataclass, field
 
@@ -18,31 +18,49 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.conntrack import BATCH, UNAVAILABLE, Conntrack
 from ovenbird.host.wire.replication_protocol import BROKEN, MAX_MESSAGE_BYTES, Channel, Result, Round, Update, connect
 from ovenbird.host.workload.arrival import complete_arrival
-from ovenbird.model.cluster import MIGRATION_PORT
+from ovenbird.model.cluster import MIGRATION_PORT, Host, Role
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.layout import Layout
-from ovenbird.ovsdb import Client, Replica
+from ovenbird.model.objects import Key
+from ovenbird.model.untrusted_json import read_object
+from ovenbird.ovsdb import Client, OvsdbError, Replica, Transaction
 from ovenbird.ovsdb.remotes import describe
+from ovenbird.ovsdb.schema import ZERO_UUID
+from ovenbird.ovsdb.transaction import Condition
+from ovenbird.plan.declared.rows import row_uuid
 from ovenbird.plan.host.conntrack_entries import UDP, Entry
 from ovenbird.plan.host.migration import ZONE, Migration, is_copied, migration_of
 from ovenbird.plan.host.replicated_entries import line_of, parse_line
 from ovenbird.process.keys import tls_of
+from ovenbird.process.tasks import batches
+from ovenbird.process.waiting import async_attempts
 
 COPIED, NOT_COPIED = "migration.connections_copied", "migration.connections_not_copied"
 INTERVAL_S, REST_FACTOR = 0.5, 4
 """After a copy, rest this many times as long as it took."""
 POLL_S = 0.05
 COPY_S = 60.0
+LOOKUP_S = 0.5
 LINGER_S = 10.0
 """The source still answers for this long after a migration, for the last copy."""
 UDP_TIMEOUT_S, RENEWAL_S = 120, 10.0
 REPORT_AFTER_S, REPORT_S = 2.0, 600.0
 """A failure is reported once it has lasted, or the guest has arrived, and then for this long."""
 MAX_PROBLEM = 200
-_TABLES = {"Port_Binding": ("logical_port", "options", "additional_chassis")}
-_WHERE = {"Port_Binding": [("requested_additional_chassis", "!=", frozenset[str]())]}
+_TABLES = {
+    "Chassis": ("name",),
+    "Port_Binding": ("logical_port", "options", "additional_chassis", "requested_additional_chassis"),
+}
 
 _log = logging.getLogger(__name__)
+
+
+def _where(chassis: str, uuid: str = ZERO_UUID) -> dict[str, list[Condition]]:
+    """Return the monitor conditions for a chassis and, once its UUID is known, for the ports requested on it."""
+    return {
+        "Chassis": [("name", "==", chassis)],
+        "Port_Binding": [("requested_chassis", "==", uuid), ("requested_additional_chassis", "includes", {uuid})],
+    }
 
 
 @dataclass(slots=True)
@@ -59,8 +77,9 @@ class _Copy:
 class MigrationCopier:
     """One host's part in all migrations, as their source or their destination."""
 
-    def __init__(self, host: str, chassis: Chassis, layout: Layout, southbound: Client) -> None:
+    def __init__(self, host: str, chassis: Chassis, layout: Layout, southbound: Client, client: Client) -> None:
         self._host = host
+        self._client = client
         self._chassis = chassis
         self._conntrack = Conntrack(chassis, layout)
         self._southbound = southbound
@@ -75,12 +94,14 @@ class MigrationCopier:
         return {port: why for port, (_, why) in self._problems.items()}
 
     async def run(self) -> None:
-        """Follow the migrations in SB until cancelled."""
+        """Follow this host's migrations in SB until cancelled."""
         await self._chassis.settled.wait()
         serving: asyncio.Task[None] | None = None
         copying: dict[str, asyncio.Task[None]] = {}
-        async with Replica(self._southbound, _TABLES, where=_WHERE) as replica, asyncio.TaskGroup() as group:
+        name = self._chassis.name
+        async with Replica(self._southbound, _TABLES, where=_where(name)) as replica, asyncio.TaskGroup() as group:
             async for _ in replica.changes():
+                replica.set_where(_where(name, next(iter(replica.table("Chassis")), ZERO_UUID)))
                 incoming = {port for port, each in self._migrations.items() if each.destination == self._host}
                 self._follow(replica)
                 for port in (incoming - self._migrations.keys()) & self._chassis.workloads().keys():
@@ -98,6 +119,7 @@ class MigrationCopier:
         self._migrations = {
             row["logical_port"]: found
             for row in replica.table("Port_Binding").values()
+            if row["requested_additional_chassis"]
             if (found := migration_of(row["options"], names, has_begun=bool(row["additional_chassis"])))
         }
         self._readers = {key: min(end_s, now_s + LINGER_S) for key, end_s in self._readers.items() if end_s > now_s}
@@ -116,6 +138,22 @@ class MigrationCopier:
         """Return the zone of a port that is plugged in, or 0."""
         return self._conntrack.zones().get(port, 0) if port in self._chassis.workloads() else 0
 
+    async def _hosts(self, names: Collection[str]) -> list[Host]:
+        """Return those of some hosts that exist. A compute host's configuration may lack other compute hosts."""
+        cluster, txn = self._chassis.cluster, Transaction()
+        found = {name: host for name in names if (host := cluster.host(name)) is not None}
+        for name in names:
+            txn.select("Object", where=[("_uuid", "==", row_uuid("Object", str(Key("Host", name))))], columns=["spec"])
+        if cluster.declared and self._client.connected:
+            with suppress(OvsdbError):  # the configuration is the best that is known then
+                result = await self._client.transact(txn, timeout_s=LOOKUP_S)
+                specs = {name: read_object(row["spec"]) for at, name in enumerate(names) for row in result.rows(at)}
+                found = {
+                    name: Host(name=name, address=str(spec.get("address")), roles=frozenset[Role]())
+                    for name, spec in specs.items()
+                }
+        return list(found.values())
+
     # The source.
 
     async def _listen(self) -> None:
@@ -133,8 +171,9 @@ class MigrationCopier:
 
     async def _serve(self, channel: Channel) -> None:
         cluster, address = self._chassis.cluster, (channel.writer.get_extra_info("peername") or ("",))[0]
-        peer, tls = next((each for each in cluster.hosts if each.address == address), None), tls_of(cluster)
         with closing(channel), suppress(*BROKEN):  # the destination reports it
+            destinations = await self._hosts({destination for _, destination in self._readers})
+            peer, tls = next((each for each in destinations if each.address == address), None), tls_of(cluster)
             if peer is not None and tls is not None:
                 await channel.accept(cluster, tls, peer)
                 while True:
@@ -184,16 +223,16 @@ class MigrationCopier:
                 if is_last:
                     break
                 rest_s = max(INTERVAL_S if copy.has_any else 2 * POLL_S, REST_FACTOR * (time.monotonic() - asked_s))
-                until_s = time.monotonic() + rest_s
-                while time.monotonic() < until_s and self._is_awaited(port):
-                    await asyncio.sleep(POLL_S)
+                async for _ in async_attempts(rest_s, POLL_S, strict=True):
+                    if not self._is_awaited(port):
+                        break
         finally:
             if channel is not None:
                 channel.close()
 
     async def _connect(self, source: str) -> Channel:
         cluster = self._chassis.cluster
-        own, peer, tls = cluster.host(self._host), cluster.host(source), tls_of(cluster)
+        own, peer, tls = cluster.host(self._host), next(iter(await self._hosts([source])), None), tls_of(cluster)
         if tls is None:
             raise Unavailable("the cluster does not use TLS")
         if own is None or peer is None:
@@ -210,23 +249,21 @@ class MigrationCopier:
             raise Unavailable("the port has no conntrack zone here")
         table, missing = self._conntrack.table, copy.installed - lines
         closed, copy.closed = list(copy.closed & missing), missing
-        for at in range(0, len(closed), BATCH):
+        async for batch in batches(closed, BATCH):
             if self._is_awaited(port):
-                await table.delete(_entries(closed[at : at + BATCH], zone))
-                copy.installed.difference_update(closed[at : at + BATCH])
+                await table.delete(_entries(batch, zone))
+                copy.installed.difference_update(batch)
         new, errors = list(lines - copy.installed), dict[int, str]()
-        for at in range(0, len(new), BATCH):
-            entries = _entries(new[at : at + BATCH], zone)
+        async for batch in batches(new, BATCH):
+            entries = _entries(batch, zone)
             failed = await table.create(entries, udp_timeout_s=UDP_TIMEOUT_S, evicts=self._is_awaited(port))
-            copy.installed.update(line for number, line in enumerate(new[at : at + BATCH]) if number not in failed)
+            copy.installed.update(line for number, line in enumerate(batch) if number not in failed)
             errors |= failed
-            await asyncio.sleep(0)
         if self._is_awaited(port) and time.monotonic() - copy.renewed_s >= RENEWAL_S:
             copy.renewed_s, kept = time.monotonic(), list(copy.installed)
-            for at in range(0, len(kept), BATCH):
-                udp = [each for each in _entries(kept[at : at + BATCH], zone) if each.protocol == UDP]
+            async for batch in batches(kept, BATCH):
+                udp = [each for each in _entries(batch, zone) if each.protocol == UDP]
                 await table.renew(udp, UDP_TIMEOUT_S)
-                await asyncio.sleep(0)
         if errors:
             raise Unavailable(min(errors.values()))
 
