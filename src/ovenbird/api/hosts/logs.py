@@ -74,7 +74,7 @@ def log_calls(service: ControllerService) -> list[Call]:
         return {}
 
     async def logs(request: Request) -> Logs:
-        """Collect the log tails of the other hosts."""
+        """Return the most recent log lines of all other hosts."""
         store = service.store
         await store.ready(READY_S)
         found: dict[str, HostLogs] = {
