@@ -8,10 +8,11 @@ import json
 import statistics
 import subprocess
 import time
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Sequence
 from pathlib import Path
+from typing import Any
 
-from ovenbird.api.northd_progress import SETTLE_S
 from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.drill.run.lab_api import LabApi
 from ovenbird_lab.lab.lab import Lab
@@ -28,6 +29,23 @@ def _counters(pid: int) -> tuple[float, int, int]:
     cpu_ns = sum(int(each.read_text().split()[0]) for each in process.glob("task/*/schedstat"))
     written = int((process / "io").read_text().partition("\nwrite_bytes:")[2].split()[0])
     return cpu_ns / 1e9, written, int((process / "status").read_text().partition("VmRSS:")[2].split()[0])
+
+
+def cpu_meter(lab: Lab, names: Sequence[str]) -> Callable[[], dict[str, int]]:
+    """Return a function that returns the CPU milliseconds of each daemon since now, on its busiest host."""
+
+    def read() -> dict[tuple[str, int], float]:
+        daemons = (item for name in names for item in lab.node(name).pids().items())
+        return {(daemon, each.pid): _counters(each.pid)[0] for daemon, each in daemons}
+
+    def used_ms() -> dict[str, int]:
+        found = Counter[str]()
+        for (daemon, pid), cpu_s in read().items():
+            found[daemon] = max(found[daemon], round(1000 * (cpu_s - before.get((daemon, pid), 0))))
+        return dict(found.most_common())
+
+    before = read()
+    return used_ms
 
 
 def idle_costs(lab: Lab, roles: dict[str, list[str]]) -> dict[str, float]:
@@ -53,6 +71,9 @@ def idle_costs(lab: Lab, roles: dict[str, list[str]]) -> dict[str, float]:
             cpu_s = pick([sum(after[key][0] - before[key][0] for key in each) for each in keys])
             found[f"{role}_{part}_cpu"] = round(100 * cpu_s / took_s, 2)
             found[f"{role}_{part}_mb"] = round(pick([sum(after[key][2] for key in each) for each in keys]) / 1024)
+    sb_s = max(after[name, "ovnsb_db"][0] - before[name, "ovnsb_db"][0] for name in roles["central"])
+    found["sb_cpu"] = round(100 * sb_s / took_s, 2)
+    found["sb_mb"] = round(max(after[name, "ovnsb_db"][2] for name in roles["central"]) / 1024)
     written = max(sum(after[name, each][1] - before[name, each][1] for each in DATABASES) for name in roles["central"])
     files = lab.node(roles["central"][0]).path("/var/lib").glob("ov[en]*/*.db")
     found["database_mb"] = round(sum(each.stat().st_size for each in files) / 1e6, 1)
@@ -76,9 +97,10 @@ def declare_port(api: LabApi) -> tuple[str, int]:
     return name, api.post("/v1/apply", {"documents": [{"file": "bench", "text": text}]})["revision"]
 
 
-def latencies(lab: Lab) -> dict[str, float]:
+def latencies(lab: Lab, centrals: Sequence[str]) -> dict[str, Any]:
     """Return the time of `ovenbird status` and of its request alone, and until a change is in NB and on all chassis.
 
+    Each comes with the CPU time that the central hosts' daemons used during all its runs, idle work included.
     The order matters: after a change, every chassis confirms it with a write to SB, which delays the rest.
     """
     api = LabApi(lab)
@@ -90,15 +112,18 @@ def latencies(lab: Lab) -> dict[str, float]:
             time.sleep(0.002)
 
     status = [*ovenbird_command(), "--lab", lab.name, "status"]
-    found = {
-        "status_ms": median_ms(lambda: subprocess.run(status, capture_output=True, check=False, timeout=60)),
-        "status_request_ms": median_ms(lambda: api.get("/v1/status")),
-        "change_ms": median_ms(change),
-    }
-    time.sleep(2 * SETTLE_S)
+    found: dict[str, Any] = {}
+
+    def measure(key: str, action: Callable[[], object], runs: int = RUNS) -> None:
+        used_ms = cpu_meter(lab, centrals)
+        found[f"{key}_ms"] = median_ms(action, runs)
+        found[f"{key}_cpu_ms"] = used_ms()
+
+    measure("status", lambda: subprocess.run(status, capture_output=True, check=False, timeout=60))
+    measure("status_request", lambda: api.get("/v1/status"))
+    measure("change", change)
     with contextlib.suppress(TimeoutError, OvenbirdError):  # the figure is then missing
-        wait_realised(api)
-        found["realised_ms"] = median_ms(lambda: wait_realised(api), runs=1)
+        measure("realised", lambda: wait_realised(api), runs=1)
     return found
 
 

@@ -24,7 +24,7 @@ from subprocess import PIPE
 from typing import Any
 
 from bench.growth_plot import growth_plot
-from bench.host_costs import declare_port, idle_costs, latencies, median_ms, wait_realised
+from bench.host_costs import cpu_meter, declare_port, idle_costs, latencies, median_ms, wait_realised
 from bench.line import Goal, print_line
 from bench.simulated_hosts import HOSTS_PER_NETWORK, port_of, simulated
 
@@ -234,6 +234,7 @@ def kill_leaders(lab: Lab, total: int, traffic: Traffic) -> None:
     api, received = LabApi(lab), wait_quiet(traffic, Database.SB)
     wait_healthy(api)
     before, changes = api.get("/v1/status")["databases"], len(api.get("/v1/gateways/history")["changes"])
+    used_ms = cpu_meter(lab, ROLES["central"])
     for database, daemon in (("nb", "ovnnb_db"), ("sb", "ovnsb_db"), ("ovenbird", "db")):
         lab.node(before[database]["leader"]).pids()[daemon].signal(signal.SIGKILL)
     began_s, down, terms, unhealthy_s, reasons = time.monotonic(), set[str](), dict[str, int](), 0.0, []
@@ -257,6 +258,7 @@ def kill_leaders(lab: Lab, total: int, traffic: Traffic) -> None:
         "last_reasons": reasons,
         "elections": terms,
         "moves": len(api.get("/v1/gateways/history")["changes"]) - changes,
+        "cpu_ms": used_ms(),
         "per_host": {key: round((after[key] - received[key]) / (total - REAL_HOSTS), 3) for key in sorted(after)},
     }
     print_line(line, Goal("ours", "<=", 0), Goal("healthy_after_s", "<=", RECOVERY_S), Goal("moves", "<=", 0))
@@ -303,7 +305,7 @@ def measure_simulated(sizes: list[int], parts: Collection[str], plot: Path | Non
         lab = create_lab(name)
         if "costs" in parts:
             time.sleep(STARTUP_S)
-            found[REAL_HOSTS] = idle_costs(lab, ROLES) | latencies(lab)
+            found[REAL_HOSTS] = idle_costs(lab, ROLES) | latencies(lab, ROLES["central"])
             print_idle(REAL_HOSTS, found[REAL_HOSTS])
         starts = agent_starts(lab)
         for total in sizes:
@@ -316,8 +318,9 @@ def measure_simulated(sizes: list[int], parts: Collection[str], plot: Path | Non
                 if "messages" in parts:
                     count_messages(lab, total, traffic)
                 if "costs" in parts:
+                    wait_realised(LabApi(lab))
                     wait_quiet(traffic, Database.SB)
-                    found[total] = idle_costs(lab, ROLES) | latencies(lab)
+                    found[total] = idle_costs(lab, ROLES) | latencies(lab, ROLES["central"])
                     print_idle(total, found[total])
                     print_growth(total, found[total], found[REAL_HOSTS])
                 if "storm" in parts:
