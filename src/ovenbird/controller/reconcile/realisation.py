@@ -241,7 +241,9 @@ class Realisation:
         It is None if the host has no report, the store is not in sync, or an outage may explain the age.
         """
         node = self._store.state.nodes.get(name) if self._store.synced else None
-        return node and self._store.reception.age_s(node.age_s(self._wall_clock()), time.monotonic(), name)
+        if node is None:
+            return None
+        return self._store.reception.age_s(node.age_s(self._wall_clock()), time.monotonic(), name)
 
     def _controller_running(self, name: str) -> bool | None:
         node = self._store.state.nodes.get(name)
