@@ -238,6 +238,7 @@ async def test_schema_is_converted_without_data_loss_once_every_central_host_sup
             await eventually(lambda: service.events.counts[DATABASE_CONVERTED], within_s=30)
             await eventually(lambda: store.synced and store.client.schema.version == wanted, within_s=30)
             assert (declared(store), store.attachments()) == before
+            await eventually(lambda: set(store.state.marks_in_map) == {":uuid"}, within_s=30)
             await store.apply(documents(network("green", "192.168.2.0/24")))
 
 
