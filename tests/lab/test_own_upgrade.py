@@ -38,9 +38,9 @@ wait = partial(eventually_sync, within_s=60, every_s=0.5)
 
 def select(node: Node, table: str) -> list[dict[str, Any]]:
     query = json.dumps(["Ovenbird", {"op": "select", "table": table, "where": []}])
-    done = node.run(["ovsdb-client", "--timeout=5", "query", "unix:/run/ovenbird/db.sock", query])
-    assert done.ok, done.stderr
-    return json.loads(done.stdout)[0].get("rows", [])
+    words = ["ovsdb-client", "--timeout=5", "query", "unix:/run/ovenbird/db.sock", query]
+    answer = wait(lambda: node.run(words).stdout)  # an upgraded agent may be restarting the server
+    return json.loads(answer)[0].get("rows", [])
 
 
 def in_map(node: Node) -> dict[str, str]:
