@@ -144,7 +144,7 @@ class CentralTier:
             self.port_filter.clients_changed.clear()
 
     async def _maintain_clients(self) -> None:
-        """Reset ovn-northd's state for recreated databases, and scale the inactivity probes with the election timers."""
+        """Reset ovn-northd's state for recreated databases, and scale inactivity probes with the election timers."""
         clients = self.port_filter.clients
         for database in OVN_DATABASES:
             self.members[database].listening.for_clients = client_listeners(self._host, database, clients)
