@@ -32,7 +32,9 @@ SECTIONS = {
     "Declared objects": "apply delete rollback history restore objects foreign wait schema",
     "Workloads": "attachments guests",
     "Gateways": "gateways",
-    "Status and troubleshooting": "status check hosts/{name}/loss audit trace connectivity security-groups hosts/logs",
+    "Status and troubleshooting": (
+        "status check hosts/{name}/loss audit trace connectivity security-groups hosts/logs logs"
+    ),
     "Events and monitoring": "events metrics health page openapi.json",
     "Hosts and databases": "hosts databases",
     "Operations": "operations",

@@ -46,7 +46,7 @@ from ovenbird.api.restoring_hosts import restore_hosts_calls
 from ovenbird.api.rule_counts import CALL_S as COUNTS_S
 from ovenbird.api.rule_counts import RuleCounts
 from ovenbird.api.schemas.base import DryRunOnly, Empty
-from ovenbird.api.schemas.diagnosis import Audit, FailureImpact, Findings, RuleCounters
+from ovenbird.api.schemas.diagnosis import Audit, FailureImpact, Findings
 from ovenbird.api.schemas.documents import ManifestSchema, OpenApiDocument
 from ovenbird.api.schemas.gateways import Drain, Drained, GatewayHistory, Gateways, HistoryFilter, Move, Moves, Undrain
 from ovenbird.api.schemas.objects import (
@@ -279,12 +279,6 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
     one, tracer = "/v1/objects/{kind}/{name}", Tracer(service)
     get = partial(Call, right=Permission.READ, timeout_s=READ_S)
     post = partial(Call, right=Permission.OPERATE, timeout_s=WRITE_S, method="POST")
-    rule_counts = RuleCounts(service)
-
-    async def counters(request: Request) -> RuleCounters:
-        """Return the packets that each rule of a security group has allowed or dropped since it was installed."""
-        return cast("RuleCounters", await rule_counts.counts(request))
-
     calls = [
         post("/v1/apply", api.apply),
         post("/v1/restore", api.restore),
@@ -311,7 +305,7 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
         Call(
             "/v1/connectivity", Connectivity(service, tracer).check, Permission.OPERATE, timeout_s=None, method="POST"
         ),
-        Call("/v1/security-groups/{name}/counters", counters, Permission.READ, timeout_s=COUNTS_S),
+        Call("/v1/security-groups/{name}/counters", RuleCounts(service).counts, Permission.READ, timeout_s=COUNTS_S),
         get("/v1/schema", api.schema),
         *history_calls(service),
         *restore_hosts_calls(service),

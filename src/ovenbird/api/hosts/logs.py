@@ -64,7 +64,10 @@ def log_calls(service: ControllerService) -> list[Call]:
         }
 
     async def receive(request: Request, body: SendLogs) -> Empty:
-        """Receive the logs that this central host has requested from the calling host."""
+        """Receive the logs that this central host has requested from the calling host.
+
+        It needs a host certificate.
+        """
         host, received = getattr(request.state, PEER, ""), awaited.get(body.id, {})
         if not host or joins.is_superseded(service.store.state, getattr(request.state, PEER_CERTIFICATE)):
             raise Refused("sending logs requires a host certificate of this cluster", code="no_certificate")
