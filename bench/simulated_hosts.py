@@ -168,7 +168,9 @@ class Controller:
         members, tls, failures = self._cluster.remotes(Database.SB), tls_of(self._cluster), 0
         for member in map(remotes.parse_remote, cycle(random.sample(members, len(members)))):
             with suppress(OSError, OvsdbError):
-                own = await Session.open(member, tls, SB, _accept, probe_interval_ms=OVN_PROBE_MS, timeout_s=TIMEOUT_S)
+                own = await Session.open(
+                    member, tls, SB, _accept, probe_interval_ms=OVN_PROBE_MS, timeout_s=TIMEOUT_S, polls_index=True
+                )
                 own.ended.add_done_callback(lambda _: self._changed.set())
                 try:
                     await self._follow(own)
@@ -183,6 +185,8 @@ class Controller:
         if not self.is_registered.is_set():
             await self._register(own)
         await self.may_monitor.wait()
+        commits = ["_Server", "commits", {"Database": [{"columns": ["index"]}]}]
+        await own.connection.call("monitor_cond", commits, timeout_s=TIMEOUT_S)
         datapath = ["uuid", self._datapath]
         where: dict[str, Any] = {table: [True] for table in WHOLE_TABLES} | {
             "Chassis_Private": [["name", "==", name]],
@@ -317,14 +321,14 @@ class SimulatedHost:
         for tables, where in (
             (nat_sweep.TABLES, nat_sweep.WHERE),
             (acl_sweep.TABLES, own_ports),
-            (migration._TABLES, migration._WHERE),
+            (migration._TABLES, migration._where(self._host.name, row_uuid("Chassis", self._host.name))),
         ):
             replica = await stack.enter_async_context(Replica(self._sb, tables, where=where))
             await replica.ready(timeout_s=TIMEOUT_S)
         await self._controller.has_rows.wait()
 
 
-def _share_work() -> None:
+def _share_work(cluster: Cluster) -> None:
     """Do once what each real host does on its own CPU, and drop timers that cause no traffic."""
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     gc.set_threshold(50_000, 5, 10**9)  # a full collection would stall all hosts at once
@@ -349,8 +353,9 @@ def _share_work() -> None:
         return Answer(standing=Standing.MEMBER)
 
     vars(cluster_config)["ask_other_centrals"] = ask_again
-    where = vars(cluster_config)["_where"]
-    vars(cluster_config)["_where"] = lambda hosts, *_kinds: where(hosts)  # an agent reads all hosts once, at its start
+    # An agent reads all hosts once, at its start, and then only these.
+    where, shared = vars(cluster_config)["_where"], {host.name for host in cluster.hosts if not host.is_compute_only}
+    vars(cluster_config)["_where"] = lambda hosts, *_kinds: where({*hosts, *shared})
     SSLProtocol.max_size = 16 * 1024  # each connection allocates a buffer of this size
     vars(renewal)["parse_cluster"] = lambda _: SimpleNamespace(cluster=None)
     remotes._context = cache(remotes._context.__wrapped__)
@@ -359,8 +364,8 @@ def _share_work() -> None:
 
 async def run(directory: Path, count: int) -> None:
     """Run the hosts until killed. The directory has their keys, and a real host's configuration and report."""
-    _share_work()
     cluster = replace(parse_cluster((directory / "cluster.yaml").read_text()).cluster, declared=True)
+    _share_work(cluster)
     facts, config = read_facts((directory / "facts").read_text()), json.loads((directory / "config").read_text())
     hosts = [SimulatedHost(cluster, host, Layout(directory / host.name), facts, config) for host in simulated(count)]
     traffic = Traffic()
