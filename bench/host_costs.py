@@ -18,7 +18,7 @@ from ovenbird_lab.drill.run.lab_api import LabApi
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import ovenbird_command
 
-IDLE_S, RUNS, REALISED_S = 20.0, 7, 60.0
+IDLE_S, RUNS, REALISED_S = 20.0, 7, 120.0
 DATABASES = ("ovnnb_db", "ovnsb_db", "db")
 _numbers = itertools.count()
 

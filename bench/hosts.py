@@ -1,6 +1,6 @@
 """Benchmark: what a cluster costs as its hosts grow.
 
-    .venv/bin/python -m bench.hosts [--simulated 100,500] [--only messages costs storm] [--real 3,50] [--plot FILE]
+    .venv/bin/python -m bench.hosts [--simulated 100,500] [--only storm costs messages] [--real 3,50] [--plot FILE]
 
 It needs root. `--simulated` adds simulated compute hosts (`bench.simulated_hosts`) to a lab of three central hosts, two
 gateways and one compute host, up to 500 hosts by default. `--real` builds labs in which every host has its daemons.
@@ -41,7 +41,7 @@ from ovenbird_lab.lab.spec import from_yaml, sized
 
 ROLES = {"central": ["c1", "c2", "c3"], "gateway": ["g1", "g2"], "compute": ["n1"]}
 REAL_HOSTS, SIMULATOR, DIRECTORY = 6, "n2", "/run/simulated"
-PARTS = ("messages", "costs", "storm")
+PARTS = ("storm", "costs", "messages")
 READY_S, STARTUP_S, QUIET_S, RECOVERY_S = 300.0, 30.0, 1.5, 60.0
 STABLE_S = 35.0
 """How long the cluster must stay healthy after a storm: longer than it takes to report a host down."""
@@ -315,16 +315,16 @@ def measure_simulated(sizes: list[int], parts: Collection[str], plot: Path | Non
                     "ours": agent_starts(lab) - starts,
                 }
                 print_line(line, Goal("ours", "<=", 0))
-                if "messages" in parts:
-                    count_messages(lab, total, traffic)
+                # Changes come last, because all chassis confirm them, which takes long.
+                if "storm" in parts:
+                    kill_leaders(lab, total, traffic)
                 if "costs" in parts:
-                    wait_realised(LabApi(lab))
                     wait_quiet(traffic, Database.SB)
                     found[total] = idle_costs(lab, ROLES) | latencies(lab, ROLES["central"])
                     print_idle(total, found[total])
                     print_growth(total, found[total], found[REAL_HOSTS])
-                if "storm" in parts:
-                    kill_leaders(lab, total, traffic)
+                if "messages" in parts:
+                    count_messages(lab, total, traffic)
         if plot is not None:
             values = {size: {key: each[key] for key in PLOTTED} for size, each in found.items()}
             plot.write_text(growth_plot(values, PLOTTED, ("hosts, simulated above 6", "idle CPU, % of one core")))

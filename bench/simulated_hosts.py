@@ -22,7 +22,7 @@ from collections import Counter
 from collections.abc import Mapping
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 from ipaddress import IPv4Address
 from itertools import cycle
 from pathlib import Path
@@ -153,8 +153,8 @@ class Controller:
     It tries one member at a time, receives the log index at every commit, and keeps no rows.
     """
 
-    first_id = ZERO_UUID
-    """Only the first one downloads SB at the start. The others continue from its transaction."""
+    first_id, first_nb_cfg = ZERO_UUID, 0
+    """Only the first one downloads SB at the start. The others continue from its transaction and nb_cfg."""
 
     def __init__(self, cluster: Cluster, host: Host, other_config: Mapping[str, str]) -> None:
         self._cluster, self._host, self._other_config = cluster, host, other_config
@@ -186,6 +186,7 @@ class Controller:
             await self._register(own)
         await self.may_monitor.wait()
         commits = ["_Server", "commits", {"Database": [{"columns": ["index"]}]}]
+        own.connection.subscribe("commits", partial(_read_later, own.connection))
         await own.connection.call("monitor_cond", commits, timeout_s=TIMEOUT_S)
         datapath = ["uuid", self._datapath]
         where: dict[str, Any] = {table: [True] for table in WHOLE_TABLES} | {
@@ -203,7 +204,8 @@ class Controller:
         params = [SB, "rows", request, self._last_id or Controller.first_id]
         await own.connection.call("monitor_cond_since", params, timeout_s=TIMEOUT_S, on_reply=self._on_reply)
         if not self.has_rows.is_set():
-            Controller.first_id = self._last_id
+            self._wanted = max(self._wanted, Controller.first_nb_cfg)
+            Controller.first_id, Controller.first_nb_cfg = self._last_id, self._wanted
             self.has_rows.set()
         while not own.is_over:
             self._changed.clear()
@@ -242,6 +244,14 @@ class Controller:
         for change in tables.get("SB_Global", {}).values():
             self._wanted = (next(iter(change.values())) or {}).get("nb_cfg", self._wanted)
             self._changed.set()
+
+
+async def _read_later(connection: Connection, _method: str, _params: list[Any]) -> None:
+    """Read the next announcements of commits together. One by one, they would keep this process busy for minutes."""
+    transport = cast("asyncio.Transport", connection._writer.transport)
+    if not connection.closed.done() and transport.is_reading():
+        transport.pause_reading()
+        asyncio.get_running_loop().call_later(1, lambda: connection.closed.done() or transport.resume_reading())
 
 
 def _accept(server: ServerDatabase) -> None:

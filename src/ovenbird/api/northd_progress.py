@@ -32,7 +32,7 @@ class NorthdProgress:
 
     def __init__(self, service: ControllerService) -> None:
         self._service = service
-        self._requested_revision = 0
+        self._seen_revision = self._requested_revision = 0
         self._nb_cfg_at_revision: int | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._lag: tuple[int, float] | None = None
@@ -47,11 +47,13 @@ class NorthdProgress:
         """Handle a change in NB."""
         self._follow()
         revision = change.control.revision if change.control is not None else 0
+        if revision > self._seen_revision:  # also on a standby, so that a takeover repeats no increment
+            self._seen_revision, self._nb_cfg_at_revision = revision, self.nb_cfg
         if revision > self._requested_revision and self._service.leadership.is_leader:
             if self._timer is None:
                 settle_s = SETTLE_S + SETTLE_PER_OBJECT_S * len(self._service.store.inventory)
                 self._timer = asyncio.get_running_loop().call_later(settle_s + self._confirming_s, self._bump_nb_cfg)
-            self._requested_revision, self._nb_cfg_at_revision = revision, self.nb_cfg
+            self._requested_revision = revision
 
     def _bump_nb_cfg(self) -> None:
         self._timer = None

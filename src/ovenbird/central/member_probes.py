@@ -188,7 +188,8 @@ def with_withdrawn(
     """Return the database views with the outdated and diverged members. Without quorum, only `node`'s are known."""
 
     def filled(database: Database, view: DatabaseView) -> DatabaseView:
-        known = {host: facts.databases.get(database.short, MemberReport()) for host, facts in reports.items()}
+        hosts = (member.host for member in view.members if member.host in reports)
+        known = {host: reports[host].databases.get(database.short, MemberReport()) for host in hosts}
         own = read_position(layout, database)
         if own.fault and layout.database_file(database).exists():
             known[node] = MemberReport(status=own.fault, sid=own.sid)

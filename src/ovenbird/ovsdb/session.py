@@ -93,7 +93,7 @@ class Session:
     @property
     def is_over(self) -> bool:
         """Whether the session has ended."""
-        return self.why_over is not None
+        return self.ended.done() or self.connection.closed.done() or (self.bulk is not None and self.bulk.closed.done())
 
     @property
     def why_over(self) -> str | None:

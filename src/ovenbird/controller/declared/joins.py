@@ -58,7 +58,12 @@ def id_of(secret_hash: str) -> str:
 
 def latest(state: DeclaredState, host: str) -> Join | None:
     """Return a host's latest join, or None if the active controller has not assigned it an ID yet."""
-    return from_json(Join, read_object(state.marks.get(JOIN_MARK + host, "")))
+    return _read_join(state.marks.get(JOIN_MARK + host, ""))
+
+
+@lru_cache(maxsize=4096)
+def _read_join(text: str) -> Join | None:
+    return from_json(Join, read_object(text))
 
 
 def installation_uuids(state: DeclaredState) -> dict[str, str]:

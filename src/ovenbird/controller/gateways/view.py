@@ -141,7 +141,7 @@ class GatewayView:
 
     def _watchers(self) -> Iterator[BfdEndpoint]:
         for name, node in self._store.state.nodes.items():
-            has_heartbeat = self.has_heartbeat(name)
+            has_heartbeat = bool(node.facts.bfd) and self.has_heartbeat(name)
             for peer, is_up in node.facts.bfd_up.items():
                 yield BfdEndpoint(host=name, peer=peer, up=is_up, has_heartbeat=has_heartbeat)
 
