@@ -20,6 +20,10 @@ READ_BYTES = 128 * 1024
 """Maximum bytes read and decoded at a time, which blocks the event loop for about 5 ms."""
 FIRST_ATTEMPT_S, LAST_ATTEMPT_S = 0.3, 2.4
 """Timeouts of the attempts to connect. Each is twice the previous one."""
+UNACKNOWLEDGED_MS = 4000
+"""The kernel of a slow server acknowledges the data of a connection in its queue. If the queue was full, it does not,
+and retransmissions with their exponential backoff would take far longer than a new connection.
+"""
 
 
 class RemoteError(OvsdbError):
@@ -107,9 +111,11 @@ async def open_streams(
     if tls is None:
         raise RemoteError(f"{remote.text} needs a private key, a certificate and a CA certificate")
     context = _context(tls, *(file.read_bytes() for file in (tls.certificate, tls.private_key, tls.ca_certificate)))
-    return await asyncio.open_connection(
-        sock=await _connected(remote, first_s), limit=READ_BYTES, ssl=context, server_hostname=remote.host
-    )
+    sock = await _connected(remote, first_s)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 0 if is_urgent else UNACKNOWLEDGED_MS)
+    streams = await asyncio.open_connection(sock=sock, limit=READ_BYTES, ssl=context, server_hostname=remote.host)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 0)
+    return streams
 
 
 @lru_cache(maxsize=4)
