@@ -77,7 +77,7 @@ _GATEWAYS = _files(
     "connection_replication database_outage first_packet foreign_routers four_gateways idle_pair load_balancer"
     " routed status",
 )
-_MEMBERSHIP = _files("lab", "joining many_hosts")
+_MEMBERSHIP = _files("lab", "joining many_hosts uninvolved_hosts")
 _FOREIGN = _files("lab", "foreign_drain total_central_loss")
 _RECOVERY = _files("lab", "host_operations member_drills recovered")
 _CERTIFICATES = _files("lab", "certificates encrypting rotating")
