@@ -36,7 +36,7 @@ from tests.waiting import eventually
 
 from ovenbird.cli.main import tune_collector
 from ovenbird.model.cluster import Database
-from ovenbird.model.documents import parse_documents
+from ovenbird.model.manifests.documents import parse_documents
 from ovenbird.ovsdb import Client, Replica, Transaction
 from ovenbird.plan.northbound.view import TABLES, WATCHED_COLUMNS
 

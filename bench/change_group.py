@@ -31,7 +31,7 @@ from bench.line import Goal, print_line
 from ovenbird.host.wire.openflow import Change, Connection
 from ovenbird.model.cluster import Database
 from ovenbird.ovsdb import Client, Transaction
-from ovenbird.plan.declared.names import port_group
+from ovenbird.plan.objects.names import port_group
 from ovenbird_lab.drill.run.lab_api import LabApi
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.readiness import wait_ready

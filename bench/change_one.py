@@ -30,7 +30,7 @@ from tests.waiting import eventually
 from ovenbird.cli.main import tune_collector
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database
-from ovenbird.model.documents import parse_documents
+from ovenbird.model.manifests.documents import parse_documents
 from ovenbird.ovsdb import Client, Transaction
 
 TIMEOUT_S = 120.0

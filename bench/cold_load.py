@@ -34,7 +34,7 @@ from typing import Any
 
 from bench.line import Goal, print_line
 
-from ovenbird.process import allocator
+from ovenbird.process.daemons import resources as allocator
 
 NB_SCHEMA = Path("/usr/share/ovn/ovn-nb.ovsschema")
 DATABASE = "OVN_Northbound"

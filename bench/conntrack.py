@@ -18,7 +18,7 @@ from collections.abc import Awaitable, Iterator
 from bench.line import Goal, print_line
 from tests.replication_pair import ACTIVE, TABLE, Pair, fill, own_namespace, synthetic
 
-from ovenbird.host.chassis.kernel_conntrack import SYSCTLS
+from ovenbird.host.conntrack.kernel import SYSCTLS
 
 SIZES = (2_500, 250_000)
 NEW, STEP = 2_000, 1_000

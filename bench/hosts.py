@@ -31,8 +31,8 @@ from bench.simulated_hosts import HOSTS_PER_NETWORK, port_of, simulated
 from ovenbird.agent.main import AGENT_STARTED
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError
-from ovenbird.model.heartbeat import HEARTBEAT_STALE_S
 from ovenbird.model.layout import Layout
+from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S
 from ovenbird.pki import ca, key_files
 from ovenbird_lab.drill.load.testbed import attach, document, wait_attached
 from ovenbird_lab.drill.run.lab_api import LabApi

@@ -33,9 +33,9 @@ from bench.line import Goal, print_line
 from tests.daemons.site import Site, cluster_of
 from tests.waiting import eventually, eventually_sync
 
-from ovenbird.central.removal import MEMBER_REMOVED
+from ovenbird.central.raft.removal import MEMBER_REMOVED
 from ovenbird.model.cluster import Database, Host, Role
-from ovenbird.model.raft_status import parse_raft_status
+from ovenbird.model.reports.raft_status import parse_raft_status
 from ovenbird.ovsdb import Client, Transaction
 
 PORTS_PER_SWITCH = 1000

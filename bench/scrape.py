@@ -30,7 +30,7 @@ from tests.gateway_bench import Chassis
 from tests.interfaces.central import Central, describe
 from tests.waiting import eventually
 
-from ovenbird.api.status import CACHE_S
+from ovenbird.api.status.status import CACHE_S
 from ovenbird.cli.main import tune_collector
 from ovenbird.client.client import Client
 from ovenbird.model.cluster import Cluster, Database, Host, Role

@@ -50,8 +50,8 @@ PING_INTERVAL_S, AFTER_FAILOVER_S = 0.03 if IN_GUEST else 0.01, 3.0
 BULK_BYTES, BULK_S = 20_000_000, 12.0
 FILL = f"""
 import asyncio, sys
-from ovenbird.host.chassis.kernel_conntrack import KernelConntrack
-from ovenbird.plan.host.conntrack_entries import TCP, Ends, Entry
+from ovenbird.host.conntrack.kernel import KernelConntrack
+from ovenbird.plan.conntrack.entries import TCP, Ends, Entry
 
 def entry(number):
     server, port = f"198.51.100.{{number // 50_000}}", 1024 + number % 50_000

@@ -29,34 +29,35 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 
-from ovenbird.agent import cluster_config, reporter
+from ovenbird.agent import cluster_config
 from ovenbird.agent.clients import agent_client
 from ovenbird.agent.cluster_config import ConfigWatcher, read_cluster_config
-from ovenbird.agent.cluster_requests import ClusterRequests
-from ovenbird.controller.declared.store import Store
+from ovenbird.agent.status import reporter
+from ovenbird.agent.tasks.requests import ClusterRequests
 from ovenbird.controller.events import Events
-from ovenbird.host.chassis import acl_sweep, nat_sweep
+from ovenbird.controller.store.store import Store
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.gateway.move_pause import MovePause
-from ovenbird.host.workload import attachments, migration, next_hops
-from ovenbird.host.workload.attachments import Attachments
-from ovenbird.host.workload.declared_port import ObjectWatch
-from ovenbird.host.workload.request_handler import MarkWatch
+from ovenbird.host.conntrack import nat_sweep, security_group_sweep
+from ovenbird.host.gateways.planned_move import MovePause
+from ovenbird.host.workloads import attachments, migration, next_hops
+from ovenbird.host.workloads.attachments import Attachments
+from ovenbird.host.workloads.declared_port import ObjectWatch
+from ovenbird.host.workloads.requests import MarkWatch
 from ovenbird.model.cluster import Cluster, Database, Host, Role
-from ovenbird.model.cluster_file import parse_cluster
-from ovenbird.model.declared_cluster import objects_from_cluster
-from ovenbird.model.documents import Document
-from ovenbird.model.facts import HostFacts, read_facts
 from ovenbird.model.layout import Layout
-from ovenbird.model.membership import Answer, Standing
+from ovenbird.model.manifests.cluster_file import parse_cluster
+from ovenbird.model.manifests.declared_cluster import objects_from_cluster
+from ovenbird.model.manifests.documents import Document
+from ovenbird.model.records.membership import Answer, Standing
+from ovenbird.model.reports.facts import HostFacts, read_facts
 from ovenbird.ovsdb import Backoff, OvsdbError, Replica, Transaction, remotes, session
 from ovenbird.ovsdb.connection import Connection
 from ovenbird.ovsdb.schema import ZERO_UUID
 from ovenbird.ovsdb.server import ServerDatabase, judge
 from ovenbird.ovsdb.session import Session
-from ovenbird.pki import renewal
-from ovenbird.plan.declared.rows import row_uuid
-from ovenbird.process.keys import tls_of
+from ovenbird.pki import certificate_renewal
+from ovenbird.plan.objects.rows import row_uuid
+from ovenbird.process.system.keys import tls_of
 
 TIMEOUT_S, AT_ONCE = 120.0, 32
 HOSTS_PER_NETWORK = 25
@@ -316,7 +317,7 @@ class SimulatedHost:
         own_ports = {"Port_Binding": [("logical_port", "==", port_of(self._host))]}
         for tables, where in (
             (nat_sweep.TABLES, nat_sweep.WHERE),
-            (acl_sweep.TABLES, own_ports),
+            (security_group_sweep.TABLES, own_ports),
             (migration._TABLES, migration._WHERE),
         ):
             replica = await stack.enter_async_context(Replica(self._sb, tables, where=where))
@@ -352,7 +353,7 @@ def _share_work() -> None:
     where = vars(cluster_config)["_where"]
     vars(cluster_config)["_where"] = lambda hosts, *_kinds: where(hosts)  # an agent reads all hosts once, at its start
     SSLProtocol.max_size = 16 * 1024  # each connection allocates a buffer of this size
-    vars(renewal)["parse_cluster"] = lambda _: SimpleNamespace(cluster=None)
+    vars(certificate_renewal)["parse_cluster"] = lambda _: SimpleNamespace(cluster=None)
     remotes._context = cache(remotes._context.__wrapped__)
     reporter.STARTUP_S, next_hops.IDLE_S, attachments.CHECK_S = 0.0, 60.0, 60.0
 

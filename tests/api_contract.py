@@ -13,7 +13,7 @@ import pytest
 from jsonschema import Draft202012Validator
 from tools import api_reference
 
-from ovenbird.api import boundary, calls
+from ovenbird.api.http import boundary, calls
 from ovenbird.api.openapi import openapi_document
 
 IN_LAB = {

@@ -21,7 +21,7 @@ from ovenbird.controller.events import LEADERSHIP_LOST
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database
 from ovenbird.ovsdb import OvsdbError, Transaction
-from ovenbird.plan.election.controller_election import CandidateState, Decision, Idle, Resign, Timers, decide
+from ovenbird.plan.election.leadership import CandidateState, Decision, Idle, Resign, Timers, decide
 
 
 def never_resign(sight: CandidateState, timers: Timers) -> Decision:

@@ -14,7 +14,7 @@ from tests.raft_cluster import NB_SCHEMA, OVENBIRD_SCHEMA, SB_SCHEMA, RaftDataba
 
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Cluster, Database, Host, Role
-from ovenbird.model.documents import parse_documents
+from ovenbird.model.manifests.documents import parse_documents
 
 SCHEMAS = {Database.NB: NB_SCHEMA, Database.SB: SB_SCHEMA, Database.OVENBIRD: OVENBIRD_SCHEMA}
 

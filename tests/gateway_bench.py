@@ -12,7 +12,7 @@ from tests.interfaces.central import Central
 
 from ovenbird.model.cluster import Database
 from ovenbird.ovsdb import Client, Transaction
-from ovenbird.plan.declared.rows import row_uuid
+from ovenbird.plan.objects.rows import row_uuid
 
 HEALTHY: dict[str, Any] = {
     "controller": "connected",

@@ -14,9 +14,9 @@ import sys
 from tests.controller_bench import CLUSTER, documents, network, port
 from tests.waiting import eventually
 
-from ovenbird.controller.declared.batches import MIN_OBJECTS, PART_OBJECTS
-from ovenbird.controller.declared.unpacking import Unpacking
 from ovenbird.controller.service import ControllerService
+from ovenbird.controller.store.batches import MIN_OBJECTS, PART_OBJECTS
+from ovenbird.controller.store.unpacking import Unpacking
 from ovenbird.model.cluster import Database
 
 PORTS = PART_OBJECTS + MIN_OBJECTS

@@ -9,14 +9,14 @@ from pathlib import Path
 
 from tests.waiting import eventually
 
-from ovenbird.host.chassis.kernel_conntrack import KernelConntrack, enable_events
-from ovenbird.host.gateway.replication.follower import Follower
-from ovenbird.host.gateway.replication.installer import History, Installer
-from ovenbird.host.gateway.replication.peer import Peer, Snapshot
+from ovenbird.host.conntrack.kernel import KernelConntrack, enable_events
+from ovenbird.host.replication.follower import Follower
+from ovenbird.host.replication.installer import History, Installer
+from ovenbird.host.replication.peer import Peer, Snapshot
 from ovenbird.host.wire.replication_protocol import Round, Update, decode, encode
-from ovenbird.plan.host.announcing import Ingress
-from ovenbird.plan.host.conntrack_entries import TCP, Ends, Entry
-from ovenbird.plan.host.replicated_entries import RouterPort, Selection
+from ovenbird.plan.conntrack.entries import TCP, Ends, Entry
+from ovenbird.plan.gateway_host.announcing import Ingress
+from ovenbird.plan.replication.entries import RouterPort, Selection
 
 ACTIVE, STANDBY = 2, 12
 PORT = RouterPort(name="gw", router_names=("r",), ingress=Ingress(1, 1, ""))

@@ -46,7 +46,9 @@ class Shard:
 
 
 def _files(folder: str, names: str) -> tuple[str, ...]:
-    return tuple(f"tests/{folder}/test_{name}.py" for name in names.split())
+    """Return the paths of test files. `gateways/bgp` stands for `gateways/test_bgp.py`."""
+    parts = (name.rpartition("/") for name in names.split())
+    return tuple(f"tests/{folder}/{topic}{slash}test_{name}.py" for topic, slash, name in parts)
 
 
 def _hosts(name: str, files: str, *cases: str) -> Shard:
@@ -60,38 +62,39 @@ def _kernel(name: str, paths: tuple[str, ...], *cases: str) -> Shard:
 
 _FEATURES = _files(
     "lab/cluster",
-    "address_conflicts announcements balanced_targets connectivity dns_boundary established failover fragments"
-    " further gateway_modes gateway_traffic guests host_filter ipv6 migration names outgoing path_mtu ports"
-    " qos routed_prefixes rule_protocols security_groups switch_restart trace virtual_ip",
+    "address_conflicts announcements load_balancer_targets connectivity dns_boundary conntrack failover fragments"
+    " external_networks gateway_modes gateway_traffic guests host_filter ipv6 migration dns outgoing_nat path_mtu"
+    " ports qos routed_prefixes rule_protocols security_groups switch_restart trace virtual_ips",
 )
 _CLUSTER = _files(
     "lab/cluster",
-    "api_contract bundle central check encryption floods monitoring operations pause provider_networks routers running"
-    " shutdown status tunnels upgrading users vlan_networks workloads",
+    "api_contract bundle central check encryption floods monitoring operations pause provider_networks routers"
+    " workloads_running shutdown status tunnels upgrade users vlans workloads",
 )
 _FAILOVER = _files(
-    "lab/cluster", "drills evidence gateway_health gateways outside_changes return separation traffic_without_sb"
+    "lab/cluster",
+    "drills evidence gateway_health gateway_drain outside_changes gateway_return gateway_partition traffic_without_sb",
 )
 _GATEWAYS = _files(
     "lab",
-    "connection_replication database_outage first_packet foreign_routers four_gateways idle_pair load_balancer"
-    " routed status",
+    "gateways/replication databases/outage workloads/first_packet gateways/foreign_routers gateways/four"
+    " gateways/pair workloads/load_balancers gateways/bgp status/status",
 )
-_MEMBERSHIP = _files("lab", "joining many_hosts uninvolved_hosts")
-_FOREIGN = _files("lab", "foreign_drain total_central_loss")
-_RECOVERY = _files("lab", "host_operations member_drills recovered")
-_CERTIFICATES = _files("lab", "certificates encrypting rotating")
-_DATABASES = _files("lab", "clients converting own_upgrade pacemaker")
+_MEMBERSHIP = _files("lab", "hosts/join hosts/many hosts/uninvolved")
+_FOREIGN = _files("lab", "gateways/foreign_drain databases/backup")
+_RECOVERY = _files("lab", "hosts/operations databases/raft_members databases/raft_recovery")
+_CERTIFICATES = _files("lab", "access/certificates access/encryption access/ca_rotation")
+_DATABASES = _files("lab", "access/clients databases/conversion hosts/upgrade databases/pacemaker")
 _LABS = _files(
     "lab",
-    "agent cluster_file drill_faults drill_faults_daemons faults lab_command lab_joining lab_lifecycle nodes one_card"
-    " outside probe routed_uplinks soak uplink_listener volume",
+    "hosts/agent hosts/cluster_file drill/faults drill/faults_daemons lab/faults lab/command lab/join lab/lifecycle"
+    " lab/nodes hosts/one_card lab/outside drill/probe lab/bgp drill/soak gateways/uplink_listener lab/volume",
 )
 _DIFFERENTIAL = ("tests/lab/differential/",)
-_DRILLS = _files("lab", "drill_catalogue")
-_QUIET = ("tests/lab/cluster/", *_files("lab", "drills drill_live drill_observed"))
-_FILTERING = "balanced_targets established fragments qos rule_protocols security_groups"
-_ROUTING = "ipv6 outgoing provider_networks routers vlan_networks failover"
+_DRILLS = _files("lab", "drill/catalogue")
+_QUIET = ("tests/lab/cluster/", *_files("lab", "drill/drills drill/live drill/observed"))
+_FILTERING = "load_balancer_targets conntrack fragments qos rule_protocols security_groups"
+_ROUTING = "ipv6 outgoing_nat provider_networks routers vlans failover"
 """Failovers come last, because a gateway that has just returned keeps the guest busy."""
 _ROUTING_CASES = """
     test_failover.py snat floating_ip_translates distributed_floating_ip_leaves distributed_address load_balancer
@@ -126,15 +129,15 @@ OTHERS = (
     Shard(name="lab-certificates", paths=_CERTIFICATES),
     Shard(name="lab-databases", paths=_DATABASES),
     Shard(name="lab-faults", paths=_LABS),
-    Shard(name="soak-regressions", paths=_files("lab", "soak_regressions")),
-    Shard(name="idle-connections", paths=_files("lab", "drill_connections")),
+    Shard(name="soak-regressions", paths=_files("lab", "drill/soak_regressions")),
+    Shard(name="idle-connections", paths=_files("lab", "drill/replication")),
     Shard(name="differential", paths=_DIFFERENTIAL),
     Shard(name="alerts-gateways", paths=("tests/alerts/",), cases=("[gateways-",)),
     Shard(name="alerts-databases", paths=("tests/alerts/",), cases=("[databases-",)),
     _hosts("debian12", "package package_contents", "[bookworm"),
     _hosts("debian13", "package package_contents", "[trixie"),
     _hosts("debian13-labs", "debian13"),
-    _hosts("install", "fence_packages other_systems pacemaker_commands package_upgrade take_over wheel"),
+    _hosts("install", "fencing_packages other_systems pacemaker_commands package_upgrade take_over wheel"),
     _hosts("upgrade", "upgrade"),
     _hosts("manual", "manual"),
     _hosts("access", "access"),
@@ -143,26 +146,26 @@ OTHERS = (
     _hosts("ifupdown", "host_network_managers", "[ifupdown"),
     _hosts("network-managers", "host_network_managers", "[networkd", "[netplan", "[nm-"),
     _hosts("active-backup", "two_hosts"),
-    _hosts("fencing", "database_model fences pacemaker two_hosts_traffic"),
+    _hosts("fencing", "conversion fencing pacemaker two_hosts_traffic"),
     _hosts("failover-times", "failover_times"),
     _hosts("guests", "containers guests"),
-    _hosts("adopt", "adopt", "built_by_hand", "loses_power", "keeps_traffic", "rollback_returns"),
-    _hosts("adopt-killed", "adopt", "killed_at_any_step", "claims_no_router"),
+    _hosts("adopt", "adoption", "built_by_hand", "loses_power", "keeps_traffic", "rollback_returns"),
+    _hosts("adopt-killed", "adoption", "killed_at_any_step", "claims_no_router"),
     _hosts("neutron", "neutron"),
     _hosts("incus", "incus_ovn"),
-    _hosts("adopt-neutron", "adopted_clouds", "[neutron"),
-    _hosts("adopt-incus", "adopted_clouds", "[incus"),
+    _hosts("adopt-neutron", "adoption_clouds", "[neutron"),
+    _hosts("adopt-incus", "adoption_clouds", "[incus"),
     Shard(name="kernel", paths=("tests/kernel/",), packages=uml_kernel.PACKAGES, is_in_guest=True),
-    _kernel("replication", _files("lab", "connection_replication")),
+    _kernel("replication", _files("lab", "gateways/replication")),
     _kernel("filtering", _files("lab/cluster", _FILTERING)),
     _kernel("routing", _files("lab/cluster", _ROUTING), *_ROUTING_CASES.split()),
     _kernel("neighbors", _files("lab/cluster", "traffic_without_sb"), "neighbors"),
-    _kernel("workloads", _files("lab/cluster", "floods migration path_mtu vlan_networks"), *_WORKLOAD_CASES.split()),
+    _kernel("workloads", _files("lab/cluster", "floods migration path_mtu vlans"), *_WORKLOAD_CASES.split()),
     Shard(name="quiet", paths=_QUIET, is_quiet=True),
     Shard(name="drills-gateways", paths=_DRILLS, cases=("[gateways-",), is_quiet=True),
     Shard(name="drills-control", paths=_DRILLS, cases=("[control-",), is_quiet=True),
     Shard(name="drills-members", paths=_DRILLS, cases=("[members-",), is_quiet=True),
-    Shard(name="steady", paths=_files("lab", "steady"), is_quiet=True),
+    Shard(name="steady", paths=_files("lab", "status/steady"), is_quiet=True),
 )
 BY_NAME = {shard.name: shard for shard in (*CI, *OTHERS)}
 

@@ -15,12 +15,12 @@ from pathlib import Path
 from typing import Any, get_args
 
 from ovenbird.api.app import calls_of, network_only_calls
-from ovenbird.api.calls import Call
-from ovenbird.api.monitors import Monitors
+from ovenbird.api.http.calls import Call
+from ovenbird.api.http.replies import DryRun, Force
+from ovenbird.api.monitoring.monitors import Monitors
 from ovenbird.api.openapi import openapi_document
-from ovenbird.api.schemas.base import DryRun, Force
-from ovenbird.api.schemas.operations import Wait
-from ovenbird.api.status import StatusReporter
+from ovenbird.api.operations.operations_schemas import Wait
+from ovenbird.api.status.status import StatusReporter
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.layout import Layout

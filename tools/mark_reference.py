@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from ovenbird.model.marks import KINDS, WRITE_ID, Readers
+from ovenbird.model.records.marks import KINDS, WRITE_ID, Readers
 
 PAGE = Path(__file__).parents[1] / "docs/reference/files.md"
 HEADER = "| Key | Content | Stored in | Monitored by the agents of |\n|---|---|---|---|\n"

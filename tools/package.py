@@ -20,7 +20,7 @@ from pathlib import Path
 import click
 from hatchling.builders.wheel import WheelBuilder
 
-from ovenbird.cli.completion_script import script
+from ovenbird.cli.completion import script
 from ovenbird.install.system_setup import PACKAGE_HOME, files, is_program
 from tools import libraries
 from tools.man_page import man_page

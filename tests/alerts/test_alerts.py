@@ -29,7 +29,7 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Unavailable
 from ovenbird.pki.ca import new_key, request
 from ovenbird.pki.key_files import read_ca, write_host
-from ovenbird.process.keys import tls_options
+from ovenbird.process.system.keys import tls_options
 from ovenbird_lab.lab.faults import KINDS, heal
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.readiness import wait_ready

@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 from typing import Any
 
-from ovenbird.plan.declared.rows import Delete, Insert, Mutate, Plan, Update
 from ovenbird.plan.northbound.index import NbIndex
 from ovenbird.plan.northbound.view import (
     CHILD_SETS,
@@ -21,6 +20,7 @@ from ovenbird.plan.northbound.view import (
     TABLES,
     WATCHED_COLUMNS,
 )
+from ovenbird.plan.objects.rows import Delete, Insert, Mutate, Plan, Update
 
 MAPS = {"external_ids", "options", "vips", "records", "ip_port_mappings", "bandwidth"}
 SETS = {"addresses", "port_security", "networks", "ports", "nat", "static_routes", "ha_chassis"}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ovenbird.model.objects import (
+from ovenbird.model.objects.kinds import (
     Assigned,
     BalancedPort,
     Declared,
@@ -16,8 +16,8 @@ from ovenbird.model.objects import (
     Spec,
     Target,
 )
-from ovenbird.plan.declared.rows import Placement
 from ovenbird.plan.northbound.compile import CompileContext
+from ovenbird.plan.objects.rows import Placement
 
 
 def declared(name: str, spec: Spec, **assigned: str) -> Declared:

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from ovenbird.cli import contexts
-from ovenbird.cli.contexts import Context, ContextClient
+from ovenbird.cli.shell import contexts
+from ovenbird.cli.shell.contexts import Context, ContextClient
 from ovenbird.client.remote import RemoteServer
 from ovenbird.model.errors import UserError
 

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from ovenbird.model.documents import parse_documents
-from ovenbird.model.objects import KINDS
+from ovenbird.model.manifests.documents import parse_documents
+from ovenbird.model.objects.kinds import KINDS
 
 DOCS = Path(__file__).parents[2] / "docs"
 _FENCED = re.compile(r"^( *)```(\w*)\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)

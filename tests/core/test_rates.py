@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ovenbird.api.rate_limit import PRUNE_THRESHOLD, RateLimiter
+from ovenbird.api.http.rate_limit import PRUNE_THRESHOLD, RateLimiter
 from ovenbird.model.errors import Unavailable
 
 

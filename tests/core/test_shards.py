@@ -65,9 +65,9 @@ def test_every_test_is_in_exactly_one_shard() -> None:
     [
         ("tests/lab/test_new.py::test", (), []),
         ("tests/hosts/test_package.py::test[forky]", (), []),
-        ("tests/lab/test_routed.py::test", ("quiet",), []),
-        ("tests/lab/test_routed.py::test", (), ["lab-gateways"]),
-        ("tests/lab/test_routed.py::test", ("ci",), ["ci-labs"]),
+        ("tests/lab/gateways/test_bgp.py::test", ("quiet",), []),
+        ("tests/lab/gateways/test_bgp.py::test", (), ["lab-gateways"]),
+        ("tests/lab/gateways/test_bgp.py::test", ("ci",), ["ci-labs"]),
         ("tests/daemons/test_new.py::test", (), ["ci-daemons"]),
         ("tests/daemons/test_new.py::test", ("long",), ["long"]),
     ],

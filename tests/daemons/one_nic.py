@@ -17,11 +17,11 @@ from pathlib import Path
 
 from tests.waiting import eventually_sync
 
-from ovenbird.host.chassis.host_addresses import HostAddresses
+from ovenbird.host.addresses.host_addresses import HostAddresses
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.layout import Layout
-from ovenbird.plan.host.switch import Datapath
-from ovenbird.process.links import read_sysctls
+from ovenbird.plan.chassis.switch import Datapath
+from ovenbird.process.system.links import read_sysctls
 
 ADDRESS, MAC = "10.0.0.2", "02:00:00:00:00:02"
 _CLONE_NEWNET = 0x40000000

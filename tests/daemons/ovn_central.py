@@ -11,9 +11,9 @@ from tests.waiting import eventually
 
 from ovenbird.controller.reconcile.steps import add_steps
 from ovenbird.ovsdb import Client, Replica, Transaction
-from ovenbird.plan.declared.rows import Plan
 from ovenbird.plan.northbound.index import NbIndex
 from ovenbird.plan.northbound.view import WATCHED_COLUMNS
+from ovenbird.plan.objects.rows import Plan
 
 SCHEMAS = Path("/usr/share/ovn")
 DEADLINE_S = 15.0

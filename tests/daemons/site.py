@@ -16,9 +16,9 @@ from typing import Any
 from tests.waiting import complete_lines
 
 from ovenbird.model.cluster import Cluster, Database, Host, Role
-from ovenbird.model.cluster_file import render_cluster
 from ovenbird.model.layout import Layout
-from ovenbird.model.raft_status import RaftStatus, parse_raft_status
+from ovenbird.model.manifests.cluster_file import render_cluster
+from ovenbird.model.reports.raft_status import RaftStatus, parse_raft_status
 from ovenbird.ovsdb import OvsdbError, unixctl
 
 _INIT = "ip link set lo up && echo ready && exec sleep infinity"

@@ -15,14 +15,14 @@ from tests.hosts.checkout import PLACE, copy_checkout, root_with_tools
 
 RELEASE = "trixie"
 CORE = (
-    "tests/daemons/test_central.py",
-    "tests/daemons/test_listener_dscp.py",
-    "tests/daemons/test_newer_ovn.py",
-    "tests/daemons/test_switch_settings.py",
+    "tests/daemons/databases/test_central.py",
+    "tests/daemons/databases/test_listener_dscp.py",
+    "tests/daemons/hosts/test_upgrade_ovn.py",
+    "tests/daemons/chassis/test_switch_settings.py",
     "tests/lab/cluster/test_announcements.py",
     "tests/lab/cluster/test_failover.py::test_failover_when_vswitchd_is_killed",
     "tests/lab/cluster/test_ipv6.py",
-    "tests/lab/cluster/test_names.py",
+    "tests/lab/cluster/test_dns.py",
     "tests/lab/cluster/test_trace.py::test_trace_agrees_with_ping_for_each_pair",
     "tests/lab/cluster/test_trace.py::test_trace_names_the_reason_for_a_drop",
 )

@@ -22,8 +22,8 @@ from tests.hosts.write_monitor import await_change, monitor_writes
 from tests.waiting import eventually_sync
 
 from ovenbird.plan.pacemaker.corosync import TOKEN_MS
+from ovenbird_lab.drill.benchmarks.failover import FILE, MARGIN_S
 from ovenbird_lab.drill.report.environment import machine as this_machine
-from ovenbird_lab.drill.report.failover import FILE, MARGIN_S
 
 pytestmark = [pytest.mark.lab, pytest.mark.pacemaker, pytest.mark.timeout(3600)]
 

@@ -19,7 +19,7 @@ from tests.hosts.wires import OUTSIDE, Wires
 from tests.hosts.write_monitor import NB_PORT, monitor_writes
 from tests.waiting import eventually_sync
 
-from ovenbird.plan.election.controller_election import ResignReason
+from ovenbird.plan.election.leadership import ResignReason
 
 pytestmark = [pytest.mark.lab, pytest.mark.pacemaker, pytest.mark.timeout(3600)]
 

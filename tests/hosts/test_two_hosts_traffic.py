@@ -33,7 +33,7 @@ REGISTER = """
 import sys
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.pki.join_client import JoinClient
-from ovenbird.pki.token import read_token
+from ovenbird.pki.tokens import read_token
 client = JoinClient(read_token(sys.argv[1]))
 client.verify_cluster()
 try:

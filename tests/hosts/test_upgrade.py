@@ -22,8 +22,8 @@ from tests.hosts.trio import WORKLOADS, Trio
 from tests.hosts.wires import OUTSIDE, Wires
 from tests.waiting import eventually_sync
 
+from ovenbird_lab.drill.benchmarks.upgrade import FILE
 from ovenbird_lab.drill.report.environment import machine as this_machine
-from ovenbird_lab.drill.report.upgrade import FILE
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 

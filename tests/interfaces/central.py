@@ -18,7 +18,7 @@ from pathlib import Path
 from tests.waiting import eventually_sync
 
 from ovenbird.api.server import load_calls, serve, serve_network
-from ovenbird.central.member_probes import probe_member
+from ovenbird.central.databases.probes import probe_member
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.layout import Layout

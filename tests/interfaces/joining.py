@@ -18,19 +18,19 @@ import pytest
 from tests.interfaces.central import Central, describe
 from tests.waiting import eventually_sync
 
-from ovenbird.api.hosts import limits
+from ovenbird.api.hosts import join_limits
 from ovenbird.client.client import Client
-from ovenbird.install.bootstrap import join_cluster
+from ovenbird.install.join import join_cluster
 from ovenbird.install.this_host import ThisHost
 from ovenbird.model.cluster import JOIN_PORT, KEY_FILES, Cluster, Database, Role
 from ovenbird.model.errors import OvenbirdError
-from ovenbird.model.facts import HostFacts
 from ovenbird.model.layout import Layout
+from ovenbird.model.reports.facts import HostFacts
 from ovenbird.pki.ca import CertificateAuthority
+from ovenbird.pki.certificate_renewal import create_first_keys, inspect_certificate
 from ovenbird.pki.join_client import JoinClient, request_central
-from ovenbird.pki.renewal import create_first_keys, inspect_certificate
-from ovenbird.pki.token import Token, read_token
-from ovenbird.plan.declared.rows import row_uuid
+from ovenbird.pki.tokens import Token, read_token
+from ovenbird.plan.objects.rows import row_uuid
 
 
 class Site:
@@ -122,7 +122,7 @@ def joinable(directory: Path) -> Iterator[Site]:
     """Run the site; refusals are not delayed."""
     cluster, authority = describe(1, name="blue"), CertificateAuthority.new("blue")
     with Central(directory, cluster) as tier, pytest.MonkeyPatch.context() as patch:
-        patch.setattr(limits, "REFUSAL_DELAY_S", 0)
+        patch.setattr(join_limits, "REFUSAL_DELAY_S", 0)
         keys = tier.layout("c1").keys
         create_first_keys("blue", cluster.hosts[0], keys, authority)
         tier.start_api(cluster=replace(cluster, tls=str(keys), declared=True))

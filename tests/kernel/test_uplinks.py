@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import pytest
 from tests.lab.cluster.site import Site, ping, quiet
+from tests.lab.hosts.test_join import enter
+from tests.lab.hosts.test_one_card import DECLARED, FLOATING, OUTSIDE
 from tests.lab.labs import Topology
-from tests.lab.test_joining import enter
-from tests.lab.test_one_card import DECLARED, FLOATING, OUTSIDE
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.lab import Lab

@@ -23,7 +23,7 @@ from pathlib import Path
 from tests.hosts.images import CACHE, CHECKOUT
 from tests.kernel.uml_kernel import kernel
 
-from ovenbird.process.cpu_priority import set_session_niceness
+from ovenbird.process.daemons.cpu_priority import set_session_niceness
 
 _INIT = Path(__file__).with_name("uml-init")
 _CLOCK = Path(__file__).with_name("fast_clock.c")

@@ -14,7 +14,7 @@ from tests.interfaces.command import ovenbird
 
 from ovenbird.client.client import Client
 from ovenbird.model.errors import OvenbirdError
-from ovenbird_lab.lab.faults.cpu_load import LONGEST_S, CpuLoad
+from ovenbird_lab.lab.faults.resources import LONGEST_S, CpuLoad
 from ovenbird_lab.lab.lab import Lab
 
 EXAMPLES = Path(__file__).parents[2] / "examples"

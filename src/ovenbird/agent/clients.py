@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from ovenbird.model.cluster import Cluster, Database, Host
-from ovenbird.model.heartbeat_locks import LARGE_CLUSTER
+from ovenbird.model.reports.heartbeat_locks import LARGE_CLUSTER
 from ovenbird.ovsdb import Backoff, Client
-from ovenbird.process.keys import tls_of
+from ovenbird.process.system.keys import tls_of
 
 PATIENCE_PER_HOST_S, MAX_PATIENCE_S = 0.05, 4.0
 """A client that asks this often is never sent the server's inactivity probe."""

@@ -20,29 +20,29 @@ from dataclasses import replace
 from pathlib import Path
 
 from ovenbird.agent.clients import is_one_of_many
-from ovenbird.agent.leaving import ask_other_centrals
+from ovenbird.agent.hosts.removal import ask_other_centrals
 from ovenbird.agent.rbac import read_access
-from ovenbird.install.enable_tls import uses_cluster_file
+from ovenbird.install.encryption import uses_cluster_file
 from ovenbird.model.cluster import KEY_FILES, Cluster
-from ovenbird.model.cluster_file import ClusterFile, parse_cluster, render_cluster
-from ovenbird.model.declared_cluster import cluster_from_objects
-from ovenbird.model.decoding import decoded
 from ovenbird.model.errors import OvenbirdError, UserError
+from ovenbird.model.input.text import decoded
 from ovenbird.model.layout import Layout
-from ovenbird.model.marks import REMOVED_MARK, SHARED_HOSTS_MARK, all_marks
-from ovenbird.model.membership import Standing
-from ovenbird.model.objects import KINDS, Key, Spec
-from ovenbird.model.removed_hosts import removal_time_s
+from ovenbird.model.manifests.cluster_file import ClusterFile, parse_cluster, render_cluster
+from ovenbird.model.manifests.declared_cluster import cluster_from_objects
+from ovenbird.model.objects.kinds import KINDS, Key, Spec
+from ovenbird.model.records.marks import REMOVED_MARK, SHARED_HOSTS_MARK, all_marks
+from ovenbird.model.records.membership import Standing
+from ovenbird.model.records.removed_hosts import removal_time_s
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import Client, DeadlineExceeded, Replica, Transaction
 from ovenbird.ovsdb.transaction import Condition
 from ovenbird.pki.ca import BACKDATE
+from ovenbird.pki.certificate_renewal import fetch_membership
 from ovenbird.pki.key_files import write_secret
 from ovenbird.pki.membership import installation_of
-from ovenbird.pki.renewal import fetch_membership
-from ovenbird.plan.declared.rows import row_uuid
-from ovenbird.process.cluster_uuid import read_cluster_uuid
-from ovenbird.process.tasks import first_of
+from ovenbird.plan.objects.rows import row_uuid
+from ovenbird.process.system.cluster_uuid import read_cluster_uuid
+from ovenbird.process.tasks_process import first_of
 
 CONFIG_CHANGED = "description.changed"
 CONFIG_INVALID = "description.odd"

@@ -8,7 +8,7 @@ from __future__ import annotations
 import socket
 from pathlib import Path
 
-from ovenbird.host.chassis.underlay import was_moved
+from ovenbird.host.switch.underlay import was_moved
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.layout import Layout

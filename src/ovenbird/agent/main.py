@@ -20,41 +20,41 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from ovenbird.agent.clients import agent_client
+from ovenbird.agent.hosts.removal import ask_other_centrals
+from ovenbird.agent.hosts.shutdown import Shutdown
 from ovenbird.agent.identity import check_address, is_local
-from ovenbird.agent.leaving import ask_other_centrals
-from ovenbird.agent.shutdown import Shutdown
 from ovenbird.agent.task_supervisor import supervise_task
-from ovenbird.central.active_backup import ActiveBackupTier
-from ovenbird.central.backups import Backups
+from ovenbird.central.active_backup.tier import ActiveBackupTier
+from ovenbird.central.backups.backups import Backups
 from ovenbird.central.conversion import convert, needs_conversion
-from ovenbird.central.northd import kill_hung_northd
+from ovenbird.central.databases.northd import kill_hung_northd
+from ovenbird.central.raft.tier import CentralTier
 from ovenbird.central.retiring import database_files, retirement_tasks
-from ovenbird.central.tier import CentralTier
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound import Southbound
-from ovenbird.host.chassis.tunnel_neighbors import keep_tunnel_neighbors
 from ovenbird.host.chassis.vlan_bridges import move_vlans
+from ovenbird.host.tunnels.next_hops import keep_tunnel_neighbors
 from ovenbird.model.cluster import Cluster, Database, Host, Role, Timers
 from ovenbird.model.errors import Refused
 from ovenbird.model.layout import Layout
-from ovenbird.model.membership import Standing
+from ovenbird.model.records.membership import Standing
 from ovenbird.ovsdb import Client
-from ovenbird.process import cpu_priority
+from ovenbird.process.daemons import cpu_priority
 from ovenbird.process.withheld import withheld
 
 if TYPE_CHECKING:
-    from ovenbird.agent.certificate import CertificateRenewer
-    from ovenbird.agent.encryption import TlsEnrollment
+    from ovenbird.agent.access.certificates import CertificateRenewer
+    from ovenbird.agent.access.encryption import TlsEnrollment
     from ovenbird.agent.rbac import AccessMigration
     from ovenbird.agent.sections import Section
     from ovenbird.controller.service import ControllerService
-    from ovenbird.host.gateway.bird import Bird
-    from ovenbird.host.gateway.cpu_pressure import CpuPressureMonitor
-    from ovenbird.host.gateway.health_checks import GatewayHealthChecks
-    from ovenbird.host.gateway.next_hop_confirmation import NextHopConfirmation
-    from ovenbird.host.workload.declared_port import ObjectWatch
-    from ovenbird.host.workload.request_handler import MarkWatch
-    from ovenbird.model.facts import HostFacts
+    from ovenbird.host.bgp.bird import Bird
+    from ovenbird.host.gateways.cpu_pressure import CpuPressureMonitor
+    from ovenbird.host.gateways.health import GatewayHealthChecks
+    from ovenbird.host.gateways.next_hops import NextHopConfirmation
+    from ovenbird.host.workloads.declared_port import ObjectWatch
+    from ovenbird.host.workloads.requests import MarkWatch
+    from ovenbird.model.reports.facts import HostFacts
 
 AGENT_STARTED = "agent.started"
 AGENT_STOPPED = "agent.stopped"
@@ -87,7 +87,7 @@ class Agent:
         self._tasks: list[asyncio.Task[None]] = []
         self.tier: CentralTier | ActiveBackupTier | None = None
         self._marks: dict[str, str] = {}
-        """The marks that this host monitors (`model.marks`)."""
+        """The marks that this host monitors (`model.records.marks`)."""
         self.chassis: Chassis | None = None
         self.southbound: Southbound | None = None
         self._sb_client = agent_client(cluster, host, Database.SB)
@@ -242,7 +242,7 @@ class Agent:
                 group.create_task(supervise_task(name, run), name=name)
 
     async def _set_up_pacemaker(self) -> None:
-        from ovenbird.agent.pacemaker import set_up
+        from ovenbird.agent.tasks.pacemaker import set_up
 
         await set_up(self._cluster, self._host)
 
@@ -290,13 +290,13 @@ class Agent:
         return not self._cluster.is_active_backup or self._layout.databases_active.exists()
 
     def _add_reporting(self, client: Client) -> None:
-        from ovenbird.agent.cluster_requests import ClusterRequests
-        from ovenbird.agent.facts import gather_facts
-        from ovenbird.agent.health_tasks import health_section
-        from ovenbird.agent.repairs import repairs
-        from ovenbird.agent.reporter import REPORTER, Reporter
-        from ovenbird.host.workload.declared_port import ObjectWatch
-        from ovenbird.host.workload.request_handler import MarkWatch
+        from ovenbird.agent.status.facts import gather_facts
+        from ovenbird.agent.status.repairs import repairs
+        from ovenbird.agent.status.reporter import REPORTER, Reporter
+        from ovenbird.agent.tasks.health_tasks import health_section
+        from ovenbird.agent.tasks.requests import ClusterRequests
+        from ovenbird.host.workloads.declared_port import ObjectWatch
+        from ovenbird.host.workloads.requests import MarkWatch
 
         logging.getLogger("ovenbird").addHandler(repairs)
         news = self.chassis.news if self.chassis else asyncio.Event()
@@ -344,14 +344,14 @@ class Agent:
         self._add_metrics_server(client, reporter.latest)
 
     async def _examine_archives(self) -> None:
-        losses = await asyncio.to_thread(importlib.import_module, "ovenbird.operations.losses")
+        losses = await asyncio.to_thread(importlib.import_module, "ovenbird.operations.databases.losses")
         await losses.Losses(lambda: self._cluster, self._host, self._layout).run()
 
     def _add_metrics_server(self, client: Client, facts: Callable[[], HostFacts]) -> None:
         """Serve metrics on a host that does not run the API."""
         if self._host.is_central:
             return
-        from ovenbird.agent.metrics_server import MetricsServer
+        from ovenbird.agent.status.metrics import MetricsServer
 
         monitored = MetricsServer(self._cluster, self._host, self._layout, client, facts)
         self._add("metrics", monitored.run_socket)
@@ -362,15 +362,15 @@ class Agent:
         """Add the tasks for this chassis' workloads, tunnels and conntrack table."""
         if self.chassis is None:
             return []
-        from ovenbird.agent.conntrack_tasks import follow_changes
-        from ovenbird.agent.tunnel_tasks import tunnel_section
-        from ovenbird.agent.workload_tasks import workload_section
-        from ovenbird.host.chassis.neighbor_learning import learn_neighbors
+        from ovenbird.agent.tasks.chassis import workload_section
+        from ovenbird.agent.tasks.conntrack_tasks import follow_changes
+        from ovenbird.agent.tasks.tunnel_tasks import tunnel_section
+        from ovenbird.host.chassis.neighbors import learn_neighbors
 
         self._add("conntrack", partial(follow_changes, self._sb_client, self._layout, self.chassis))
         self._add("neighbors", partial(learn_neighbors, self._sb_client, self._layout, self.chassis, self._host))
         if Role.GATEWAY not in self._host.roles:
-            from ovenbird.host.gateway.move_pause import MovePause
+            from ovenbird.host.gateways.planned_move import MovePause
 
             self._add("handover", MovePause(self._host, self.chassis, objects.client).run)
         given = (self._cluster, self._host, self._layout, self.chassis)
@@ -385,11 +385,11 @@ class Agent:
     def _add_certificate(self, client: Client, news: asyncio.Event) -> CertificateRenewer | TlsEnrollment:
         """Maintain this host's certificate, or wait for one if the cluster uses plain TCP."""
         if not self._cluster.tls:
-            from ovenbird.agent.encryption import TlsEnrollment
+            from ovenbird.agent.access.encryption import TlsEnrollment
 
             self.encryption = TlsEnrollment(self._cluster, self._host, self._marks, news, self._layout)
             return self.encryption
-        from ovenbird.agent.certificate import CertificateRenewer
+        from ovenbird.agent.access.certificates import CertificateRenewer
 
         self._certificate = CertificateRenewer(self._cluster, self._host, self._marks, news, self._layout)
         self._add("certificate", self._certificate.run)
@@ -399,7 +399,7 @@ class Agent:
         """Measure CPU pressure on a chassis, because the BFD timers depend on it."""
         if self.chassis is None:
             return None
-        from ovenbird.host.gateway.cpu_pressure import CpuPressureMonitor
+        from ovenbird.host.gateways.cpu_pressure import CpuPressureMonitor
 
         is_relaxed = self._host.is_compute_only and self._cluster.bfd.detect_ms >= Timers.NORMAL.bfd.detect_ms
         cpu_pressure = CpuPressureMonitor(self.chassis, is_relaxed=is_relaxed)
@@ -407,7 +407,7 @@ class Agent:
         return cpu_pressure
 
     async def _stop_bird(self) -> None:
-        from ovenbird.host.gateway.bird import stop_leftover
+        from ovenbird.host.bgp.bird import stop_leftover
 
         await stop_leftover(self._layout)
 
@@ -415,7 +415,7 @@ class Agent:
         """Return the BIRD manager on a gateway that uses BGP."""
         if self._host.bgp is None:
             return None
-        from ovenbird.host.gateway.bird import Bird
+        from ovenbird.host.bgp.bird import Bird
 
         return Bird(self._cluster, self._host, self._host.bgp, self._layout)
 
@@ -423,7 +423,7 @@ class Agent:
         """Run the gateway health checks, which detect failures that BFD cannot."""
         if self.chassis is None or Role.GATEWAY not in self._host.roles:
             return None
-        from ovenbird.host.gateway.health_checks import GatewayHealthChecks
+        from ovenbird.host.gateways.health import GatewayHealthChecks
 
         gateway_health = GatewayHealthChecks(self._host, self.chassis, client, bird)
         self._add("fitness", gateway_health.run)
@@ -438,7 +438,7 @@ class Agent:
         sections: list[Section],
     ) -> NextHopConfirmation:
         """Add the tasks that announce, hand over and release this gateway's ports."""
-        from ovenbird.agent.gateway_tasks import gateway_tasks
+        from ovenbird.agent.tasks.gateways import gateway_tasks
 
         assert self.chassis is not None
         assert self.southbound is not None
@@ -462,10 +462,10 @@ class Agent:
 
 
 def _import_slow_modules(*, central: bool, encrypted: bool) -> None:
-    names = ["ovenbird.agent.facts", "ovenbird.agent.reporter", "ovenbird.host.chassis.neighbor_learning"]
-    names += [f"ovenbird.agent.{each}_tasks" for each in ("workload", "tunnel", "health", "conntrack")]
+    names = ["ovenbird.agent.status.facts", "ovenbird.agent.status.reporter", "ovenbird.host.chassis.neighbors"]
+    names += [f"ovenbird.agent.tasks.{each}" for each in ("chassis", "tunnel_tasks", "health_tasks", "conntrack_tasks")]
     if encrypted:
-        names.append("ovenbird.agent.certificate")
+        names.append("ovenbird.agent.access.certificates")
     if central:
         names.append("ovenbird.controller.service")
     for name in names:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 
-from ovenbird.model.facts import HostFacts
+from ovenbird.model.reports.facts import HostFacts
 
 
 @dataclass(frozen=True, slots=True)

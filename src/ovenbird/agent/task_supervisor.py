@@ -8,7 +8,7 @@ from functools import partial
 
 from ovenbird.model.errors import OvenbirdError, storage_error
 from ovenbird.ovsdb import ConnectionLost, DeadlineExceeded, NotConnected, NotLeader, UnixctlError
-from ovenbird.process.task_health import causes_of, describe, supervise
+from ovenbird.process.tasks import causes_of, describe, supervise
 
 TASK_FAILED = "part.failed"
 TASK_ENDED = "part.ended"

@@ -14,42 +14,48 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from ovenbird.api.access import access_calls, trust_call
-from ovenbird.api.audit import audit_json
-from ovenbird.api.boundary import JsonResponse, on_http_exception
-from ovenbird.api.calls import Call, Permission
-from ovenbird.api.check import check_json
-from ovenbird.api.clients import client_calls
-from ovenbird.api.connections import USER
-from ovenbird.api.connectivity import Connectivity
-from ovenbird.api.events import EventCalls, event_calls
-from ovenbird.api.foreign_objects import describe_foreign
-from ovenbird.api.foreign_routers import foreign_routers, gateways_json, moves_json
-from ovenbird.api.free_addresses import FreeAddresses
-from ovenbird.api.history import history_calls
-from ovenbird.api.hosts.certificates import certificate_routes
-from ovenbird.api.hosts.conversion import conversion_routes
+from ovenbird.api.access.certificates import certificate_routes
+from ovenbird.api.access.clients import client_calls
+from ovenbird.api.access.users import access_calls, trust_call
+from ovenbird.api.databases.conversion import conversion_routes
+from ovenbird.api.databases.losses import loss_calls
+from ovenbird.api.databases.maintenance import maintenance_routes
+from ovenbird.api.diagnosis.audit import audit_json
+from ovenbird.api.diagnosis.check import check_json
+from ovenbird.api.diagnosis.connectivity import Connectivity
+from ovenbird.api.diagnosis.schemas import Audit, FailureImpact, Findings
+from ovenbird.api.diagnosis.security_group_counters import CALL_S as COUNTS_S
+from ovenbird.api.diagnosis.security_group_counters import RuleCounts
+from ovenbird.api.diagnosis.trace import CALL_S, Tracer
+from ovenbird.api.documents import ManifestSchema, OpenApiDocument
+from ovenbird.api.gateways.render import foreign_routers, gateways_json, moves_json
+from ovenbird.api.gateways.schemas import Drain, Drained, GatewayHistory, Gateways, HistoryFilter, Move, Moves, Undrain
+from ovenbird.api.hosts.backup_hosts import restore_hosts_calls
+from ovenbird.api.hosts.bundle_logs import log_calls
+from ovenbird.api.hosts.drain import switch_off_json
 from ovenbird.api.hosts.hosts import host_routes, leave
-from ovenbird.api.hosts.join_endpoint import join_calls
-from ovenbird.api.hosts.logs import log_calls
-from ovenbird.api.hosts.maintenance import maintenance_routes
-from ovenbird.api.loss import loss_json
-from ovenbird.api.losses import loss_calls
-from ovenbird.api.monitors import Monitors, monitor_routes
-from ovenbird.api.objects import describe_object, list_response, of_kind, outcome_json, parse_files, progress_json
-from ovenbird.api.openapi import openapi_document
-from ovenbird.api.operations import operation_calls
-from ovenbird.api.pausing import pause_calls, refuse_paused, refuse_waiting
-from ovenbird.api.ports import attachments_json, guests_json, stored_attachment, where_bound
-from ovenbird.api.restoring import restore, state_from_rows
-from ovenbird.api.restoring_hosts import restore_hosts_calls
-from ovenbird.api.rule_counts import CALL_S as COUNTS_S
-from ovenbird.api.rule_counts import RuleCounts
-from ovenbird.api.schemas.base import DryRunOnly, Empty
-from ovenbird.api.schemas.diagnosis import Audit, FailureImpact, Findings
-from ovenbird.api.schemas.documents import ManifestSchema, OpenApiDocument
-from ovenbird.api.schemas.gateways import Drain, Drained, GatewayHistory, Gateways, HistoryFilter, Move, Moves, Undrain
-from ovenbird.api.schemas.objects import (
+from ovenbird.api.hosts.join import join_calls
+from ovenbird.api.hosts.loss import loss_json
+from ovenbird.api.hosts.upgrade import upgrade_calls
+from ovenbird.api.http.boundary import JsonResponse, on_http_exception
+from ovenbird.api.http.calls import Call, Permission
+from ovenbird.api.http.connections import USER
+from ovenbird.api.http.replies import DryRunOnly, Empty
+from ovenbird.api.monitoring.monitors import Monitors, monitor_routes
+from ovenbird.api.monitoring.web_ui import WebUi, web_ui_calls
+from ovenbird.api.objects.address_conflicts import FreeAddresses
+from ovenbird.api.objects.foreign import describe_foreign
+from ovenbird.api.objects.history import history_calls
+from ovenbird.api.objects.objects import (
+    describe_object,
+    list_response,
+    of_kind,
+    outcome_json,
+    parse_files,
+    progress_json,
+)
+from ovenbird.api.objects.reverting import restore, state_from_rows
+from ovenbird.api.objects.schemas import (
     Apply,
     Delete,
     ForeignObject,
@@ -61,26 +67,27 @@ from ovenbird.api.schemas.objects import (
     RevisionProgress,
     Wait,
 )
-from ovenbird.api.schemas.status import Status
-from ovenbird.api.schemas.workloads import Attach, Attachment, Attachments, Guests
-from ovenbird.api.switch_off import switch_off_json
-from ovenbird.api.trace import CALL_S, Tracer
-from ovenbird.api.upgrade import upgrade_calls
-from ovenbird.api.web_ui import WebUi, web_ui_calls
-from ovenbird.controller.declared.event_log import Requester, current_requester
-from ovenbird.controller.declared.proposals import Guard
-from ovenbird.controller.gateway_operations import GatewayOperations
+from ovenbird.api.objects.workloads import attachments_json, guests_json, stored_attachment, where_bound
+from ovenbird.api.objects.workloads_schemas import Attach, Attachment, Attachments, Guests
+from ovenbird.api.openapi import openapi_document
+from ovenbird.api.operations.operations import operation_calls
+from ovenbird.api.operations.pause import pause_calls, refuse_paused, refuse_waiting
+from ovenbird.api.status.events import EventCalls, event_calls
+from ovenbird.api.status.schemas import Status
+from ovenbird.controller.gateways.operations import GatewayOperations
 from ovenbird.controller.service import ControllerService
+from ovenbird.controller.store.event_log import Requester, current_requester
+from ovenbird.controller.store.proposals import Guard
 from ovenbird.model.errors import UserError
 from ovenbird.model.layout import Layout
-from ovenbird.model.objects import KINDS, Key
-from ovenbird.model.schema import json_schema
+from ovenbird.model.manifests.schema import json_schema
+from ovenbird.model.objects.kinds import KINDS, Key
+from ovenbird.operations.databases.raft_members import RaftMembers
 from ovenbird.operations.guards import without_conflicts
-from ovenbird.operations.raft_members import RaftMembers
 from ovenbird.operations.workload_guards import WorkloadWarnings, guarded, reported_interfaces, require_no_guest
 from ovenbird.plan.admission.hosts import HOST_KINDS, check_remote
-from ovenbird.plan.declared.change import Admission
-from ovenbird.plan.declared.gateway_ports import router_of
+from ovenbird.plan.objects.change import Admission
+from ovenbird.plan.objects.gateway_ports import router_of
 
 READ_S = 10.0
 WRITE_S = 110.0

@@ -16,12 +16,12 @@ from pydantic.json_schema import CoreModeRef, CoreRef, DefsRef, GenerateJsonSche
 from pydantic_core.core_schema import DataclassSchema, TypedDictSchema
 
 from ovenbird import __version__
-from ovenbird.api.calls import Call, Permission
-from ovenbird.api.schemas.documents import OpenApiDocument
+from ovenbird.api.documents import OpenApiDocument
+from ovenbird.api.http.calls import Call, Permission
 from ovenbird.model import errors
-from ovenbird.model.membership import Removal
+from ovenbird.model.records.membership import Removal
 from ovenbird.model.replies import Failure, HealthCheck
-from ovenbird.plan.health import observation
+from ovenbird.plan.status import observation
 
 _PARAMETER = re.compile(r"{(\w+)}")
 _REQUEST: JsonSchemaMode = "validation"

@@ -11,10 +11,10 @@ from pathlib import Path
 from starlette.applications import Starlette
 from starlette.exceptions import HTTPException
 
-from ovenbird.api.access import context_digest, trust_call
-from ovenbird.api.auth import Authenticator
-from ovenbird.api.boundary import on_http_exception
-from ovenbird.api.calls import Call
+from ovenbird.api.access.users import context_digest, trust_call
+from ovenbird.api.http.auth import Authenticator
+from ovenbird.api.http.boundary import on_http_exception
+from ovenbird.api.http.calls import Call
 from ovenbird.controller.service import ControllerService
 
 

@@ -25,8 +25,8 @@ from ovenbird.model.layout import Layout
 from ovenbird.ovsdb.remotes import load_pair
 
 if TYPE_CHECKING:
-    from ovenbird.api.calls import Call
-    from ovenbird.api.monitors import Monitors
+    from ovenbird.api.http.calls import Call
+    from ovenbird.api.monitoring.monitors import Monitors
     from ovenbird.controller.service import ControllerService
 
 SOCKET_MODE = 0o660
@@ -44,8 +44,10 @@ async def load_calls(service: ControllerService, layout: Layout) -> Sequence[Cal
 
 async def load_monitors(service: ControllerService, layout: Layout) -> Monitors:
     """Return the handlers of the monitoring endpoints."""
-    module = await asyncio.to_thread(importlib.import_module, "ovenbird.api.monitors")
-    monitors: Monitors = module.Monitors(service, sys.modules["ovenbird.api.status"].StatusReporter(service, layout))
+    module = await asyncio.to_thread(importlib.import_module, "ovenbird.api.monitoring.monitors")
+    monitors: Monitors = module.Monitors(
+        service, sys.modules["ovenbird.api.status.status"].StatusReporter(service, layout)
+    )
     return monitors
 
 
@@ -60,7 +62,7 @@ async def serve(
     calls = calls or await load_calls(service, layout or Layout())
     app_module = await asyncio.to_thread(importlib.import_module, "ovenbird.api.app")
     uvicorn = await asyncio.to_thread(importlib.import_module, "uvicorn")
-    connections = await asyncio.to_thread(importlib.import_module, "ovenbird.api.connections")
+    connections = await asyncio.to_thread(importlib.import_module, "ovenbird.api.http.connections")
     app = app_module.make_app(calls)
     listener = listen(socket_path)
     try:
@@ -81,7 +83,7 @@ async def serve_network(service: ControllerService, host: Host, layout: Layout, 
     remote_app = await asyncio.to_thread(importlib.import_module, "ovenbird.api.remote_app")
     app = remote_app.make_remote_app(service, calls, layout.monitor_token)
     if cluster.declared:
-        join_endpoint = await asyncio.to_thread(importlib.import_module, "ovenbird.api.hosts.join_endpoint")
+        join_endpoint = await asyncio.to_thread(importlib.import_module, "ovenbird.api.hosts.join")
         await join_endpoint.declare_initial_config(service)
         hosts = await asyncio.to_thread(importlib.import_module, "ovenbird.api.hosts.hosts")
         app = join_endpoint.make_join_app(service, partial(hosts.leave, service, layout), app.routes)
@@ -94,7 +96,7 @@ async def serve_tls(app: Any, address: str, keys: Path) -> None:
     The keys are reloaded for each connection, because they are renewed while the server runs.
     """
     uvicorn = await asyncio.to_thread(importlib.import_module, "uvicorn")
-    connections = await asyncio.to_thread(importlib.import_module, "ovenbird.api.connections")
+    connections = await asyncio.to_thread(importlib.import_module, "ovenbird.api.http.connections")
     with socket.create_server((address, JOIN_PORT), family=_family(address), backlog=BACKLOG) as listener:
         await _run(uvicorn, app, listener, tls=server_context(keys), http=connections.Connection)
 

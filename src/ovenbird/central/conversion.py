@@ -15,9 +15,9 @@ from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from pathlib import Path
 
-from ovenbird.central.active_backup import guard_spec
-from ovenbird.central.member import Member
-from ovenbird.central.server import COPY_S, server_spec, standalone_copy
+from ovenbird.central.active_backup.tier import guard_spec
+from ovenbird.central.databases.server import COPY_S, server_spec, standalone_copy
+from ovenbird.central.raft.member import Member
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.errors import Refused
 from ovenbird.model.layout import Layout
@@ -26,12 +26,12 @@ from ovenbird.pacemaker import host as pacemaker
 from ovenbird.pacemaker.cib import clear
 from ovenbird.plan.operations.conversion import RAFT, with_model
 from ovenbird.plan.pacemaker.promotion import Term
-from ovenbird.process import daemon
 from ovenbird.process.atomic_file import move_into_place, rename, write_atomically
 from ovenbird.process.command import run
-from ovenbird.process.keys import tls_of
-from ovenbird.process.schemas import SCHEMAS
-from ovenbird.process.supervisor import DaemonSupervisor
+from ovenbird.process.daemons import daemon
+from ovenbird.process.daemons.schemas import SCHEMAS
+from ovenbird.process.daemons.supervisor import DaemonSupervisor
+from ovenbird.process.system.keys import tls_of
 
 MODEL_CHANGED = "database.model_changed"
 MODEL_LEFT = "database.model_left"

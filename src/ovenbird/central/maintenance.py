@@ -10,13 +10,13 @@ import asyncio
 import time
 from contextlib import suppress
 
-from ovenbird.central.member import Member
-from ovenbird.central.northd import northd_spec
+from ovenbird.central.databases.northd import northd_spec
+from ovenbird.central.raft.member import Member
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.errors import Timeout
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.process import daemon
+from ovenbird.process.daemons import daemon
 from ovenbird.process.waiting import async_attempts
 
 TRANSFER_TIMEOUT_S = 10.0

@@ -1,89 +1,26 @@
-"""Shell completion of objects, hosts, labs, nodes and drills.
-
-This runs on every press of Tab, so it must never print, fail or block.
-"""
+"""`ovenbird completion`."""
 
 from __future__ import annotations
 
-import contextlib
-import io
-from collections.abc import Callable, Iterable
-from typing import Any
-
 import click
+from click.shell_completion import get_completion_class
 
-TIMEOUT_S = 1.0
-Complete = Callable[[click.Context, click.Parameter, str], list[str]]
-
-
-def quietly(find: Callable[[click.Context, str], Iterable[str]]) -> Complete:
-    """Return a completion function that offers the results of `find`, or nothing if it fails."""
-
-    def complete(ctx: click.Context, _param: click.Parameter, incomplete: str) -> list[str]:
-        found: list[str] = []
-        with contextlib.suppress(Exception), contextlib.redirect_stderr(io.StringIO()):
-            found = sorted(each for each in find(ctx, incomplete) if each.startswith(incomplete))
-        return found
-
-    return complete
+SHELLS = ("bash", "zsh", "fish")
 
 
-def api_get(ctx: click.Context, path: str, **query: str) -> dict[str, Any]:
-    """Send a GET request to the API that the command line so far selects."""
-    from ovenbird.cli.servers import Servers
-
-    given = ctx.find_root().params
-    servers = Servers(given=given.get("servers") or (), lab=given.get("lab") or "", context=given.get("context") or "")
-    return servers.client().get(path, query=query, timeout_s=TIMEOUT_S)
+@click.command(epilog='Example: add eval "$(ovenbird completion bash)" to ~/.bashrc')
+@click.argument("shell", type=click.Choice(SHELLS))
+def completion(shell: str) -> None:
+    """Print the completion script for bash, zsh or fish."""
+    click.echo(script(shell))
 
 
-def names_of(ctx: click.Context, kind: str) -> list[str]:
-    """Return the names of declared objects."""
-    return [one["name"] for one in api_get(ctx, "/v1/objects", kind=kind)["objects"]]
+def script(shell: str) -> str:
+    """Return the completion script of a shell."""
+    from ovenbird.cli.main import cli
 
-
-def complete_kind(kind: str) -> Complete:
-    """Return a completion function for the objects of a kind."""
-    return quietly(lambda ctx, _: names_of(ctx, kind))
-
-
-def _hosts(ctx: click.Context, _incomplete: str) -> list[str]:
-    return [one["name"] for one in api_get(ctx, "/v1/status")["chassis"]]
-
-
-complete_hosts = quietly(_hosts)
-complete_gateways = quietly(lambda ctx, _: [one["name"] for one in api_get(ctx, "/v1/gateways")["gateways"]])
-
-
-def _attached(ctx: click.Context, _incomplete: str) -> list[str]:
-    return [one["port"] for one in api_get(ctx, "/v1/attachments")["attachments"]]
-
-
-complete_attached = quietly(_attached)
-
-
-def _contexts(_ctx: click.Context, _incomplete: str) -> list[str]:
-    from ovenbird.cli import contexts
-
-    return contexts.names()
-
-
-complete_contexts = quietly(_contexts)
-
-
-def _labs(_ctx: click.Context, _incomplete: str) -> list[str]:
-    from ovenbird_lab.lab.state import names
-
-    return names()
-
-
-complete_labs = quietly(_labs)
-
-
-def _drills(_ctx: click.Context, _incomplete: str) -> list[str]:
-    from ovenbird_lab.drill.catalogue.all import DRILLS
-
-    return ["all", *(drill.name for drill in DRILLS)]
-
-
-complete_drills = quietly(_drills)
+    found = get_completion_class(shell)
+    assert found is not None
+    source = found(cli, {}, "ovenbird", "_OVENBIRD_COMPLETE").source()
+    # click's test for a file in zsh's fpath is true only on the first call, so a second Tab would complete nothing.
+    return source.replace("$zsh_eval_context[-1] == loadautofunc", "$funcstack[1] == _ovenbird")

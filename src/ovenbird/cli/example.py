@@ -6,9 +6,9 @@ from pathlib import Path
 
 import click
 
-from ovenbird.cli.completion import quietly
-from ovenbird.cli.tables import wrapped_table
-from ovenbird.cli.words import WORD
+from ovenbird.cli.shell.completion import quietly
+from ovenbird.cli.shell.options import WORD
+from ovenbird.cli.shell.tables import wrapped_table
 from ovenbird.model.errors import UserError
 
 PACKAGED = Path(__file__).parents[1] / "examples"

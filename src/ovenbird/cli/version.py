@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from ovenbird import __version__
-from ovenbird.cli.output import emit, output_option
+from ovenbird.cli.shell.output import emit, output_option
 
 
 @click.command(epilog="Example: ovenbird version -o json")

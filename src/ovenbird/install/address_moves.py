@@ -9,7 +9,7 @@ from ovenbird.model.bridge_names import UNDERLAY_BRIDGE
 from ovenbird.model.cluster import Host
 from ovenbird.model.errors import Down, Problem
 from ovenbird.process.command import run
-from ovenbird.process.links import find_obstacles, has_addresses, read_state
+from ovenbird.process.system.links import find_obstacles, has_addresses, read_state
 
 _KERNEL_MODULE = Path("/sys/module/openvswitch")
 

@@ -7,13 +7,13 @@ from pathlib import Path
 
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.errors import Down, Problem, Timeout
-from ovenbird.model.facts import CONNECTED, MEMBER, HostFacts, State, read_facts
 from ovenbird.model.layout import Layout
+from ovenbird.model.reports.facts import CONNECTED, MEMBER, HostFacts, State, read_facts
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
-from ovenbird.pki.renewal import inspect_certificate
-from ovenbird.plan.host.evidence import MOVE
-from ovenbird.process.abandoned_moves import all_abandoned_moves
-from ovenbird.process.keys import tls_of
+from ovenbird.pki.certificate_renewal import inspect_certificate
+from ovenbird.plan.chassis.evidence import MOVE
+from ovenbird.process.system.abandoned_moves import all_abandoned_moves
+from ovenbird.process.system.keys import tls_of
 from ovenbird.process.waiting import async_attempts
 
 UNIT = "ovenbird.service"

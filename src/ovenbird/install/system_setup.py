@@ -23,7 +23,7 @@ from ovenbird.model.errors import Problem, Refused, Unavailable
 from ovenbird.model.preflight import preflight_error
 from ovenbird.model.problems import first_few
 from ovenbird.process.atomic_file import EXECUTABLE, PUBLIC, write_atomically
-from ovenbird.process.unit import unit_of
+from ovenbird.process.daemons.unit import unit_of
 
 PACKAGED = Path(__file__).parents[1] / "packaging"
 CHECKOUT = Path(__file__).parents[3] / "packaging"

@@ -21,11 +21,11 @@ from ovenbird.install import programs
 from ovenbird.model.bridge_names import provider_bridge
 from ovenbird.model.cluster import JOIN_PORT, Database, Host, Role
 from ovenbird.model.errors import Problem, UserError
-from ovenbird.model.explain import did_you_mean, name_hint
+from ovenbird.model.input.explain import did_you_mean, name_hint
 from ovenbird.model.layout import Layout
 from ovenbird.model.names import NAME_PATTERN
-from ovenbird.plan.declared.names import vlan_physnet
-from ovenbird.plan.host.switch import MARK
+from ovenbird.plan.chassis.switch import MARK
+from ovenbird.plan.objects.names import vlan_physnet
 
 _COMMAND_S = 10
 _BRIDGE_DOCS = "`ovenbird docs host-network#use-an-existing-bridge-as-the-uplink`"

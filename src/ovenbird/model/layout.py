@@ -242,12 +242,12 @@ class Layout:
         return self.state_dir / f"inconsistent-{database.short}.sid"
 
     def member_position(self, database: Database) -> Path:
-        """Return the file that says how far this host's Raft member had got (`central.archives.Position`)."""
+        """Return the file that says how far this host's Raft member had got (`central.databases.archives.Position`)."""
         return self.state_dir / f"position-{database.short}.json"
 
     @property
     def archive_records(self) -> Path:
-        """The directory of the records about archived database files (`central.archives.ArchiveRecord`)."""
+        """The directory of the records about archived database files (`central.databases.archives.ArchiveRecord`)."""
         return self.state_dir / "losses"
 
     def replaced_clusters(self, database: Database) -> Path:

@@ -19,7 +19,7 @@ _KEY = re.compile(r"-----BEGIN ([A-Z ]*PRIVATE KEY)-----.*?(?:-----END \1-----|\
 _END_OF_KEY = re.compile(r"\A.*?-----END [A-Z ]*PRIVATE KEY-----", re.DOTALL)
 """Matches text that starts in the middle of a key."""
 _TOKEN = re.compile(r"\bov[a-z]1-[\w-]+")
-"""Join tokens and login tokens, by the prefix that `ovenbird.pki.token` gives them."""
+"""Join tokens and login tokens, by the prefix that `ovenbird.pki.tokens` gives them."""
 _BEARER = re.compile(r"(?i)\bbearer\s+(?P<value>[^\s\"',]+)")
 _WORDS = "|".join(sorted(SECRET_FIELDS))
 _LINE = re.compile(rf"(?im)^([ \t]*)(- )?[\w-]{{0,40}}(?:{_WORDS})[ \t]*:[ \t]+(?P<value>\S.*(?:\n+\1(?(2)  ) +\S.*)*)")

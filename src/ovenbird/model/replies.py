@@ -13,7 +13,7 @@ from pydantic import Field
 from typing_extensions import TypedDict  # pydantic accepts typing.TypedDict only from Python 3.12
 
 from ovenbird.model.errors import Problem
-from ovenbird.model.operation import Kind, State
+from ovenbird.model.records.operations import Kind, State
 
 
 class Reply(TypedDict):

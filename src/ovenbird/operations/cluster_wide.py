@@ -5,7 +5,7 @@ from __future__ import annotations
 from abc import abstractmethod
 
 from ovenbird.model.errors import Refused, UserError
-from ovenbird.model.operation import Kind, Operation
+from ovenbird.model.records.operations import Kind, Operation
 from ovenbird.model.replies import Progress
 from ovenbird.operations.procedure import Procedure
 from ovenbird.plan.operations.progress import Advanced, Step, Waiting

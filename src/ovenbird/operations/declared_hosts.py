@@ -6,9 +6,9 @@ from pathlib import Path
 
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Cluster
-from ovenbird.model.declared_cluster import cluster_from_objects
 from ovenbird.model.errors import Refused
-from ovenbird.model.objects import Cluster as Settings
+from ovenbird.model.manifests.declared_cluster import cluster_from_objects
+from ovenbird.model.objects.kinds import Cluster as Settings
 from ovenbird.pki.ca import CertificateAuthority
 from ovenbird.pki.key_files import read_ca
 

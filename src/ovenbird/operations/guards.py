@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from ovenbird.controller.declared.proposals import Guard
 from ovenbird.controller.service import ControllerService
-from ovenbird.model.operation import Activity
+from ovenbird.controller.store.proposals import Guard
+from ovenbird.model.records.operations import Activity
 from ovenbird.operations.records import Records
-from ovenbird.plan.declared.change import Admission
+from ovenbird.plan.objects.change import Admission
 from ovenbird.plan.operations.host_changes import changes_centrals
 
 

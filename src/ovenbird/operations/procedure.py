@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.layout import Layout
-from ovenbird.model.operation import Operation
+from ovenbird.model.records.operations import Operation
 from ovenbird.operations.records import Records
 from ovenbird.plan.operations.progress import Finished, Step
 

@@ -6,17 +6,17 @@ import asyncio
 
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.layout import Layout
-from ovenbird.model.operation import Kind
-from ovenbird.operations.ca_rotation import RotateCa
-from ovenbird.operations.conversion import ConvertDatabases
-from ovenbird.operations.database_worker import Worker
-from ovenbird.operations.encryption import EnableTls
-from ovenbird.operations.maintenance import Maintenance
+from ovenbird.model.records.operations import Kind
+from ovenbird.operations.access.ca_rotation import RotateCa
+from ovenbird.operations.access.encryption import EnableTls
+from ovenbird.operations.databases.conversion import ConvertDatabases
+from ovenbird.operations.databases.maintenance import Maintenance
+from ovenbird.operations.databases.worker import Worker
+from ovenbird.operations.hosts.removal import HostRemoval
+from ovenbird.operations.hosts.replacement import HostReplacement
+from ovenbird.operations.hosts.upgrade import HostUpgrade
 from ovenbird.operations.procedure import Procedure
-from ovenbird.operations.removal import HostRemoval
-from ovenbird.operations.replacement import HostReplacement
 from ovenbird.operations.runner import Runner
-from ovenbird.operations.upgrade import HostUpgrade
 
 PROCEDURES: dict[Kind, type[Procedure]] = {
     Kind.UPGRADE: HostUpgrade,

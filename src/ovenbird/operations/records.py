@@ -10,18 +10,18 @@ from typing import cast
 from uuid import uuid4
 
 from ovenbird import __version__
-from ovenbird.controller.declared.event_log import current_requester
-from ovenbird.controller.declared.marks import put_mark
-from ovenbird.controller.declared.records import CLUSTER_UUID
-from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.service import ControllerService
+from ovenbird.controller.store.event_log import current_requester
+from ovenbird.controller.store.marks import put_mark
+from ovenbird.controller.store.records import CLUSTER_UUID
+from ovenbird.controller.store.writer import Proposal
 from ovenbird.model.errors import Problem, Refused, Timeout, UserError, from_json
-from ovenbird.model.explain import did_you_mean
-from ovenbird.model.heartbeat import is_reporting, is_silent
-from ovenbird.model.marks import OPERATIONS_MARK
-from ovenbird.model.objects import Key, Spec
-from ovenbird.model.operation import Activity, Kind, Operation, State, read_operations, with_operation
+from ovenbird.model.input.explain import did_you_mean
+from ovenbird.model.objects.kinds import Key, Spec
+from ovenbird.model.records.marks import OPERATIONS_MARK
+from ovenbird.model.records.operations import Activity, Kind, Operation, State, read_operations, with_operation
 from ovenbird.model.replies import Error, OperationInfo
+from ovenbird.model.reports.heartbeat import is_reporting, is_silent
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.admission.hosts import HOST_KINDS
 from ovenbird.plan.operations.conflicts import conflict_error, conflicting, superseded

@@ -12,12 +12,12 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
 
-from ovenbird.central.backups import Backups
-from ovenbird.controller.declared.event_log import Requester, current_requester
+from ovenbird.central.backups.backups import Backups
 from ovenbird.controller.service import ControllerService
+from ovenbird.controller.store.event_log import Requester, current_requester
 from ovenbird.model.errors import OvenbirdError, Refused, UserError
 from ovenbird.model.layout import Layout
-from ovenbird.model.operation import Activity, Kind, Operation, State
+from ovenbird.model.records.operations import Activity, Kind, Operation, State
 from ovenbird.operations.procedure import Procedure
 from ovenbird.operations.records import Records
 from ovenbird.ovsdb import OvsdbError

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from ovenbird.model.errors import Timeout
-from ovenbird.plan.pacemaker.fences import Fence, fenced, fenced_hosts, without_fence
+from ovenbird.plan.pacemaker.fencing import Fence, fenced, fenced_hosts, without_fence
 from ovenbird.plan.pacemaker.resources import AGENT, merged, without_our_resources
 from ovenbird.plan.pacemaker.site import Site
 from ovenbird.process.command import CommandFailed, run

@@ -21,11 +21,11 @@ from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKey
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from ovenbird.model.cluster import Host
-from ovenbird.model.facts import CertificateReport
+from ovenbird.model.reports.facts import CertificateReport
 
 CA_LIFETIME = timedelta(days=365 * 30)
 HOST_LIFETIME = timedelta(days=365)
-"""Lifetime of a host certificate, which the agent renews (`ovenbird.plan.health.certificates`)."""
+"""Lifetime of a host certificate, which the agent renews (`ovenbird.plan.status.certificates`)."""
 BACKDATE = timedelta(days=7)
 """Certificates are backdated to tolerate clock skew."""
 DATABASE_CLIENT_UNIT = "database client"

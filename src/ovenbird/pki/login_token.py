@@ -1,13 +1,13 @@
 """Login tokens: the central hosts' addresses, the CA fingerprints and a user's secret.
 
-They are encoded like join tokens (`ovenbird.pki.token`), but with another prefix, so the two cannot be confused.
+They are encoded like join tokens (`ovenbird.pki.tokens`), but with another prefix, so the two cannot be confused.
 """
 
 from __future__ import annotations
 
 from dataclasses import asdict, dataclass, field
 
-from ovenbird.pki.token import LOGIN_PREFIX, damaged_token_error, decode_token, encode_token, is_address
+from ovenbird.pki.tokens import LOGIN_PREFIX, damaged_token_error, decode_token, encode_token, is_address
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,7 +1,7 @@
 """Asks the central hosts whether this installation is still a member, and signs and verifies records of removals.
 
 The request has no client certificate, because a cluster that has rotated its CA would reject it in the handshake. This
-module only establishes who answered; `ovenbird.plan.host.membership` decides what to believe.
+module only establishes who answered; `ovenbird.plan.chassis.membership` decides what to believe.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
 
 from ovenbird.model.cluster import JOIN_PORT, KEY_FILES
 from ovenbird.model.lenient_json import from_json
-from ovenbird.model.membership import Answer, Installation, Removal, Standing
+from ovenbird.model.records.membership import Answer, Installation, Removal, Standing
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.pki.ca import CertificateAuthority, join_id_of, pem_blocks, read_certificate
-from ovenbird.plan.host.membership import Response, conclude
+from ovenbird.plan.chassis.membership import Response, conclude
 
 PATH = "/v1/membership"
 ANSWER_TIMEOUT_S = 5.0

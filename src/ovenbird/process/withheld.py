@@ -5,7 +5,7 @@ The host report has them. The API reads them directly too, because a host withou
 
 from __future__ import annotations
 
-from ovenbird.model.facts import Withheld
+from ovenbird.model.reports.facts import Withheld
 
 withheld: dict[str, Withheld] = {}
 """By the daemon's name."""

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from ovenbird.cli.completion import complete_drills
-from ovenbird.cli.output import emit, output_option, say, table
-from ovenbird.cli.words import WORD
+from ovenbird.cli.shell.completion import complete_drills
+from ovenbird.cli.shell.options import WORD
+from ovenbird.cli.shell.output import emit, output_option, say, table
 from ovenbird.model.errors import UserError
-from ovenbird.process.pidfd import require_pidfd
+from ovenbird.process.daemons.pidfd import require_pidfd
 from ovenbird_lab.cli.drill_connections import connections
 from ovenbird_lab.cli.drill_list import describe, list_
 from ovenbird_lab.cli.drill_live import heal_live, run_live

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import click
 from click.core import ParameterSource
 
-from ovenbird.cli.output import emit, output_option, say, table
+from ovenbird.cli.shell.output import emit, output_option, say, table
 from ovenbird_lab.cli.lab import require_root
 
 if TYPE_CHECKING:

@@ -6,10 +6,10 @@ from typing import Any
 
 import click
 
-from ovenbird.cli.completion import complete_drills
-from ovenbird.cli.output import emit, output_option
-from ovenbird.cli.tables import wrapped_table
-from ovenbird.cli.words import WORD
+from ovenbird.cli.shell.completion import complete_drills
+from ovenbird.cli.shell.options import WORD
+from ovenbird.cli.shell.output import emit, output_option
+from ovenbird.cli.shell.tables import wrapped_table
 
 
 @click.command("list", epilog="Example: ovenbird drill list -o json")

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from ovenbird.cli.output import say
-from ovenbird.cli.servers import Servers
+from ovenbird.cli.shell.output import say
+from ovenbird.cli.shell.servers import Servers
 from ovenbird.model.errors import UserError
 
 if TYPE_CHECKING:

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from ovenbird.cli.output import say
+from ovenbird.cli.shell.output import say
 
 if TYPE_CHECKING:
     from ovenbird_lab.drill.catalogue.script import Drill

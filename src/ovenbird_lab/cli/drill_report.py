@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from ovenbird.cli.output import emit, output_option, table
+from ovenbird.cli.shell.output import emit, output_option, table
 from ovenbird.model.errors import UserError
 
 if TYPE_CHECKING:
@@ -134,8 +134,9 @@ def figures(folders: tuple[Path, ...], into: Path, is_series: bool, output: str)
     Writes figures.json, and the page figures.md next to it (reference/benchmarks.md if the directory has a reference
     subdirectory, as docs/ does). Only the rows of the drills in these runs are replaced.
     """
-    from ovenbird_lab.drill.report import comparison, failover, runs, upgrade
-    from ovenbird_lab.drill.report import figures as published
+    from ovenbird_lab.drill.benchmarks import comparison, failover, upgrade
+    from ovenbird_lab.drill.benchmarks import figures as published
+    from ovenbird_lab.drill.report import runs
 
     # Runs on live clusters are not published: they are not comparable with runs in labs.
     of_machines = [folder / file for folder in folders for file in (upgrade.FILE, failover.FILE)]
@@ -154,12 +155,12 @@ def figures(folders: tuple[Path, ...], into: Path, is_series: bool, output: str)
 
 def publish(new: Mapping[str, Any], into: Path) -> tuple[Path, dict[str, Any]]:
     """Merge new results into figures.json and regenerate the page; return its path and the merged results."""
+    from ovenbird_lab.drill.benchmarks import comparison, failover, kernel, upgrade
+    from ovenbird_lab.drill.benchmarks import figures as published
+    from ovenbird_lab.drill.benchmarks import goals as goals_report
     from ovenbird_lab.drill.catalogue.all import DRILLS
     from ovenbird_lab.drill.catalogue.gateways import GATEWAYS
     from ovenbird_lab.drill.catalogue.many_routers import MANY
-    from ovenbird_lab.drill.report import comparison, failover, kernel, upgrade
-    from ovenbird_lab.drill.report import figures as published
-    from ovenbird_lab.drill.report import goals as goals_report
 
     source = into / "figures.json"
     try:
@@ -205,9 +206,9 @@ def goals(folder: Path, todo: bool, repeat: int, stock: int, into: Path, output:
 
     FOLDER holds the runs. With --todo it may be empty, and each line has the form LAB DRILL ours|stock RUNS SECONDS.
     """
+    from ovenbird_lab.drill.benchmarks import figures as published
+    from ovenbird_lab.drill.benchmarks import goals as goals_report
     from ovenbird_lab.drill.catalogue.all import select_drills
-    from ovenbird_lab.drill.report import figures as published
-    from ovenbird_lab.drill.report import goals as goals_report
     from ovenbird_lab.drill.report import runs
 
     found = runs.open_summaries(folder)

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import click
 
-from ovenbird.cli.output import emit, output_option, say
+from ovenbird.cli.shell.output import emit, output_option, say
 from ovenbird.model.errors import UserError
 from ovenbird_lab.cli.lab import require_root
 from ovenbird_lab.cli.lab_name import explicit_lab_name
@@ -66,7 +66,7 @@ def soak(
     clients make changes and workloads send traffic. The cluster must then become healthy again. The run ends after
     the first round in which a check fails, and leaves its schedule, a timeline, the logs and a support bundle.
     """
-    from ovenbird.model.decoding import decoded
+    from ovenbird.model.input.text import decoded
     from ovenbird_lab.drill.soak import generate, schedule
     from ovenbird_lab.drill.soak.run import SCHEDULE, Soak
 

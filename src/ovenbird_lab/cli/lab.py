@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from ovenbird.cli.completion import complete_labs
-from ovenbird.cli.help_text import example_list
-from ovenbird.cli.output import emit, output_option, say, table
-from ovenbird.cli.tables import wrapped_table
-from ovenbird.cli.words import WORD
-from ovenbird.model.decoding import decoded
+from ovenbird.cli.shell.completion import complete_labs
+from ovenbird.cli.shell.help_text import example_list
+from ovenbird.cli.shell.options import WORD
+from ovenbird.cli.shell.output import emit, output_option, say, table
+from ovenbird.cli.shell.tables import wrapped_table
 from ovenbird.model.errors import Refused, UserError
-from ovenbird.process.pidfd import require_pidfd
+from ovenbird.model.input.text import decoded
+from ovenbird.process.daemons.pidfd import require_pidfd
 from ovenbird_lab.cli.lab_fault import fault
 from ovenbird_lab.cli.lab_name import (
     DEFAULT,

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from ovenbird.cli.output import emit, output_option, say, table
-from ovenbird.cli.words import WORD
+from ovenbird.cli.shell.options import WORD
+from ovenbird.cli.shell.output import emit, output_option, say, table
 from ovenbird_lab.cli.lab_name import complete_lab_nodes, name_option, open_lab
 
 if TYPE_CHECKING:
@@ -160,7 +160,7 @@ def inject(
 ) -> None:
     """Inject any kind of fault, with an optional time limit."""
     from ovenbird.model.errors import UserError
-    from ovenbird.model.located_yaml import load
+    from ovenbird.model.input.yaml import load
     from ovenbird_lab.drill.run.fault import make_fault
 
     values = {}

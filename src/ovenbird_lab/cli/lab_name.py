@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from ovenbird.cli.completion import complete_labs, quietly
-from ovenbird.cli.servers import Servers
-from ovenbird.cli.words import WORD
+from ovenbird.cli.shell.completion import complete_labs, quietly
+from ovenbird.cli.shell.options import WORD
+from ovenbird.cli.shell.servers import Servers
 from ovenbird.model.errors import UserError
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from ovenbird.model.cluster import KEY_FILES
-from ovenbird.model.cluster_file import render_cluster
+from ovenbird.model.manifests.cluster_file import render_cluster
 from ovenbird.pki.ca import CA_LIFETIME, CertificateAuthority, new_key, request
 from ovenbird.pki.key_files import write_host
 from ovenbird_lab.lab.topology import OUTSIDE, LabSpec

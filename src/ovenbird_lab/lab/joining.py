@@ -14,11 +14,11 @@ from pathlib import Path
 
 from ovenbird.client.client import Client
 from ovenbird.model.cluster import Cluster, GatewayTimes, Host, Timers
-from ovenbird.model.cluster_file import parse_cluster, render_cluster
-from ovenbird.model.declared_cluster import cluster_from_objects, objects_from_cluster
 from ovenbird.model.errors import Down, OvenbirdError, Timeout
 from ovenbird.model.layout import Layout
-from ovenbird.model.objects import Key, Spec
+from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
+from ovenbird.model.manifests.declared_cluster import cluster_from_objects, objects_from_cluster
+from ovenbird.model.objects.kinds import Key, Spec
 from ovenbird.pki.key_files import write_secret
 from ovenbird.process.waiting import attempts
 from ovenbird_lab.lab.node import Node, ovenbird_command, require_agent, start_agent

@@ -9,9 +9,9 @@ from typing import Any
 
 from ovenbird.client.client import Client
 from ovenbird.model.cluster import Cluster, Role
-from ovenbird.model.cluster_file import render_cluster
 from ovenbird.model.errors import OvenbirdError, Timeout, Unavailable
 from ovenbird.model.layout import Layout
+from ovenbird.model.manifests.cluster_file import render_cluster
 from ovenbird.process.waiting import attempts, retry
 from ovenbird_lab.lab import joining
 from ovenbird_lab.lab.lab import Lab

@@ -9,10 +9,10 @@ from dataclasses import asdict, fields
 from typing import Any
 
 from ovenbird.model.cluster import GATEWAY_TIME_BOUNDS_S, Bfd, GatewayTimes, Role, Timers
-from ovenbird.model.documents import bad_input
 from ovenbird.model.errors import Problem, UserError
-from ovenbird.model.explain import did_you_mean
-from ovenbird.model.located_yaml import Located, load
+from ovenbird.model.input.explain import did_you_mean
+from ovenbird.model.input.yaml import Located, load
+from ovenbird.model.manifests.documents import bad_input
 from ovenbird_lab.lab.name import LAB_NAME
 from ovenbird_lab.lab.topology import ACTIVE_BACKUP, RAFT, RESERVED, LabSpec, NodeSpec, OutsideAddress
 

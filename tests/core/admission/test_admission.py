@@ -6,13 +6,13 @@ from collections.abc import Iterable
 
 import pytest
 
-from ovenbird.model.documents import parse_documents
 from ovenbird.model.errors import Problem, Refused, UserError
-from ovenbird.model.objects import Declared, Key
+from ovenbird.model.manifests.documents import parse_documents
+from ovenbird.model.objects.kinds import Declared, Key
 from ovenbird.plan.admission.admit import AdmissionContext, admit, admit_delete
 from ovenbird.plan.capabilities import BASELINE, Capabilities
-from ovenbird.plan.declared.change import Admission
-from ovenbird.plan.declared.inventory import Inventory
+from ovenbird.plan.objects.change import Admission
+from ovenbird.plan.objects.inventory import Inventory
 
 BASE = """\
 kind: ExternalNetwork

@@ -8,9 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ovenbird.model.addresses import parse_address, parse_subnet
-from ovenbird.model.documents import Document
 from ovenbird.model.errors import OvenbirdError, UserError
-from ovenbird.model.objects import (
+from ovenbird.model.manifests.documents import Document
+from ovenbird.model.objects.kinds import (
     Declared,
     ExternalNetwork,
     FloatingIP,
@@ -23,9 +23,9 @@ from ovenbird.model.objects import (
     Spec,
 )
 from ovenbird.plan.admission.admit import admit, admit_delete
-from ovenbird.plan.declared.change import Admission
-from ovenbird.plan.declared.index_terms import claimed_address, references
-from ovenbird.plan.declared.inventory import Inventory
+from ovenbird.plan.objects.change import Admission
+from ovenbird.plan.objects.index_terms import claimed_address, references
+from ovenbird.plan.objects.inventory import Inventory
 
 NAMES = st.sampled_from("aab")
 MACS = st.none() | st.none() | st.sampled_from(["0a:00:00:00:00:01", "0a:00:00:00:00:02"])

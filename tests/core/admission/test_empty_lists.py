@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 from tests.core.admission.test_admission import BASE, applied, ask, refused
 
-from ovenbird.model.documents import Document
-from ovenbird.model.objects import SecurityGroup
+from ovenbird.model.manifests.documents import Document
+from ovenbird.model.objects.kinds import SecurityGroup
 from ovenbird.plan.admission.admit import admit
 
 SSH = "{protocol: tcp, ports: [22], from: [10.9.9.9/32]}"

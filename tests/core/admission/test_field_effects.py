@@ -17,19 +17,19 @@ from pydantic import BaseModel, ValidationError
 from tests.core.admission.test_admission import applied, ask
 
 from ovenbird.controller.gateways.scheduler import router_needs
-from ovenbird.model.documents import Document
 from ovenbird.model.errors import UserError
-from ovenbird.model.objects import CLUSTER_KINDS, KINDS, Key, Router
+from ovenbird.model.manifests.documents import Document
+from ovenbird.model.objects.kinds import CLUSTER_KINDS, KINDS, Key, Router
 from ovenbird.plan.admission.admit import AdmissionContext, admit
 from ovenbird.plan.admission.review.concerns import Site
 from ovenbird.plan.admission.review.rules import stored_concerns
 from ovenbird.plan.capabilities import NB_SCHEMAS, Capabilities
-from ovenbird.plan.declared.gateway_ports import router_of
-from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.declared.port_settings import declared_settings
-from ovenbird.plan.declared.rows import Placement
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.dirty import dirty
+from ovenbird.plan.objects.gateway_ports import router_of
+from ovenbird.plan.objects.inventory import Inventory
+from ovenbird.plan.objects.port_settings import declared_settings
+from ovenbird.plan.objects.rows import Placement
 
 Specs = dict[str, Any]
 """Specs by "Kind/name". The fields of the objects named "it" and "public" change."""

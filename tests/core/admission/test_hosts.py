@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from ovenbird.controller.declared.proposals import apply
-from ovenbird.controller.declared.state import DeclaredState
+from ovenbird.controller.store.proposals import apply
+from ovenbird.controller.store.state import DeclaredState
 from ovenbird.model.cluster import Cluster, Role
 from ovenbird.model.cluster import Host as Described
-from ovenbird.model.documents import parse_documents
 from ovenbird.model.errors import UserError
-from ovenbird.model.objects import Cluster as Settings
-from ovenbird.model.objects import Declared, Host
+from ovenbird.model.manifests.documents import parse_documents
+from ovenbird.model.objects.kinds import Cluster as Settings
+from ovenbird.model.objects.kinds import Declared, Host
 
 
 def declared(centrals: int) -> DeclaredState:

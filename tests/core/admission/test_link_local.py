@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from ovenbird.model.documents import parse_documents
 from ovenbird.model.errors import UserError
-from ovenbird.model.objects import Assigned, Declared, Network
+from ovenbird.model.manifests.documents import parse_documents
+from ovenbird.model.objects.kinds import Assigned, Declared, Network
 from ovenbird.plan.admission.admit import admit
-from ovenbird.plan.declared.inventory import Inventory
+from ovenbird.plan.objects.inventory import Inventory
 
 NO_PHYSNETS: frozenset[str] = frozenset()
 

@@ -6,8 +6,8 @@ import pytest
 from tests.core.admission.test_admission import BASE, applied, ask
 from tests.core.admission.test_empty_lists import PING, group, network, port
 
-from ovenbird.model.objects import Declared, Key
-from ovenbird.plan.declared.inventory import Inventory
+from ovenbird.model.objects.kinds import Declared, Key
+from ovenbird.plan.objects.inventory import Inventory
 
 DOMAIN = "domain: zone.example, dns: [192.0.2.53]"
 

@@ -6,7 +6,7 @@ import pytest
 from tests.core.admission.test_admission import BASE, applied, ask, refused
 
 from ovenbird.model.errors import Refused
-from ovenbird.model.objects import Key
+from ovenbird.model.objects.kinds import Key
 from ovenbird.plan.admission.admit import admit_delete
 
 GROUPS = """\

@@ -8,12 +8,12 @@ from collections.abc import Iterator
 import pytest
 from tests.core.samples import declared
 
-from ovenbird.cli.output import rendered
+from ovenbird.cli.shell.output import rendered
 from ovenbird.model.errors import UserError
-from ovenbird.model.explain import MAX_SUGGESTION_CANDIDATES, did_you_mean
-from ovenbird.model.objects import Key, Port
+from ovenbird.model.input.explain import MAX_SUGGESTION_CANDIDATES, did_you_mean
+from ovenbird.model.objects.kinds import Key, Port
 from ovenbird.plan.admission.admit import admit_delete
-from ovenbird.plan.declared.inventory import Inventory
+from ovenbird.plan.objects.inventory import Inventory
 
 
 @pytest.fixture

@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from tests.core.admission.test_admission import BASE, applied, ask
 from tests.core.admission.test_empty_lists import PING, SSH, WEB, group, network, port
 
-from ovenbird.model.security_group import InRule
-from ovenbird.plan.declared.permissions import exceeding
+from ovenbird.model.objects.security_groups import InRule
+from ovenbird.plan.objects.security_groups import exceeding
 
 GROUPS = group(f"in: [{WEB}]", "web") + group(f"in: [{SSH}]", "ssh") + group("out: none", "mute")
 FLOATING = "{kind: FloatingIP, name: f, spec: {network: public, port: p}}"

@@ -10,8 +10,8 @@ from tests.core.run_records import FAULT_MS, at
 
 from ovenbird.model.errors import UserError
 from ovenbird_lab.cli.drill_report import publish
+from ovenbird_lab.drill.benchmarks import comparison, figures, tables
 from ovenbird_lab.drill.record.record import Window
-from ovenbird_lab.drill.report import comparison, figures, tables
 
 ROOT = Path(__file__).parents[3]
 HELD = [Window(fault="cut", targets=("g1",), injected_ns=at(FAULT_MS), healed_ns=at(FAULT_MS + 7000), verified=True)]

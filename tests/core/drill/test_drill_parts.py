@@ -11,8 +11,8 @@ from tests.core.drill.test_invariants import event, final_with, run, write
 from tests.waiting import eventually
 
 from ovenbird.client.client import Client
-from ovenbird.model.documents import parse_documents
 from ovenbird.model.errors import Bug, OvenbirdError, Refused, Timeout, Unavailable, UserError
+from ovenbird.model.manifests.documents import parse_documents
 from ovenbird_lab.drill.judge.invariants import check
 from ovenbird_lab.drill.load.many_routers import SAMPLED, sampled
 from ovenbird_lab.drill.load.writer import document, mac_of, number_of, outcome_of

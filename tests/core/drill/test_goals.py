@@ -5,10 +5,10 @@ from dataclasses import replace
 import pytest
 from tests.core.run_records import DRILL, FAULT_MS, record, stream
 
+from ovenbird_lab.drill.benchmarks import figures
+from ovenbird_lab.drill.benchmarks.goals import GOALS, HEADS, Goal, markdown, met, todo
 from ovenbird_lab.drill.catalogue.all import BY_NAME
 from ovenbird_lab.drill.judge.judge import judge
-from ovenbird_lab.drill.report import figures
-from ovenbird_lab.drill.report.goals import GOALS, HEADS, Goal, markdown, met, todo
 from ovenbird_lab.drill.results.judged import judged
 
 CRASH = "ovs-vswitchd is killed on the active gateway"

@@ -4,7 +4,7 @@ import json
 
 from tests.core.drill.test_goals import CRASH, measured, row
 
-from ovenbird_lab.drill.report import figures, goals, kernel
+from ovenbird_lab.drill.benchmarks import figures, goals, kernel
 
 KERNEL = {"machine": {"datapath": "kernel"}, "versions": {"ovenbird": "0.1.0+1234567"}}
 

@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.core.run_records import DRILL, FAULT_MS, record, stream, with_log_line
 
+from ovenbird_lab.drill.benchmarks import figures
 from ovenbird_lab.drill.judge.judge import judge
-from ovenbird_lab.drill.report import figures
 from ovenbird_lab.drill.results.compare import compare
 from ovenbird_lab.drill.results.judged import Judged, judged
 from ovenbird_lab.drill.results.junit import junit

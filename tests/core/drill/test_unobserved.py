@@ -9,9 +9,9 @@ from tests.core.drill.test_judge import END_MS, EXPECT, FAULT_MS, run, stream
 from ovenbird_lab.drill.judge.expect import Effect
 from ovenbird_lab.drill.judge.invariants import check, unproven
 from ovenbird_lab.drill.judge.judge import Outcome, judge
+from ovenbird_lab.drill.record.databases import unobserved_gaps
 from ovenbird_lab.drill.record.outage import NS_PER_MS, Gap
 from ovenbird_lab.drill.record.record import EPOCH_CHANGED, MEMBER_WATCHED, Event, RunRecord
-from ovenbird_lab.drill.record.unobserved import unobserved_gaps
 
 EXPECTED = replace(EXPECT, effect=Effect.NOWHERE)
 AWAY = (3000, 11000)

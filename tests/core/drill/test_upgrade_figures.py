@@ -8,8 +8,8 @@ from pathlib import Path
 from click.testing import CliRunner
 
 from ovenbird_lab.cli.drill_report import figures
-from ovenbird_lab.drill.report import failover
-from ovenbird_lab.drill.report.upgrade import FILE, GAPS
+from ovenbird_lab.drill.benchmarks import failover
+from ovenbird_lab.drill.benchmarks.upgrade import FILE, GAPS
 
 
 def test_upgrade_results_are_published_exactly_once(tmp_path: Path) -> None:

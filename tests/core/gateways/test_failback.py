@@ -9,7 +9,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from ovenbird.model.errors import Refused
-from ovenbird.model.heartbeat import HEARTBEAT_STALE_S
+from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S
 from ovenbird.plan.gateways.failback import (
     ADOPT_EVERY_S,
     NEW_ORDER_S,

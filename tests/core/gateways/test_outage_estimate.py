@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from ovenbird.controller.declared.records import NodeRecord
 from ovenbird.controller.gateways.estimates import VswitchdFailures
-from ovenbird.model.facts import ClaimReport, DaemonReport, HostFacts
+from ovenbird.controller.store.records import NodeRecord
 from ovenbird.model.lenient_json import from_json
-from ovenbird.plan.health.outage_estimate import (
+from ovenbird.model.reports.facts import ClaimReport, DaemonReport, HostFacts
+from ovenbird.plan.status.outage_estimate import (
     NO_ESTIMATE,
     Estimate,
     FailoverEvidence,

@@ -8,8 +8,8 @@ from dataclasses import replace
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ovenbird.model.heartbeat import MISSED_HEARTBEAT_S, REPORT_VALID_S
-from ovenbird.plan.gateways.hold_down import HoldDown
+from ovenbird.model.reports.heartbeat import MISSED_HEARTBEAT_S, REPORT_VALID_S
+from ovenbird.plan.gateways.hysteresis import HoldDown
 from ovenbird.plan.gateways.partition import (
     SETTLE_NEW_S,
     SETTLE_S,

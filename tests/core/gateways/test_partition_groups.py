@@ -5,16 +5,16 @@ from __future__ import annotations
 import pytest
 from tests.core.samples import CONTEXT, PUBLIC, R1, SAMPLE
 
-from ovenbird.controller.gateways.partition_groups import barred_gateways, watched_networks, with_partitions
+from ovenbird.controller.gateways.partition import barred_gateways, watched_networks, with_partitions
 from ovenbird.model.errors import Refused
-from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.declared.rows import PARTITIONED_KEY, VACANT, Gateway, Placement
 from ovenbird.plan.gateways.failback import Cause, FailbackState, Gateways, RouterState, decide
 from ovenbird.plan.gateways.moves import single_move
 from ovenbird.plan.gateways.partition import PairFault, Partition
 from ovenbird.plan.gateways.placement import RouterNeed, schedule
 from ovenbird.plan.northbound.bfd_watch import BFD_WATCH
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
+from ovenbird.plan.objects.inventory import Inventory
+from ovenbird.plan.objects.rows import PARTITIONED_KEY, VACANT, Gateway, Placement
 
 HOSTS = tuple(Gateway(name=name, physnets=frozenset({"ext"})) for name in ("g1", "g2"))
 NEEDS = (RouterNeed(name="a", physnet="ext"), RouterNeed(name="b", physnet="ext"))

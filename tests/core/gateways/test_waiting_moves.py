@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ovenbird.controller.gateways.waiting_moves import BATCH_SIZE, WaitingMoves
-from ovenbird.model.objects import Key
+from ovenbird.model.objects.kinds import Key
 from ovenbird.plan.gateways.rebalance import Move
 
 

@@ -6,13 +6,13 @@ from tests.core.admission.test_admission import BASE, document
 
 from ovenbird.controller.gateways.scheduler import gateways, router_needs
 from ovenbird.model.cluster import Cluster, Host, Role
-from ovenbird.model.cluster_file import parse_cluster, render_cluster
-from ovenbird.model.documents import parse_documents
 from ovenbird.model.errors import UserError
+from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
+from ovenbird.model.manifests.documents import parse_documents
 from ovenbird.plan.admission.admit import AdmissionContext, admit
-from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.declared.rows import Gateway, Placement
 from ovenbird.plan.gateways.placement import RouterNeed, schedule
+from ovenbird.plan.objects.inventory import Inventory
+from ovenbird.plan.objects.rows import Gateway, Placement
 
 GATEWAYS = tuple(
     Gateway(name=name, physnets=frozenset({"ext"}), zone=zone) for name, zone in (("g1", "a"), ("g2", "a"), ("g3", "b"))

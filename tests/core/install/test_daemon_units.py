@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 import ovenbird
-from ovenbird.host.chassis import daemons
+from ovenbird.host.switch import daemons
 from ovenbird.install.system_setup import UNITS, files
 from ovenbird.model.layout import Layout
-from ovenbird.plan.host.switch import Datapath
-from ovenbird.process import unit
+from ovenbird.plan.chassis.switch import Datapath
+from ovenbird.process.daemons import unit
 
 FILES = files("/usr/bin/python3")
 

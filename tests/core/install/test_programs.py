@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from ovenbird.cli.agent import agent
-from ovenbird.cli.init import init
+from ovenbird.cli.hosts.agent import agent
+from ovenbird.cli.hosts.join import init
 from ovenbird.install import programs, system_setup
 from ovenbird.install.distribution import is_tested
 from ovenbird.model.errors import UserError

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from ovenbird.model.cluster import Bfd, Bgp, Neighbor
-from ovenbird.model.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.errors import UserError
-from ovenbird.plan.host.bird import configuration
+from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
+from ovenbird.plan.bgp.bird import configuration
 
 GOOD = """\
 name: c

@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ovenbird.model.cluster import Bfd, Cluster, GatewayTimes, Host, Role, Timers
-from ovenbird.model.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.errors import UserError
+from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
 
 GOOD = """\
 name: c

@@ -10,9 +10,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ovenbird.model.documents import parse_documents
 from ovenbird.model.errors import Problem, UserError
-from ovenbird.model.objects import (
+from ovenbird.model.manifests.documents import parse_documents
+from ovenbird.model.manifests.rendering import render_documents
+from ovenbird.model.manifests.schema import json_schema
+from ovenbird.model.objects.kinds import (
     ExternalNetwork,
     FloatingIP,
     Network,
@@ -23,8 +25,6 @@ from ovenbird.model.objects import (
     SecurityGroup,
     Spec,
 )
-from ovenbird.model.rendering import render_documents
-from ovenbird.model.schema import json_schema
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
 PORT = "kind: Port\nname: p\nspec:\n  network: n\n"
@@ -198,7 +198,7 @@ def is_yaml(text: str) -> bool:
 
 
 def test_oversized_input_is_rejected(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr("ovenbird.model.located_yaml.MAX_CHARACTERS", 10)
+    monkeypatch.setattr("ovenbird.model.input.yaml.MAX_CHARACTERS", 10)
     assert "longer than 10 characters" in problems_of("# " + "x" * 10)[0].message
 
 

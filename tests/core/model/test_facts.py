@@ -11,22 +11,22 @@ from hypothesis import given
 from tests.controller_bench import CLUSTER
 from tests.core.odd_facts import FACTS, MAC, NOW_S, ODD_TEXTS, TOO_DEEP, USUAL_ODDITIES, json_paths, with_odd
 
-from ovenbird.controller.declared.active_report import problems_in
-from ovenbird.controller.declared.nb_watch import NbWatch
-from ovenbird.controller.declared.records import read_node
-from ovenbird.controller.declared.sb_watch import SbWatch
-from ovenbird.controller.declared.store import Store
 from ovenbird.controller.events import Events
-from ovenbird.controller.gateways.dead_hops import observed_workload_state
 from ovenbird.controller.gateways.foreign_ports import ForeignPorts
 from ovenbird.controller.gateways.health import GatewayHealth, gateway_measurements
+from ovenbird.controller.gateways.next_hops import observed_workload_state
 from ovenbird.controller.gateways.view import GatewayView
+from ovenbird.controller.ovn.nb_watch import NbWatch
+from ovenbird.controller.ovn.sb_watch import SbWatch
+from ovenbird.controller.records.active_report import problems_in
+from ovenbird.controller.store.records import read_node
+from ovenbird.controller.store.store import Store
 from ovenbird.model import untrusted_json
 from ovenbird.model.cluster import Database
-from ovenbird.model.cpu_pressure_facts import Flap
-from ovenbird.model.facts import NO_FACTS, ClaimReport, Finding, HostFacts, State, read_facts
-from ovenbird.plan.gateways.bfd_timers import bfd_timers, warnings
-from ovenbird.plan.health.outage_estimate import FailoverEvidence, estimate
+from ovenbird.model.reports.facts import NO_FACTS, ClaimReport, Finding, HostFacts, State, read_facts
+from ovenbird.model.reports.sections import Flap
+from ovenbird.plan.gateways.bfd import bfd_timers, warnings
+from ovenbird.plan.status.outage_estimate import FailoverEvidence, estimate
 
 ROW: Mapping[str, Any] = {
     "address": "192.0.2.11",

@@ -10,13 +10,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ovenbird.model.cluster import Cluster, Host, Role
-from ovenbird.model.cluster_file import parse_cluster, render_cluster
-from ovenbird.model.decoding import decoded
-from ovenbird.model.documents import parse_documents
 from ovenbird.model.errors import Problem, UserError
-from ovenbird.model.objects import Network, Port
+from ovenbird.model.input.text import decoded
+from ovenbird.model.input.yaml_text import yaml_documents, yaml_text
+from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
+from ovenbird.model.manifests.documents import parse_documents
+from ovenbird.model.objects.kinds import Network, Port
 from ovenbird.model.problems import MAX_SIMILAR, collapse_similar, count_text
-from ovenbird.model.yaml_text import yaml_documents, yaml_text
 
 PORT = "kind: Port\nname: vm1\nspec: {network: blue}\n"
 CLEAN = [("Port", "vm1", Port(network="blue"))]

@@ -7,10 +7,10 @@ import pytest
 import yaml
 from tests.core.model.test_documents import problems_of
 
-from ovenbird.model.documents import parse_documents
-from ovenbird.model.objects import Spec
-from ovenbird.model.rendering import render_documents, spec_to_json
-from ovenbird.model.schema import json_schema
+from ovenbird.model.manifests.documents import parse_documents
+from ovenbird.model.manifests.rendering import render_documents, spec_to_json
+from ovenbird.model.manifests.schema import json_schema
+from ovenbird.model.objects.kinds import Spec
 
 RULES = """\
 kind: SecurityGroup

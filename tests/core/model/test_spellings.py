@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 from tests.core.model.test_documents import VALIDATOR, problems_of
 
-from ovenbird.model.cluster_file import parse_cluster
-from ovenbird.model.documents import Document, parse_documents
-from ovenbird.model.located_yaml import load
-from ovenbird.model.objects import KINDS
-from ovenbird.model.rendering import spec_to_json
+from ovenbird.model.input.yaml import load
+from ovenbird.model.manifests.cluster_file import parse_cluster
+from ovenbird.model.manifests.documents import Document, parse_documents
+from ovenbird.model.manifests.rendering import spec_to_json
+from ovenbird.model.objects.kinds import KINDS
 
 RULE = "SecurityGroup {in: [{%s}]}"
 TCP = RULE % "protocol: tcp, ports: %s"

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from tests.core.samples import BLUE, CONTEXT, FIP1, PUBLIC, R1, SAMPLE, VM1, VM2, WEB, declared
 
-from ovenbird.model.objects import (
+from ovenbird.model.objects.kinds import (
     BalancedPort,
     Declared,
     ExternalNetwork,
@@ -22,10 +22,10 @@ from ovenbird.model.objects import (
     RouterExternal,
     Target,
 )
-from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.declared.rows import NAMESPACE, OWNER, PREFERRED_KEY, NbRow, Placement, row_uuid
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.view import WATCHED_COLUMNS, ActualRow
+from ovenbird.plan.objects.inventory import Inventory
+from ovenbird.plan.objects.rows import NAMESPACE, OWNER, PREFERRED_KEY, NbRow, Placement, row_uuid
 
 
 def rows_of(*objects: Declared, key: Key, context: CompileContext = CONTEXT) -> list[NbRow]:

@@ -8,13 +8,13 @@ import pytest
 from tests.core.nb_memory import NbMemory
 from tests.core.samples import BLUE, CONTEXT, FIP1, PUBLIC, R1, SAMPLE, VM1, VM2, WEB, declared
 
-from ovenbird.model.objects import Declared, Key, Network, Port, Router
-from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.declared.names import gateway_group, load_balancer_group, logical_router, network_switch
-from ovenbird.plan.declared.rows import ConflictKind, Delete, Insert, Mutate, Placement, Plan, Update, row_uuid
+from ovenbird.model.objects.kinds import Declared, Key, Network, Port, Router
 from ovenbird.plan.northbound.compile import compile_object
 from ovenbird.plan.northbound.diff import audit, diff
 from ovenbird.plan.northbound.view import TABLES, Holder
+from ovenbird.plan.objects.inventory import Inventory
+from ovenbird.plan.objects.names import gateway_group, load_balancer_group, logical_router, network_switch
+from ovenbird.plan.objects.rows import ConflictKind, Delete, Insert, Mutate, Placement, Plan, Update, row_uuid
 
 FOREIGN = "00000000-0000-0000-0000-00000000000{}"
 

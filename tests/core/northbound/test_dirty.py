@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from tests.core.samples import BLUE, CONTEXT, FIP1, FIP2, PUBLIC, R1, SAMPLE, VM1, VM2, WEB, declared
 
-from ovenbird.model.objects import (
+from ovenbird.model.objects.kinds import (
     Declared,
     Key,
     Network,
@@ -18,11 +18,11 @@ from ovenbird.model.objects import (
     RouterGateways,
     SecurityGroup,
 )
-from ovenbird.model.security_group import OutRule
-from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.declared.rows import Placement
+from ovenbird.model.objects.security_groups import OutRule
 from ovenbird.plan.northbound.compile import compile_object
 from ovenbird.plan.northbound.dirty import dirty, dirty_by_placement
+from ovenbird.plan.objects.inventory import Inventory
+from ovenbird.plan.objects.rows import Placement
 
 R2 = declared("r2", Router(external=RouterExternal(network="public")), address="172.16.0.2")
 GREEN = declared("green", Network(cidr="192.168.9.0/24", router="r2"))

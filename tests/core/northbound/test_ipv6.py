@@ -13,7 +13,7 @@ from tests.core.samples import BLUE, CONTEXT, FIP1, FIP2, PUBLIC, R1, SAMPLE, VM
 
 from ovenbird.host.wire.arp_probe import Target, reply, request
 from ovenbird.host.wire.icmpv6 import unsolicited_advertisement
-from ovenbird.model.addresses6 import (
+from ovenbird.model.ipv6 import (
     derived_address6,
     is_assignable6,
     is_within,
@@ -22,13 +22,13 @@ from ovenbird.model.addresses6 import (
     parse_prefix6,
     router_address6,
 )
-from ovenbird.model.objects import Declared, Key, Route, Router, RouterExternal
-from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.declared.rows import ANNOUNCED6, NbRow
-from ovenbird.plan.declared.transit import TRANSIT6
-from ovenbird.plan.host.announcing import Announcement, Binding, announcements
+from ovenbird.model.objects.kinds import Declared, Key, Route, Router, RouterExternal
+from ovenbird.plan.gateway_host.announcing import Announcement, Binding, announcements
 from ovenbird.plan.northbound.compile import compile_object
 from ovenbird.plan.northbound.dirty import dirty
+from ovenbird.plan.objects.inventory import Inventory
+from ovenbird.plan.objects.rows import ANNOUNCED6, NbRow
+from ovenbird.plan.objects.transit import TRANSIT6
 
 PUBLIC6, BLUE6 = "2001:db8::/64", "fd00:1::/64"
 

@@ -18,13 +18,13 @@ from tests.core.northbound.test_ipv6 import (
 )
 from tests.core.samples import BLUE, FIP1, FIP2, PUBLIC, R1, WEB
 
-from ovenbird.model.addresses6 import derived_address6
-from ovenbird.model.objects import Declared, Key, Route, RouterExternal, RouterGateways
-from ovenbird.plan.declared.gateway_ports import gateway_ports_of
-from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.declared.rows import ANNOUNCED6, NbRow, Placement
+from ovenbird.model.ipv6 import derived_address6
+from ovenbird.model.objects.kinds import Declared, Key, Route, RouterExternal, RouterGateways
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.dirty import dirty
+from ovenbird.plan.objects.gateway_ports import gateway_ports_of
+from ovenbird.plan.objects.inventory import Inventory
+from ovenbird.plan.objects.rows import ANNOUNCED6, NbRow, Placement
 
 ORDER = (("gw1", 100), ("gw2", 90))
 PLACED = CompileContext(placement=Placement(routers=dict.fromkeys(("r1", "r1_1", "r1_2"), ORDER)))

@@ -9,12 +9,12 @@ from tests.core.admission.test_admission import applied, ask, refused
 from tests.core.northbound.test_ipv6 import BLUE6, DUAL, FLOATING, SIX, changed, named, rows
 from tests.core.samples import BLUE, CONTEXT, PUBLIC, R1, VM2, WEB
 
-from ovenbird.model.addresses6 import derived_address6
+from ovenbird.model.ipv6 import derived_address6
 from ovenbird.plan.capabilities import Capabilities
-from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.declared.rows import ANNOUNCED6
 from ovenbird.plan.northbound.compile import compile_object
 from ovenbird.plan.northbound.dirty import dirty
+from ovenbird.plan.objects.inventory import Inventory
+from ovenbird.plan.objects.rows import ANNOUNCED6
 
 VIP6 = "2001:db8::150"
 WEB_6 = changed(WEB, address6=VIP6)

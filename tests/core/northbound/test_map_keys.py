@@ -7,11 +7,11 @@ from collections.abc import Mapping
 from tests.core.nb_memory import NbMemory
 from tests.core.samples import CONTEXT, PUBLIC, SAMPLE
 
-from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.declared.rows import NbRow, Plan, Update
 from ovenbird.plan.northbound.compile import compile_object
 from ovenbird.plan.northbound.diff import audit, diff
 from ovenbird.plan.northbound.map_keys import DEFAULTS, IDS, OWNED_KEYS, PREFIX, merged
+from ovenbird.plan.objects.inventory import Inventory
+from ovenbird.plan.objects.rows import NbRow, Plan, Update
 
 LR = ("Logical_Router", "options")
 

@@ -10,15 +10,15 @@ from tests.core.admission.test_admission import applied, ask, document, refused,
 from tests.core.model.test_documents import VALIDATOR
 
 from ovenbird.controller.gateways.scheduler import router_needs
-from ovenbird.model.documents import parse_documents
 from ovenbird.model.errors import UserError
-from ovenbird.model.objects import Key
+from ovenbird.model.manifests.documents import parse_documents
+from ovenbird.model.objects.kinds import Key
 from ovenbird.plan.admission.admit import AdmissionContext, admit
-from ovenbird.plan.declared.gateway_ports import gateway_ports_of
-from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.declared.rows import NbRow, Placement
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.dirty import dirty
+from ovenbird.plan.objects.gateway_ports import gateway_ports_of
+from ovenbird.plan.objects.inventory import Inventory
+from ovenbird.plan.objects.rows import NbRow, Placement
 
 NETWORKS = """\
 {kind: ExternalNetwork, name: public, spec: {physnet: ext, cidr: 172.16.0.0/24, gateway: 172.16.0.254,

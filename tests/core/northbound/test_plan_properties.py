@@ -15,8 +15,7 @@ from hypothesis import strategies as st
 from tests.core.nb_memory import NbMemory
 from tests.core.samples import declared
 
-from ovenbird.model.load_balancer import HealthCheck
-from ovenbird.model.objects import (
+from ovenbird.model.objects.kinds import (
     KINDS,
     Assigned,
     BalancedPort,
@@ -34,14 +33,15 @@ from ovenbird.model.objects import (
     SecurityGroup,
     Target,
 )
-from ovenbird.model.qos import Qos
-from ovenbird.model.router_external import Outgoing
-from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.declared.rows import Delete, Insert, Mutate, Placement, Plan, Update
+from ovenbird.model.objects.load_balancers import HealthCheck
+from ovenbird.model.objects.qos import Qos
+from ovenbird.model.objects.router_external import Outgoing
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.diff import audit, diff
 from ovenbird.plan.northbound.dirty import dirty, dirty_by_placement
 from ovenbird.plan.northbound.view import TABLES, ActualRow
+from ovenbird.plan.objects.inventory import Inventory
+from ovenbird.plan.objects.rows import Delete, Insert, Mutate, Placement, Plan, Update
 
 NAMES = ["a", "b", "c"]
 name = st.sampled_from(NAMES)

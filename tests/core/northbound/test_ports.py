@@ -9,16 +9,16 @@ import pytest
 from tests.core.samples import BLUE, CONTEXT, PUBLIC, R1, VM1, VM2, declared
 
 from ovenbird.model.cluster import Host, Role
-from ovenbird.model.documents import Document
-from ovenbird.model.objects import Declared, Network, Port, Route, Router
-from ovenbird.plan.admission.attached_ports import PortLocation, manual_change_warnings, misplaced_ports
-from ovenbird.plan.declared.change import change_of
-from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.declared.port_settings import PortSettings, declared_settings
-from ovenbird.plan.health.realised import ChassisFacts, Realised, SouthboundFacts, evaluate_realised
-from ovenbird.plan.host.attaching import why_not_interface
+from ovenbird.model.manifests.documents import Document
+from ovenbird.model.objects.kinds import Declared, Network, Port, Route, Router
+from ovenbird.plan.admission.workloads import PortLocation, manual_change_warnings, misplaced_ports
+from ovenbird.plan.chassis.attaching import why_not_interface
 from ovenbird.plan.northbound.compile import compile_object
 from ovenbird.plan.northbound.dirty import dirty
+from ovenbird.plan.objects.change import change_of
+from ovenbird.plan.objects.inventory import Inventory
+from ovenbird.plan.objects.port_settings import PortSettings, declared_settings
+from ovenbird.plan.status.realised import ChassisFacts, Realised, SouthboundFacts, evaluate_realised
 
 BLUE6 = declared("blue", Network(cidr="192.168.1.0/24", cidr6="fd00:1::/64", router="r1"))
 VM1_6 = "fd00:1::800:ff:fe00:11"

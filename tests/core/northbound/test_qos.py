@@ -8,11 +8,11 @@ import pytest
 from pydantic import ValidationError
 from tests.core.samples import CONTEXT, FIP2, R1, SAMPLE, VM2
 
-from ovenbird.model.objects import Declared, RouterExternal, RouterGateways, Spec
-from ovenbird.model.qos import Qos
-from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.declared.rows import Placement
+from ovenbird.model.objects.kinds import Declared, RouterExternal, RouterGateways, Spec
+from ovenbird.model.objects.qos import Qos
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
+from ovenbird.plan.objects.inventory import Inventory
+from ovenbird.plan.objects.rows import Placement
 
 BOTH = Qos.model_validate({"in": {"rate_kbit_s": 8000}, "out": {"rate_kbit_s": 1000, "burst_kbit": 9}, "dscp": 46})
 

@@ -9,17 +9,17 @@ from typing import Any
 import pytest
 from tests.core.admission.test_admission import applied, ask, refused, the
 
-from ovenbird.api.check import object_findings
-from ovenbird.controller.declared.records import object_row
-from ovenbird.model.documents import Document
-from ovenbird.model.objects import Key, Router
+from ovenbird.api.diagnosis.check import object_findings
+from ovenbird.controller.store.records import object_row
+from ovenbird.model.manifests.documents import Document
+from ovenbird.model.objects.kinds import Key, Router
 from ovenbird.plan.admission.admit import admit
 from ovenbird.plan.admission.review.concerns import Site
-from ovenbird.plan.declared import names
-from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.declared.rows import NbRow, Placement
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.dirty import dirty
+from ovenbird.plan.objects import names
+from ovenbird.plan.objects.inventory import Inventory
+from ovenbird.plan.objects.rows import NbRow, Placement
 
 BASE = """\
 - kind: ExternalNetwork

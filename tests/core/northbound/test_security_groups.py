@@ -8,14 +8,14 @@ import pytest
 from tests.core.nb_memory import NbMemory
 from tests.core.samples import BLUE, CONTEXT, SAMPLE, VM1, VM2, declared
 
-from ovenbird.model.objects import Declared, Key, Port, SecurityGroup
-from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.declared.names import port_group
-from ovenbird.plan.declared.rows import ConflictKind, Insert, Mutate, Plan, row_uuid
+from ovenbird.model.objects.kinds import Declared, Key, Port, SecurityGroup
 from ovenbird.plan.northbound.compile import compile_object
 from ovenbird.plan.northbound.diff import audit, diff
-from ovenbird.plan.northbound.security_group import rules_by_acl
-from ovenbird.plan.packet.rules import describe_rules
+from ovenbird.plan.northbound.security_groups import rules_by_acl
+from ovenbird.plan.objects.inventory import Inventory
+from ovenbird.plan.objects.names import port_group
+from ovenbird.plan.objects.rows import ConflictKind, Insert, Mutate, Plan, row_uuid
+from ovenbird.plan.trace.rules import describe_rules
 
 FOREIGN = "00000000-0000-0000-0000-000000000001"
 ANYTHING_OUT = ("from-lport", 1000, "inport == @sg_web_1 && ip", "allow-related")

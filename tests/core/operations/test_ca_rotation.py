@@ -11,10 +11,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ovenbird.model.cluster import Cluster, Host, Role
-from ovenbird.model.facts import CertificateReport
-from ovenbird.model.marks import OPERATIONS_MARK
-from ovenbird.model.operation import Activity, Kind, Operation, State, with_operation
-from ovenbird.plan.health.unfinished import unfinished_warnings
+from ovenbird.model.records.marks import OPERATIONS_MARK
+from ovenbird.model.records.operations import Activity, Kind, Operation, State, with_operation
+from ovenbird.model.reports.facts import CertificateReport
 from ovenbird.plan.operations.ca_rotation import (
     CaRotation,
     Observed,
@@ -27,6 +26,7 @@ from ovenbird.plan.operations.ca_rotation import (
     rotation_of,
 )
 from ovenbird.plan.operations.progress import Advanced, Finished, Waiting
+from ovenbird.plan.status.rules.unfinished import unfinished_warnings
 
 HOSTS = ("c1", "c2", "n1")
 ROTATION = Rotation(old="old", new="new")

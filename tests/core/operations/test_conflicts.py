@@ -11,8 +11,8 @@ from pathlib import Path
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ovenbird.model.marks import OPERATIONS_MARK
-from ovenbird.model.operation import (
+from ovenbird.model.records.marks import OPERATIONS_MARK
+from ovenbird.model.records.operations import (
     MAX_FINISHED,
     MAX_STEPS,
     Activity,

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from ovenbird.model.cluster import Cluster, Host, Role
-from ovenbird.model.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.errors import Refused, UserError
+from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
 from ovenbird.plan.pacemaker.site import RISK, Site, check, node_number, prefix_length, site_on
 
 TWO = Site(cluster="blue", hosts={"h1": "10.0.0.1", "h2": "10.0.0.2"}, address="10.0.0.100", prefix_length=24)

@@ -10,19 +10,19 @@ from pathlib import Path
 
 from tests.core.parsers.parser import DEEP, Parser, edited, lines, text
 
-from ovenbird.api.boundary import parse_json
+from ovenbird.api.http.boundary import parse_json
 from ovenbird.client.client import decode_response
 from ovenbird.model import lenient_json
 from ovenbird.model.cluster import Role
 from ovenbird.model.errors import OvenbirdError, Problem, Refused, UserError
-from ovenbird.model.membership import Answer, Removal, Standing
+from ovenbird.model.records.membership import Answer, Removal, Standing
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.pki.ca import fingerprint, pem_blocks
 from ovenbird.pki.join_client import read_response
 from ovenbird.pki.login_token import read_login
 from ovenbird.pki.membership import is_signed
 from ovenbird.pki.pinning import pinned_certificates
-from ovenbird.pki.token import read_token
+from ovenbird.pki.tokens import read_token
 
 COMMON = {"cluster": "blue", "doors": ["192.0.2.1", "2001:db8::1"]}
 JOIN = lines({**COMMON, "host": "h2", "authority": "ab", "secret": "host.compute.s3cret"})

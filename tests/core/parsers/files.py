@@ -18,15 +18,15 @@ from pathlib import Path
 
 from tests.core.parsers.parser import Parser, edited, lines, text
 
-from ovenbird.central import backups
-from ovenbird.cli.bundle_reading import BundleClient
-from ovenbird.model import log_requests
+from ovenbird.central.backups import backups
+from ovenbird.cli.shell.bundle_replay import BundleClient
 from ovenbird.model.cluster import Database
-from ovenbird.model.cluster_file import parse_cluster
-from ovenbird.model.decoding import decoded
-from ovenbird.model.documents import parse_documents
 from ovenbird.model.errors import Unavailable, UserError
-from ovenbird.model.facts import NO_FACTS, read_facts
+from ovenbird.model.input.text import decoded
+from ovenbird.model.manifests.cluster_file import parse_cluster
+from ovenbird.model.manifests.documents import parse_documents
+from ovenbird.model.records import bundle as log_requests
+from ovenbird.model.reports.facts import NO_FACTS, read_facts
 from ovenbird.plan.raft.lineage import read_lineage
 from ovenbird.process.archive import MIB, BadArchive, members
 

@@ -9,18 +9,18 @@ from ipaddress import ip_address
 from tests.core.parsers.parser import Parser, edited, text
 from tests.core.parsers.playback import played
 
-from ovenbird.host.chassis.link import concerns_interfaces
-from ovenbird.host.gateway.bird_socket import PROTOCOLS, send_command
-from ovenbird.host.wire import arp_probe, conntrack_messages, ctnetlink, echo, tunnel_probe
+from ovenbird.host.bgp.bird_socket import PROTOCOLS, send_command
+from ovenbird.host.switch.link import concerns_interfaces
+from ovenbird.host.wire import arp_probe, conntrack_messages, conntrack_netlink, echo, tunnel_probe
 from ovenbird.host.wire import replication_protocol as protocol
 from ovenbird.host.wire.echo_listener import arrival_filters, reply_filters
 from ovenbird.host.wire.icmpv6 import unsolicited_advertisement
 from ovenbird.host.wire.ip_packet import ETHERNET, frame
 from ovenbird.host.wire.openflow import Connection, flow_changes
-from ovenbird.model.echoes import Echo
 from ovenbird.model.errors import Refused, Unavailable
-from ovenbird.plan.host.conntrack_entries import parse_entries
-from ovenbird.plan.host.replicated_entries import parse_line
+from ovenbird.model.reports.connectivity import Echo
+from ovenbird.plan.conntrack.entries import parse_entries
+from ovenbird.plan.replication.entries import parse_line
 
 MAC = bytes.fromhex("0a0000000001")
 ARP_REPLY = bytes.fromhex(
@@ -120,7 +120,7 @@ def replication_message(data):
     for line in message.add if isinstance(message, protocol.Update) else ():
         entry = parse_line(line, {1: 7, 2: 9})
         try:
-            conntrack_messages.establish(entry), conntrack_messages.flush(entry), ctnetlink.create(entry, 1)
+            conntrack_messages.establish(entry), conntrack_messages.flush(entry), conntrack_netlink.create(entry, 1)
         except (ValueError, OSError) as error:
             raise AssertionError(line) from error
     return message

@@ -18,8 +18,8 @@ from ovenbird.pki.ca import (
     read_certificate,
     request,
 )
+from ovenbird.pki.certificate_renewal import inspect_certificate, short_fingerprint
 from ovenbird.pki.key_files import read_ca, read_cas, write_cas, write_host
-from ovenbird.pki.renewal import inspect_certificate, short_fingerprint
 from ovenbird.process.atomic_file import write_atomically
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ovenbird.process import allocator
+from ovenbird.process.daemons import resources as allocator
 
 
 def test_jemalloc_is_preloaded_if_installed(tmp_path: Path) -> None:

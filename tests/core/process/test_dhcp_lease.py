@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ovenbird.process.dhcp_lease import Client, Lease, read_lease
+from ovenbird.process.system.dhcp_lease import Client, Lease, read_lease
 
 LINK = {"sys/class/net/eth0/ifindex": "2\n", "sys/class/net/eth0/address": "1e:92:f1:0d:92:cb\n"}
 DHCPCD = {

@@ -4,10 +4,10 @@ from contextlib import contextmanager
 
 from tests.waiting import eventually
 
-from ovenbird.model.facts import State
-from ovenbird.process import daemon
-from ovenbird.process.daemon import DaemonSpec
-from ovenbird.process.hang_detector import TRIES, HangDetector
+from ovenbird.model.reports.facts import State
+from ovenbird.process.daemons import daemon
+from ovenbird.process.daemons.daemon import DaemonSpec
+from ovenbird.process.daemons.hang_detector import TRIES, HangDetector
 
 
 @contextmanager

@@ -1,6 +1,6 @@
 """Only new text of a log is read, also across a rotation."""
 
-from ovenbird.process.log_files import LogFollower
+from ovenbird.process.system.log_files import LogFollower
 
 
 def test_each_line_is_read_once_and_old_lines_never(tmp_path):

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from ovenbird.process.steal_time import parse_steal_ms, steal_delta_ms, stolen_ms
+from ovenbird.process.system.steal_time import parse_steal_ms, steal_delta_ms, stolen_ms
 from ovenbird_lab.drill.record.record import CPU_STEAL
-from ovenbird_lab.drill.watch.cpu_steal import steal_events
+from ovenbird_lab.drill.watch.machine import steal_events
 
 BEFORE = """\
 cpu  739919 3461 420531 1268306 20770 0 72987 5388 0 0

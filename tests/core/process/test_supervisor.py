@@ -7,8 +7,8 @@ from pathlib import Path
 
 from tests.waiting import eventually
 
-from ovenbird.process.daemon import DaemonSpec
-from ovenbird.process.supervisor import DaemonSupervisor
+from ovenbird.process.daemons.daemon import DaemonSpec
+from ovenbird.process.daemons.supervisor import DaemonSupervisor
 
 
 async def test_daemon_that_dies_before_it_is_found_is_started_again(tmp_path: Path):

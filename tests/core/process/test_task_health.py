@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
-from ovenbird.model.facts import TaskReport
-from ovenbird.process.task_health import RECOVERED_S, STEP_S, TaskCancelled, TaskHealth
+from ovenbird.model.reports.facts import TaskReport
+from ovenbird.process.tasks import RECOVERED_S, STEP_S, TaskCancelled, TaskHealth
 
 
 class Clock:

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from ovenbird.model.facts import MEMBER, MemberReport
-from ovenbird.model.raft_status import Member, RaftStatus
+from ovenbird.model.reports.facts import MEMBER, MemberReport
+from ovenbird.model.reports.raft_status import Member, RaftStatus
 from ovenbird.plan.raft.consistency import may_rejoin
 
 GOOD = MemberReport(status=MEMBER, role="follower", cid="c", is_consistent=True)

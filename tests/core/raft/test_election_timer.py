@@ -7,8 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ovenbird.model.cluster import Database
-from ovenbird.model.raft_status import Member, RaftStatus
-from ovenbird.plan.election.controller_election import Timers
+from ovenbird.model.reports.raft_status import Member, RaftStatus
+from ovenbird.plan.backups.nb_settings import restored_settings
+from ovenbird.plan.election.leadership import Timers
 from ovenbird.plan.raft.election_timer import (
     MAX_TIMER_MS,
     NORTHD_PROBE,
@@ -27,7 +28,6 @@ from ovenbird.plan.raft.election_timer import (
     wanted_timer_ms,
 )
 from ovenbird.plan.transfer.nb_import import Content
-from ovenbird.plan.transfer.nb_settings import restored_settings
 
 DECLARED_BYTES, NB_BYTES = 1_500_000, 3_600_000
 """The growth of the Ovenbird and NB logs for 10,000 ports."""

@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 
 from ovenbird.model.cluster import Database
-from ovenbird.model.facts import HostFacts
-from ovenbird.model.heartbeat import HEARTBEAT_STALE_S
-from ovenbird.model.raft_status import Member, RaftStatus
+from ovenbird.model.reports.facts import HostFacts
+from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S
+from ovenbird.model.reports.raft_status import Member, RaftStatus
 from ovenbird.plan.raft.peer_reports import (
     NO_FILE,
     Reports,

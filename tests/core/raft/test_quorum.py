@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from ovenbird.model.raft_status import Member, RaftStatus
+from ovenbird.model.reports.raft_status import Member, RaftStatus
 from ovenbird.plan.raft.quorum import (
     Liveness,
     MemberRemoval,

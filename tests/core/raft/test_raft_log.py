@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from ovenbird.central.raft_log import RaftLog
+from ovenbird.central.raft.log import RaftLog
 from ovenbird.plan.raft.lineage import lineage_text
 
 EID = "abcdef01-0000-4000-8000-000000000000"

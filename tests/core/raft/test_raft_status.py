@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ovenbird.model.raft_status import RaftStatus, parse_raft_status
+from ovenbird.model.reports.raft_status import RaftStatus, parse_raft_status
 from ovenbird.plan.raft.election_timer import next_election_timer_ms
 
 LEADER = """\

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from tests.core.workloads.test_workload_inventory import admitted, declared, running
+from tests.core.workloads.test_inventory import admitted, declared, running
 
-from ovenbird.plan.workloads.first_groups import newly_tracked, tracking_warnings
+from ovenbird.plan.workloads.warnings import newly_tracked, tracking_warnings
 
 GROUP = "{kind: SecurityGroup, name: g, spec: {in: [{protocol: icmp}]}}"
 IDLE = "{kind: Port, name: idle, spec: {network: blue}}"

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from tests.core.workloads.test_workload_inventory import admitted, declared, running
+from tests.core.workloads.test_inventory import admitted, declared, running
 
 from ovenbird.plan.workloads.guest_settings import guest_warnings, outdated_settings
-from ovenbird.plan.workloads.workload_inventory import Kind
+from ovenbird.plan.workloads.inventory import Kind
 
 ROUTED, ONE, TWO = "cidr: 192.168.1.0/24, router: r1", 'cidr6: "fd00:1::/64"', 'cidr6: "fd00:2::/64"'
 

@@ -12,7 +12,7 @@ from tests.lab.cluster.gateway_watch import GatewayWatch
 from tests.lab.cluster.site import FLOATING, OUTSIDE, OUTSIDE_VLAN, R1, Site, seconds_of
 from tests.waiting import eventually
 
-from ovenbird.plan.host.announcing import OFFSETS_S
+from ovenbird.plan.gateway_host.announcing import OFFSETS_S
 
 pytestmark = pytest.mark.lab
 

@@ -14,7 +14,7 @@ from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import OvenbirdError
-from ovenbird.model.raft_status import RaftStatus
+from ovenbird.model.reports.raft_status import RaftStatus
 from ovenbird_lab.lab.faults import Kill, Partition, Stop
 from ovenbird_lab.lab.faults.database_file import raft_status
 from ovenbird_lab.lab.faults.disk_full import DiskFull

@@ -10,8 +10,8 @@ from tests.lab.cluster.site import FULL, SPACING_MS, VLAN, Site, ping
 from tests.waiting import eventually_sync
 
 from ovenbird.model.cluster import Database
-from ovenbird.plan.declared.names import external_switch
-from ovenbird.process.keys import command_options
+from ovenbird.plan.objects.names import external_switch
+from ovenbird.process.system.keys import command_options
 from ovenbird_lab.drill.load.load import Load, Stream
 from ovenbird_lab.drill.record.outage import largest
 

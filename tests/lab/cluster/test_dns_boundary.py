@@ -12,7 +12,7 @@ from tests.lab.cluster.site import OUTSIDE, Site, own_address6
 from tests.lab.cluster.test_security_groups import attach
 from tests.waiting import eventually_sync
 
-from ovenbird.model.documents import parse_documents
+from ovenbird.model.manifests.documents import parse_documents
 from ovenbird_lab.lab.node import Node, Workload
 
 pytestmark = pytest.mark.lab

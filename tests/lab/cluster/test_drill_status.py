@@ -11,7 +11,7 @@ from tests.lab.cluster.site import Site
 
 from ovenbird_lab.drill.catalogue.all import BY_NAME
 from ovenbird_lab.drill.catalogue.script import Hold
-from ovenbird_lab.drill.judge import healthy_traffic
+from ovenbird_lab.drill.judge import workloads
 from ovenbird_lab.drill.judge.invariants import HEALTHY_MEANS_TRAFFIC, check
 from ovenbird_lab.drill.record.record import STATUS_SAMPLED
 from ovenbird_lab.drill.run import runner
@@ -23,10 +23,10 @@ DROP_UDP = "table ip lossy { chain input { type filter hook input priority 0; ip
 @pytest.mark.quiet  # status must be HEALTHY while the drill loads the machine
 def test_a_loss_that_status_cannot_see_violates_the_invariant(breakable: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(status_watch, "DEAD_S", 2.0)
-    monkeypatch.setattr(healthy_traffic, "DEAD_S", 3)
-    monkeypatch.setattr(healthy_traffic, "RECOVERY_S", 0)
+    monkeypatch.setattr(workloads, "DEAD_S", 3)
+    monkeypatch.setattr(workloads, "RECOVERY_S", 0)
     noop = BY_NAME["noop"]
-    steps = (noop.steps[0], Hold(healthy_traffic.DEAD_S + 8))
+    steps = (noop.steps[0], Hold(workloads.DEAD_S + 8))
     # A light load: a machine that cannot keep up would be DEGRADED.
     drill = replace(noop, steps=steps, settle_s=0.5, spacing_ms=40.0, writes_per_s=1.0)
     with ExitStack() as stack:

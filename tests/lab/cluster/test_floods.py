@@ -12,7 +12,7 @@ from tests.lab.guest_events import network_namespace, shell
 from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
-from ovenbird.plan.health.floods import MAX_ROUTERS, MAX_WORKLOADS
+from ovenbird.plan.diagnosis.datapath_limits import MAX_ROUTERS, MAX_WORKLOADS
 from ovenbird_lab.lab.lab import Lab
 
 pytestmark = [pytest.mark.lab, pytest.mark.destructive]

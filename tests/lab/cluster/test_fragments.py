@@ -11,7 +11,7 @@ from tests.lab.cluster.site import Site, ping
 from tests.lab.cluster.test_security_groups import attach
 from tests.waiting import eventually_sync
 
-from ovenbird.model.documents import parse_documents
+from ovenbird.model.manifests.documents import parse_documents
 
 pytestmark = pytest.mark.lab
 

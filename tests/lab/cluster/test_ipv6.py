@@ -15,7 +15,7 @@ from tests.waiting import eventually, eventually_sync
 
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Degraded, UserError
-from ovenbird.process.keys import command_options
+from ovenbird.process.system.keys import command_options
 from ovenbird_lab.lab.faults import PowerOff
 from ovenbird_lab.lab.node import Node, Workload
 

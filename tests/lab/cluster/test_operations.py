@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 from tests.lab.cluster.site import CENTRALS, FULL, Site, quiet
-from tests.lab.cluster.test_upgrading import has_rebooted, set_mark
+from tests.lab.cluster.test_upgrade import has_rebooted, set_mark
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client

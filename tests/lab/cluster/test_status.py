@@ -23,7 +23,7 @@ from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
 from ovenbird.model.errors import UserError
-from ovenbird.plan.health.realised import DEAD_AFTER_S
+from ovenbird.plan.status.realised import DEAD_AFTER_S
 from ovenbird_lab.drill.load.load import Load, Stream
 from ovenbird_lab.drill.record.outage import largest
 from ovenbird_lab.lab.command import Completed

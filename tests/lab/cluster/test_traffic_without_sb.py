@@ -16,14 +16,14 @@ from functools import partial
 
 import pytest
 from tests.lab.cluster.site import ADDRESS, DISTRIBUTED, DUAL_PUBLIC, FLOATING, OUTSIDE, SMALL, Site, own_address6, ping
-from tests.lab.cluster.test_balanced_targets import holding
-from tests.lab.cluster.test_names import BLUE, dhcp_settings, found
+from tests.lab.cluster.test_dns import BLUE, dhcp_settings, found
+from tests.lab.cluster.test_load_balancer_targets import holding
 from tests.lab.cluster.test_outside_changes import replace_upstream
 from tests.lab.listening import is_served, serving
 from tests.waiting import eventually_sync
 
 from ovenbird.host.wire.neighbor_flows import COOKIE, LEASE_S, LOCAL_COOKIE, SHARED_COOKIE
-from ovenbird.plan.host.neighbor_sharing import LIFETIME_S
+from ovenbird.plan.chassis.neighbors import LIFETIME_S
 from ovenbird_lab.lab.faults import Kill, PowerOff
 from ovenbird_lab.lab.faults.daemons import control_socket
 from ovenbird_lab.lab.lab import Lab

@@ -1,1 +1,1 @@
-"""API endpoints for hosts and their database members: listing, joining, removal and maintenance."""
+"""Endpoints that add, upgrade, replace and remove hosts."""

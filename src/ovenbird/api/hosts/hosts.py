@@ -4,22 +4,22 @@ from __future__ import annotations
 
 from starlette.requests import Request
 
-from ovenbird.api.calls import Call, Permission
-from ovenbird.api.operations import respond, result_of
-from ovenbird.api.schemas.hosts import Invite, RemoveHost, ReplaceHost
-from ovenbird.api.schemas.operations import OneOperation
-from ovenbird.central.voters import probe_voters
+from ovenbird.api.hosts.schemas import Invite, RemoveHost, ReplaceHost
+from ovenbird.api.http.calls import Call, Permission
+from ovenbird.api.operations.operations import respond, result_of
+from ovenbird.api.operations.operations_schemas import OneOperation
+from ovenbird.central.databases.voters import probe_voters
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Role
 from ovenbird.model.errors import UserError
 from ovenbird.model.layout import Layout
 from ovenbird.model.replies import DatabaseMembers, Invited, MemberLists, Removed, Replaced
-from ovenbird.operations.joining import create_join_token
+from ovenbird.operations.databases.active_backup import replica_status
+from ovenbird.operations.hosts.join import create_join_token
+from ovenbird.operations.hosts.removal import HostRemoval, is_deleted
+from ovenbird.operations.hosts.replacement import HostReplacement
 from ovenbird.operations.records import Records
-from ovenbird.operations.removal import HostRemoval, is_deleted
-from ovenbird.operations.replacement import HostReplacement
-from ovenbird.operations.replicas import replica_status
-from ovenbird.pki.token import Purpose, Scope
+from ovenbird.pki.tokens import Purpose, Scope
 from ovenbird.plan.raft.quorum import Voter, count_up, majority
 
 READ_S = 10.0

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import time
 
-from ovenbird.api.schemas.joining import AskMembership, Membership
-from ovenbird.controller.declared import joins
-from ovenbird.controller.declared.state import DeclaredState
+from ovenbird.api.hosts.join_schemas import AskMembership, Membership
+from ovenbird.controller.hosts import joins
 from ovenbird.controller.service import ControllerService
+from ovenbird.controller.store.state import DeclaredState
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Refused
-from ovenbird.model.heartbeat import BOOT_RUNNING_S, is_reporting
-from ovenbird.model.membership import Installation, Standing
-from ovenbird.model.objects import Host
-from ovenbird.plan.host.membership import Records, standing_in
+from ovenbird.model.objects.kinds import Host
+from ovenbird.model.records.membership import Installation, Standing
+from ovenbird.model.reports.heartbeat import BOOT_RUNNING_S, is_reporting
+from ovenbird.plan.chassis.membership import Records, standing_in
 
 
 def answer_membership(service: ControllerService, body: AskMembership, address: str) -> Membership:

@@ -11,18 +11,18 @@ import logging
 from pydantic import ValidationError
 from starlette.requests import Request
 
-from ovenbird.api.hosts.limits import attribute_to
-from ovenbird.api.schemas.joining import RegisterWitness, WitnessRegistered, WitnessSigningRequest
-from ovenbird.controller.declared import join_tokens
-from ovenbird.controller.declared.writer import Proposal
+from ovenbird.api.hosts.join_limits import attribute_to
+from ovenbird.api.hosts.join_schemas import RegisterWitness, WitnessRegistered, WitnessSigningRequest
+from ovenbird.controller.hosts import join_tokens
 from ovenbird.controller.service import ControllerService
-from ovenbird.model.documents import Document
+from ovenbird.controller.store.writer import Proposal
 from ovenbird.model.errors import Refused, UserError
-from ovenbird.model.explain import explain
-from ovenbird.model.objects import Cluster as Settings
+from ovenbird.model.input.explain import explain
+from ovenbird.model.manifests.documents import Document
+from ovenbird.model.objects.kinds import Cluster as Settings
 from ovenbird.pacemaker.shared import SharedSecrets, read_shared, write_shared
 from ovenbird.pacemaker.witness import create_request, import_certificate
-from ovenbird.pki.token import Purpose, Scope, hash_secret
+from ovenbird.pki.tokens import Purpose, Scope, hash_secret
 from ovenbird.plan.pacemaker.corosync import check_name_is_free, corosync_name
 from ovenbird.plan.pacemaker.site import site_of
 

@@ -14,12 +14,12 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import replace
 
-from ovenbird.controller.declared.fence import PULSE_TABLE, beat_in_store
-from ovenbird.controller.declared.watch import Watch
 from ovenbird.controller.events import Events
+from ovenbird.controller.ovn.watch import Watch
+from ovenbird.controller.store.fence import PULSE_TABLE, beat_in_store
 from ovenbird.ovsdb import Client, OvsdbError, Replica
 from ovenbird.ovsdb.session import Session
-from ovenbird.plan.election.controller_heartbeat import ControllerHeartbeat, HeartbeatTimers
+from ovenbird.plan.election.heartbeat import ControllerHeartbeat, HeartbeatTimers
 
 BEAT_TIMEOUT_S = 30.0
 """Long, so that a heartbeat queued at a busy server is executed along with a candidate's test write, not cancelled."""

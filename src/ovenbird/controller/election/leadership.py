@@ -1,6 +1,6 @@
 """One candidate's part in the election, and the controller's only path for writing to NB.
 
-It executes the decisions of `plan.election.controller_election`. All NB writes go through `commit`, so every
+It executes the decisions of `plan.election.leadership`. All NB writes go through `commit`, so every
 transaction is fenced, and every confirmed transaction proves that this leader is working.
 """
 
@@ -13,16 +13,6 @@ from collections.abc import Callable, Coroutine
 from dataclasses import replace
 from typing import Any
 
-from ovenbird.controller.declared.committing import Trace, commit_traced
-from ovenbird.controller.declared.fence import (
-    FENCE_INDEX,
-    begin_fenced,
-    claim_nb,
-    raise_epoch,
-    stamp,
-    write_probe_in_store,
-)
-from ovenbird.controller.declared.records import CLUSTER_UUID
 from ovenbird.controller.election.views import NbView, PulseView, StoreView
 from ovenbird.controller.election.watchdog import Watchdog
 from ovenbird.controller.events import (
@@ -32,8 +22,19 @@ from ovenbird.controller.events import (
     LEADERSHIP_WON,
     Events,
 )
+from ovenbird.controller.store.committing import Trace, commit_traced
+from ovenbird.controller.store.fence import (
+    FENCE_INDEX,
+    begin_fenced,
+    claim_nb,
+    raise_epoch,
+    stamp,
+    write_probe_in_store,
+)
+from ovenbird.controller.store.records import CLUSTER_UUID
 from ovenbird.ovsdb import DeadlineExceeded, OvsdbError, Transaction, TransactionError, WaitFailed
-from ovenbird.plan.election.controller_election import (
+from ovenbird.plan.election.heartbeat import ControllerHeartbeat, RecordSuspicion, Suspicion, takeover_evidence
+from ovenbird.plan.election.leadership import (
     CONTROL_TABLE,
     CONTROL_UUID,
     Beat,
@@ -49,12 +50,6 @@ from ovenbird.plan.election.controller_election import (
     Timers,
     decide,
     next_candidacy_s,
-)
-from ovenbird.plan.election.controller_heartbeat import (
-    ControllerHeartbeat,
-    RecordSuspicion,
-    Suspicion,
-    takeover_evidence,
 )
 from ovenbird.plan.raft.consistency import INCONSISTENT
 from ovenbird.process.waiting import wait_event

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Protocol
 
 from ovenbird.ovsdb import Client
-from ovenbird.plan.election.controller_election import Control
-from ovenbird.plan.election.controller_heartbeat import ControllerHeartbeat
+from ovenbird.plan.election.heartbeat import ControllerHeartbeat
+from ovenbird.plan.election.leadership import Control
 
 
 class StoreView(Protocol):

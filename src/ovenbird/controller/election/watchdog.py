@@ -1,7 +1,7 @@
 """Tracks the reconciler's progress. A leader can keep sending heartbeats although its reconciler is stuck.
 
 The reconciler signals the start of an iteration, its progress, and its end.
-`ovenbird.plan.election.controller_election` decides when to resign. Waiting for work must never count as an iteration,
+`ovenbird.plan.election.leadership` decides when to resign. Waiting for work must never count as an iteration,
 because an idle reconciler is not stuck.
 """
 

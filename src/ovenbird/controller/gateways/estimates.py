@@ -12,17 +12,17 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 
-from ovenbird.controller.declared.fence import begin_in_store
-from ovenbird.controller.declared.records import GatewayChangeRecord, NodeRecord, gateway_change_uuid
-from ovenbird.controller.declared.store import Store
 from ovenbird.controller.election.leadership import Leadership
 from ovenbird.controller.events import GATEWAY_CHANGE_UNTOLD, GATEWAY_OUTAGE, Events
 from ovenbird.controller.gateways.health import GatewayHealth
 from ovenbird.controller.gateways.view import GatewayView
-from ovenbird.model.facts import DaemonReport
+from ovenbird.controller.store.fence import begin_in_store
+from ovenbird.controller.store.records import GatewayChangeRecord, NodeRecord, gateway_change_uuid
+from ovenbird.controller.store.store import Store
+from ovenbird.model.reports.facts import DaemonReport
 from ovenbird.ovsdb import OvsdbError, WaitFailed
-from ovenbird.plan.health.outage_estimate import RESUMED, FailoverEvidence, estimate, is_resumed, merge_estimates
-from ovenbird.plan.host.switch import Datapath
+from ovenbird.plan.chassis.switch import Datapath
+from ovenbird.plan.status.outage_estimate import RESUMED, FailoverEvidence, estimate, is_resumed, merge_estimates
 
 POLL_S = 1.0
 UPDATE_WINDOW_S = 90.0

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from ovenbird.controller.declared.nb_watch import NbWatch
-from ovenbird.controller.declared.store import Store
+from ovenbird.controller.ovn.nb_watch import NbWatch
+from ovenbird.controller.store.store import Store
 from ovenbird.model.errors import UserError
 from ovenbird.model.problems import first_few
-from ovenbird.plan.declared.gateway_ports import gateway_ports_of
 from ovenbird.plan.gateways.foreign_lists import (
     TABLES,
     Edit,
@@ -19,6 +18,7 @@ from ovenbird.plan.gateways.foreign_lists import (
     read_list,
     unlinked_group_edits,
 )
+from ovenbird.plan.objects.gateway_ports import gateway_ports_of
 
 NO_PORTS: Mapping[str, ForeignPort] = {}
 

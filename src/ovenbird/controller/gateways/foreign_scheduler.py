@@ -10,13 +10,13 @@ import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from ovenbird.controller.declared.problems import ObjectProblem
-from ovenbird.controller.declared.records import PreferredGatewayRecord
 from ovenbird.controller.gateways.foreign_ports import NO_PORTS, ForeignPorts
 from ovenbird.controller.gateways.scheduler import PLANNED_CAUSES, Observation
 from ovenbird.controller.gateways.waiting_moves import WaitingMoves
+from ovenbird.controller.store.problems import ObjectProblem
+from ovenbird.controller.store.records import PreferredGatewayRecord
 from ovenbird.model.cluster import Cluster
-from ovenbird.model.objects import Key
+from ovenbird.model.objects.kinds import Key
 from ovenbird.ovsdb import Transaction
 from ovenbird.plan.gateways.failback import PENDING_S, Cause, FailbackState, Gateways, RouterState, decide, merge_group
 from ovenbird.plan.gateways.foreign_lists import (

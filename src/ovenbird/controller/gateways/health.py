@@ -10,18 +10,18 @@ import math
 import time
 from collections.abc import Callable, Iterable, Mapping
 
-from ovenbird.controller.declared.records import NodeRecord
-from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.events import GATEWAY_FIT, GATEWAY_UNFIT, Events
 from ovenbird.controller.gateways.foreign_ports import NO_PORTS
 from ovenbird.controller.gateways.scheduler import health_requirements
+from ovenbird.controller.store.records import NodeRecord
+from ovenbird.controller.store.state import DeclaredState
 from ovenbird.model.cluster import Cluster, Role
-from ovenbird.model.heartbeat import REPORT_VALID_S, is_reporting
+from ovenbird.model.reports.heartbeat import REPORT_VALID_S, is_reporting
 from ovenbird.plan.gateways import health
 from ovenbird.plan.gateways.foreign_lists import ForeignPort
 from ovenbird.plan.gateways.foreign_states import foreign_requirements
 from ovenbird.plan.gateways.health import HealthKey, HealthPolicy, HealthStatus, Measurements, Requirements
-from ovenbird.plan.gateways.hold_down import HoldDown
+from ovenbird.plan.gateways.hysteresis import HoldDown
 
 RECHECK_S = 0.05
 

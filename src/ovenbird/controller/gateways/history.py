@@ -13,21 +13,21 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Protocol
 
-from ovenbird.controller.declared import event_log
-from ovenbird.controller.declared.committing import Trace, commit_traced
-from ovenbird.controller.declared.fence import begin_in_store
-from ovenbird.controller.declared.records import EventRecord, GatewayChangeRecord, gateway_change_uuid
-from ovenbird.controller.declared.store import Store
 from ovenbird.controller.election.leadership import Leadership
 from ovenbird.controller.events import GATEWAY_CHANGE_UNTOLD, GATEWAY_CHANGED, Events
 from ovenbird.controller.gateways.estimates import GatewayEstimates
 from ovenbird.controller.gateways.view import GatewayView
+from ovenbird.controller.store import event_log
+from ovenbird.controller.store.committing import Trace, commit_traced
+from ovenbird.controller.store.fence import begin_in_store
+from ovenbird.controller.store.records import EventRecord, GatewayChangeRecord, gateway_change_uuid
+from ovenbird.controller.store.store import Store
 from ovenbird.model.problems import first_few
 from ovenbird.ovsdb import OvsdbError, WaitFailed
-from ovenbird.plan.declared.gateway_ports import router_of
 from ovenbird.plan.gateways.failback import Cause
 from ovenbird.plan.gateways.partition import PairFault
-from ovenbird.plan.health.outage_estimate import RESUMED
+from ovenbird.plan.objects.gateway_ports import router_of
+from ovenbird.plan.status.outage_estimate import RESUMED
 from ovenbird.process.waiting import wait_event
 
 MAX_CHANGES = 1000

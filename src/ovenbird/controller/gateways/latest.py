@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from ovenbird.controller.declared.records import GatewayChangeRecord
+from ovenbird.controller.store.records import GatewayChangeRecord
 from ovenbird.model.replies import ActiveSince
 
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 from ovenbird.controller.events import GATEWAYS_APART, GATEWAYS_TOGETHER, Events
 from ovenbird.plan.gateways import partition
-from ovenbird.plan.gateways.hold_down import HoldDown
+from ovenbird.plan.gateways.hysteresis import HoldDown
 from ovenbird.plan.gateways.partition import Host, Pair, PairFault, Partition, PartitionState
 
 RECHECK_S = 0.05

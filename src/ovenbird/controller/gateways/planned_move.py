@@ -4,7 +4,7 @@ Each chassis applies a gateway change at its own pace. If the old gateway finish
 still arrives. If a sender (a host with workloads behind the router) finishes first, it sends to a gateway that is not
 ready. The move therefore has these steps:
 
-1. Pause ovn-controller on the old gateways and on the senders (`host.gateway.move_pause`), then change NB.
+1. Pause ovn-controller on the old gateways and on the senders (`host.gateways.planned_move`), then change NB.
 2. When the new gateways confirm that they forward, resume the senders.
 3. When the senders confirm the change, have the old gateways stop announcing the moved addresses.
 4. When traffic to the old gateways has drained, resume them.
@@ -19,12 +19,12 @@ import contextlib
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable
 
-from ovenbird.controller.declared.fence import begin_in_store
-from ovenbird.controller.declared.records import handover_uuid
-from ovenbird.controller.declared.store import Store
 from ovenbird.controller.election.leadership import Leadership
 from ovenbird.controller.events import GATEWAY_HANDED_OVER, GATEWAY_NOT_HELD, Events
 from ovenbird.controller.gateways.view import GatewayView
+from ovenbird.controller.store.fence import begin_in_store
+from ovenbird.controller.store.records import handover_uuid
+from ovenbird.controller.store.store import Store
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.gateways.rebalance import Move
 

@@ -15,37 +15,15 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from ovenbird.controller.declared.problems import ObjectProblem
-from ovenbird.controller.declared.records import NodeRecord
-from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.events import PLACEMENT_CHANGED, Events
-from ovenbird.controller.gateways.dead_hops import BoundPorts, DeadHops, observed_workload_state
-from ovenbird.controller.gateways.partition_groups import (
-    barred_gateways,
-    partitions_in_nb,
-    watched_networks,
-    with_partitions,
-)
+from ovenbird.controller.gateways.next_hops import BoundPorts, DeadHops, observed_workload_state
+from ovenbird.controller.gateways.partition import barred_gateways, partitions_in_nb, watched_networks, with_partitions
 from ovenbird.controller.gateways.waiting_moves import WaitingMoves
+from ovenbird.controller.store.problems import ObjectProblem
+from ovenbird.controller.store.records import NodeRecord
+from ovenbird.controller.store.state import DeclaredState
 from ovenbird.model.cluster import ChassisNames, Cluster, Role
-from ovenbird.model.objects import ExternalNetwork, Key, Router
-from ovenbird.plan.declared.gateway_ports import (
-    ACTIVE_ACTIVE,
-    SHARED,
-    gateway_port_names,
-    gateway_port_networks,
-    is_pinned,
-    router_of,
-)
-from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.rows import (
-    PREFERRED_KEY,
-    PREFERRED_REQUEST_KEY,
-    UNREACHABLE_HOPS_KEY,
-    VACANT,
-    Gateway,
-    Placement,
-)
+from ovenbird.model.objects.kinds import ExternalNetwork, Key, Router
 from ovenbird.plan.gateways.failback import (
     PENDING_S,
     Cause,
@@ -59,13 +37,30 @@ from ovenbird.plan.gateways.failback import (
 )
 from ovenbird.plan.gateways.health import Measurements as Measured
 from ovenbird.plan.gateways.health import Requirements
-from ovenbird.plan.gateways.hold_down import HoldDown
+from ovenbird.plan.gateways.hysteresis import HoldDown
 from ovenbird.plan.gateways.next_hops import requirements_of
 from ovenbird.plan.gateways.partition import Pair, Partition, format_partitions, parse_partitions
 from ovenbird.plan.gateways.placement import RouterNeed, is_eligible, renumbered, schedule
 from ovenbird.plan.gateways.rebalance import Move
 from ovenbird.plan.northbound.dirty import dirty_by_placement
 from ovenbird.plan.northbound.index import NbIndex
+from ovenbird.plan.objects.gateway_ports import (
+    ACTIVE_ACTIVE,
+    SHARED,
+    gateway_port_names,
+    gateway_port_networks,
+    is_pinned,
+    router_of,
+)
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.rows import (
+    PREFERRED_KEY,
+    PREFERRED_REQUEST_KEY,
+    UNREACHABLE_HOPS_KEY,
+    VACANT,
+    Gateway,
+    Placement,
+)
 
 DEFAULT_DELAY_S = 60
 """Default of `failback_delay_s`."""

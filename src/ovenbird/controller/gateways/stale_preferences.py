@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Callable, Collection
 from contextlib import suppress
 
-from ovenbird.controller.declared.records import preferred_gateway_uuid
-from ovenbird.controller.declared.store import Store
+from ovenbird.controller.store.records import preferred_gateway_uuid
+from ovenbird.controller.store.store import Store
 from ovenbird.ovsdb import OvsdbError, Transaction
 
 CHECK_INTERVAL_S = 30.0

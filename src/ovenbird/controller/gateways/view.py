@@ -10,28 +10,28 @@ import math
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 
-from ovenbird.controller.declared.records import NodeRecord
-from ovenbird.controller.declared.sb_watch import SbWatch
-from ovenbird.controller.declared.store import Store
 from ovenbird.controller.gateways.foreign_ports import ForeignPorts
 from ovenbird.controller.gateways.scheduler import router_states
+from ovenbird.controller.ovn.sb_watch import SbWatch
+from ovenbird.controller.store.records import NodeRecord
+from ovenbird.controller.store.store import Store
 from ovenbird.model.cluster import Role
-from ovenbird.model.cpu_pressure_facts import CpuPressureReport
-from ovenbird.model.facts import NO_FACTS, DaemonReport
-from ovenbird.model.heartbeat import HEARTBEAT_STALE_S, is_reporting, is_silent
-from ovenbird.plan.declared.gateway_ports import GatewayPort, gateway_ports_of
-from ovenbird.plan.declared.rows import Placement
+from ovenbird.model.reports.facts import NO_FACTS, DaemonReport
+from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S, is_reporting, is_silent
+from ovenbird.model.reports.sections import CpuPressureReport
+from ovenbird.plan.backups.sb_seed import RESTORED_KEY
 from ovenbird.plan.gateways import partition
-from ovenbird.plan.gateways.bfd_timers import bfd_timers
+from ovenbird.plan.gateways.bfd import bfd_timers
 from ovenbird.plan.gateways.dead_peers import BfdEndpoint, dead_peers
 from ovenbird.plan.gateways.failback import Gateways, RouterState
 from ovenbird.plan.gateways.foreign_lists import ForeignPort
 from ovenbird.plan.gateways.foreign_states import gateway_physnets, router_state
 from ovenbird.plan.gateways.partition import seen_by
 from ovenbird.plan.gateways.readiness import GatewayFacts, Readiness, ReadinessWatch
-from ovenbird.plan.health.silence import MAX_GAP_S
-from ovenbird.plan.health.switch_off import bfd_pair
-from ovenbird.plan.transfer.sb_seed import RESTORED_KEY
+from ovenbird.plan.objects.gateway_ports import GatewayPort, gateway_ports_of
+from ovenbird.plan.objects.rows import Placement
+from ovenbird.plan.status.drain import bfd_pair
+from ovenbird.plan.status.silence import MAX_GAP_S
 
 REQUIRED_DAEMONS = ("ovs-vswitchd", "ovn-controller")
 """A gateway cannot serve routers without these daemons."""

@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from itertools import groupby
 
-from ovenbird.model.objects import Key
-from ovenbird.plan.declared.gateway_ports import router_of
+from ovenbird.model.objects.kinds import Key
 from ovenbird.plan.gateways.rebalance import Move
+from ovenbird.plan.objects.gateway_ports import router_of
 
 BATCH_SIZE = 32
 """Gateway ports per batch, unless a single router has more.
 
-A batch must finish before the agents resume automatically (`ovenbird.host.gateway.move_pause`); 25 ports take 0.6 s
+A batch must finish before the agents resume automatically (`ovenbird.host.gateways.planned_move`); 25 ports take 0.6 s
 with seven hosts sharing two CPUs.
 """
 

@@ -9,8 +9,8 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
 from typing import Any
 
-from ovenbird.model.objects import Key
-from ovenbird.plan.declared.rows import Conflict, Plan, Step
+from ovenbird.model.objects.kinds import Key
+from ovenbird.plan.objects.rows import Conflict, Plan, Step
 
 SLICE = 100
 """Objects compared before yielding to the event loop."""

@@ -9,8 +9,8 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 
-from ovenbird.controller.declared.sb_watch import SbWatch
-from ovenbird.controller.declared.store import Store
+from ovenbird.controller.ovn.sb_watch import SbWatch
+from ovenbird.controller.store.store import Store
 from ovenbird.ovsdb import OvsdbError, Transaction
 
 CHECK_INTERVAL_S = 2.0

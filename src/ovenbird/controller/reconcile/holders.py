@@ -5,10 +5,10 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Mapping
 
-from ovenbird.controller.declared.nb_watch import NbWatch
-from ovenbird.controller.declared.sb_watch import SbWatch
-from ovenbird.controller.declared.store import Store
-from ovenbird.model.objects import Key, Port
+from ovenbird.controller.ovn.nb_watch import NbWatch
+from ovenbird.controller.ovn.sb_watch import SbWatch
+from ovenbird.controller.store.store import Store
+from ovenbird.model.objects.kinds import Key, Port
 
 
 class Holders:

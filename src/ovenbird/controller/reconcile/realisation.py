@@ -2,7 +2,7 @@
 
 Once NB contains the revision, `NB_Global.nb_cfg` is incremented and tracked through SB to each chassis. Concurrent
 callers share one increment, because each makes ovn-northd recompute everything. This module must never wait without a
-deadline, nor report a chassis as dead without evidence (`ovenbird.plan.health.realised`).
+deadline, nor report a chassis as dead without evidence (`ovenbird.plan.status.realised`).
 """
 
 from __future__ import annotations
@@ -12,14 +12,14 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from ovenbird.controller.declared.attached import is_machine, pending_settings
-from ovenbird.controller.declared.nb_watch import NbWatch
-from ovenbird.controller.declared.sb_watch import SbWatch
-from ovenbird.controller.declared.store import Store
+from ovenbird.controller.ovn.nb_watch import NbWatch
+from ovenbird.controller.ovn.sb_watch import SbWatch
+from ovenbird.controller.store.attached import is_machine, pending_settings
+from ovenbird.controller.store.store import Store
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Unavailable
 from ovenbird.ovsdb import OvsdbError, Transaction
-from ovenbird.plan.health.realised import (
+from ovenbird.plan.status.realised import (
     ChassisFacts,
     ChassisProgress,
     ClusterProgress,

@@ -13,42 +13,42 @@ import math
 import time
 from collections.abc import Collection, Sequence
 
-from ovenbird.controller.declared.fence import is_transient
-from ovenbird.controller.declared.nb_watch import NbChange, NbWatch
-from ovenbird.controller.declared.problems import ObjectProblem, Problems
-from ovenbird.controller.declared.state import StateChange
-from ovenbird.controller.declared.store import Store
 from ovenbird.controller.election.leadership import Leadership, LeadershipLost
 from ovenbird.controller.events import DRIFT_REPAIRED, NB_COMMITTED, NB_UNREACHABLE, Events
-from ovenbird.controller.gateways.connection_copy import ConnectionCopy
-from ovenbird.controller.gateways.dead_hops import BoundPorts
 from ovenbird.controller.gateways.foreign_scheduler import ForeignScheduler, add_edits
 from ovenbird.controller.gateways.health import GatewayHealth
-from ovenbird.controller.gateways.partition_groups import partitions_in_nb
+from ovenbird.controller.gateways.next_hops import BoundPorts
+from ovenbird.controller.gateways.partition import partitions_in_nb
 from ovenbird.controller.gateways.partition_watch import PartitionWatch
 from ovenbird.controller.gateways.planned_move import PlannedMove
+from ovenbird.controller.gateways.replication import ConnectionCopy
 from ovenbird.controller.gateways.scheduler import GatewayScheduler, Observation
 from ovenbird.controller.gateways.view import GatewayView
-from ovenbird.controller.reconcile.arrivals import Arrivals
+from ovenbird.controller.ovn.nb_watch import NbChange, NbWatch
 from ovenbird.controller.reconcile.audit import differing, drift, whole_plan
 from ovenbird.controller.reconcile.holders import Holders
+from ovenbird.controller.reconcile.migration import Arrivals
 from ovenbird.controller.reconcile.nb_options import missing_options, write_options
 from ovenbird.controller.reconcile.realisation import Realisation
 from ovenbird.controller.reconcile.steps import add_steps
 from ovenbird.controller.reconcile.worklist import Worklist, halves
-from ovenbird.model.clients import NEUTRON, read_clients
+from ovenbird.controller.store.fence import is_transient
+from ovenbird.controller.store.problems import ObjectProblem, Problems
+from ovenbird.controller.store.state import StateChange
+from ovenbird.controller.store.store import Store
 from ovenbird.model.cluster import Bfd
-from ovenbird.model.objects import Key
+from ovenbird.model.objects.kinds import Key
+from ovenbird.model.records.clients import NEUTRON, read_clients
 from ovenbird.ovsdb import NotConnected, OvsdbError, SchemaError, Transaction, TransactionError
-from ovenbird.plan.declared.rows import Plan
-from ovenbird.plan.gateways.bfd_timers import bfd_timers
+from ovenbird.plan.gateways.bfd import bfd_timers
 from ovenbird.plan.gateways.failback import Cause
-from ovenbird.plan.gateways.hold_down import HoldDown
+from ovenbird.plan.gateways.hysteresis import HoldDown
 from ovenbird.plan.gateways.partition import PairFault, parse_partitions
 from ovenbird.plan.northbound.bfd_watch import BFD_WATCH
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.diff import diff
 from ovenbird.plan.northbound.map_keys import NEUTRON_RESETS
+from ovenbird.plan.objects.rows import Plan
 from ovenbird.process.waiting import wait_event
 
 AUDIT_EVERY_S = 60.0

@@ -1,7 +1,7 @@
 """Writes system events to the event log: leader changes, unreachable hosts, repairs and other state changes.
 
 The active controller sees all of this in the replicas that it already has. It periodically compares the current state
-with the last logged state (`plan.health.state_changes`), and writes the events and the new state in one transaction.
+with the last logged state (`plan.status.events`), and writes the events and the new state in one transaction.
 `controller.gateways.history` logs changes of active gateways. This task must never block anything else.
 """
 
@@ -13,12 +13,6 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
-from ovenbird.controller.declared import event_log
-from ovenbird.controller.declared.marks import put_mark
-from ovenbird.controller.declared.records import EventRecord
-from ovenbird.controller.declared.state import DeclaredState
-from ovenbird.controller.declared.store import Store
-from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.election.leadership import Leadership
 from ovenbird.controller.events import (
     ACCESS_CHANGED,
@@ -35,12 +29,18 @@ from ovenbird.controller.events import (
 )
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.controller.reconcile.reconcile import Reconciler
+from ovenbird.controller.store import event_log
+from ovenbird.controller.store.marks import put_mark
+from ovenbird.controller.store.records import EventRecord
+from ovenbird.controller.store.state import DeclaredState
+from ovenbird.controller.store.store import Store
+from ovenbird.controller.store.writer import Proposal
 from ovenbird.model.errors import OvenbirdError
-from ovenbird.model.heartbeat import is_silent
-from ovenbird.model.losses import CHANGES_LOST
-from ovenbird.model.marks import LOGGED_STATE_MARK
 from ovenbird.model.problems import first_few
-from ovenbird.plan.health.state_changes import (
+from ovenbird.model.records.losses import CHANGES_LOST
+from ovenbird.model.records.marks import LOGGED_STATE_MARK
+from ovenbird.model.reports.heartbeat import is_silent
+from ovenbird.plan.status.events import (
     CONTROLLER,
     Holder,
     HostView,

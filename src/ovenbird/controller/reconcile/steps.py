@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from ovenbird.ovsdb import Transaction
-from ovenbird.plan.declared.rows import Delete, Insert, Mutate, Step, Update
+from ovenbird.plan.objects.rows import Delete, Insert, Mutate, Step, Update
 
 
 def add_step(txn: Transaction, step: Step) -> int:

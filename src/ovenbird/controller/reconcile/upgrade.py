@@ -11,19 +11,19 @@ import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 
-from ovenbird.controller.declared.marks import propose_moves, put_mark
-from ovenbird.controller.declared.store import Store
 from ovenbird.controller.events import ACCESS_CHANGED, DATABASE_CONVERTED, Events
+from ovenbird.controller.store.marks import propose_moves, put_mark
+from ovenbird.controller.store.store import Store
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError
-from ovenbird.model.facts import HostFacts
-from ovenbird.model.heartbeat import REPORT_VALID_S, is_reporting
-from ovenbird.model.marks import ACCESS_MARK
+from ovenbird.model.records.marks import ACCESS_MARK
+from ovenbird.model.reports.facts import HostFacts
+from ovenbird.model.reports.heartbeat import REPORT_VALID_S, is_reporting
 from ovenbird.model.versions import is_older
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
 from ovenbird.plan.operations.ovn_releases import schema_upgrade_blockers
 from ovenbird.plan.operations.rbac import access_stage, later_stage, may_convert_schema, next_access_stage
-from ovenbird.process.schemas import packaged_schema, packaged_version
+from ovenbird.process.daemons.schemas import packaged_schema, packaged_version
 
 CHECK_INTERVAL_S = 2.0
 WRITE_S = 5.0

@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 
-from ovenbird.controller.declared import join_tokens
-from ovenbird.controller.declared.store import Store
+from ovenbird.controller.hosts import join_tokens
+from ovenbird.controller.store.store import Store
 from ovenbird.model.errors import Timeout, Unavailable
 
 CHECK_INTERVAL_S = 1.0

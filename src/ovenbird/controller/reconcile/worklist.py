@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 
-from ovenbird.model.objects import KINDS, Declared, Key, Network
-from ovenbird.plan.declared.inventory import Draft, Inventory
+from ovenbird.model.objects.kinds import KINDS, Declared, Key, Network
 from ovenbird.plan.northbound.dirty import dirty
+from ovenbird.plan.objects.inventory import Draft, Inventory
 
 _ORDER = {kind: at for at, kind in enumerate(KINDS)}
 _PLACED_KINDS = frozenset({"Router", "ExternalNetwork"})

@@ -11,29 +11,38 @@ import asyncio
 import logging
 import time
 
-from ovenbird.host.chassis import daemons, networkd
-from ovenbird.host.chassis.datapath import accept_small_fragments, choose_datapath, remember_datapath
-from ovenbird.host.chassis.host_addresses import HostAddresses
-from ovenbird.host.chassis.link import (
+from ovenbird.host.addresses import networkd
+from ovenbird.host.addresses.host_addresses import HostAddresses
+from ovenbird.host.chassis.pause_exception import suspend_pause_without_switch
+from ovenbird.host.chassis.provider_ports import ProviderPorts
+from ovenbird.host.chassis.startup_gate import StartupGate
+from ovenbird.host.switch import daemons
+from ovenbird.host.switch.database import (
+    DATABASE,
+    TABLES,
+    is_settled,
+    remote_chassis,
+    root_row,
+    transaction_of,
+    view_of,
+)
+from ovenbird.host.switch.datapath import accept_small_fragments, choose_datapath, remember_datapath
+from ovenbird.host.switch.link import (
     give_to_userspace,
     has_interface,
     interface_indexes,
     keep_in_userspace,
     replaced_interfaces,
 )
-from ovenbird.host.chassis.pause_exception import suspend_pause_without_switch
-from ovenbird.host.chassis.provider_ports import ProviderPorts
-from ovenbird.host.chassis.rebuilt import has_sb_global
-from ovenbird.host.chassis.startup_gate import StartupGate
-from ovenbird.host.chassis.switch import DATABASE, TABLES, is_settled, remote_chassis, root_row, transaction_of, view_of
-from ovenbird.host.chassis.underlay import interfaces_with_address
+from ovenbird.host.switch.rebuilt import has_sb_global
+from ovenbird.host.switch.underlay import interfaces_with_address
 from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
 from ovenbird.model.cluster import Cluster, Database, Host, Role
-from ovenbird.model.facts import BfdReport
 from ovenbird.model.layout import Layout
 from ovenbird.model.lenient_json import NOT_KNOWN
+from ovenbird.model.reports.facts import BfdReport
 from ovenbird.ovsdb import Client, Replica, Row
-from ovenbird.plan.host.switch import (
+from ovenbird.plan.chassis.switch import (
     AddBridge,
     Datapath,
     SetBridge,
@@ -44,14 +53,14 @@ from ovenbird.plan.host.switch import (
     plan_switch,
     vlan_bridge,
 )
-from ovenbird.process import daemon
+from ovenbird.process.agent_state import repair_pause
 from ovenbird.process.command import run
-from ovenbird.process.daemon import DaemonSpec, Running
-from ovenbird.process.keys import tls_of
-from ovenbird.process.repair_pause import repair_pause
-from ovenbird.process.ruleset import RulesetMonitor
-from ovenbird.process.supervisor import DaemonSupervisor
-from ovenbird.process.task_health import task_health
+from ovenbird.process.daemons import daemon
+from ovenbird.process.daemons.daemon import DaemonSpec, Running
+from ovenbird.process.daemons.supervisor import DaemonSupervisor
+from ovenbird.process.system.keys import tls_of
+from ovenbird.process.system.ruleset import RulesetMonitor
+from ovenbird.process.tasks import task_health
 
 SWITCH_SET = "switch.set"
 SWITCH_REPAIRED = "switch.repaired"

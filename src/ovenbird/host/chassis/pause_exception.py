@@ -9,10 +9,10 @@ import asyncio
 import logging
 from collections.abc import Callable
 
-from ovenbird.model.facts import State
-from ovenbird.process.daemon import DaemonSpec
-from ovenbird.process.hang_detector import HangDetector
-from ovenbird.process.repair_pause import POLL_S, repair_pause
+from ovenbird.model.reports.facts import State
+from ovenbird.process.agent_state import POLL_S, repair_pause
+from ovenbird.process.daemons.daemon import DaemonSpec
+from ovenbird.process.daemons.hang_detector import HangDetector
 
 PAUSE_SUSPENDED = "agent.pause_suspended"
 IDLE_POLL_S = 1.0

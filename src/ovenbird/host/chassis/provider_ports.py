@@ -12,8 +12,8 @@ from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 
-from ovenbird.host.chassis.link import first_address
-from ovenbird.process.ruleset import ManagedTable
+from ovenbird.host.switch.link import first_address
+from ovenbird.process.system.ruleset import ManagedTable
 
 IF_INET6 = Path("/proc/net/if_inet6")
 ARP_IGNORE = "/proc/sys/net/ipv4/conf/{}/arp_ignore"

@@ -5,7 +5,7 @@ holds all of SB in memory. When no member is reachable, the agent copies the rel
 copy, and points ovn-controller to it until a member is back (docs/adr/0006-southbound-copy.md). The agent never writes
 to the relay, and never points ovn-controller to an empty SB.
 
-The copy is also used when the only other gateway has failed (`ovenbird.host.gateway.pair`). It then omits that gateway
+The copy is also used when the only other gateway has failed (`ovenbird.host.gateways.pair`). It then omits that gateway
 from the HA chassis groups, because ovn-controller serves a router without any BFD peer only as its sole candidate.
 """
 
@@ -18,21 +18,21 @@ import time
 from collections.abc import Callable, Collection
 from dataclasses import replace
 
-from ovenbird.host.chassis.pause import RECOMPUTE
-from ovenbird.host.chassis.rebuilt import RebuiltSouthbound
+from ovenbird.host.switch.pause import RECOMPUTE
+from ovenbird.host.switch.rebuilt import RebuiltSouthbound
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.errors import OvenbirdError
-from ovenbird.model.facts import SouthboundReport
 from ovenbird.model.layout import Layout
+from ovenbird.model.reports.facts import SouthboundReport
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
-from ovenbird.plan.host.southbound_path import Path, SouthboundState, Step, next_step, works_alone
-from ovenbird.process import daemon
+from ovenbird.plan.chassis.southbound_path import Path, SouthboundState, Step, next_step, works_alone
 from ovenbird.process.atomic_file import move_into_place, rename, write_atomically
 from ovenbird.process.command import run
-from ovenbird.process.daemon import DaemonSpec
-from ovenbird.process.keys import tls_of, tls_options
-from ovenbird.process.snapshot import write_snapshot
-from ovenbird.process.supervisor import DaemonSupervisor
+from ovenbird.process.daemons import daemon
+from ovenbird.process.daemons.daemon import DaemonSpec
+from ovenbird.process.daemons.snapshot import write_snapshot
+from ovenbird.process.daemons.supervisor import DaemonSupervisor
+from ovenbird.process.system.keys import tls_of, tls_options
 from ovenbird.process.waiting import wait_event
 
 COPY_TAKEN = "southbound.copy_taken"

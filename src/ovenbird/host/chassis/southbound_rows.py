@@ -1,7 +1,7 @@
 """A read-only SB replica that all tasks of a gateway's agent share.
 
-It monitors the addresses to announce (`host/gateway/announcer.py`), HA chassis group membership and unclaimed ports
-(`host/gateway/recompute.py`), and other gateways' claims (`host/gateway/stale_flows.py`), but no logical flows. While
+It monitors the addresses to announce (`host/gateways/announcer.py`), HA chassis group membership and unclaimed ports
+(`host/gateways/recompute.py`), and other gateways' claims (`host/gateways/stale_flows.py`), but no logical flows. While
 SB is unreachable, it keeps the last known rows.
 """
 
@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Collection
 
 from ovenbird.model.cluster import Cluster
 from ovenbird.ovsdb import Client, Replica, Row
-from ovenbird.plan.declared.rows import OWNER
+from ovenbird.plan.objects.rows import OWNER
 
 TABLES = {
     "Port_Binding": (

@@ -28,18 +28,18 @@ import time
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 
-from ovenbird.host.chassis.pause import paused
-from ovenbird.host.chassis.switch import remote_address, remote_chassis, root_row
 from ovenbird.host.chassis.tunnel_block import FilterBlock, FlowBlock
+from ovenbird.host.switch.database import remote_address, remote_chassis, root_row
+from ovenbird.host.switch.pause import paused
 from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, Replica, Transaction
-from ovenbird.plan.host.switch import MAPPINGS
-from ovenbird.process import daemon
+from ovenbird.plan.chassis.switch import MAPPINGS
 from ovenbird.process.command import run
-from ovenbird.process.daemon import DaemonSpec, Running
+from ovenbird.process.daemons import daemon
+from ovenbird.process.daemons.daemon import DaemonSpec, Running
 from ovenbird.process.waiting import async_attempts
 
 SWITCH_RELEASED = "switch.released"

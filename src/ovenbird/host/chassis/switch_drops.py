@@ -14,12 +14,12 @@ from contextlib import suppress
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
-from ovenbird.model.facts import Finding, State
+from ovenbird.model.reports.facts import Finding, State
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.host.evidence import DROPS
-from ovenbird.plan.host.switch import Datapath
-from ovenbird.process import daemon
-from ovenbird.process.log_files import LogFollower
+from ovenbird.plan.chassis.evidence import DROPS
+from ovenbird.plan.chassis.switch import Datapath
+from ovenbird.process.daemons import daemon
+from ovenbird.process.system.log_files import LogFollower
 
 POLL_S = 5.0
 MEMORY_S = 120.0

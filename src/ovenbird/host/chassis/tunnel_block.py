@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from ovenbird.host.wire.bridge_flows import ANY_OPENFLOW
 from ovenbird.process.command import run
-from ovenbird.process.ruleset import ManagedTable
+from ovenbird.process.system.ruleset import ManagedTable
 
 GENEVE_PORT = 6081
 LIFETIME_S = 10

@@ -14,14 +14,14 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.chassis.switch import DATABASE, is_settled, root_row, transaction_of, view_of
+from ovenbird.host.switch.database import DATABASE, is_settled, root_row, transaction_of, view_of
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Transaction
-from ovenbird.plan.host.switch import MAPPINGS, describe_steps, sharing_a_bridge
-from ovenbird.plan.host.vlan_move import plan_vlan_move
-from ovenbird.process.keys import tls_of
-from ovenbird.process.repair_pause import repair_pause
+from ovenbird.plan.chassis.switch import MAPPINGS, describe_steps, sharing_a_bridge
+from ovenbird.plan.chassis.vlans import plan_vlan_move
+from ovenbird.process.agent_state import repair_pause
+from ovenbird.process.system.keys import tls_of
 
 VLANS_MOVED = "switch.vlans_moved"
 POLL_S, IDLE_POLL_S = 1.0, 10.0

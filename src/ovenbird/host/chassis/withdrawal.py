@@ -5,17 +5,17 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import replace
 
-from ovenbird.host.chassis.address_move import AddressMove
-from ovenbird.host.chassis.daemons import ovn_controller
-from ovenbird.host.chassis.rollback import moves_dir
+from ovenbird.host.addresses.move import AddressMove
+from ovenbird.host.addresses.rollback import moves_dir
 from ovenbird.host.chassis.southbound import copy_spec, relay_spec
 from ovenbird.host.chassis.startup_gate import KEY as FLOW_RESTORE_WAIT
+from ovenbird.host.switch.daemons import ovn_controller
 from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
 from ovenbird.model.cluster import Cluster
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
-from ovenbird.process import daemon
 from ovenbird.process.command import run
+from ovenbird.process.daemons import daemon
 
 _OVN_PORTS = ("ovn-chassis-id", "ovn-localnet-port")
 """The external_ids keys of the tunnels and patch ports that ovn-controller creates."""

@@ -12,7 +12,7 @@ import struct
 from ipaddress import IPv6Address
 
 from ovenbird.host.wire.icmpv6 import unsolicited_advertisement
-from ovenbird.plan.host.announcing import Announcement
+from ovenbird.plan.gateway_host.announcing import Announcement
 
 _BROADCAST = b"\xff" * 6
 _ARP, _RARP, _DOT1Q = 0x0806, 0x8035, 0x8100

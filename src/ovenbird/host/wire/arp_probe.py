@@ -7,8 +7,8 @@ section 7.2.4). Both are unicast while the next hop responds, and broadcast or m
 router's address, and each call sends at most one probe per target.
 
 The same socket type, bound to an uplink where it sees frames before Open vSwitch does, receives the replies to requests
-sent from a router's address (`host/gateway/next_hop_confirmation.py`), and probes for address conflicts
-(`host/gateway/address_probing.py`).
+sent from a router's address (`host/gateways/next_hops.py`), and probes for address conflicts
+(`host/gateways/address_conflicts.py`).
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from ovenbird.host.wire.frame_filter import (
 from ovenbird.host.wire.icmpv6 import ICMPV6, NEIGHBOR_ADVERTISEMENT, parse_advertisement, solicitation
 from ovenbird.host.wire.ip_packet import ETH_P_IPV6
 from ovenbird.host.wire.packet_socket import ETH_P_8021Q, MIN_FRAME_BYTES, PacketSocket
-from ovenbird.plan.host.address_watch import UNSPECIFIED
+from ovenbird.plan.gateway_host.address_conflicts import UNSPECIFIED
 
 ETH_P_ARP = 0x0806
 BROADCAST = b"\xff" * 6

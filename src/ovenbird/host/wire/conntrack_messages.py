@@ -6,7 +6,7 @@ import struct
 
 from ovenbird.host.wire import ip_packet
 from ovenbird.host.wire.openflow import CONTROLLER, NICIRA, PACKET_OUT, VENDOR, Message, packet_out_with
-from ovenbird.plan.host.conntrack_entries import TCP, UDP, Ends, Entry
+from ovenbird.plan.conntrack.entries import TCP, UDP, Ends, Entry
 
 _FLUSH_ZONE, _FLUSH = 29, 32
 _ORIGINAL_TUPLE, _ZONE = 0, 2

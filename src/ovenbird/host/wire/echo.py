@@ -7,7 +7,7 @@ import struct
 from collections.abc import Callable
 
 from ovenbird.host.wire.ip_packet import IPV4, IPV6, checksum, frame, packed_addresses
-from ovenbird.model.echoes import Echo
+from ovenbird.model.reports.connectivity import Echo
 
 _ICMP = struct.Struct("!BBHHH")
 _TCP = struct.Struct("!HHIIBBHHH")

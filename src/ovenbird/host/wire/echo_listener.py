@@ -15,7 +15,7 @@ from ovenbird.host.wire.echo import dns_query
 from ovenbird.host.wire.frame_filter import ACCEPT, BYTE, HALF, Instruction, attach_filter, only_if
 from ovenbird.host.wire.ip_packet import ETH_P_IP, ETH_P_IPV6, ETHERNET, IPV4, IPV6
 from ovenbird.host.wire.packet_socket import ETH_P_ALL, MAX_FRAMES
-from ovenbird.model.echoes import CLOSED, OPEN, Echo
+from ovenbird.model.reports.connectivity import CLOSED, OPEN, Echo
 
 _MAX_FRAME_BYTES = 65536
 _RST = 0x04

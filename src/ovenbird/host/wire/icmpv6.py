@@ -9,7 +9,7 @@ import struct
 from ipaddress import IPv6Address
 
 from ovenbird.host.wire.ip_packet import ETH_P_IPV6, checksum
-from ovenbird.model.addresses6 import derived_address6
+from ovenbird.model.ipv6 import derived_address6
 
 ICMPV6 = 58
 NEIGHBOR_SOLICITATION, NEIGHBOR_ADVERTISEMENT = 135, 136

@@ -11,7 +11,7 @@ import struct
 from collections.abc import Iterable
 
 from ovenbird.host.wire.openflow import CONTROLLER, PACKET_OUT, Message, packet_out_with
-from ovenbird.plan.host.neighbor_sharing import LIFETIME_S, MAX_BINDINGS, Neighbor
+from ovenbird.plan.chassis.neighbors import LIFETIME_S, MAX_BINDINGS, Neighbor
 
 BINDING_TABLE, LOOKUP_TABLE = 66, 67
 """Where ovn-controller implements `get_arp` and `lookup_arp` (ovn-architecture(7)). See `is_known_layout`."""

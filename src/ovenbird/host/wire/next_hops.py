@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from ovenbird.host.wire.arp_probe import BROADCAST, ArpSocket, Target
-from ovenbird.model.facts import Finding, State
+from ovenbird.model.reports.facts import Finding, State
 from ovenbird.plan.gateways.probing import FAILURE_THRESHOLD, FAST_INTERVAL_S, NORMAL_INTERVAL_S, ProbeState
 
 EARLY_S = 0.005

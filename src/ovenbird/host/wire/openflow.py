@@ -17,7 +17,7 @@ from types import TracebackType
 from typing import Self
 
 from ovenbird.model.errors import Unavailable
-from ovenbird.plan.host.announcing import Ingress
+from ovenbird.plan.gateway_host.announcing import Ingress
 
 VERSION = 1
 _HELLO, _ERROR, _ECHO_REQUEST, _ECHO_REPLY, VENDOR, PACKET_OUT = 0, 1, 2, 3, 4, 13

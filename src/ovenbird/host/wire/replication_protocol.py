@@ -20,7 +20,7 @@ from ovenbird.model.lenient_json import from_json, to_json
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import Tls
 from ovenbird.ovsdb.remotes import load_pair
-from ovenbird.plan.host.replicated_entries import MAX_LINE
+from ovenbird.plan.replication.entries import MAX_LINE
 
 GREETING = b"ovenbird-connections 1\n"
 HANDSHAKE_S = 2.0

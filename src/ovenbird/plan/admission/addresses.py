@@ -8,10 +8,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from ovenbird.model.addresses import Subnet, format_address, parse_address
-from ovenbird.model.objects import Declared, Key, Port
+from ovenbird.model.objects.kinds import Declared, Key, Port
 from ovenbird.plan.admission.findings import FieldRef, Findings
-from ovenbird.plan.declared.index_terms import claimed_mac
-from ovenbird.plan.declared.inventory import InventoryView
+from ovenbird.plan.objects.index_terms import claimed_mac
+from ovenbird.plan.objects.inventory import InventoryView
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -13,11 +13,12 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from ovenbird.model.addresses import parse_subnet
-from ovenbird.model.documents import Document, bad_input
 from ovenbird.model.errors import Problem, Refused, UserError
-from ovenbird.model.explain import did_you_mean
-from ovenbird.model.objects import Declared, ExternalNetwork, Key, Network, Port, Router
+from ovenbird.model.input.explain import did_you_mean
+from ovenbird.model.manifests.documents import Document, bad_input
+from ovenbird.model.objects.kinds import Declared, ExternalNetwork, Key, Network, Port, Router
 from ovenbird.model.problems import collapse_similar, first_few
+from ovenbird.plan.admission.address_conflicts import ProbeResults, check, prepare
 from ovenbird.plan.admission.allocation import (
     allocate,
     allocation_ranges,
@@ -26,24 +27,23 @@ from ovenbird.plan.admission.allocation import (
     pool_of,
     retained_assignment,
 )
-from ovenbird.plan.admission.empty_lists import check_empty_lists
+from ovenbird.plan.admission.bgp import RoutedChecks, RoutedPhysnets
 from ovenbird.plan.admission.findings import FieldRef, Findings
 from ovenbird.plan.admission.gateways import GatewayChecks
 from ovenbird.plan.admission.hosts import deletion_problems
+from ovenbird.plan.admission.mistakes import check_empty_lists
 from ovenbird.plan.admission.objects import ObjectChecks
-from ovenbird.plan.admission.probed import ProbeResults, check, prepare
 from ovenbird.plan.admission.review.concerns import Site
 from ovenbird.plan.admission.review.rules import review
-from ovenbird.plan.admission.routed import RoutedChecks, RoutedPhysnets
 from ovenbird.plan.admission.split_rules import check_split_rules
 from ovenbird.plan.admission.topology import TopologyChecks
 from ovenbird.plan.capabilities import BASELINE, Capabilities
-from ovenbird.plan.declared.change import Admission, Change, change_of
-from ovenbird.plan.declared.gateway_ports import gateway_port_networks, is_pinned
-from ovenbird.plan.declared.health_checks import balancers_to_reassign
-from ovenbird.plan.declared.index_terms import probe_sources
-from ovenbird.plan.declared.inventory import Draft, Inventory
-from ovenbird.plan.declared.widening import widenings
+from ovenbird.plan.objects.change import Admission, Change, change_of
+from ovenbird.plan.objects.gateway_ports import gateway_port_networks, is_pinned
+from ovenbird.plan.objects.index_terms import probe_sources
+from ovenbird.plan.objects.inventory import Draft, Inventory
+from ovenbird.plan.objects.load_balancers import balancers_to_reassign
+from ovenbird.plan.objects.widening import widenings
 
 _SUGGESTIONS = 5
 """Number of missing objects for which a similar name is suggested. A long list of names is unlikely to be typos."""

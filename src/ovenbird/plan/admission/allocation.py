@@ -24,7 +24,7 @@ from ovenbird.model.addresses import (
     parse_range,
     parse_subnet,
 )
-from ovenbird.model.objects import (
+from ovenbird.model.objects.kinds import (
     CLUSTER_KINDS,
     KINDS,
     Assigned,
@@ -39,9 +39,9 @@ from ovenbird.model.objects import (
     SecurityGroup,
     Spec,
 )
-from ovenbird.plan.declared.gateway_ports import gateway_port_networks
-from ovenbird.plan.declared.health_checks import allocate_probe_sources, lacks_addresses, retained_probe_sources
-from ovenbird.plan.declared.inventory import Draft, InventoryView
+from ovenbird.plan.objects.gateway_ports import gateway_port_networks
+from ovenbird.plan.objects.inventory import Draft, InventoryView
+from ovenbird.plan.objects.load_balancers import allocate_probe_sources, lacks_addresses, retained_probe_sources
 
 _KIND_ORDER = {kind: at for at, kind in enumerate(KINDS)}
 _DIGITS = re.compile(r"(\d+)")

@@ -10,11 +10,11 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
 from typing import NamedTuple
 
-from ovenbird.model.documents import Document
 from ovenbird.model.errors import Problem
-from ovenbird.model.explain import did_you_mean
-from ovenbird.model.objects import Key
-from ovenbird.plan.declared.inventory import InventoryView
+from ovenbird.model.input.explain import did_you_mean
+from ovenbird.model.manifests.documents import Document
+from ovenbird.model.objects.kinds import Key
+from ovenbird.plan.objects.inventory import InventoryView
 
 _SUGGESTIONS = 20
 """Number of missing references that get a suggestion. Searching all names for each of thousands would be too slow."""

@@ -9,8 +9,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from ovenbird.model.addresses import Subnet, parse_subnet
-from ovenbird.model.explain import did_you_mean
-from ovenbird.model.objects import (
+from ovenbird.model.input.explain import did_you_mean
+from ovenbird.model.objects.kinds import (
     Declared,
     ExternalNetwork,
     FloatingIP,
@@ -21,12 +21,12 @@ from ovenbird.model.objects import (
     RouterGateways,
 )
 from ovenbird.plan.admission.findings import FieldRef, Findings
-from ovenbird.plan.declared.gateway_ports import ACTIVE_ACTIVE, SHARED, SHARED_FIELDS, gateway_port_count, is_pinned
-from ovenbird.plan.declared.index_terms import target_ports
-from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.mtu import is_bridged
-from ovenbird.plan.declared.reachability import router_between
-from ovenbird.plan.declared.transit import TRANSIT
+from ovenbird.plan.objects.gateway_ports import ACTIVE_ACTIVE, SHARED, SHARED_FIELDS, gateway_port_count, is_pinned
+from ovenbird.plan.objects.index_terms import target_ports
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.mtu import is_bridged
+from ovenbird.plan.objects.reachability import router_between
+from ovenbird.plan.objects.transit import TRANSIT
 
 _MODE = ("gateways", "mode")
 _REDIRECT = ("gateways", "redirect")

@@ -8,15 +8,15 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 
 from ovenbird.model.cluster import Cluster, Role
-from ovenbird.model.declared_cluster import cluster_from_objects
-from ovenbird.model.documents import Document, bad_input
 from ovenbird.model.errors import Problem, Refused, UserError
-from ovenbird.model.explain import did_you_mean
-from ovenbird.model.objects import CLUSTER_KINDS, Host, Key
-from ovenbird.model.objects import Cluster as Settings
+from ovenbird.model.input.explain import did_you_mean
+from ovenbird.model.manifests.declared_cluster import cluster_from_objects
+from ovenbird.model.manifests.documents import Document, bad_input
+from ovenbird.model.objects.kinds import CLUSTER_KINDS, Host, Key
+from ovenbird.model.objects.kinds import Cluster as Settings
 from ovenbird.plan.admission.findings import FieldRef, Findings
-from ovenbird.plan.declared.change import Change
-from ovenbird.plan.declared.inventory import Inventory, InventoryView
+from ovenbird.plan.objects.change import Change
+from ovenbird.plan.objects.inventory import Inventory, InventoryView
 from ovenbird.plan.pacemaker.site import site_of, site_problems
 
 CENTRAL = Role.CENTRAL.value

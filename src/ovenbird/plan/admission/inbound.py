@@ -10,14 +10,14 @@ from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 
 from ovenbird.model.addresses import is_outside_ranges, parse_address, parse_subnet
-from ovenbird.model.addresses6 import address6_to_int
-from ovenbird.model.objects import Declared, ExternalNetwork, FloatingIP, Key, LoadBalancer, Network, Port, Router
+from ovenbird.model.ipv6 import address6_to_int
+from ovenbird.model.objects.kinds import Declared, ExternalNetwork, FloatingIP, Key, LoadBalancer, Network, Port, Router
 from ovenbird.plan.admission.addresses import AddressChecks
 from ovenbird.plan.admission.allocation import pool_of
 from ovenbird.plan.admission.findings import FieldRef, Findings
-from ovenbird.plan.declared.index_terms import target_ports
-from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.reachability import router_between
+from ovenbird.plan.objects.index_terms import target_ports
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.reachability import router_between
 
 Path = tuple[str | int, ...]
 

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from ovenbird.model.addresses6 import address6_to_int, derived_address6, is_assignable6, is_within, router_address6
-from ovenbird.model.objects import (
+from ovenbird.model.ipv6 import address6_to_int, derived_address6, is_assignable6, is_within, router_address6
+from ovenbird.model.objects.kinds import (
     ExternalNetwork,
     FloatingIP,
     Key,
@@ -20,14 +20,14 @@ from ovenbird.model.objects import (
 )
 from ovenbird.plan.admission.findings import FieldRef, Findings
 from ovenbird.plan.capabilities import BASELINE, Capabilities
-from ovenbird.plan.declared.addressing6 import gateway_port_address6
-from ovenbird.plan.declared.gateway_ports import gateway_ports_of, is_pinned
-from ovenbird.plan.declared.index_terms import target_ports
-from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.reachability import router_between
-from ovenbird.plan.declared.transit import TRANSIT6
 from ovenbird.plan.northbound.gateway_router import ANYWHERE6
 from ovenbird.plan.northbound.multi_external import default_network
+from ovenbird.plan.objects.gateway_ports import gateway_ports_of, is_pinned
+from ovenbird.plan.objects.index_terms import target_ports
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.ipv6 import gateway_port_address6
+from ovenbird.plan.objects.reachability import router_between
+from ovenbird.plan.objects.transit import TRANSIT6
 
 _EXAMPLE_MAC = "0a:12:34:56:78:9a"
 _SHOWN = 5

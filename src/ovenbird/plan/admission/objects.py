@@ -18,8 +18,8 @@ from ovenbird.model.addresses import (
     parse_range,
     parse_subnet,
 )
-from ovenbird.model.explain import did_you_mean
-from ovenbird.model.objects import (
+from ovenbird.model.input.explain import did_you_mean
+from ovenbird.model.objects.kinds import (
     Declared,
     ExternalNetwork,
     FloatingIP,
@@ -31,14 +31,14 @@ from ovenbird.model.objects import (
     RouterExternal,
     SecurityGroup,
 )
-from ovenbird.model.router_external import Outgoing
+from ovenbird.model.objects.router_external import Outgoing
 from ovenbird.plan.admission.addresses import AddressChecks
 from ovenbird.plan.admission.findings import FieldRef, Findings
 from ovenbird.plan.admission.inbound import InboundChecks
 from ovenbird.plan.admission.ipv6 import Ipv6Checks
 from ovenbird.plan.capabilities import Capabilities
-from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.mtu import is_tunnelled
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.mtu import is_tunnelled
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

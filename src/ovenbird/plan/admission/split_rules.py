@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from ovenbird.model.documents import Document
-from ovenbird.model.objects import Key, SecurityGroup
-from ovenbird.model.security_group import Rule
-from ovenbird.model.yaml_text import yaml_line
+from ovenbird.model.input.yaml_text import yaml_line
+from ovenbird.model.manifests.documents import Document
+from ovenbird.model.objects.kinds import Key, SecurityGroup
+from ovenbird.model.objects.security_groups import Rule
 from ovenbird.plan.admission.findings import FieldRef, Findings
-from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.permissions import rule_phrase
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.security_groups import rule_phrase
 
 
 def check_split_rules(base: InventoryView, changing: Mapping[Key, Document], found: Findings) -> None:

@@ -9,12 +9,12 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from ovenbird.model.addresses import Subnet, parse_address, parse_subnet
-from ovenbird.model.objects import ExternalNetwork, Key, Network, Router
+from ovenbird.model.objects.kinds import ExternalNetwork, Key, Network, Router
 from ovenbird.plan.admission.findings import FieldRef, Findings
 from ovenbird.plan.admission.ipv6 import Ipv6Checks
-from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.mtu import CompileContext, network_mtu
 from ovenbird.plan.northbound.multi_external import default_network
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.mtu import CompileContext, network_mtu
 
 _DEFAULT_ROUTE = "0.0.0.0/0"
 AttachedSubnet = tuple[Subnet, Key]

@@ -15,9 +15,9 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 
 from ovenbird.model.cluster import ChassisNames
-from ovenbird.plan.declared.rows import OWNER, VACANT, Columns
 from ovenbird.plan.gateways.failback import Gateways
 from ovenbird.plan.gateways.placement import MAX_PRIORITY
+from ovenbird.plan.objects.rows import OWNER, VACANT, Columns
 
 PRIORITY_KEY = "ovenbird-priority"
 """external_ids key of an edited row: "OWNER'S:WRITTEN"."""

@@ -6,13 +6,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from ovenbird.model.cluster import Cluster, Role
-from ovenbird.model.objects import ExternalNetwork
-from ovenbird.plan.declared.inventory import InventoryView
+from ovenbird.model.objects.kinds import ExternalNetwork
 from ovenbird.plan.gateways.failback import RouterState
 from ovenbird.plan.gateways.foreign_lists import ForeignPort
 from ovenbird.plan.gateways.health import Requirements
 from ovenbird.plan.gateways.next_hops import is_on, watched_name
 from ovenbird.plan.gateways.partition import Pair, Partition, allowed_members
+from ovenbird.plan.objects.inventory import InventoryView
 
 MODE = "foreign"
 FOREIGN_KIND = "ForeignRouter"

@@ -15,8 +15,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from ovenbird.model.cluster import GatewayTimes
-from ovenbird.model.facts import Finding, State
-from ovenbird.plan.gateways.hold_down import HoldDown
+from ovenbird.model.reports.facts import Finding, State
+from ovenbird.plan.gateways.hysteresis import HoldDown
 
 OVN_CONTROLLER = "ovn-controller"
 OVS_VSWITCHD = "ovs-vswitchd"

@@ -10,11 +10,11 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from ovenbird.model.errors import Refused, UserError
-from ovenbird.model.explain import did_you_mean
-from ovenbird.plan.declared.gateway_ports import router_of
+from ovenbird.model.input.explain import did_you_mean
 from ovenbird.plan.gateways.failback import Failback, FailbackState, Gateways, RouterState, decide
 from ovenbird.plan.gateways.foreign_states import MODE as FOREIGN
 from ovenbird.plan.gateways.rebalance import Assignment, Move, rebalance
+from ovenbird.plan.objects.gateway_ports import router_of
 
 _LONG_AGO = FailbackState(changed_s=-math.inf, settled=True)
 MAX_SHOWN = 5

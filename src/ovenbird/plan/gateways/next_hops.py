@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from ovenbird.model.addresses import parse_address, parse_subnet
-from ovenbird.model.addresses6 import is_within
-from ovenbird.model.objects import ExternalNetwork, Route, Router
+from ovenbird.model.ipv6 import is_within
+from ovenbird.model.objects.kinds import ExternalNetwork, Route, Router
 from ovenbird.plan.gateways.health import Requirements, hop_name
 
 DEFAULT_ROUTES = ("0.0.0.0/0", "::/0")

@@ -15,8 +15,8 @@ from dataclasses import dataclass, field, replace
 from enum import Enum
 from itertools import combinations
 
-from ovenbird.model.heartbeat import MISSED_HEARTBEAT_S, REPORT_VALID_S, is_reporting
-from ovenbird.plan.gateways.hold_down import HoldDown
+from ovenbird.model.reports.heartbeat import MISSED_HEARTBEAT_S, REPORT_VALID_S, is_reporting
+from ovenbird.plan.gateways.hysteresis import HoldDown
 
 SETTLE_S = 0.3
 """How long the session between two gateways must be down, if both have had other sessions up for `STEADY_S`."""
@@ -52,7 +52,7 @@ class Host:
     matters: bool = False
     """Whether SB shows it as a router's active gateway, or as a group member of a router that has none."""
     failed_peer: str = ""
-    """The gateway that it has found dead on both networks (`ovenbird.plan.host.gateway_pair`)."""
+    """The gateway that it has found dead on both networks (`ovenbird.plan.gateway_host.pair`)."""
 
     @property
     def has_heartbeat(self) -> bool:

@@ -15,8 +15,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import pairwise
 
-from ovenbird.plan.declared.rows import Gateway, Placement
 from ovenbird.plan.gateways.health import Requirements
+from ovenbird.plan.objects.rows import Gateway, Placement
 
 TOP_PRIORITY = 100
 PRIORITY_STEP = 10

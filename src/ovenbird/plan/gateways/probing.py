@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from ovenbird.model.facts import State
+from ovenbird.model.reports.facts import State
 
 FAILURE_THRESHOLD = 5
 SUCCESS_THRESHOLD = 3

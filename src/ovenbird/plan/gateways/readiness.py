@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from ovenbird.model.heartbeat import is_reporting
+from ovenbird.model.reports.heartbeat import is_reporting
 
 BEHIND_S = 5.0
 """How long a chassis may take to confirm nb_cfg. Every change is briefly unconfirmed."""

@@ -12,10 +12,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ovenbird.model.objects import Declared, ExternalNetwork, Key
-from ovenbird.plan.declared import names
-from ovenbird.plan.declared.mtu import CompileContext
-from ovenbird.plan.declared.rows import OWNER, PARTITIONED_KEY, NbRow, Parent, row_uuid
+from ovenbird.model.objects.kinds import Declared, ExternalNetwork, Key
+from ovenbird.plan.objects import names
+from ovenbird.plan.objects.mtu import CompileContext
+from ovenbird.plan.objects.rows import OWNER, PARTITIONED_KEY, NbRow, Parent, row_uuid
 
 BFD_WATCH = Key("Gateways", "bfd-watch")
 """The owner of the rows for foreign routers. It is not a declared object."""

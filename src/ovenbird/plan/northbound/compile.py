@@ -21,7 +21,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ovenbird.model.objects import (
+from ovenbird.model.objects.kinds import (
     Declared,
     ExternalNetwork,
     FloatingIP,
@@ -32,26 +32,26 @@ from ovenbird.model.objects import (
     Router,
     SecurityGroup,
 )
-from ovenbird.plan.declared import names
-from ovenbird.plan.declared.addressing6 import port_address6
-from ovenbird.plan.declared.gateway_ports import floating_ip_gateway_port, gateway_ports_of
-from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.mtu import CompileContext
-from ovenbird.plan.declared.port_security import routed_prefixes
-from ovenbird.plan.declared.reachability import floating_ip_of, router_between
-from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
-from ovenbird.plan.declared.virtual_ips import peer_groups
 from ovenbird.plan.northbound.bfd_watch import BFD_WATCH, foreign_watch_rows, watch_rows
 from ovenbird.plan.northbound.dns import filter_membership, record_rows, responder_rows
-from ovenbird.plan.northbound.load_balancer import load_balancer_rows
+from ovenbird.plan.northbound.load_balancers import load_balancer_rows
 from ovenbird.plan.northbound.migration import arrival_policies
 from ovenbird.plan.northbound.multi_external import reroute_policy
 from ovenbird.plan.northbound.network import external_network_rows, network_rows, snat_row, uses_dhcpv6
-from ovenbird.plan.northbound.pinning import floating_ip_pin, target_address
 from ovenbird.plan.northbound.qos import qos_rows
+from ovenbird.plan.northbound.reply_routes import floating_ip_pin, target_address
 from ovenbird.plan.northbound.router import router_rows
-from ovenbird.plan.northbound.security_group import security_group_rows
-from ovenbird.plan.northbound.virtual import held_addresses, virtual_columns
+from ovenbird.plan.northbound.security_groups import security_group_rows
+from ovenbird.plan.northbound.virtual_ips import held_addresses, virtual_columns
+from ovenbird.plan.objects import names
+from ovenbird.plan.objects.gateway_ports import floating_ip_gateway_port, gateway_ports_of
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.ipv6 import port_address6
+from ovenbird.plan.objects.mtu import CompileContext
+from ovenbird.plan.objects.port_security import routed_prefixes
+from ovenbird.plan.objects.reachability import floating_ip_of, router_between
+from ovenbird.plan.objects.rows import OWNER, NbRow, Parent, row_uuid
+from ovenbird.plan.objects.virtual_ips import peer_groups
 
 __all__ = ["CompileContext", "compile_object"]
 

@@ -15,10 +15,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from ovenbird.model.objects import KINDS, Key
-from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.mtu import CompileContext
-from ovenbird.plan.declared.rows import Conflict, ConflictKind, Delete, Insert, Mutate, NbRow, Plan, Step, Update
+from ovenbird.model.objects.kinds import KINDS, Key
 from ovenbird.plan.northbound.compile import compile_object
 from ovenbird.plan.northbound.map_keys import Pairs, merged
 from ovenbird.plan.northbound.view import (
@@ -33,6 +30,9 @@ from ovenbird.plan.northbound.view import (
     Holder,
     NbView,
 )
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.mtu import CompileContext
+from ovenbird.plan.objects.rows import Conflict, ConflictKind, Delete, Insert, Mutate, NbRow, Plan, Step, Update
 
 _TABLE_ORDER = {table: at for at, table in enumerate(TABLES)}
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from ovenbird.model.objects import (
+from ovenbird.model.objects.kinds import (
     Declared,
     ExternalNetwork,
     FloatingIP,
@@ -20,16 +20,16 @@ from ovenbird.model.objects import (
     Router,
     SecurityGroup,
 )
-from ovenbird.plan.declared.gateway_ports import gateway_port_count, is_pinned, router_of
-from ovenbird.plan.declared.index_terms import target_ports
-from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.mtu import is_bridged
-from ovenbird.plan.declared.port_security import next_hop_ports
-from ovenbird.plan.declared.reachability import outgoing_router, router_between
-from ovenbird.plan.declared.rows import Placement
-from ovenbird.plan.declared.virtual_ips import balancers_in_group, balancers_of
 from ovenbird.plan.northbound.migration import is_migrating
-from ovenbird.plan.northbound.virtual import holder_keys
+from ovenbird.plan.northbound.virtual_ips import holder_keys
+from ovenbird.plan.objects.gateway_ports import gateway_port_count, is_pinned, router_of
+from ovenbird.plan.objects.index_terms import target_ports
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.mtu import is_bridged
+from ovenbird.plan.objects.port_security import next_hop_ports
+from ovenbird.plan.objects.reachability import outgoing_router, router_between
+from ovenbird.plan.objects.rows import Placement
+from ovenbird.plan.objects.virtual_ips import balancers_in_group, balancers_of
 
 
 def dirty(changed: Iterable[Key], old: InventoryView, new: InventoryView) -> frozenset[Key]:

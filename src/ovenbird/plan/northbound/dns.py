@@ -15,12 +15,12 @@ from collections.abc import Iterator, Sequence
 from ipaddress import ip_address
 from typing import Any
 
-from ovenbird.model.objects import Declared, Key, Network, Port
+from ovenbird.model.objects.kinds import Declared, Key, Network, Port
 from ovenbird.plan.capabilities import Capabilities
-from ovenbird.plan.declared import names
-from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.reachability import groups_of
-from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
+from ovenbird.plan.objects import names
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.reachability import groups_of
+from ovenbird.plan.objects.rows import OWNER, NbRow, Parent, row_uuid
 
 FIRST_CLIENT_PORT = 1024
 """Resolvers send their queries from this port or a higher one (RFC 5452)."""
@@ -89,7 +89,7 @@ def _router_rules(declared: Declared, router: str, capabilities: Capabilities) -
         yield _rule(declared, "QoS", response, Parent("Logical_Switch", switch, "qos_rules"))
     else:
         # OVN turns the query into its response, which keeps the mark. Other queries keep it too, and so need
-        # `host.chassis.marked_routes`, which cannot work with the tunnels of OVN 25.03: they have a local address.
+        # `host.tunnels.marked_routes`, which cannot work with the tunnels of OVN 25.03: they have a local address.
         query = {
             "match": f'outport == "{port}" && udp.dst == 53',
             "action": "allow",

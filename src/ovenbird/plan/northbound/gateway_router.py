@@ -23,15 +23,19 @@ from ipaddress import ip_network
 from typing import Any
 
 from ovenbird.model.addresses import derived_mac, parse_address, parse_subnet
-from ovenbird.model.addresses6 import PREFIX_LEN, is_link_local, is_within
-from ovenbird.model.objects import Declared, ExternalNetwork, Network, Router
-from ovenbird.plan.declared import names
-from ovenbird.plan.declared.addressing6 import announced_addresses6, gateway_port_address6
-from ovenbird.plan.declared.gateway_ports import GatewayPort, gateway_ports_of
-from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.mtu import CompileContext, external_gateway_mtu
-from ovenbird.plan.declared.rows import ANNOUNCED6, OWNER, NbRow, Parent, row_uuid
-from ovenbird.plan.declared.transit import (
+from ovenbird.model.ipv6 import PREFIX_LEN, is_link_local, is_within
+from ovenbird.model.objects.kinds import Declared, ExternalNetwork, Network, Router
+from ovenbird.plan.gateways.dead_next_hops import installed
+from ovenbird.plan.gateways.neighbors import MAC_BINDING_AGE_S
+from ovenbird.plan.northbound.qos import qos_rows
+from ovenbird.plan.northbound.reply_routes import internal_traffic_policy
+from ovenbird.plan.objects import names
+from ovenbird.plan.objects.gateway_ports import GatewayPort, gateway_ports_of
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.ipv6 import announced_addresses6, gateway_port_address6
+from ovenbird.plan.objects.mtu import CompileContext, external_gateway_mtu
+from ovenbird.plan.objects.rows import ANNOUNCED6, OWNER, NbRow, Parent, row_uuid
+from ovenbird.plan.objects.transit import (
     DISTRIBUTED_ADDRESS,
     DISTRIBUTED_ADDRESS6,
     TRANSIT_PREFIX,
@@ -40,10 +44,6 @@ from ovenbird.plan.declared.transit import (
     transit_address6,
     watch_address,
 )
-from ovenbird.plan.gateways.dead_hops import installed
-from ovenbird.plan.gateways.mac_bindings import MAC_BINDING_AGE_S
-from ovenbird.plan.northbound.pinning import internal_traffic_policy
-from ovenbird.plan.northbound.qos import qos_rows
 
 ANYWHERE, ANYWHERE6 = "0.0.0.0/0", "::/0"
 SHARED_SWITCH_OPTIONS = {"always_learn_from_arp_request": "false", "dynamic_neigh_routers": "true"}

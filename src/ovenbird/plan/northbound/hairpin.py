@@ -13,15 +13,15 @@ from collections import defaultdict
 from collections.abc import Iterator
 from ipaddress import ip_address, ip_network
 
-from ovenbird.model.objects import Declared, Key, LoadBalancer, Network, Port, SecurityGroup
-from ovenbird.model.security_group import Rule
-from ovenbird.plan.declared import names
-from ovenbird.plan.declared.index_terms import target_ports
-from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.rows import NbRow
-from ovenbird.plan.declared.virtual_ips import balancers_in_group, groups_by_holder, peer_groups
-from ovenbird.plan.northbound.pinning import target_address
-from ovenbird.plan.northbound.security_group import inward_acl_row, matches
+from ovenbird.model.objects.kinds import Declared, Key, LoadBalancer, Network, Port, SecurityGroup
+from ovenbird.model.objects.security_groups import Rule
+from ovenbird.plan.northbound.reply_routes import target_address
+from ovenbird.plan.northbound.security_groups import inward_acl_row, matches
+from ovenbird.plan.objects import names
+from ovenbird.plan.objects.index_terms import target_ports
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.rows import NbRow
+from ovenbird.plan.objects.virtual_ips import balancers_in_group, groups_by_holder, peer_groups
 
 
 def hairpin_rows(declared: Declared, inventory: InventoryView) -> Iterator[NbRow]:

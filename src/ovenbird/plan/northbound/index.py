@@ -9,8 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TypeVar
 
-from ovenbird.model.objects import Key
-from ovenbird.plan.declared.rows import Columns
+from ovenbird.model.objects.kinds import Key
 from ovenbird.plan.northbound.view import (
     CHILD_SETS,
     LISTS,
@@ -21,6 +20,7 @@ from ovenbird.plan.northbound.view import (
     ActualRow,
     Holder,
 )
+from ovenbird.plan.objects.rows import Columns
 
 K = TypeVar("K")
 V = TypeVar("V")

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from ovenbird.model.objects import Declared, Port
-from ovenbird.plan.declared import names
-from ovenbird.plan.declared.gateway_ports import gateway_ports_of
-from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
-from ovenbird.plan.northbound.virtual import holder_keys
+from ovenbird.model.objects.kinds import Declared, Port
+from ovenbird.plan.northbound.virtual_ips import holder_keys
+from ovenbird.plan.objects import names
+from ovenbird.plan.objects.gateway_ports import gateway_ports_of
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.rows import OWNER, NbRow, Parent, row_uuid
 
 _PRIORITY = 4000
 """Above the policies that reroute."""

@@ -13,10 +13,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ovenbird.model.objects import Declared, ExternalNetwork, FloatingIP, Router
-from ovenbird.plan.declared import names
-from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
+from ovenbird.model.objects.kinds import Declared, ExternalNetwork, FloatingIP, Router
+from ovenbird.plan.objects import names
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.rows import OWNER, NbRow, Parent, row_uuid
 
 _REROUTE_PRIORITY = 1000
 """Priority of the routing policy."""

@@ -10,15 +10,15 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from ovenbird.model.addresses import derived_mac, gateway_address
-from ovenbird.model.addresses6 import PREFIX_LEN, router_address6
-from ovenbird.model.objects import Declared, ExternalNetwork, Key, Network, Router
-from ovenbird.plan.declared import names
-from ovenbird.plan.declared.addressing6 import gateway_port_address6
-from ovenbird.plan.declared.gateway_ports import gateway_ports_of, is_pinned
-from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.mtu import IPV6_MIN_MTU, CompileContext, internal_gateway_mtu, network_mtu
-from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
+from ovenbird.model.ipv6 import PREFIX_LEN, router_address6
+from ovenbird.model.objects.kinds import Declared, ExternalNetwork, Key, Network, Router
 from ovenbird.plan.northbound.gateway_router import network_gateway_rows
+from ovenbird.plan.objects import names
+from ovenbird.plan.objects.gateway_ports import gateway_ports_of, is_pinned
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.ipv6 import gateway_port_address6
+from ovenbird.plan.objects.mtu import IPV6_MIN_MTU, CompileContext, internal_gateway_mtu, network_mtu
+from ovenbird.plan.objects.rows import OWNER, NbRow, Parent, row_uuid
 
 RA_MAX_INTERVAL_S = "60"
 """A starting workload sends a solicitation. Periodic advertisements are for workloads older than the prefix."""

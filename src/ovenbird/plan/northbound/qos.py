@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from ovenbird.model.objects import Declared
-from ovenbird.model.qos import Limit, Qos
-from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
+from ovenbird.model.objects.kinds import Declared
+from ovenbird.model.objects.qos import Limit, Qos
+from ovenbird.plan.objects.rows import OWNER, NbRow, Parent, row_uuid
 
 ADDRESS_PRIORITY, PORT_PRIORITY = 2000, 1000
 """Rule priorities. A floating IP's rule takes precedence over its router's."""

@@ -9,26 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ovenbird.model.addresses6 import PREFIX_LEN
-from ovenbird.model.objects import Declared, ExternalNetwork, Router
-from ovenbird.plan.declared import names
-from ovenbird.plan.declared.addressing6 import announced_addresses6, gateway_port_address6
-from ovenbird.plan.declared.gateway_ports import GatewayPort, gateway_ports_of, is_pinned
-from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.mtu import CompileContext, external_gateway_mtu, is_bridged
-from ovenbird.plan.declared.route_snat import route_translation
-from ovenbird.plan.declared.rows import (
-    ANNOUNCED6,
-    OWNER,
-    PREFERRED_KEY,
-    PREFERRED_REQUEST_KEY,
-    UNREACHABLE_HOPS_KEY,
-    VACANT,
-    NbRow,
-    Parent,
-    row_uuid,
-)
-from ovenbird.plan.gateways.dead_hops import dead_hops_of, installed
+from ovenbird.model.ipv6 import PREFIX_LEN
+from ovenbird.model.objects.kinds import Declared, ExternalNetwork, Router
+from ovenbird.plan.gateways.dead_next_hops import dead_hops_of, installed
 from ovenbird.plan.northbound.gateway_router import (
     ANYWHERE,
     ANYWHERE6,
@@ -40,6 +23,23 @@ from ovenbird.plan.northbound.gateway_router import (
 )
 from ovenbird.plan.northbound.multi_external import default_network
 from ovenbird.plan.northbound.qos import qos_rows
+from ovenbird.plan.objects import names
+from ovenbird.plan.objects.gateway_ports import GatewayPort, gateway_ports_of, is_pinned
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.ipv6 import announced_addresses6, gateway_port_address6
+from ovenbird.plan.objects.mtu import CompileContext, external_gateway_mtu, is_bridged
+from ovenbird.plan.objects.route_snat import route_translation
+from ovenbird.plan.objects.rows import (
+    ANNOUNCED6,
+    OWNER,
+    PREFERRED_KEY,
+    PREFERRED_REQUEST_KEY,
+    UNREACHABLE_HOPS_KEY,
+    VACANT,
+    NbRow,
+    Parent,
+    row_uuid,
+)
 
 
 def router_rows(

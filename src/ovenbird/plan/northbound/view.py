@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple, Protocol
 
-from ovenbird.model.objects import Key
-from ovenbird.plan.declared.rows import OWNER, Columns, row_uuid
+from ovenbird.model.objects.kinds import Key
+from ovenbird.plan.objects.rows import OWNER, Columns, row_uuid
 
 CHILD_SETS: dict[str, dict[str, str]] = {
     "Load_Balancer_Group": {"load_balancer": "Load_Balancer"},

@@ -9,10 +9,10 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from enum import IntEnum
 
-from ovenbird.model.facts import CertificateReport
 from ovenbird.model.lenient_json import from_json
-from ovenbird.model.marks import CA_ROTATION_MARK
 from ovenbird.model.problems import first_few
+from ovenbird.model.records.marks import CA_ROTATION_MARK
+from ovenbird.model.reports.facts import CertificateReport
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.plan.operations.progress import Advanced, Finished, Waiting
 

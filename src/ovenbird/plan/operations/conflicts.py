@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from ovenbird.model.errors import Refused
-from ovenbird.model.operation import Activity, Kind, Operation
+from ovenbird.model.records.operations import Activity, Kind, Operation
 
 _COMPATIBLE = frozenset(
     frozenset(pair)

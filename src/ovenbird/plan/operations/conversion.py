@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import Problem, Refused
 from ovenbird.model.lenient_json import from_json
-from ovenbird.model.marks import OLD_CONVERSION_MARK
+from ovenbird.model.records.marks import OLD_CONVERSION_MARK
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.plan.operations.progress import Failed, Finished, Waiting
 from ovenbird.plan.pacemaker.site import site_of, site_problems

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 
 from ovenbird.model.cluster import Cluster
 from ovenbird.model.lenient_json import from_json
-from ovenbird.model.marks import ENCRYPTION_MARK
+from ovenbird.model.records.marks import ENCRYPTION_MARK
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.plan.operations.progress import Finished, Waiting
 

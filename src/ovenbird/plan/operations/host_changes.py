@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from ovenbird.model.objects import Cluster, Host, Key, Spec
-from ovenbird.model.operation import Activity, Kind, Operation
+from ovenbird.model.objects.kinds import Cluster, Host, Key, Spec
+from ovenbird.model.records.operations import Activity, Kind, Operation
 from ovenbird.plan.operations.conflicts import are_compatible, conflicting
 from ovenbird.plan.operations.removal import is_removing
-from ovenbird.plan.operations.succession import is_central, replacement_by
+from ovenbird.plan.operations.replacement import is_central, replacement_by
 
 DATABASE_SETTINGS = (
     *("databases", "election_timer_ms", "tls", "unencrypted"),

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from ovenbird.model.operation import MAX_STEPS, Activity, Operation, State
+from ovenbird.model.records.operations import MAX_STEPS, Activity, Operation, State
 
 STUCK_S = 300
 """Longer than any single step, including the transfer of a large database to a new member."""

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from ovenbird.model.cluster import Access
-from ovenbird.model.facts import AccessReport
-from ovenbird.model.marks import ACCESS_MARK
+from ovenbird.model.records.marks import ACCESS_MARK
+from ovenbird.model.reports.facts import AccessReport
 from ovenbird.model.versions import as_numbers
 
 STAGES = (Access.SHARED, Access.APART, Access.BY_ROLE)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ovenbird.model.operation import Kind, Operation
+from ovenbird.model.records.operations import Kind, Operation
 
 # Keys in the checkpoint of a removal or replacement.
 STARTED = "started"

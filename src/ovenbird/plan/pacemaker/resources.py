@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from xml.etree.ElementTree import Element, SubElement, tostring
 
-from ovenbird.plan.pacemaker import fences
+from ovenbird.plan.pacemaker import fencing
 from ovenbird.plan.pacemaker.elements import (
     Operation,
     add_pairs,
@@ -67,7 +67,7 @@ def merged(cib: str, site: Site, *, agent: str = AGENT, alone: bool) -> str:
         _reconcile_section(constraints, [*placed, *(_address_constraints() if site.address else ())])
         if alone:
             _set_properties(section_of(configuration, "crm_config"))
-            fences.reconcile_fencing(configuration, site)
+            fencing.reconcile_fencing(configuration, site)
 
     return changed(cib, add)
 

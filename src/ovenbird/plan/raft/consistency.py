@@ -6,8 +6,8 @@ itself as a healthy member, or as the leader.
 
 from __future__ import annotations
 
-from ovenbird.model.facts import MEMBER
-from ovenbird.model.raft_status import RaftStatus
+from ovenbird.model.reports.facts import MEMBER
+from ovenbird.model.reports.raft_status import RaftStatus
 from ovenbird.plan.raft.peer_reports import Reports
 from ovenbird.plan.raft.quorum import majority
 

@@ -17,7 +17,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from ovenbird.model.cluster import Database
-from ovenbird.model.raft_status import RaftStatus
+from ovenbird.model.reports.raft_status import RaftStatus
 
 UPSTREAM = {Database.OVENBIRD: (), Database.NB: (Database.OVENBIRD,), Database.SB: (Database.OVENBIRD, Database.NB)}
 """The databases from which each database's content is derived."""

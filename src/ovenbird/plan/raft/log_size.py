@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from ovenbird.model.cluster import Database
-from ovenbird.model.facts import MemberReport
 from ovenbird.model.layout import Layout
+from ovenbird.model.reports.facts import MemberReport
 
 LONG_LOG = 500_000
 """Log entries, of at least 200 bytes each.

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 
 from ovenbird.model.cluster import Database
-from ovenbird.model.facts import MemberReport, read_facts
-from ovenbird.model.heartbeat import HEARTBEAT_STALE_S
-from ovenbird.model.raft_status import RaftStatus
+from ovenbird.model.reports.facts import MemberReport, read_facts
+from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S
+from ovenbird.model.reports.raft_status import RaftStatus
 from ovenbird.plan.raft.log_size import LONG_LOG
 from ovenbird.plan.raft.quorum import majority
 

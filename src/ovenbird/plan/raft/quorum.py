@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum
 
-from ovenbird.model.raft_status import Member, RaftStatus
+from ovenbird.model.reports.raft_status import Member, RaftStatus
 
 
 class Liveness(Enum):

@@ -14,9 +14,9 @@ from functools import cached_property
 from typing import Any
 
 from ovenbird.model.errors import Problem, Refused
-from ovenbird.model.objects import Key
+from ovenbird.model.objects.kinds import Key
 from ovenbird.plan.capabilities import Capabilities
-from ovenbird.plan.election.controller_election import CONTROL_UUID
+from ovenbird.plan.election.leadership import CONTROL_UUID
 from ovenbird.plan.northbound.view import ActualRow
 from ovenbird.plan.transfer.foreign_names import Claim, claims
 

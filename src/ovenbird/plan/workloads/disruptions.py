@@ -9,14 +9,14 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator
 
 from ovenbird.model.cluster import Cluster, Role
-from ovenbird.model.objects import ExternalNetwork, FloatingIP, Host, Key, Network, Port, Router
-from ovenbird.plan.declared.change import Admission, Change
-from ovenbird.plan.declared.gateway_ports import gateway_port_networks
-from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.port_settings import declared_settings, ports_in
-from ovenbird.plan.declared.reachability import uplinks_needed
-from ovenbird.plan.workloads.workload_guard import Disruptions, HostDisruption, PortDisruption
-from ovenbird.plan.workloads.workload_inventory import Kind
+from ovenbird.model.objects.kinds import ExternalNetwork, FloatingIP, Host, Key, Network, Port, Router
+from ovenbird.plan.objects.change import Admission, Change
+from ovenbird.plan.objects.gateway_ports import gateway_port_networks
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.port_settings import declared_settings, ports_in
+from ovenbird.plan.objects.reachability import uplinks_needed
+from ovenbird.plan.workloads.guard import Disruptions, HostDisruption, PortDisruption
+from ovenbird.plan.workloads.inventory import Kind
 
 PortDisruptions = Iterator[tuple[str, PortDisruption]]
 ATTACHMENTS = frozenset({Kind.ATTACHMENT})

@@ -7,12 +7,12 @@ from dataclasses import dataclass
 
 from ovenbird.model.errors import Problem
 from ovenbird.model.problems import first_few
-from ovenbird.plan.declared.change import Admission
-from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.mtu import CompileContext
-from ovenbird.plan.declared.port_settings import ports_in
 from ovenbird.plan.northbound.network import DHCP_LEASE_S, Advertised, advertised
-from ovenbird.plan.workloads.workload_inventory import Kind, WorkloadInventory
+from ovenbird.plan.objects.change import Admission
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.mtu import CompileContext
+from ovenbird.plan.objects.port_settings import ports_in
+from ovenbird.plan.workloads.inventory import Kind, WorkloadInventory
 
 _LABELS = {
     "server_id": "the DHCP server",

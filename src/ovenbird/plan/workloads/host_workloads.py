@@ -7,10 +7,10 @@ from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from ovenbird.model.cluster import Host
-from ovenbird.model.objects import Key, Port
-from ovenbird.model.workload_facts import WorkloadsReport
-from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.workloads.workload_inventory import Fault, Kind, State, Workload
+from ovenbird.model.objects.kinds import Key, Port
+from ovenbird.model.reports.workload_facts import WorkloadsReport
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.workloads.inventory import Fault, Kind, State, Workload
 
 NO_PHYSNETS = frozenset[str]()
 _STATES = {state.value: state for state in State}

@@ -13,7 +13,7 @@ FAILOVER_MS = 2500.0
 """Five hosts recompute the flows of 100 routers at the same time, which takes 0.1 s of CPU time each.
 
 On two shared CPUs this took 0.6 to 1.2 s (`drill.watch.flow_recompute` reports both times). The goal of 300 ms on
-dedicated hosts is listed with the other gateway goals in `ovenbird_lab.drill.report.goals`.
+dedicated hosts is listed with the other gateway goals in `ovenbird_lab.drill.benchmarks.goals`.
 """
 AT_ONCE_MS = 1500.0
 """One gateway and one compute host recompute flows. With one CPU for each, this took 300 to 443 ms."""

@@ -13,9 +13,10 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
 
-from ovenbird_lab.drill.judge import healthy_traffic, writes
+from ovenbird_lab.drill.judge import workloads, writes
 from ovenbird_lab.drill.judge.writes import Violations
 from ovenbird_lab.drill.record.arp import overlaps
+from ovenbird_lab.drill.record.databases import evidence_check
 from ovenbird_lab.drill.record.east_west import between_workloads, lost_packets
 from ovenbird_lab.drill.record.outage import NS_PER_MS
 from ovenbird_lab.drill.record.record import (
@@ -28,14 +29,13 @@ from ovenbird_lab.drill.record.record import (
     Event,
     RunRecord,
 )
-from ovenbird_lab.drill.record.unobserved import evidence_check
 
 ARP_OVERLAP_MS = 3500.0
 """How long two gateways may answer ARP for the same address.
 
 In a planned move, the old gateway answers until the new one has taken over and the sending hosts have switched. This
-usually takes half a second, and at most the agents' timeout on a busy machine (`ovenbird.host.gateway.move_pause`). A
-longer overlap means that both gateways consider themselves active.
+usually takes half a second, and at most the agents' timeout on a busy machine (`ovenbird.host.gateways.planned_move`).
+A longer overlap means that both gateways consider themselves active.
 """
 ISOLATED_LOSS_RATIO = 0.001
 """Tolerated ratio of isolated lost packets. Two consecutive losses count as an outage.
@@ -351,9 +351,9 @@ _ALL = (
     ),
     Invariant(
         name=HEALTHY_MEANS_TRAFFIC,
-        what=f"no stream is dead for more than {healthy_traffic.DEAD_S} s while the status is HEALTHY",
-        check=healthy_traffic.healthy_while_dead,
-        has_evidence=healthy_traffic.was_sampled,
+        what=f"no stream is dead for more than {workloads.DEAD_S} s while the status is HEALTHY",
+        check=workloads.healthy_while_dead,
+        has_evidence=workloads.was_sampled,
     ),
     Invariant(
         name="realised",

@@ -15,9 +15,9 @@ from ovenbird_lab.drill.judge.expect import Expect, stream_limit_ms
 from ovenbird_lab.drill.judge.invariants import Violation, check
 from ovenbird_lab.drill.judge.validity import PACKETS, invalid_reasons, noise_ms, packet_streams, unobserved_nb_outage
 from ovenbird_lab.drill.record.flow_spread import flow_impact
-from ovenbird_lab.drill.record.largest_gaps import fault_over_ns, outage_gap, return_gap, write_gap
 from ovenbird_lab.drill.record.outage import NS_PER_MS, SESSIONS, Record, largest, loss
 from ovenbird_lab.drill.record.record import RunRecord
+from ovenbird_lab.drill.record.streams import fault_over_ns, outage_gap, return_gap, write_gap
 
 MEASUREMENTS = (
     "outage_ms",

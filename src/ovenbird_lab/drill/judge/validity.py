@@ -18,8 +18,8 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from ovenbird_lab.drill.judge.expect import QUIET_MS, Effect, Expect
 from ovenbird_lab.drill.judge.invariants import EAST_WEST, lost_in_queues, unproven
+from ovenbird_lab.drill.record.databases import is_unobserved, unobserved_ms
 from ovenbird_lab.drill.record.integrity import inconsistencies
-from ovenbird_lab.drill.record.largest_gaps import before_fault, decisive_gaps, write_gap
 from ovenbird_lab.drill.record.outage import DATAGRAMS, NS_PER_MS, SESSIONS, Gap, Record, largest
 from ovenbird_lab.drill.record.record import (
     ARP_ANSWERED,
@@ -30,7 +30,7 @@ from ovenbird_lab.drill.record.record import (
     RunRecord,
     Write,
 )
-from ovenbird_lab.drill.record.unobserved import is_unobserved, unobserved_ms
+from ovenbird_lab.drill.record.streams import before_fault, decisive_gaps, write_gap
 
 DELIVERY_FLOOR = 0.99
 """Minimum fraction of requests that must get a reply before the fault."""

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from ovenbird.agent.identity import node_name
-from ovenbird.host.workload.workload import NAMESPACES
+from ovenbird.host.workloads.namespace import NAMESPACES
 from ovenbird.model.errors import UserError
 from ovenbird.model.layout import Layout
 from ovenbird_lab.lab.process import Process, lock_owner

@@ -15,8 +15,8 @@ from dataclasses import dataclass, replace
 from ipaddress import IPv6Network
 from typing import Any, Protocol
 
-from ovenbird.model.addresses6 import PREFIX_LEN
 from ovenbird.model.errors import OvenbirdError, Refused, Timeout
+from ovenbird.model.ipv6 import PREFIX_LEN
 from ovenbird.process.waiting import attempts
 from ovenbird_lab.drill.load import writer
 from ovenbird_lab.drill.load.load import Place, Stream

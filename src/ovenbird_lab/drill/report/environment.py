@@ -12,7 +12,7 @@ import subprocess
 from pathlib import Path
 
 from ovenbird import __version__
-from ovenbird.host.chassis.datapath import KERNEL_MODULE
+from ovenbird.host.switch.datapath import KERNEL_MODULE
 
 UNKNOWN = "unknown"
 KERNEL = "kernel"

@@ -9,13 +9,12 @@ from __future__ import annotations
 from markupsafe import Markup
 
 from ovenbird_lab.drill.judge.validity import EFFECT_MS
-from ovenbird_lab.drill.record.largest_gaps import outage_gap
 from ovenbird_lab.drill.record.outage import Record
 from ovenbird_lab.drill.record.record import RunRecord
+from ovenbird_lab.drill.record.streams import outage_gap
 from ovenbird_lab.drill.report.markup import number, tag
 from ovenbird_lab.drill.report.plot_frame import axis, bands, fault_bars
-from ovenbird_lab.drill.report.plot_timeline import LANE_H, draw_lane, draw_marks
-from ovenbird_lab.drill.report.plot_traffic import (
+from ovenbird_lab.drill.report.plot_lanes import (
     STREAM_H,
     WRITES_H,
     draw_stream,
@@ -24,7 +23,8 @@ from ovenbird_lab.drill.report.plot_traffic import (
     significant_return_gap,
     significant_write_gap,
 )
-from ovenbird_lab.drill.report.plot_view import COLORS, NS_PER_S, TOP, WIDTH, View
+from ovenbird_lab.drill.report.plot_timeline import LANE_H, draw_lane, draw_marks
+from ovenbird_lab.drill.report.svg import COLORS, NS_PER_S, TOP, WIDTH, View
 from ovenbird_lab.drill.report.timeline import lanes, marks
 
 SPACE, LANE_SPACE, FOOT_H = 14.0, 4.0, 26.0

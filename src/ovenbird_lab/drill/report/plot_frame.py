@@ -8,7 +8,7 @@ from markupsafe import Markup
 
 from ovenbird_lab.drill.record.record import RunRecord, Window
 from ovenbird_lab.drill.report.markup import number, tag
-from ovenbird_lab.drill.report.plot_view import CHARACTER, LEFT, NS_PER_S, TOP, WIDTH, View
+from ovenbird_lab.drill.report.svg import CHARACTER, LEFT, NS_PER_S, TOP, WIDTH, View
 
 
 def axis(view: View, bottom: float) -> Markup:

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from markupsafe import Markup
 
 from ovenbird_lab.drill.report.markup import number, tag
-from ovenbird_lab.drill.report.plot_view import CHARACTER, LEFT, RIGHT, WIDTH, View
+from ovenbird_lab.drill.report.svg import CHARACTER, LEFT, RIGHT, WIDTH, View
 from ovenbird_lab.drill.report.timeline import Lane, Mark, Segment
 
 LANE_H = 19.0

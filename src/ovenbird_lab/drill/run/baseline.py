@@ -14,7 +14,7 @@ from collections.abc import Mapping
 
 from ovenbird.model.cluster import Database, Role
 from ovenbird.model.errors import OvenbirdError, Timeout
-from ovenbird.process.keys import command_options
+from ovenbird.process.system.keys import command_options
 from ovenbird.process.waiting import attempts
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node

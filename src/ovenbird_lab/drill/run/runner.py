@@ -17,7 +17,7 @@ from typing import Any
 
 from ovenbird.model.cluster import Role
 from ovenbird.model.errors import OvenbirdError, Refused
-from ovenbird.process import cpu_priority
+from ovenbird.process.daemons import cpu_priority
 from ovenbird_lab.drill.catalogue.script import Detector, Drill
 from ovenbird_lab.drill.load import modes, sessions
 from ovenbird_lab.drill.load import testbed as testbeds

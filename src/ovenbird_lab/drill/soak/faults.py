@@ -11,7 +11,8 @@ from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.drill.soak.schedule import Step
 from ovenbird_lab.drill.soak.shapes import SPARE
 from ovenbird_lab.drill.soak.site import Site
-from ovenbird_lab.lab import faults, snapshot
+from ovenbird_lab.lab import faults
+from ovenbird_lab.lab.faults import snapshot
 from ovenbird_lab.lab.node import start_agent
 from ovenbird_lab.lab.topology import OUTSIDE, UPLINK_INTERFACE
 

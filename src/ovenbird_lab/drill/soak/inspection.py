@@ -13,11 +13,11 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from ovenbird.central.archives import read_archive_record
-from ovenbird.central.promotion import FORMER_KEPT
+from ovenbird.central.active_backup.promotion import FORMER_KEPT
+from ovenbird.central.databases.archives import read_archive_record
 from ovenbird.model.cluster import Database, Role
 from ovenbird.model.layout import Layout
-from ovenbird.model.losses import CHANGES_LOST
+from ovenbird.model.records.losses import CHANGES_LOST
 from ovenbird_lab.drill.load import writer
 from ovenbird_lab.drill.run.contents import MemberContent, wait_until_equal
 from ovenbird_lab.drill.run.final import nb_writes

@@ -17,7 +17,8 @@ from ovenbird_lab.drill.soak.shapes import PAIR, SPARE, hosts_with
 from ovenbird_lab.drill.soak.site import Site
 from ovenbird_lab.drill.soak.suggestions import Suggestion, suggestions
 from ovenbird_lab.drill.soak.terminal import has_leaders
-from ovenbird_lab.lab import faults, joining, snapshot
+from ovenbird_lab.lab import faults, joining
+from ovenbird_lab.lab.faults import snapshot
 from ovenbird_lab.lab.node import restart_agent
 
 PATIENCE_S = 40.0

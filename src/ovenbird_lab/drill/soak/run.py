@@ -19,7 +19,6 @@ from ovenbird_lab.drill.soak import checks, guest
 from ovenbird_lab.drill.soak.actions import DISCARDS_DISK, FORGETS
 from ovenbird_lab.drill.soak.checks import ReportedLoss, Undo, Violation
 from ovenbird_lab.drill.soak.clients import Clients
-from ovenbird_lab.drill.soak.commands import COMMANDS
 from ovenbird_lab.drill.soak.faults import FAULTS
 from ovenbird_lab.drill.soak.generate import MAX_CONCURRENT
 from ovenbird_lab.drill.soak.inspection import Inspection
@@ -28,9 +27,10 @@ from ovenbird_lab.drill.soak.repair import Repair
 from ovenbird_lab.drill.soak.schedule import Round, Schedule, Step, render
 from ovenbird_lab.drill.soak.shapes import PAIR, SPARE, hosts_with, lab_spec
 from ovenbird_lab.drill.soak.site import Effect, Site
+from ovenbird_lab.drill.soak.steps import COMMANDS
 from ovenbird_lab.drill.soak.terminal import Terminal
 from ovenbird_lab.drill.soak.timeline import Timeline
-from ovenbird_lab.lab import snapshot
+from ovenbird_lab.lab.faults import snapshot
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.readiness import wait_ready
 from ovenbird_lab.lab.state import StateFile

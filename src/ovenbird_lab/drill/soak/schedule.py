@@ -8,10 +8,10 @@ from collections.abc import Iterator, Mapping
 from dataclasses import asdict, dataclass, fields
 from typing import Any
 
-from ovenbird.model.documents import bad_input
 from ovenbird.model.errors import Problem
-from ovenbird.model.explain import did_you_mean
-from ovenbird.model.located_yaml import load
+from ovenbird.model.input.explain import did_you_mean
+from ovenbird.model.input.yaml import load
+from ovenbird.model.manifests.documents import bad_input
 from ovenbird_lab.drill.soak.actions import ACTIONS, Action, Variant
 from ovenbird_lab.drill.soak.shapes import SHAPES, hosts_with
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from ovenbird.model.cluster import Database
 from ovenbird.model.layout import Layout
-from ovenbird.model.raft_status import RaftStatus, parse_raft_status
+from ovenbird.model.reports.raft_status import RaftStatus, parse_raft_status
 from ovenbird.ovsdb import UnixctlError, unixctl
 from ovenbird.plan.pacemaker.promotion import read_term
 

@@ -20,7 +20,7 @@ from typing import Any, Protocol
 
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird_lab.drill.record.record import ARP_ANSWERED, OBSERVER_FAILED, Event
-from ovenbird_lab.drill.watch import arp_probe, cpu_steal
+from ovenbird_lab.drill.watch import arp_probe, machine
 from ovenbird_lab.drill.watch.database_watch import DatabaseWatch, lab_members
 from ovenbird_lab.drill.watch.flow_recompute import RecomputeWatch
 from ovenbird_lab.drill.watch.host_watch import DaemonPids, LogTails
@@ -90,7 +90,7 @@ class Observers:
             "hosts": lambda: self._poll_hosts(tails, pids),
             "arp": self._watch_arp,
             "computing": self.computing.watch,
-            "processors": lambda: cpu_steal.watch(self._events.append),
+            "processors": lambda: machine.watch(self._events.append),
         }
         watches |= DatabaseWatch(lab_members(self.lab), self._events.append).watches
         tasks = [asyncio.create_task(self._supervised(name, watch), name=name) for name, watch in watches.items()]

@@ -20,7 +20,7 @@ from typing import ClassVar, Literal, get_args
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Timeout, UserError
 from ovenbird.model.layout import Layout
-from ovenbird.model.raft_status import RaftStatus, parse_raft_status
+from ovenbird.model.reports.raft_status import RaftStatus, parse_raft_status
 from ovenbird_lab.lab.faults.daemons import control_socket
 from ovenbird_lab.lab.faults.fault import Fault
 from ovenbird_lab.lab.node import ALIASES, Node

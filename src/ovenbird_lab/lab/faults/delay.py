@@ -12,7 +12,8 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from ovenbird.model.errors import OvenbirdError, UserError
-from ovenbird_lab.lab import relay, wiring
+from ovenbird_lab.lab import wiring
+from ovenbird_lab.lab.faults import relay
 from ovenbird_lab.lab.faults.fault import Fault
 from ovenbird_lab.lab.node import Node
 from ovenbird_lab.lab.topology import UNDERLAY_INTERFACE

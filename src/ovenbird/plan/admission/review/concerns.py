@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
-from ovenbird.model.objects import Declared
+from ovenbird.model.objects.kinds import Declared
 from ovenbird.plan.admission.findings import FieldRef
 from ovenbird.plan.capabilities import BASELINE, Capabilities
-from ovenbird.plan.declared.inventory import InventoryView
+from ovenbird.plan.objects.inventory import InventoryView
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ovenbird.model.objects import Declared, Network
+from ovenbird.model.objects.kinds import Declared, Network
 from ovenbird.plan.admission.findings import FieldRef
 from ovenbird.plan.admission.review.concerns import Concern, Site
 from ovenbird.plan.northbound.dns import FIRST_CLIENT_PORT

@@ -13,14 +13,23 @@ from functools import reduce
 from typing import Any
 
 from ovenbird.model.addresses import format_address, parse_subnet
-from ovenbird.model.objects import Declared, ExternalNetwork, FloatingIP, Key, Network, Port, Router, RouterExternal
+from ovenbird.model.objects.kinds import (
+    Declared,
+    ExternalNetwork,
+    FloatingIP,
+    Key,
+    Network,
+    Port,
+    Router,
+    RouterExternal,
+)
 from ovenbird.plan.admission.findings import FieldRef
 from ovenbird.plan.admission.review.concerns import Concern, Site
-from ovenbird.plan.declared.gateway_ports import SHARED, SHARED_FIELDS
-from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.mtu import IPV6_MIN_MTU
-from ovenbird.plan.declared.reachability import floating_ip_of, router_between
 from ovenbird.plan.northbound.multi_external import default_network
+from ovenbird.plan.objects.gateway_ports import SHARED, SHARED_FIELDS
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.mtu import IPV6_MIN_MTU
+from ovenbird.plan.objects.reachability import floating_ip_of, router_between
 
 RULE = "field.ignored"
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from ovenbird.model.addresses import PHYSICAL_MTU, geneve_mtu
-from ovenbird.model.objects import Declared, ExternalNetwork, FloatingIP, Key, Network, Port, Router
+from ovenbird.model.objects.kinds import Declared, ExternalNetwork, FloatingIP, Key, Network, Port, Router
 from ovenbird.plan.admission.findings import FieldRef
 from ovenbird.plan.admission.review.concerns import Concern, Site
-from ovenbird.plan.declared.gateway_ports import is_pinned
-from ovenbird.plan.declared.mtu import is_tunnelled
+from ovenbird.plan.objects.gateway_ports import is_pinned
+from ovenbird.plan.objects.mtu import is_tunnelled
 
 
 def physical_machines(declared: Declared, site: Site) -> Iterator[Concern]:

@@ -11,12 +11,12 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 
-from ovenbird.model.objects import Declared, ExternalNetwork, Key, Network, Route, Router
+from ovenbird.model.objects.kinds import Declared, ExternalNetwork, Key, Network, Route, Router
 from ovenbird.plan.admission.findings import FieldRef
 from ovenbird.plan.admission.review.concerns import Concern, Site
-from ovenbird.plan.declared.gateway_ports import is_pinned
-from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.route_snat import route_translation, source_translation
+from ovenbird.plan.objects.gateway_ports import is_pinned
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.route_snat import route_translation, source_translation
 
 Prefix = IPv4Network | IPv6Network
 

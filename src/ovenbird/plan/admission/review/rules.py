@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 
-from ovenbird.model.objects import Declared, FloatingIP, Key, Network
+from ovenbird.model.objects.kinds import Declared, FloatingIP, Key, Network
 from ovenbird.plan.admission.findings import Findings
 from ovenbird.plan.admission.review.concerns import Concern, Rule, Site
 from ovenbird.plan.admission.review.dns import domain_concerns
@@ -28,9 +28,9 @@ from ovenbird.plan.admission.review.virtual_ips import (
     ipv6_to_virtual_ip,
     newly_matched_virtual_ips,
 )
-from ovenbird.plan.declared.index_terms import references
-from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.reachability import outgoing_router
+from ovenbird.plan.objects.index_terms import references
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.reachability import outgoing_router
 
 RULES: Mapping[str, tuple[Rule, ...]] = {
     "ExternalNetwork": (ignored_fields,),

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ovenbird.model.objects import Declared, FloatingIP, Key, LoadBalancer, Network, Port, SecurityGroup
+from ovenbird.model.objects.kinds import Declared, FloatingIP, Key, LoadBalancer, Network, Port, SecurityGroup
 from ovenbird.plan.admission.findings import FieldRef
 from ovenbird.plan.admission.review.concerns import Concern, Site
-from ovenbird.plan.declared.index_terms import target_ports
-from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.reachability import groups_referring_to
-from ovenbird.plan.declared.virtual_ips import common_groups, groups_by_holder, ports_in_group, virtual_ips_of
+from ovenbird.plan.objects.index_terms import target_ports
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.reachability import groups_referring_to
+from ovenbird.plan.objects.virtual_ips import common_groups, groups_by_holder, ports_in_group, virtual_ips_of
 
 _IGNORED = {
     "security_groups": "security_groups filters nothing on a virtual IP: the groups of the port that holds it apply",

@@ -1,0 +1,1 @@
+"""Renews and fetches this host's keys and certificate."""

@@ -1,0 +1,1 @@
+"""The shutdown, removal and reset of this host."""

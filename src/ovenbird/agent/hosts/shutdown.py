@@ -1,0 +1,78 @@
+"""Hands over a host's gateway ports and database leadership before a clean shutdown, while it is still reachable.
+
+The request is a file below /run, so it does not survive a reboot; cancelling the shutdown removes it. The host report
+announces the shutdown, and the active controller then treats the host as a drained gateway.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Callable
+
+from ovenbird.central.active_backup.tier import ActiveBackupTier
+from ovenbird.central.raft.tier import CentralTier
+from ovenbird.model.layout import Layout
+
+HANDED_OVER = "host.handed_over"
+POLL_S, RELAXED_POLL_S = 0.2, 1.0
+HANDOVER_TIMEOUT_S = 5.0
+"""If no router moves for this long, the remaining ones stay on this host until it shuts down."""
+HANDOVER_SETTLE_S = 0.6
+"""Time to wait after the last router has moved, so that all hosts send to its new gateway."""
+
+_log = logging.getLogger(__name__)
+
+
+class Shutdown:
+    """Watches for a shutdown request and performs the handover."""
+
+    def __init__(
+        self,
+        layout: Layout,
+        tier: CentralTier | ActiveBackupTier | None,
+        news: asyncio.Event,
+        *,
+        is_urgent: bool = True,
+    ) -> None:
+        """`news` triggers a new host report. `is_urgent` is whether this host may have anything to hand over."""
+        self._poll_s = POLL_S if is_urgent else RELAXED_POLL_S
+        self._layout = layout
+        self._tier = tier
+        self._news = news
+        self.active_ports: Callable[[], int] = lambda: 0
+        """Counts the gateway ports that are active on this host; set by the gateway tasks."""
+        self.is_copying: Callable[[], bool] = lambda: False
+        """Whether a move is waiting for this host to copy its connections; set by the gateway tasks."""
+        self.is_pending = False
+        """Whether the host is about to shut down."""
+
+    async def run(self) -> None:
+        """Watch until cancelled."""
+        request, answer = self._layout.shutdown_request, self._layout.handed_over
+        while True:
+            if request.exists() != self.is_pending:
+                self.is_pending = not self.is_pending
+                self._news.set()
+                if self.is_pending:
+                    began_s = time.monotonic()
+                    kept = await self._wait_for_handover()
+                    if self._tier is not None:
+                        await self._tier.transfer_all_leadership()
+                    answer.touch()
+                    took_ms = round(1000 * (time.monotonic() - began_s))
+                    _log.info(HANDED_OVER, extra={"routers_kept": kept, "took_ms": took_ms})
+                else:
+                    answer.unlink(missing_ok=True)
+            await asyncio.sleep(self._poll_s)
+
+    async def _wait_for_handover(self) -> int:
+        """Wait until this host's routers have moved, or stop moving. Return how many remain."""
+        left = self.active_ports()
+        changed_s = time.monotonic()
+        while time.monotonic() - changed_s < (HANDOVER_TIMEOUT_S if left else HANDOVER_SETTLE_S):
+            await asyncio.sleep(POLL_S)
+            if (now := self.active_ports()) != left or self.is_copying():
+                left, changed_s = now, time.monotonic()
+        return left

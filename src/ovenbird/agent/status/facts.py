@@ -1,0 +1,159 @@
+"""Queries this host's daemons for the host report. A failed query means unknown, never down."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from ovenbird import __version__
+from ovenbird.central.active_backup.tier import ActiveBackupTier, Server
+from ovenbird.central.raft.member import Member
+from ovenbird.central.raft.tier import CentralTier
+from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.chassis.southbound import Southbound
+from ovenbird.host.gateways.cpu_pressure import CpuPressureMonitor
+from ovenbird.host.gateways.health import GatewayHealthChecks
+from ovenbird.host.gateways.next_hops import NextHopConfirmation
+from ovenbird.model.cluster import Database
+from ovenbird.model.lenient_json import NOT_KNOWN
+from ovenbird.model.records.clients import access_digest
+from ovenbird.model.reports.facts import (
+    AnnouncementsReport,
+    DaemonReport,
+    GatewayHealthReport,
+    HostFacts,
+    MemberReport,
+    NorthdState,
+    PackagesReport,
+    parse_northd,
+)
+from ovenbird.model.reports.heartbeat_locks import WATCHED
+from ovenbird.model.reports.sections import CpuPressureReport
+from ovenbird.ovsdb import OvsdbError
+from ovenbird.process.daemons import daemon
+from ovenbird.process.daemons.daemon import DaemonSpec, Running
+from ovenbird.process.daemons.schemas import packaged_version
+from ovenbird.process.system.packages import are_half_upgraded
+from ovenbird.process.withheld import withheld
+
+if TYPE_CHECKING:
+    from ovenbird.host.bgp.bird import Bird
+
+_VERSION = re.compile(r"\d+(\.\d+)+")
+_known_versions: dict[Path, tuple[Running, str]] = {}
+"""Pid file of a daemon -> the process that was queried, and its version."""
+
+
+async def gather_facts(
+    tier: CentralTier | ActiveBackupTier | None,
+    chassis: Chassis | None,
+    gateway_health: GatewayHealthChecks | None = None,
+    southbound: Southbound | None = None,
+    cpu_pressure: CpuPressureMonitor | None = None,
+    outside: NextHopConfirmation | None = None,
+    bird: Bird | None = None,
+    *,
+    leaving: bool = False,
+) -> HostFacts:
+    """Return the host report. Sections that do not apply to the host's roles are empty."""
+    specs: list[DaemonSpec] = []
+    facts, answered = HostFacts(reads_schema=packaged_version(Database.OVENBIRD)), set[str]()
+    if tier is not None:
+        northd = [tier.northd.spec] if tier.northd_is_wanted else []
+        specs += [member.spec for member in tier.members.values()] + northd
+        members = {database.short: await _member_report(member) for database, member in tier.members.items()}
+        if isinstance(tier, ActiveBackupTier):
+            late = {database.short: behind_s for database, behind_s in tier.lag.behind_s.items()}
+            members = {name: replace(one, behind_s=late.get(name)) for name, one in members.items()}
+        state = await _northd_state(tier.northd.spec) if northd else NorthdState.STANDBY
+        facts = replace(facts, databases=members, northd=state, disks=tier.disks.troubles())
+        facts = replace(facts, clients=access_digest(tier.served_clients) or None)
+        facts = replace(facts, heartbeat_locks=WATCHED)
+        answered |= {member.spec.name for db, member in tier.members.items() if members[db.short].term is not None}
+        if northd and facts.northd is not NorthdState.UNKNOWN:
+            answered.add(tier.northd.spec.name)
+    if chassis is not None:
+        specs += chassis.specs
+        hangs = gateway_health is not None and gateway_health.hangs
+        controller = NOT_KNOWN if hangs else await _connection_status(chassis.controller_spec)
+        if controller != NOT_KNOWN:
+            answered.add(chassis.controller_spec.name)
+        facts = replace(facts, controller=controller, bfd=chassis.bfd_sessions(), datapath=chassis.datapath.value)
+        facts = replace(facts, chassis=chassis.name)
+    specs += southbound.specs if southbound is not None else ()
+    answers = await asyncio.gather(*(_daemon_report(spec, answered=spec.name in answered) for spec in specs))
+    daemons = {spec.name: answer for spec, (answer, _) in zip(specs, answers, strict=True)}
+    return replace(
+        facts,
+        leaving=leaving,
+        withheld=dict(withheld),
+        packages=PackagesReport(
+            half_upgraded=are_half_upgraded(),
+            outdated=any(one.pid and daemon.is_outdated(one.pid) for one in daemons.values()),
+        ),
+        versions={"ovenbird": __version__, **_versions(specs, [version for _, version in answers])},
+        daemons=daemons | ({"bird": bird.report_daemon()} if bird is not None else {}),
+        held=chassis.held
+        if chassis is not None
+        else False,  # read after the pids, so a new ovs-vswitchd is reported as held
+        southbound=southbound.report() if southbound is not None else None,
+        bgp=bird.report() if bird is not None else (),
+        fitness=gateway_health.report() if gateway_health is not None else GatewayHealthReport(),
+        outside=outside.report() if outside is not None else AnnouncementsReport(),
+        strain=cpu_pressure.report() if cpu_pressure is not None else CpuPressureReport(),
+    )
+
+
+async def _daemon_report(spec: DaemonSpec, *, answered: bool) -> tuple[DaemonReport, str]:
+    """Return the daemon's state and version.
+
+    If the daemon has just `answered` another query, its cached version is used.
+    """
+    running = daemon.find(spec)
+    if running is None:
+        return DaemonReport(pid=0, alive=False), ""
+    known = _known_versions.get(spec.pidfile)
+    if answered and known is not None and known[0] == running:
+        return DaemonReport(pid=running.pid, alive=True), known[1]
+    try:
+        version = await daemon.appctl(spec, "version")
+    except (OvsdbError, OSError):
+        return DaemonReport(pid=running.pid), ""
+    found = _VERSION.search(version)
+    _known_versions[spec.pidfile] = (running, found[0] if found else "")
+    return DaemonReport(pid=running.pid, alive=True), found[0] if found else ""
+
+
+def _versions(specs: list[DaemonSpec], versions: list[str]) -> dict[str, str]:
+    """Return the versions of the two packages: OVN's daemons and Open vSwitch's."""
+    found: dict[str, str] = {}
+    for spec, version in zip(specs, versions, strict=True):
+        if version:
+            found["ovn" if spec.program.startswith("ovn") else "ovs"] = version
+    return found
+
+
+async def _member_report(member: Member | Server) -> MemberReport:
+    try:
+        status = await member.status()
+    except (OvsdbError, OSError):
+        return MemberReport(status=NOT_KNOWN)
+    return member.report(status)
+
+
+async def _northd_state(spec: DaemonSpec) -> NorthdState:
+    try:
+        return parse_northd(await daemon.appctl(spec, "status"))
+    except (OvsdbError, OSError):
+        return NorthdState.UNKNOWN
+
+
+async def _connection_status(spec: DaemonSpec) -> str:
+    """Return connected, not connected or unknown (ovn-controller(8), `connection-status`)."""
+    try:
+        return (await daemon.appctl(spec, "connection-status")).strip()
+    except (OvsdbError, OSError):
+        return NOT_KNOWN

@@ -1,0 +1,115 @@
+"""Creates the gateway-only tasks of an agent: address announcements, handover and release of gateway ports.
+
+This module is imported late, because starting the daemons does not need it.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import TYPE_CHECKING
+
+from ovenbird.agent.sections import Section
+from ovenbird.agent.tasks.address_tasks import address_section
+from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.chassis.southbound import Southbound
+from ovenbird.host.chassis.southbound_rows import SouthboundRows
+from ovenbird.host.conntrack.table import Conntrack
+from ovenbird.host.gateways.announcer import Announcer
+from ovenbird.host.gateways.bridge_rules import BridgeRules
+from ovenbird.host.gateways.health import GatewayHealthChecks
+from ovenbird.host.gateways.isolation import IsolationGuard
+from ovenbird.host.gateways.neighbors import NeighborSharing
+from ovenbird.host.gateways.next_hops import NextHopConfirmation
+from ovenbird.host.gateways.pair import PeerWatch, run_responder
+from ovenbird.host.gateways.planned_move import MovePause
+from ovenbird.host.gateways.recompute import Recompute
+from ovenbird.host.gateways.stale_flows import StaleFlows
+from ovenbird.host.replication.receiver import Receiver
+from ovenbird.host.replication.sender import Sender
+from ovenbird.host.replication.table import PortTable
+from ovenbird.host.workloads.requests import MarkWatch
+from ovenbird.model.cluster import Cluster, Host, Role
+from ovenbird.model.layout import Layout
+from ovenbird.process.system.keys import tls_of
+
+if TYPE_CHECKING:
+    from ovenbird.host.bgp.bird import Bird
+
+
+@dataclass(frozen=True, slots=True)
+class GatewayTasks:
+    """The tasks by name, and the sources of the gateway's report."""
+
+    tasks: dict[str, Callable[[], Awaitable[None]]]
+    next_hops: NextHopConfirmation
+    active_ports: Callable[[], int]
+    """Counts the gateway ports that are active on this gateway, or for which it still forwards."""
+    sections: tuple[Section, ...]
+    is_copying: Callable[[], bool]
+    """Whether a planned move is waiting for this gateway to copy its connections."""
+
+
+def gateway_tasks(
+    cluster: Cluster,
+    host: Host,
+    layout: Layout,
+    chassis: Chassis,
+    southbound: Southbound,
+    gateway_health: GatewayHealthChecks,
+    marks: MarkWatch,
+    bird: Bird | None,
+) -> GatewayTasks:
+    """Return the tasks that announce active gateway ports, hand them over without an outage, and release them."""
+    gateways = [each.name for each in cluster.hosts if Role.GATEWAY in each.roles]
+    rows = SouthboundRows(cluster, southbound.shared)
+    outside = NextHopConfirmation(host, chassis, gateway_health.upstreams, gateways)
+    rules = BridgeRules(host, chassis, layout)
+    moves = MovePause(host, chassis, marks.client, gateways=gateways)
+
+    def is_ours() -> bool:
+        return not (gateway_health.controller_is_bad or moves.holding)
+
+    def may_add() -> bool:
+        early = moves.senders_wait and not outside.lost_gateway(time.monotonic())
+        return is_ours() and not early and chassis.held is not True
+
+    announcer = Announcer(host, chassis, layout, rows, is_ours, lambda: moves.senders_wait, outside, rules)
+    left_behind = StaleFlows(host.chassis_name, rows, announcer, lambda: not gateway_health.controller_is_bad)
+    isolated = IsolationGuard(host, chassis, southbound, announcer, rules, gateways, left_behind)
+    tasks: dict[str, Callable[[], Awaitable[None]]] = {}
+    routed = None
+    if host.bgp is not None and bird is not None:
+        from ovenbird.host.bgp.routes import Routed
+
+        arguments = (host.bgp, chassis, layout, marks.client)
+        routed = Routed(*arguments, may_add=may_add, is_blocked=lambda: isolated.is_blocked)
+        tasks |= {"routed": routed.run, "bird": bird.run}
+    tasks |= {
+        "southbound-rows": rows.run,
+        "announcer": partial(announcer.run, routed),
+        "isolation": isolated.run,
+        "recompute": Recompute(host.chassis_name, chassis, rows, announcer).run,
+        "handover": partial(moves.run, announcer),
+        "neighbor-sharing": NeighborSharing(chassis, southbound, gateway_health, layout).run,
+    }
+    if len(gateways) == 2:
+        peer = next(each for each in cluster.hosts if each.name in gateways and each.name != host.name)
+        tasks["responder"] = partial(run_responder, host, chassis, layout)
+        tasks["peer-watch"] = PeerWatch(cluster, host, peer, chassis, southbound, rows, announcer, gateway_health).run
+    addresses = address_section(host, chassis, marks, announcer, lambda: is_ours() and not isolated.is_blocked)
+    found = GatewayTasks(
+        tasks, outside, lambda: len(rows.claimed_by(host.chassis_name)) + moves.holding, (addresses,), lambda: False
+    )
+    if (tls := tls_of(cluster)) is None or not cluster.replicates_connections:
+        return found
+    table = PortTable(Conntrack(chassis, layout), rows, announcer, cluster.chassis_names)
+    sender = Sender(cluster, host, tls, chassis, table, marks.changes)
+    receiver = Receiver(cluster, host, tls, chassis, table)
+    replication = Section(
+        {"replication-ports": table.run, "replication-sender": sender.run, "replication-receiver": receiver.run},
+        lambda facts: replace(facts, replication=sender.report()),
+    )
+    return replace(found, sections=(addresses, replication), is_copying=sender.is_awaited)

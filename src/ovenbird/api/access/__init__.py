@@ -1,0 +1,1 @@
+"""Endpoints of users, clients and certificates."""

@@ -1,0 +1,141 @@
+"""The endpoints behind `ovenbird client`."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+
+from starlette.requests import Request
+
+from ovenbird.api.access import clients_schemas
+from ovenbird.api.access.users import READ_S, READY_S, check_schema_supported
+from ovenbird.api.http.calls import Call, Permission
+from ovenbird.api.http.replies import Empty
+from ovenbird.controller.service import ControllerService
+from ovenbird.model.errors import UserError
+from ovenbird.model.input.explain import did_you_mean
+from ovenbird.model.records.clients import INCUS, NEUTRON, PORTS, DatabaseClient, connection, read_clients
+from ovenbird.operations.access.clients import Clients, checked_access, client_site
+from ovenbird.plan.status.clients import needs
+
+_REQUIRED = {NEUTRON: ("nb", "sb"), INCUS: ("nb",), "": ()}
+"""The databases that a system cannot work without."""
+
+
+class ClientHandlers:
+    """Handlers of the client endpoints."""
+
+    def __init__(self, service: ControllerService) -> None:
+        self._service = service
+        self._clients = Clients(service)
+
+    async def list_clients(self, _request: Request) -> clients_schemas.Clients:
+        """List the clients of NB and SB, and what each needs.
+
+        See `ovenbird docs clients`.
+        """
+        await self._service.store.ready(READY_S)
+        return {"clients": [self._json(each.name) for each in read_clients(self._service.store.state.marks)]}
+
+    async def show(self, request: Request) -> clients_schemas.Client:
+        """Return one client."""
+        await self._service.store.ready(READY_S)
+        return self._json(request.path_params["name"])
+
+    async def add(self, _request: Request, body: clients_schemas.AddClient) -> clients_schemas.CertifiedClient:
+        """Add a client, and return its certificate."""
+        await self._ready()
+        if body.system not in _REQUIRED:
+            raise UserError(f"unknown system {body.system!r}", hint=did_you_mean(body.system, (NEUTRON, INCUS)))
+        sources, databases = checked_access(body.sources, body.databases)
+        certificate, files = self._clients.issue(body.name, body.request, body.valid_s)
+        client = DatabaseClient(
+            name=body.name,
+            system=body.system,
+            sources=sources,
+            databases=databases,
+            probe_s=body.probe_s,
+            certificate=certificate,
+            servers=self._clients.servers(),
+        )
+        await self._clients.add(_with_required_access(client))
+        return {**self._json(body.name), "certificate": files["certificate"], "trusted": files["trusted"]}
+
+    async def change(self, request: Request, body: clients_schemas.ChangeClient) -> clients_schemas.Client:
+        """Change a client's addresses, databases or inactivity probe."""
+        await self._ready()
+
+        def changed(old: DatabaseClient) -> DatabaseClient:
+            sources, databases = checked_access(
+                old.sources if body.sources is None else body.sources,
+                old.databases if body.databases is None else body.databases,
+            )
+            new = replace(old, sources=sources, databases=databases, probe_s=body.probe_s or old.probe_s)
+            return _with_required_access(new)
+
+        await self._clients.change(request.path_params["name"], "changed", changed)
+        return self._json(request.path_params["name"])
+
+    async def renew(self, request: Request, body: clients_schemas.RenewClient) -> clients_schemas.CertifiedClient:
+        """Issue a new certificate to a client. The old one stays valid."""
+        await self._ready()
+        name = self._clients.get(request.path_params["name"]).name
+        certificate, files = self._clients.issue(name, body.request, body.valid_s)
+        await self._clients.change(name, "renewed the certificate of", lambda old: replace(old, renewed=certificate))
+        return {**self._json(name), "certificate": files["certificate"], "trusted": files["trusted"]}
+
+    async def confirm(self, request: Request) -> clients_schemas.Client:
+        """Record that a client was restarted with its newest files and the current addresses."""
+        await self._ready()
+        await self._clients.confirm(request.path_params["name"])
+        return self._json(request.path_params["name"])
+
+    async def remove(self, request: Request) -> Empty:
+        """Remove a client, and close its connections."""
+        await self._ready()
+        await self._clients.remove(request.path_params["name"])
+        return {}
+
+    async def _ready(self) -> None:
+        await self._service.store.ready(READY_S)
+        check_schema_supported(self._service)
+
+    def _json(self, name: str) -> clients_schemas.Client:
+        client, site = self._clients.get(name), client_site(self._service)
+        databases = (each for each in PORTS if each.short in client.databases)
+        return {
+            "name": client.name,
+            "system": client.system,
+            "sources": list(client.sources),
+            "connections": {each.short: connection(site.servers.addresses, each) for each in databases},
+            "probe_s": client.probe_s,
+            "expires_s": client.certificate.ends_s,
+            "pending_hosts": self._clients.pending_hosts(),
+            "needs": [
+                {"rule": each.rule, "message": each.message, "hint": each.hint, "is_urgent": each.is_urgent}
+                for each in needs(client, site)
+            ],
+        }
+
+
+def _with_required_access(client: DatabaseClient) -> DatabaseClient:
+    required = _REQUIRED.get(client.system, ())
+    if not set(required) <= set(client.databases):
+        message = f"{client.system.title()} needs access to {' and '.join(required)}; nothing was changed"
+        raise UserError(message, subject=client.name, hint=f"use --access {','.join(required)}")
+    return client
+
+
+def client_calls(service: ControllerService) -> list[Call]:
+    """Return the client endpoints."""
+    handlers, one = ClientHandlers(service), "/v1/clients/{name}"
+    post = partial(Call, right=Permission.CENTRAL, timeout_s=READ_S, method="POST")
+    return [
+        Call("/v1/clients", handlers.list_clients, Permission.READ, timeout_s=READ_S),
+        post("/v1/clients", handlers.add),
+        Call(one, handlers.show, Permission.READ, timeout_s=READ_S),
+        post(one, handlers.change),
+        Call(one, handlers.remove, Permission.CENTRAL, timeout_s=READ_S, method="DELETE"),
+        post(f"{one}/renew", handlers.renew),
+        post(f"{one}/confirm", handlers.confirm, right=Permission.OPERATE),
+    ]

@@ -1,0 +1,1 @@
+"""Endpoints that maintain and convert the databases."""

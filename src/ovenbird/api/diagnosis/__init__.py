@@ -1,0 +1,1 @@
+"""Endpoints that find faults: checks, probes, traces and support bundles."""

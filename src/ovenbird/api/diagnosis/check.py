@@ -1,0 +1,141 @@
+"""Collects the input of the topology checks: the cluster configuration, NB, SB and the host reports.
+
+Rows that other systems created are read too, because they can be just as unsafe. This module only collects data, and
+must never treat data that it could not read as absent.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+
+from ovenbird.api.diagnosis.schemas import Findings
+from ovenbird.central.databases.probes import local_raft_statuses, probe_members, with_raft_membership
+from ovenbird.central.diagnosis.check_rows import read_chassis, read_ports_and_switches
+from ovenbird.controller.service import ControllerService
+from ovenbird.model.cluster import Role
+from ovenbird.model.layout import Layout
+from ovenbird.model.reports.facts import AccessReport
+from ovenbird.model.reports.heartbeat import is_reporting
+from ovenbird.operations.access.certificates import reported_certificates
+from ovenbird.ovsdb import OvsdbError
+from ovenbird.plan.admission.review.concerns import Site
+from ovenbird.plan.admission.review.rules import stored_concerns
+from ovenbird.plan.chassis.switch import Datapath
+from ovenbird.plan.diagnosis.datapath_limits import flood_findings
+from ovenbird.plan.diagnosis.foreign_routers import foreign_router_findings
+from ovenbird.plan.diagnosis.fragments import fragment_findings
+from ovenbird.plan.diagnosis.path_mtu import path_mtu_findings
+from ovenbird.plan.diagnosis.recirculation import recirculation_findings
+from ovenbird.plan.diagnosis.replication import replication_findings
+from ovenbird.plan.diagnosis.topology import (
+    ChassisView,
+    GatewayPort,
+    Severity,
+    SwitchView,
+    Topology,
+    Weakness,
+    findings,
+)
+
+READ_TIMEOUT_S = 3.0
+
+
+async def check_json(service: ControllerService, layout: Layout | None = None) -> Findings:
+    """Return the response to `GET /v1/check`. `layout` locates this host's control sockets."""
+    unknown: list[str] = []
+    chassis: Mapping[str, ChassisView] | None = None
+    ports: tuple[GatewayPort, ...] | None = None
+    switches: tuple[SwitchView, ...] | None = None
+    try:
+        chassis = await read_chassis(service.sb.client, timeout_s=READ_TIMEOUT_S)
+    except OvsdbError as error:
+        unknown.append(f"SB: {error}")
+    try:
+        ports, switches = await read_ports_and_switches(service.nb.client, timeout_s=READ_TIMEOUT_S)
+    except OvsdbError as error:
+        unknown.append(f"NB: {error}")
+    names = service.sb.names
+    chassis = chassis and {names.host(name): replace(one, name=names.host(name)) for name, one in chassis.items()}
+    ports = ports and tuple(replace(one, listed=tuple(map(names.host, one.listed))) for one in ports)
+    own = await local_raft_statuses(layout or Layout())
+    topology = Topology(
+        cluster=service.cluster,
+        databases=await with_raft_membership(await probe_members(service.cluster), service.cluster, own),
+        drained=frozenset(service.store.state.drained),
+        inventory=service.store.inventory,
+        chassis=chassis,
+        ports=ports,
+        switches=switches,
+        places={each.port: each.host for each in service.running.now().workloads()},
+        certificates=reported_certificates(service),
+        at_s=time.time(),
+        next_hops=_next_hops(service),
+        access=_access(service),
+    )
+    site = Site(
+        view=service.store.inventory,
+        capabilities=service.nb.capabilities,
+        underlay_mtu=service.cluster.underlay_mtu,
+        has_tls=bool(service.cluster.tls),
+    )
+    userspace = [node.name for node in service.store.nodes() if node.facts.datapath == Datapath.NETDEV.value]
+    gateways = [host.name for host in service.cluster.hosts if Role.GATEWAY in host.roles and host.name in userspace]
+    kernel = {node.name for node in service.store.nodes() if node.facts.datapath == Datapath.SYSTEM.value}
+    limits = (
+        *replication_findings(service.cluster, kernel),
+        *fragment_findings(site.view, userspace),
+        *path_mtu_findings(site.view, userspace),
+        *flood_findings(site.view, topology.places or {}),
+        *recirculation_findings(site.view, site.capabilities, gateways, set((topology.places or {}).values())),
+    )
+    return {
+        "cluster": service.cluster.name,
+        "observer": service.node,
+        "findings": [
+            {
+                "severity": one.severity,
+                "rule": one.rule,
+                "subject": one.subject,
+                "message": one.message,
+                "hint": one.hint,
+            }
+            for one in (*findings(topology), *limits, *object_findings(site), *_foreign_findings(service))
+        ],
+        "unknown": unknown,
+    }
+
+
+def object_findings(site: Site) -> list[Weakness]:
+    """Return a warning for everything that `apply` would warn about or refuse if the stored objects were new."""
+    found = (
+        Weakness(
+            severity=Severity.WARNING, rule=one.rule, subject=str(one.places[0].key), message=one.message, hint=one.hint
+        )
+        for one in stored_concerns(site)
+    )
+    return sorted(found, key=lambda one: (one.rule, one.subject))
+
+
+def _foreign_findings(service: ControllerService) -> Iterator[Weakness]:
+    view = service.gateways.foreign
+    return foreign_router_findings(view.everything().values(), service.store.inventory, are_managed=view.is_on)
+
+
+def _access(service: ControllerService) -> dict[str, AccessReport | None]:
+    """Return each central host's report on database RBAC, if the cluster's certificates identify hosts."""
+    nodes, now_s = service.store.state.nodes, time.time()
+    names = [host.name for host in service.cluster.centrals] if service.cluster.has_host_identities else []
+    reporting = {name for name in names if name in nodes and is_reporting(nodes[name].age_s(now_s))}
+    return {name: nodes[name].facts.access if name in reporting else None for name in names}
+
+
+def _next_hops(service: ControllerService) -> dict[str, dict[str, str]]:
+    """Return the upstream routers' MAC addresses from recent gateway reports: network -> gateway -> MAC."""
+    now_s, found = time.time(), dict[str, dict[str, str]]()
+    for node in service.store.nodes():
+        if is_reporting(node.age_s(now_s)):
+            for network, mac in node.facts.fitness.next_hops.items():
+                found.setdefault(network, {})[node.name] = mac
+    return found

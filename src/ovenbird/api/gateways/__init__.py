@@ -1,0 +1,1 @@
+"""Gateways and the routers on them."""

@@ -1,0 +1,1 @@
+"""Endpoints of declared objects, their history and their workloads."""

@@ -1,0 +1,283 @@
+"""Declared objects."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, NotRequired, Self
+
+from pydantic import Field, SkipValidation, field_validator, model_validator
+
+from ovenbird.api.gateways.schemas import GatewayPort
+from ovenbird.api.http.replies import Body, DryRun, Force, Query
+from ovenbird.api.objects.workloads_schemas import FloatingAddresses, Placement
+from ovenbird.controller.store.problems import ObjectProblem
+from ovenbird.model.errors import Problem
+from ovenbird.model.objects.kinds import KINDS
+from ovenbird.model.replies import Reply, one_of
+from ovenbird.plan.objects.change import Action
+from ovenbird.plan.status.realised import Realised
+
+_EXAMPLE = "kind: Network\nname: blue\nspec: {cidr: 192.168.1.0/24}\n"
+Kind = Annotated[str, one_of(KINDS)]
+Rows = SkipValidation[list[dict[str, Any]]]
+"""Rows are checked as they are read."""
+
+
+class File(Body):
+    """The text of a manifest, and a file name for error messages."""
+
+    text: Annotated[str, Field(examples=[_EXAMPLE])]
+    file: str = ""
+
+
+class Apply(Body):
+    """Manifests to apply in one transaction."""
+
+    documents: list[File]
+    dry_run: DryRun = False
+    force: Force = False
+
+
+class Named(Body):
+    """A reference to an object."""
+
+    kind: Kind
+    name: str
+
+    @field_validator("kind")
+    @classmethod
+    def _is_known(cls, kind: str) -> str:
+        if kind not in KINDS:
+            raise ValueError(f"must be one of {', '.join(KINDS)}")
+        return kind
+
+
+class Delete(Body):
+    """The objects to delete: either by name, or those in manifests."""
+
+    objects: list[Named] = Field(default_factory=list)
+    documents: list[File] = Field(default_factory=list)
+    detach: bool = False
+    """Detach the deleted ports in the same transaction. Otherwise, an attached port is refused with `attached`."""
+    dry_run: DryRun = False
+    force: Force = False
+
+    @model_validator(mode="after")
+    def _has_one_source(self) -> Self:
+        if len(self.model_fields_set & {"objects", "documents"}) != 1:
+            raise ValueError("give either 'objects' or 'documents'")
+        return self
+
+
+class BackupRows(Body):
+    """Rows of the Ovenbird database, by table."""
+
+    Object: Rows = Field(default_factory=list)
+    Batch: Rows = Field(default_factory=list)
+    Attachment: Rows = Field(default_factory=list)
+
+
+class SouthboundRows(Body):
+    """Rows of the southbound database, by table."""
+
+    Chassis: Rows = Field(default_factory=list)
+    Encap: Rows = Field(default_factory=list)
+    Datapath_Binding: Rows = Field(default_factory=list)
+    Port_Binding: Rows = Field(default_factory=list)
+    MAC_Binding: Rows = Field(default_factory=list)
+
+
+class RestoreHosts(Body):
+    """The rows of a backup whose gateway and compute hosts are to be declared."""
+
+    rows: BackupRows
+    dry_run: DryRun = False
+
+
+class Restore(Body):
+    """The rows of a backup to restore."""
+
+    rows: BackupRows
+    southbound: SouthboundRows = Field(default_factory=SouthboundRows)
+    """Tunnel keys and bindings, which are restored only if the cluster has no networks."""
+    cluster: str = ""
+    """Name of the backup's cluster. Another cluster that already has networks refuses it; empty skips the check."""
+    cluster_uuid: str = ""
+    """UUID of the backup's cluster. If it is given, it decides instead of the name."""
+    dry_run: DryRun = False
+    force: Force = False
+
+
+class Wait(Body):
+    """The revision to wait for, and the timeout."""
+
+    revision: int | None = None
+    """Null means the current revision."""
+    timeout_s: Annotated[float, Field(ge=0, le=3600)] = 30.0
+
+
+class ObjectFilter(Query):
+    """The objects to list."""
+
+    kind: Kind = ""
+    """If omitted, all kinds except Host and Cluster."""
+
+
+class Change(Reply):
+    """The effect of a request on one object."""
+
+    kind: Kind
+    name: str
+    action: Action
+    fields: dict[str, tuple[Any, Any]]
+    """The old and the new value of each changed field."""
+
+
+class Widening(Reply):
+    """A change that widens access."""
+
+    objects: list[str]
+    message: str
+
+
+class PortOnHost(Reply):
+    """A port, and the host of its attachment."""
+
+    port: str
+    node: str
+
+
+class Outcome(Reply):
+    """The changes that were made, or that a dry run would make."""
+
+    revision: int
+    changes: list[Change]
+    widens: list[Widening]
+    """See `ovenbird docs security-groups#review-changes-that-widen-access`."""
+    attached: list[PortOnHost]
+    detached: list[PortOnHost]
+    rollback_to: int | None
+    """The revision to roll back to in order to undo the changes.
+
+    Null in a dry run, if no network object changed, or if the history does not have the change.
+    """
+    warnings: list[Problem]
+
+
+class Assigned(Reply, total=False):
+    """The addresses that were allocated to an object."""
+
+    address: str
+    mac: str
+    others: list[str]
+
+
+class DeclaredObject(Reply):
+    """A declared object."""
+
+    kind: Kind
+    name: str
+    spec: dict[str, Any]
+    """It depends on the kind: see `GET /v1/schema`."""
+    assigned: Assigned
+    revision: int
+
+
+class Objects(Reply):
+    """Declared objects, sorted by name within each kind."""
+
+    revision: int
+    objects: list[DeclaredObject]
+
+
+class Realisation(Reply):
+    """Whether NB matches an object; null if NB cannot be read."""
+
+    nb: bool | None
+    detail: str
+
+
+class NorthboundRow(Reply):
+    """A row of NB."""
+
+    table: str
+    uuid: str
+    columns: dict[str, Any]
+
+
+class TargetHealth(Reply):
+    """The result of a load balancer's health check; null while it is unknown."""
+
+    port: str
+    address: str
+    answers: bool | None
+
+
+class KindDetails(Reply, total=False):
+    """The keys that only some kinds of object have."""
+
+    addresses6: list[str]
+    """Of a Router or a Port: its IPv6 addresses, if it has any."""
+    legs: list[GatewayPort]
+    """Of a Router: its gateway ports."""
+    attachment: Placement | None
+    """Of a Port; null if it is not attached."""
+    host: str | None
+    """Of a Port: the host that it is bound to; "" if it is unbound, null if unknown."""
+    held_by: str
+    """Of a virtual IP: the port that holds it now."""
+    floating_ips: list[FloatingAddresses]
+    """Of a Port."""
+    security_groups: list[str]
+    """Of a Port, including its network's. Of a virtual IP: the groups that it is a member of as a peer."""
+    targets: list[TargetHealth]
+    """Of a LoadBalancer: the results of its health check, if it has one."""
+
+
+class ObjectDetails(DeclaredObject, KindDetails):
+    """An object with its status, the objects that refer to it, and its rows in NB."""
+
+    realised: Realisation
+    problems: list[ObjectProblem]
+    used_by: list[str]
+    rows: list[NorthboundRow]
+
+
+class ForeignObject(Reply):
+    """A port, router or network that another system created."""
+
+    kind: str
+    name: str
+    """Its name in NB."""
+    label: str
+    """Its name in Neutron, or ""."""
+    rows: list[NorthboundRow]
+    legs: NotRequired[list[GatewayPort]]
+    """Of a Router: its gateway ports."""
+    network: NotRequired[str]
+    """Of a Port."""
+    addresses: NotRequired[list[str]]
+    """Of a Port."""
+    external_addresses: NotRequired[list[str]]
+    """Of a Port: its floating IPs."""
+    host: NotRequired[str | None]
+    """Of a Port: the host that it is bound to; "" if it is unbound, null if unknown."""
+
+
+class ChassisProgress(Reply):
+    """Whether one chassis has applied a revision."""
+
+    name: str
+    state: Realised
+    nb_cfg: int | None
+    took_ms: int | None
+    detail: str
+
+
+class RevisionProgress(Reply):
+    """Whether every chassis has applied a revision."""
+
+    revision: int
+    nb_cfg: int
+    state: Realised
+    detail: str
+    chassis: list[ChassisProgress]

@@ -1,0 +1,1 @@
+"""Endpoints of multi-step operations and of the pause."""

@@ -1,0 +1,1 @@
+"""The cluster's health and events."""

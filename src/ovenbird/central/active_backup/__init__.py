@@ -1,0 +1,1 @@
+"""One host's replicas of the active-backup databases."""

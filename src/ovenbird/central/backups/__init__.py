@@ -1,0 +1,1 @@
+"""Backups, and the import and export of databases."""

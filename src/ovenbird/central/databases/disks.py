@@ -1,0 +1,75 @@
+"""Checks free space and write latency on the disks that hold the databases. Every commit waits for a majority of them.
+
+Values are reported in coarse steps, because every change of a host report is a database write.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections import deque
+from collections.abc import Collection
+from contextlib import suppress
+from pathlib import Path
+
+from ovenbird.central.databases.disk_space import free_bytes
+
+CHECK_INTERVAL_S = 20.0
+SLOW_S = 0.5
+"""If every small write takes this long, Raft leaders lose their leadership."""
+SAMPLES = 3
+SPARE_BYTES = 64 << 20
+MIB = 1 << 20
+
+
+class Disks:
+    """Monitors the directories of some files. `run` measures, and `troubles` returns the problems."""
+
+    def __init__(self, files: Collection[Path]) -> None:
+        self._files = tuple(files)
+        self._took_s = {file.parent: deque[float](maxlen=SAMPLES) for file in files}
+
+    async def run(self) -> None:
+        """Periodically time a small write to each disk, until cancelled."""
+        while True:
+            for directory, took_s in self._took_s.items():
+                with suppress(OSError):  # the disk is full, which `troubles` reports
+                    took_s.append(await asyncio.to_thread(_time_write_s, directory))
+            await asyncio.sleep(CHECK_INTERVAL_S)
+
+    def troubles(self) -> dict[str, str]:
+        """Return the problems by directory."""
+        found = {}
+        for directory, took_s in self._took_s.items():
+            with suppress(OSError):
+                if text := self._space_problem(directory) or _latency_problem(took_s):
+                    found[str(directory)] = text
+        return found
+
+    def _space_problem(self, directory: Path) -> str:
+        """Check the free space. Compaction writes a new file next to the old one, so both must fit, with a margin."""
+        sizes = [file.stat().st_size for file in self._files if file.parent == directory and file.exists()]
+        free, needed = free_bytes(directory), 2 * sum(sizes) + SPARE_BYTES
+        if free >= needed:
+            return ""
+        return f"less than {2 ** (free // MIB).bit_length()} MiB free, {2 ** (needed // MIB).bit_length()} MiB needed"
+
+
+def _latency_problem(took_s: Collection[float]) -> str:
+    is_slow = len(took_s) == SAMPLES and min(took_s) >= SLOW_S
+    return f"each write takes more than {1000 * SLOW_S:.0f} ms" if is_slow else ""
+
+
+def _time_write_s(directory: Path) -> float:
+    """Return how long a small write takes to reach the disk."""
+    probe = directory / ".ovenbird-speed"
+    try:
+        with probe.open("wb") as file:
+            began_s = time.monotonic()
+            file.write(bytes(4096))
+            file.flush()
+            os.fdatasync(file.fileno())
+            return time.monotonic() - began_s
+    finally:
+        probe.unlink(missing_ok=True)

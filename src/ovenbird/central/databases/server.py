@@ -1,0 +1,67 @@
+"""The ovsdb-server of one database. Each database has its own process, so that one cannot stall another."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+from ovenbird.central.databases.listening import REMOTES, listeners, listening_file
+from ovenbird.model.cluster import Access, Cluster, Database, Host
+from ovenbird.model.layout import Layout
+from ovenbird.process.atomic_file import make_directory, move_into_place
+from ovenbird.process.command import run
+from ovenbird.process.daemons import daemon
+from ovenbird.process.daemons import resources as allocator
+from ovenbird.process.daemons.daemon import DaemonSpec
+from ovenbird.process.system.keys import tls_options
+
+COPY_S = 300.0
+
+
+def server_spec(cluster: Cluster, host: Host, database: Database, layout: Layout) -> DaemonSpec:
+    """Return the daemon.
+
+    A client that is inactive for 10 s is dropped and loses its locks (but see `listening`). With RBAC, the server reads
+    its listeners from a database from the start, because the command line cannot assign roles.
+    """
+    stem = layout.database_run(database)
+    by_role = cluster.access is Access.BY_ROLE
+    return DaemonSpec(
+        name=stem.name if database is not Database.OVENBIRD else "ovenbird_db",
+        argv=(
+            "ovsdb-server",
+            f"--remote={REMOTES if by_role else listeners(cluster, host, database)[0].target}",
+            f"--remote=punix:{stem}.sock",
+            *tls_options(cluster),
+            str(layout.database_file(database)),
+            *((str(listening_file(stem)),) if by_role else ()),
+        ),
+        pidfile=Path(f"{stem}.pid"),
+        control=f"{stem}.ctl",
+        log=layout.database_log(database),
+        env=allocator.environment(),
+    )
+
+
+async def make_file(file: Path, *words: str) -> None:
+    """Run ovsdb-tool on a temporary file and rename it, so that a crash never leaves a partial database file.
+
+    `{file}` in `words` is replaced with the temporary name.
+    """
+    make_directory(file.parent)
+    temporary = file.with_suffix(".new")
+    temporary.unlink(missing_ok=True)
+    await run("ovsdb-tool", *(word.format(file=temporary) for word in words))
+    await asyncio.to_thread(move_into_place, temporary, file)
+    temporary.with_name(f".{temporary.name}.~lock~").unlink(missing_ok=True)
+
+
+async def standalone_copy(server: DaemonSpec, database: Database, file: Path) -> Path:
+    """Stop the server of a Raft database and return the path of a standalone copy of its content."""
+    # Without compaction, OVS 3.1.0 misreads a log that contains a schema change.
+    await daemon.appctl(server, "ovsdb-server/compact", database.value, timeout_s=COPY_S)
+    await daemon.stop(server)
+    copy = file.with_suffix(".copy")
+    copy.unlink(missing_ok=True)  # left by an interrupted attempt
+    await run("ovsdb-tool", "cluster-to-standalone", str(copy), str(file), timeout_s=COPY_S)
+    return copy

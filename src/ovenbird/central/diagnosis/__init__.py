@@ -1,0 +1,1 @@
+"""Reads any OVN's databases for `ovenbird check`."""

@@ -1,0 +1,1 @@
+"""One host's members of the Raft databases."""

@@ -1,0 +1,150 @@
+"""Firewall for the database ports: only central hosts reach the unrestricted ones, and removed hosts reach none.
+
+ovsdb-server(1) assigns roles by listener, not by client name or address. It treats any client of a Raft port, or of a
+port without a role, like a central host, so nftables closes these ports. Hosts that are still Raft members are allowed
+too, because a leaving member must learn that it has been removed.
+
+ovsdb-server does not support certificate revocation either. Packets from a removed host are therefore answered with a
+TCP reset. The removed host's own resets are let through, so that the server closes the connection. The ports
+for clients treat every address but those of their clients in that way.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import re
+import time
+from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
+from ipaddress import IPv4Network, collapse_addresses, ip_address
+
+from ovenbird.central.clients import KnownClients
+from ovenbird.central.raft.member import Member
+from ovenbird.model.cluster import Access, Cluster, Database
+from ovenbird.model.errors import OvenbirdError
+from ovenbird.model.layout import Layout
+from ovenbird.model.records.clients import PORTS as CLIENT_PORTS
+from ovenbird.model.records.clients import DatabaseClient, clients_of
+from ovenbird.model.records.removed_hosts import blocked_addresses
+from ovenbird.ovsdb import OvsdbError
+from ovenbird.process.system.ruleset import ManagedTable, RulesetMonitor
+from ovenbird.process.waiting import wait_event
+
+PORTS_CLOSED = "central_ports.closed"
+PORTS_OPEN = "central_ports.open"
+CHECK_INTERVAL_S = 2.0
+OPEN_TO_ALL = frozenset({Database.SB.client_port, Database.OVENBIRD.client_port})
+CLOSED = frozenset(port for database in Database for port in database.ports) - OPEN_TO_ALL
+TABLE = ("inet", "ovenbird_central")
+_RESET = "tcp flags & rst == 0 reject with tcp reset"
+_REMOTE = re.compile(r"\w+:\[?(.+?)\]?:\d+")
+
+_log = logging.getLogger(__name__)
+
+
+async def open_ports() -> None:
+    """Remove the firewall rules, so that other software can use the ports."""
+    with suppress(OvenbirdError):
+        await ManagedTable(*TABLE).drop()
+
+
+class PortFilter:
+    """The database firewall of one central host."""
+
+    def __init__(self, cluster: Cluster, members: Mapping[Database, Member], layout: Layout) -> None:
+        self.trouble = ""
+        """The error that left the ports open, or "" if they are closed or do not have to be yet."""
+        self.marks: Mapping[str, str] = {}
+        """The marks that this agent monitors, which include the clients and the removed hosts."""
+        self.clients: tuple[DatabaseClient, ...] = ()
+        """The clients that the installed rules admit. Their ports must not be opened for any other."""
+        self.clients_changed = asyncio.Event()
+        self._known = KnownClients(layout)
+        self._closes = cluster.access is Access.BY_ROLE
+        self._is_for_all = cluster.is_active_backup
+        self._hosts_changed = asyncio.Event()
+        self.follow_hosts(cluster)
+        self._members = members
+        self._table = ManagedTable(*TABLE)
+        self._kept: tuple[frozenset[str], frozenset[str]] | None = None
+
+    def follow_hosts(self, cluster: Cluster) -> None:
+        """Take a configuration with other hosts. A new central host must not wait for the next check to be let in."""
+        self._centrals = frozenset(host.address for host in cluster.centrals)
+        self._hosts_changed.set()
+        self._hosts = frozenset(host.address for host in cluster.hosts)
+
+    async def close(self) -> None:
+        """Close the ports before the servers start. With active-backup databases, all hosts need them open."""
+        if self._is_for_all and not self._known.current(self.marks):
+            await open_ports()  # they may still be closed from before `ovenbird db convert`
+        # Servers outlive the agent. Shutting out a member that they still count would cost an election or the quorum.
+        await asyncio.gather(*(_read_members(member) for member in self._members.values()))
+        await self._apply(self._centrals | self._member_addresses(), frozenset())
+
+    async def run(self) -> None:
+        """Keep the ports closed until cancelled, restoring the rules after a firewall reload."""
+        with RulesetMonitor() as news:
+            while True:
+                self._hosts_changed.clear()
+                centrals = self._centrals | self._member_addresses()
+                wanted = (centrals, blocked_addresses(self.marks, time.time()) - self._hosts - centrals)
+                is_stale = wanted != self._kept or self.clients != self._known.current(self.marks)
+                if news.has_changed() or is_stale or self.trouble:
+                    await self._apply(*wanted)
+                await wait_event(self._hosts_changed, CHECK_INTERVAL_S)
+
+    async def _apply(self, centrals: frozenset[str], removed: frozenset[str]) -> None:
+        clients = self._known.current(self.marks)
+        if not (self._closes or removed or clients or self._kept):
+            return
+        try:
+            if await self._table.ensure(_chains(centrals if self._closes else None, removed, clients)):
+                _log.info(PORTS_CLOSED, extra={"to_all_but": sorted(centrals), "removed": sorted(removed)})
+            if clients != self.clients:
+                self.clients_changed.set()
+            self._kept, self.clients, self.trouble = (centrals, removed), clients, ""
+        except OvenbirdError as error:
+            if not self.trouble:
+                _log.error(PORTS_OPEN, extra={"error": str(error)})
+            self.trouble = str(error)
+
+    def _member_addresses(self) -> frozenset[str]:
+        """Return the addresses of all Raft members that this host's members list."""
+        remotes = (_REMOTE.fullmatch(one) for member in self._members.values() for one in member.counted)
+        return frozenset(remote[1] for remote in remotes if remote)
+
+
+async def _read_members(member: Member) -> None:
+    with suppress(OvsdbError, OSError):  # its server is not running
+        await member.status()
+
+
+def _chains(centrals: Collection[str] | None, removed: Collection[str], clients: Collection[DatabaseClient]) -> str:
+    """Return the nft(8) chain. `centrals` is None if all hosts may use all ports.
+
+    Closed ports reject with "admin-prohibited", because clients take "connection refused" to mean that no server runs.
+    """
+    every, closed = (", ".join(map(str, sorted(ports))) for ports in (CLOSED | OPEN_TO_ALL, CLOSED))
+    ended = f"tcp dport {{ {every} }} {_RESET}"
+    rules = [*_client_rules(clients), 'iifname "lo" accept', *(f"{source} {ended}" for source in _sources(removed))]
+    if centrals is not None:
+        rules += [f"{source} accept" for source in _sources(centrals)]
+        rules.append(f"tcp dport {{ {closed} }} reject with icmpx admin-prohibited")
+    rules.insert(0, "type filter hook input priority filter; policy accept;")
+    return "".join(("    chain input {\n", *(f"        {rule}\n" for rule in rules), "    }\n"))
+
+
+def _client_rules(clients: Collection[DatabaseClient]) -> Iterable[str]:
+    for database, port in CLIENT_PORTS.items():
+        prefixes = (IPv4Network(source) for each in clients_of(database, clients) for source in each.sources)
+        if allowed := ", ".join(map(str, collapse_addresses(prefixes))):  # nft rejects overlapping prefixes
+            yield f"ip saddr {{ {allowed} }} tcp dport {port} accept"
+        yield f"tcp dport {port} {_RESET}"
+
+
+def _sources(addresses: Iterable[str]) -> Iterable[str]:
+    for version, family in ((4, "ip"), (6, "ip6")):
+        if those := sorted(one for one in addresses if ip_address(one).version == version):
+            yield f"{family} saddr {{ {', '.join(those)} }}"

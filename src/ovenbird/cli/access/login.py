@@ -1,0 +1,165 @@
+"""`ovenbird login` and `ovenbird context`: remote access from a machine that is not part of the cluster."""
+
+from __future__ import annotations
+
+import re
+import sys
+import time
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from ovenbird.cli.shell import contexts
+from ovenbird.cli.shell.completion import complete_contexts
+from ovenbird.cli.shell.options import WORD
+from ovenbird.cli.shell.output import emit, output_option, say, table
+from ovenbird.cli.shell.servers import Servers
+from ovenbird.model.errors import Refused, UserError
+from ovenbird.model.names import NAME_PATTERN
+
+if TYPE_CHECKING:
+    from ovenbird.pki.login_token import LoginToken
+
+STDIN = "-"
+REQUEST_TIMEOUT_S = 10.0
+
+
+@click.command(epilog="Example: ovenbird login - < token")
+@click.argument("token", required=False, default="")
+@click.option(
+    "--context",
+    "name",
+    type=WORD,
+    default="",
+    metavar="NAME",
+    help="Name for the new context.  [default: the cluster's name]",
+)
+@output_option
+@click.pass_obj
+def login(servers: Servers, token: str, name: str, output: str) -> None:
+    """Log in to a cluster from this machine.
+
+    Get TOKEN by running `ovenbird access add` on a central host. Omit TOKEN to be prompted for it, or use - to read it
+    from stdin; both keep it out of the shell history and the process list.
+
+    The cluster becomes the current context. Commands use it unless you pass --server, --lab or --context, or run them
+    on a central host.
+    """
+    from ovenbird.pki.login_token import read_login
+
+    if not token and sys.stdin.isatty():
+        token = click.prompt("Token", hide_input=True, err=True)
+    login_token = read_login(sys.stdin.read() if token in ("", STDIN) else token)
+    name = name or servers.context or login_token.cluster
+    if not re.fullmatch(NAME_PATTERN, name):
+        raise UserError(f'"{name}" is not a valid context name', hint="use only a-z, 0-9, '-' and '.'")
+    context = _fetch_context(login_token)
+    _check_free(name, context)
+    contexts.store(name, context)
+    contexts.choose(name)
+    emit(
+        _context_json(name, context),
+        output,
+        lambda: f"logged in to cluster {context.cluster} as {context.name} with role {context.role}",
+    )
+    say(f'access expires on {_day(context.expires_s)}; the current context is now "{name}"')
+
+
+def _fetch_context(login_token: LoginToken) -> contexts.Context:
+    """Verify the cluster's CA against the token, then fetch the context from the cluster."""
+    from ovenbird.client.client import Client
+    from ovenbird.client.remote import RemoteServer
+    from ovenbird.pki.pinning import pinned_certificates
+
+    unverified = Client([RemoteServer(address) for address in login_token.doors])
+    answers = (str(one.get("trusted", "")) for one in unverified.get_each("/v1/trusted", timeout_s=REQUEST_TIMEOUT_S))
+    trusted = next(filter(None, (pinned_certificates(each, login_token.authorities) for each in answers)), "")
+    if not trusted:
+        raise UserError(
+            f"the hosts at {', '.join(login_token.doors)} belong to another cluster, or their CA has changed "
+            "since this token was issued",
+            code="another_cluster",
+            subject=login_token.cluster,
+            hint=f"run `ovenbird access add {login_token.name}` on a central host to get a new token",
+        )
+    first = contexts.Context(
+        cluster=login_token.cluster,
+        name=login_token.name,
+        role="",
+        expires_s=0,
+        doors=login_token.doors,
+        trusted=trusted,
+        secret=login_token.secret,
+    )
+    client = Client(first.servers())
+    answer = client.get("/v1/context", timeout_s=REQUEST_TIMEOUT_S)
+    return first.updated(answer, str(client.servers[0]))
+
+
+def _check_free(name: str, context: contexts.Context) -> None:
+    """Raise Refused if a context with this name belongs to another cluster."""
+    if name not in contexts.names():
+        return
+    existing = contexts.read(name)
+    if existing.trusted != context.trusted and not set(existing.doors) & set(context.doors):
+        hint = f"use `ovenbird login --context OTHER`, or run `ovenbird context remove {name}` first"
+        raise Refused(f'context "{name}" belongs to another cluster', code="context_exists", subject=name, hint=hint)
+
+
+@click.group()
+def context() -> None:
+    """Switch between the clusters that you have logged in to."""
+
+
+@context.command("list", epilog="Example: ovenbird context list")
+@output_option
+def list_(output: str) -> None:
+    """List your contexts; * marks the current one."""
+    found = [_context_json(name, contexts.read(name)) for name in contexts.names()]
+    rows = [
+        [
+            f"{one['context']}{' *' if one['chosen'] else ''}",
+            *(one[key] for key in ("cluster", "name", "role")),
+            _day(one["expires_s"]),
+            ", ".join(one["central_hosts"]),
+        ]
+        for one in found
+    ]
+    headers = ["context", "cluster", "user", "role", "expires", "central hosts"]
+    emit({"contexts": found}, output, lambda: table(headers, rows))
+
+
+@context.command(epilog="Example: ovenbird context use blue")
+@click.argument("name", type=WORD, shell_complete=complete_contexts)
+def use(name: str) -> None:
+    """Make NAME the current context."""
+    contexts.choose(name)
+    say(f"commands now use cluster {contexts.read(name).cluster}")
+
+
+@context.command(epilog="Example: ovenbird context remove blue")
+@click.argument("name", type=WORD, shell_complete=complete_contexts)
+def remove(name: str) -> None:
+    """Delete context NAME and its token from this machine.
+
+    Other copies of the token remain valid. To revoke it, run `ovenbird access remove` on a central host.
+    """
+    contexts.remove(name)
+    say(f"removed context {name}")
+
+
+def _context_json(name: str, context: contexts.Context) -> dict[str, Any]:
+    """Return a context as JSON, without its secret."""
+    return {
+        "context": name,
+        "chosen": contexts.chosen() == name,
+        "cluster": context.cluster,
+        "name": context.name,
+        "role": context.role,
+        "expires_s": context.expires_s,
+        "central_hosts": list(context.doors),
+    }
+
+
+def _day(at_s: int) -> str:
+    return time.strftime("%Y-%m-%d", time.localtime(at_s))

@@ -1,0 +1,1 @@
+"""Commands that maintain, convert, back up and recover the databases."""

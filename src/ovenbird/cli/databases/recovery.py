@@ -1,0 +1,122 @@
+"""`ovenbird db recover`: rebuilds the databases from this host's copies after a permanent loss of quorum."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from ovenbird.cli.shell.output import emit, output_option, say
+from ovenbird.process.waiting import attempts
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from ovenbird.model.cluster import Database
+    from ovenbird.model.layout import Layout
+    from ovenbird.plan.raft.recovery import DatabaseCopies
+
+SETTLED_S = 10.0
+DONE_S = 60.0
+POLL_S = 0.5
+
+
+@click.command(epilog="Example: ovenbird db recover --without c2 --without c3")
+@click.option(
+    "--without", "gone", multiple=True, metavar="HOST", help="A host that is permanently lost. Repeat for each one."
+)
+@click.option("--inconsistent", is_flag=True, help="Also recover databases in which too many members are inconsistent.")
+@click.option("--root", type=click.Path(path_type=Path), default=Path("/"), hidden=True)
+@click.option("--node", default="", hidden=True)
+@output_option
+def recover(gone: tuple[str, ...], root: Path, node: str, output: str, *, inconsistent: bool) -> None:
+    """Recover the databases after a permanent loss of quorum.
+
+    Run this on a surviving central host. Without options, it only diagnoses the problem and changes nothing. Hosts that
+    are merely offline need no recovery: the databases resume automatically once enough of them are back.
+
+    Recovery makes this host's copy the content of the cluster. Traffic is not interrupted, and the old database files
+    are archived.
+    """
+    import asyncio
+
+    from ovenbird.agent.cluster_config import read_cluster_config
+    from ovenbird.agent.identity import find_host, node_name
+    from ovenbird.central.active_backup.promotion import force_local_promotion
+    from ovenbird.central.clients import KnownClients
+    from ovenbird.central.raft.recovery import request_recovery, survey, with_consistency
+    from ovenbird.model.cluster import Database
+    from ovenbird.model.layout import Layout
+    from ovenbird.plan.raft.recovery import databases_to_recover
+
+    layout = Layout(root)
+    cluster = read_cluster_config(layout).cluster
+    host = find_host(cluster, node_name(layout, node))
+    if cluster.is_active_backup:
+        asyncio.run(force_local_promotion(host.name, gone, layout))
+        databases = tuple(Database)
+    else:
+        settled = _settled(lambda: asyncio.run(survey(cluster)))
+        seen = [asyncio.run(with_consistency(cluster, layout, each)) for each in settled]
+        databases = databases_to_recover(host.name, gone, seen, inconsistent=inconsistent)
+        for copies in seen:
+            if copies.database in databases:
+                request_recovery(layout, copies, host.name)
+    _await_done(layout, databases, is_active_backup=cluster.is_active_backup)
+    result = {"host": host.name, "recovered": [database.short for database in databases], "without": sorted(gone)}
+    emit(result, output, lambda: as_text(result, is_active_backup=cluster.is_active_backup))
+    for client in () if cluster.is_active_backup else KnownClients(layout).current({}):
+        if set(client.databases).intersection(result["recovered"]):
+            say(f"warning: restart client {client.name}, then run `ovenbird client confirm {client.name}`")
+
+
+def _settled(observe: Callable[[], Sequence[DatabaseCopies]]) -> Sequence[DatabaseCopies]:
+    """Return the databases' state once their members have detected the lost hosts, or after `SETTLED_S`."""
+    for _ in attempts(SETTLED_S, POLL_S):
+        seen = observe()
+        if all(each.is_settled for each in seen):
+            break
+    return seen
+
+
+def _await_done(layout: Layout, databases: Sequence[Database], *, is_active_backup: bool) -> None:
+    """Wait until the recovered databases are served or, with active-backup, Pacemaker has promoted this host."""
+    import asyncio
+
+    from ovenbird.central.databases.probes import local_raft_statuses
+    from ovenbird.model.errors import Timeout
+
+    def is_left(database: Database) -> bool:
+        if is_active_backup:
+            return not layout.databases_active.exists()
+        if layout.recovery_request(database).exists():
+            return True
+        status = asyncio.run(local_raft_statuses(layout)).get(database)
+        return status is None or not status.is_serving
+
+    for _ in attempts(DONE_S, POLL_S):
+        if not (left := [database.short for database in databases if is_left(database)]):
+            return
+    raise Timeout(
+        f"not recovered yet: {', '.join(left)}",
+        subject=left[0],
+        hint="this host's agent completes the recovery once it runs; check `systemctl status ovenbird` and its log",
+    )
+
+
+def as_text(result: dict[str, Any], *, is_active_backup: bool) -> str:
+    """Return the outcome and the next step."""
+    hosts = ", ".join(result["without"])
+    never = (
+        f"{hosts}: never start these hosts with their old disks while {result['host']} is offline\n" if hosts else ""
+    )
+    if is_active_backup:
+        return (
+            f"{', '.join(result['recovered'])}: the replicas on {result['host']} were promoted and are now active\n"
+            f"{never}next: check `ovenbird status`; hosts that join or return become standbys"
+        )
+    return (
+        f"{', '.join(result['recovered'])}: recovered from the copy on {result['host']} as a single-member "
+        f"cluster\n{never}next: check `ovenbird db members`; hosts that join or rejoin become members"
+    )

@@ -1,0 +1,1 @@
+"""Commands that find faults: checks, probes, traces and support bundles."""

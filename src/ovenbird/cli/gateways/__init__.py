@@ -1,0 +1,1 @@
+"""Commands that list, drain and move gateways."""

@@ -1,0 +1,1 @@
+"""Commands that add, adopt, upgrade, replace and remove hosts."""

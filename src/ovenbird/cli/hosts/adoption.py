@@ -1,0 +1,140 @@
+"""The option --adopt of `init` and `join`."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from ovenbird.cli.shell.output import say, visible
+from ovenbird.host.adoption import existing_ovn, take_over
+from ovenbird.install.address_moves import future_bridges, is_userspace
+from ovenbird.install.this_host import ThisHost
+from ovenbird.model.cluster import Cluster, Host, Role
+from ovenbird.model.errors import Problem, UserError
+from ovenbird.model.layout import Layout
+from ovenbird.model.preflight import preflight_error
+from ovenbird.plan.adoption.inventory import Subject, writes
+from ovenbird.plan.adoption.settings import ExistingOvn, adoption_of, cluster_settings
+from ovenbird.plan.chassis.switch import Datapath
+
+_MIGRATE = "see `ovenbird docs migrate` for how to move an OVN's networks into an existing cluster"
+
+
+class Adopter:
+    """The steps of one command."""
+
+    def __init__(self, layout: Layout) -> None:
+        self._layout = layout
+        self.found: ExistingOvn = asyncio.run(existing_ovn.inspect_ovn(layout))
+
+    def first_host(self, host: ThisHost, roles: Sequence[str], databases: str) -> tuple[ThisHost, tuple[str, ...]]:
+        """Return this host with the settings of the existing OVN, and its roles. Raises UserError with all problems."""
+        problems = []
+        if databases != "raft":
+            hint = "adopt with Raft, then run `ovenbird db convert active-backup`"
+            problems.append(Problem(message="--adopt creates Raft databases", hint=hint))
+        if not self.found.has_databases:
+            hint = "run `ovenbird init --adopt` on a host where NB and SB are running, and `join --adopt` on this one"
+            problems.append(Problem(message="this host does not run both NB and SB", hint=hint))
+        for database in existing_ovn.OVN_DATABASES if self.found.has_databases else ():
+            if why := asyncio.run(existing_ovn.why_stale(self._layout, database)):
+                message = f"this host may not have the current content of {database.short.upper()}: {why}"
+                problems.append(Problem(message=message, hint="repair that, or start on another database host"))
+        if not problems:
+            self.found = asyncio.run(existing_ovn.with_databases(self.found, self._layout))
+        return self._adopted(host, roles, problems)
+
+    @property
+    def cluster_settings(self) -> dict[str, Any]:
+        """The fields of the new Cluster. Call `first_host` first."""
+        return cluster_settings(self.found)
+
+    def joining_host(
+        self, host: ThisHost, roles: Sequence[str], greeting: Mapping[str, Any]
+    ) -> tuple[ThisHost, tuple[str, ...]]:
+        """Do the same for a host that joins the cluster that sent a greeting."""
+        problems = []
+        if not greeting.get("adopted"):
+            message = "this cluster was not created by `ovenbird init --adopt`, or its NB is unavailable"
+            problems.append(Problem(message=message, hint=_MIGRATE))
+        wanted = Datapath.NETDEV if is_userspace(str(greeting.get("datapath", "auto"))) else Datapath.SYSTEM
+        if self.found.datapath not in ("auto", wanted.value):
+            message = f"this chassis uses the datapath {self.found.datapath}, but would get {wanted.value}"
+            problems.append(Problem(message=message, hint=f"set `datapath: {self.found.datapath}` in the Cluster"))
+        return self._adopted(host, roles, problems)
+
+    def _adopted(
+        self, host: ThisHost, roles: Sequence[str], problems: list[Problem]
+    ) -> tuple[ThisHost, tuple[str, ...]]:
+        plan = adoption_of(self.found, host.name, roles, host.uplinks)
+        if self.found.address not in ("", host.address):
+            message = f"the tunnel endpoint of this chassis is {self.found.address}, not {host.address}"
+            problems.append(Problem(message=message, hint="omit --address"))
+        if host.fields:
+            problems.append(Problem(message="an adopted host keeps its chassis name", hint="omit --chassis"))
+        adopted = replace(host, uplinks=plan.uplinks, fields=plan.fields, is_adopted=True)
+        if self.found.is_chassis and not plan.problems:
+            moves = future_bridges(host.interface, adopted.with_roles(()), self.found.datapath)
+            problems += (
+                Problem(
+                    message=f"the agent would move the IP addresses of {name} to {bridge}, and no rollback undoes that",
+                    hint=f"remove them, or put them on an Open vSwitch bridge that has {name} as a port",
+                )
+                for name, bridge in moves.items()
+            )
+        if problems or plan.problems:
+            raise preflight_error([*problems, *plan.problems])
+        for warning in plan.warnings:
+            say(f"warning: {warning}")
+        return adopted, plan.roles
+
+    def begin(self, cluster: Cluster, host: Host, *, dry_run: bool) -> None:
+        """Show what changes on this host and, unless this is a dry run, back it up."""
+        will = "would" if dry_run else "will"
+        lines = [f"{host.name} {will} be adopted as {', '.join(role.value for role in Role if role in host.roles)}"]
+        if self.found.is_chassis:
+            lines.append(f"  it keeps the chassis name {host.chassis_name}; Open vSwitch {will} keep running")
+        lines += [f"  {net}: uplink {name} in {host.bridge(net)}" for net, name in host.uplinks.items()]
+        if self.found.has_databases:
+            lines.append(f"  its NB and SB servers {will} stop, and their files {will} be archived")
+        subject = Subject(self.found.values, cluster, host)
+        lines += [f"  {visible(str(each))}" for each in writes(subject) if each.is_change]
+        if host.uplinks:
+            lines.append(f"  an uplink's bridge without an IP address {will} pass only ICMP to this host's IP stack")
+        say("\n".join([*lines, "  all other settings are kept; see `ovenbird docs adopt#inventory`"]))
+        if not dry_run:
+            asyncio.run(take_over.back_up(subject, self._layout))
+            say(f"saved the current state; to return to it, run {self._layout.adoption / take_over.ROLLBACK}")
+
+
+def adopter_for(layout: Layout, *, adopt: bool) -> Adopter | None:
+    """Return the steps of --adopt, or None without that option."""
+    if adopt and os.geteuid() != 0:
+        raise UserError("this command requires root", hint="run it with sudo")
+    if not adopt and take_over.is_pending(layout):
+        hint = f"repeat the command with --adopt, or run {layout.adoption / take_over.ROLLBACK}"
+        raise UserError("an adoption of this host was interrupted", code="adoption_pending", hint=hint)
+    return Adopter(layout) if adopt else None
+
+
+def finish_adoption(layout: Layout, greet: Callable[[], Mapping[str, Any]] = dict, *, dry_run: bool) -> bool:
+    """Replace the existing OVN if that is pending, also after an interruption, and return whether it was.
+
+    `greet` returns the greeting of the cluster that this host has joined.
+    """
+    if dry_run or not take_over.is_pending(layout):
+        return False
+    is_first = layout.bootstrap_flag.exists()
+    adopted_digest = greet().get("adopted")
+    asyncio.run(take_over.take_over(layout, is_first=is_first))
+    if is_first:
+        say("changes to the existing OVN are no longer carried over; adopt every other host with `join --adopt`")
+    elif adopted_digest and take_over.saved_digest(layout) not in ("", adopted_digest):
+        say(
+            "warning: the existing NB was changed after `init --adopt`, and this cluster lacks those changes. Repeat "
+            f"them, or add the new rows with `ovenbird db import {layout.adoption / 'nb.db'}`"
+        )
+    return True

@@ -1,0 +1,73 @@
+"""`ovenbird agent`: runs this host's agent in the foreground until it is stopped."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+UMASK = 0o022
+"""Only root may write to the files of the agent and its daemons, whatever umask the agent inherits."""
+
+
+@click.command()
+@click.option(
+    "--cluster",
+    "cluster_file",
+    type=click.Path(path_type=Path),
+    help="Cluster configuration file.  [default: /etc/ovenbird/cluster.yaml]",
+)
+@click.option("--node", default="", help="Name of this host.  [default: /etc/ovenbird/node, else the hostname]")
+@click.option(
+    "--root", type=click.Path(path_type=Path), default=Path("/"), hidden=True, help="Directory to use in place of /."
+)
+@click.option("--verbose", is_flag=True, help="Log more detail.")
+def agent(cluster_file: Path | None, node: str, root: Path, verbose: bool) -> None:
+    """Run this host's agent in the foreground.
+
+    The agent starts or adopts the daemons for the host's roles, and supervises them. They keep running when the agent
+    stops. Normally systemd runs this command as ovenbird.service.
+    """
+    import asyncio
+    import faulthandler
+    import logging
+    import os
+
+    from ovenbird.agent.cluster_config import read_cluster_config
+    from ovenbird.agent.hosts.removal import leave
+    from ovenbird.agent.identity import find_host, node_name
+    from ovenbird.agent.lock import agent_lock
+    from ovenbird.agent.main import Agent, ExitReason
+    from ovenbird.agent.runtime import start_logging
+    from ovenbird.agent.timer_slack import CoalescingLoop
+    from ovenbird.agent.watchdog import run_with_watchdog
+    from ovenbird.model.layout import Layout
+    from ovenbird.process.daemons.pidfd import require_pidfd
+    from ovenbird.process.system.local_secrets import restrict_old_files
+
+    require_pidfd()
+    faulthandler.enable()  # prints a traceback when systemd's watchdog kills a hung agent
+    os.umask(os.umask(UMASK) | UMASK)
+    layout = Layout(root)
+    restrict_old_files(layout)
+    if cluster_file == layout.cluster_file:  # naming the default must not override the declared configuration
+        cluster_file = None
+    config = read_cluster_config(layout, cluster_file)
+    name = node_name(layout, node)
+    find_host(config.cluster, name)
+    start_logging(name, verbose=verbose)
+    for warning in config.warnings:
+        logging.getLogger(__name__).warning("cluster_file.warning", extra={"problem": warning.render()})
+
+    def run_once() -> ExitReason:
+        host = find_host(config.cluster, name)
+        with asyncio.Runner(loop_factory=CoalescingLoop if host.is_compute_only else None) as runner:
+            return runner.run(run_with_watchdog(Agent(config.cluster, host, layout).run()))
+
+    with agent_lock(layout.agent_pidfile):
+        while (reason := run_once()) is ExitReason.CONFIG_CHANGED:
+            config = read_cluster_config(layout, cluster_file)
+        if reason is not ExitReason.REQUESTED:
+            config = read_cluster_config(layout, cluster_file)  # with the changes that were applied in place
+            host, deletes_rows = find_host(config.cluster, name), reason is ExitReason.HOST_REMOVED
+            asyncio.run(run_with_watchdog(leave(config.cluster, host, layout, deletes_rows=deletes_rows)))

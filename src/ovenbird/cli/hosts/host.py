@@ -1,0 +1,94 @@
+"""`ovenbird host add|remove|replace|reset|witness|fencing|uninstall`."""
+
+from __future__ import annotations
+
+import click
+
+from ovenbird.cli.hosts.fencing import fence
+from ovenbird.cli.hosts.join import parse_roles
+from ovenbird.cli.hosts.removal import removed_text
+from ovenbird.cli.hosts.replacement import replace
+from ovenbird.cli.hosts.reset import reset
+from ovenbird.cli.hosts.uninstall import uninstall
+from ovenbird.cli.hosts.witness import witness as witness_command
+from ovenbird.cli.shell.client_needs import say_client_needs
+from ovenbird.cli.shell.completion import complete_kind
+from ovenbird.cli.shell.force import force_option
+from ovenbird.cli.shell.groups import AliasGroup, check_global_options
+from ovenbird.cli.shell.operations import run_operation
+from ovenbird.cli.shell.options import WORD
+from ovenbird.cli.shell.output import emit, output_option, say
+from ovenbird.cli.shell.servers import Servers
+
+
+@click.group(cls=AliasGroup)
+@click.pass_context
+def host(ctx: click.Context) -> None:
+    """Add, remove and replace hosts, and configure fencing.
+
+    To list the hosts, use `ovenbird get hosts`. To list their database members, use `ovenbird db members`.
+    """
+    check_global_options(ctx)
+
+
+@host.command(epilog="Example: ovenbird host add h2 --roles gateway,compute")
+@click.argument("name", type=WORD)
+@click.option(
+    "--roles", callback=parse_roles, default="", metavar="ROLE,...",
+    help="Roles of the new host: central, gateway, compute.  [default: chosen by `ovenbird join`]",
+)  # fmt: skip
+@click.option(
+    "--valid-hours", type=click.IntRange(1, 720), default=24, show_default=True, help="Hours until the token expires."
+)
+@click.option("--witness", is_flag=True, help="Create the token for a witness (quorum device) instead of a host.")
+@output_option
+@click.pass_obj
+def add(servers: Servers, name: str, roles: tuple[str, ...], valid_hours: int, witness: bool, output: str) -> None:
+    """Print the command that joins host NAME to the cluster.
+
+    The command contains a secret join token, which is valid for one join of that host. A new token for the same host
+    revokes the previous one. Without --roles, anyone who has the token can join as a central host and so obtain the CA
+    key.
+    """
+    body = {"host": name, "valid_s": valid_hours * 3600, "roles": list(roles), "witness": witness}
+    answer = servers.client().post("/v1/hosts/invite", body)
+    # The old name of `host witness`: scripts parse this line, and the witness may run an older version.
+    emit(answer, output, lambda: f"ovenbird {'witness' if witness else 'join'} {answer['token']}")
+
+
+@host.command(epilog="Example: ovenbird host remove c3 --dry-run")
+@click.argument("name", type=WORD, shell_complete=complete_kind("Host"))
+@click.option("--dry-run", is_flag=True, help="Show the quorum check without changing anything.")
+@force_option
+@output_option
+@click.pass_obj
+def remove(servers: Servers, name: str, dry_run: bool, force: bool, output: str) -> None:
+    """Remove host NAME from the cluster, whether it is up or down.
+
+    Its routers move to other gateways. A central host's members leave the databases, and their files are archived on
+    that host. The command is refused if a database would lose quorum. Without --force, it is also refused if the host
+    has attachments, guests or gateway ports of other systems' routers, or had them when it went down.
+
+    The removal continues if the command is interrupted. A host that is down can be removed during a pause and during
+    any other operation.
+
+    In a cluster that is configured by a cluster file, only the database members are removed. Use this for a host that
+    is permanently lost or no longer central; NAME may then also be an address.
+
+    To remove the stale member of a host that has rejoined, give the member's ID from `ovenbird db members` as NAME.
+    """
+    answer = run_operation(servers.client(), "/v1/hosts/remove", {"host": name, "dry_run": dry_run, "force": force})
+    emit(answer, output, lambda: removed_text(answer))
+    if answer.get("left") and not dry_run:
+        say_client_needs(servers.client())
+        say(
+            f"if {name} was stolen, run `ovenbird cert rotate-ca` to close its connections and invalidate its "
+            "certificate"
+        )
+
+
+host.add_command(replace)
+host.add_command(reset)
+host.add_command(witness_command)
+host.add_command(fence)
+host.add_command(uninstall)

@@ -1,0 +1,452 @@
+"""`ovenbird init` and `ovenbird join`."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from ovenbird.cli.access.ca_options import ca_options, read_ca_options
+from ovenbird.cli.databases.accept_risk import accept_risk_option
+from ovenbird.cli.shell.options import WORD
+from ovenbird.cli.shell.output import emit, output_option, say
+from ovenbird.model.errors import Problem, Refused, UserError
+
+if TYPE_CHECKING:
+    from ovenbird.cli.hosts.adoption import Adopter
+    from ovenbird.cli.hosts.preflight import Preflight
+    from ovenbird.install.system_setup import MissingSetup
+    from ovenbird.install.this_host import ThisHost
+    from ovenbird.model.cluster import Cluster, Role
+    from ovenbird.model.layout import Layout
+    from ovenbird.pki.ca import CertificateAuthority
+    from ovenbird.pki.join_client import JoinClient
+    from ovenbird.pki.tokens import Token
+
+UP_S = 90.0
+"""Long enough for the databases, the controller and Open vSwitch to start on a slow host."""
+
+
+def _uplinks(_ctx: click.Context, _param: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
+    found = {}
+    for value in values:
+        physnet, equals, interface = value.partition("=")
+        if not (physnet and equals and interface):
+            raise click.BadParameter(f'"{value}" is not of the form NETWORK=INTERFACE, such as ext=eth1')
+        found[physnet] = interface
+    return found
+
+
+def parse_roles(_ctx: click.Context, _param: click.Parameter, value: str) -> tuple[str, ...]:
+    """Parse a comma-separated list of roles."""
+    words = tuple(word.strip() for word in value.split(",") if word.strip())
+    if unknown := set(words) - {"central", "gateway", "compute"}:
+        raise click.BadParameter(
+            f"unknown role: {', '.join(sorted(unknown))}; valid roles are central, gateway, compute"
+        )
+    return words
+
+
+ignore_firewall_option = click.option(
+    "--ignore-firewall", is_flag=True, help="Only warn about ports that ufw or firewalld blocks."
+)
+
+
+def host_options(function: Any) -> Any:
+    """Add the options that `init` and `join` share."""
+    for option in (
+        click.option("--dry-run", is_flag=True, help="Run the preflight checks without changing anything."),
+        click.option(
+            "--adopt", is_flag=True,
+            help="Take over the OVN that runs on this host, with its data, chassis name and bridges.",
+        ),
+        click.option("--chassis", type=WORD, default="", help="OVN chassis name.  [default: the name of this host]"),
+        ignore_firewall_option,
+        click.option(
+            "-y", "--yes", is_flag=True,
+            help="Install packages and systemd units without asking (not needed with the .deb).",
+        ),
+        click.option("--name", type=WORD, default="", help="Name of this host.  [default: its hostname]"),
+        click.option(
+            "--address", type=WORD, default="",
+            help="Address at which other hosts reach this host.  [default: detected]",
+        ),
+        click.option(
+            "--roles", callback=parse_roles, default="", metavar="ROLE,...",
+            help="Roles of this host: central, gateway, compute.",
+        ),
+        click.option(
+            "--uplink", "uplinks", multiple=True, callback=_uplinks, metavar="NET=IF",
+            help="Interface that connects to a physical network, such as ext=eth1. Repeatable.",
+        ),
+    ):  # fmt: skip
+        function = option(function)
+    return function
+
+
+@click.command(epilog="Example: ovenbird init --uplink ext=eth1")
+@click.option(
+    "--cluster", "cluster_name", type=WORD, default="ovenbird", show_default=True, help="Name of the cluster."
+)
+@click.option(
+    "--databases",
+    type=click.Choice(["raft", "active-backup"]),
+    default="raft",
+    show_default=True,
+    help=(
+        "Database model. Use active-backup for two hosts or with Pacemaker; --address is then the databases' "
+        "virtual IP."
+    ),
+)
+@click.option(
+    "--host-address",
+    type=WORD,
+    default="",
+    help="With active-backup: the address at which other hosts reach this host.  [default: detected]",
+)
+@click.option("--load-balancer", is_flag=True, help="With active-backup: --address belongs to your own load balancer.")
+@accept_risk_option
+@click.option(
+    "--print",
+    "prints",
+    is_flag=True,
+    help="With active-backup: print the equivalent pcs and crm commands without changing anything.",
+)
+@ca_options
+@host_options
+@output_option
+def init(
+    cluster_name: str,
+    databases: str,
+    host_address: str,
+    load_balancer: bool,
+    accept_risk: str | None,
+    prints: bool,
+    ca_cert: Path | None,
+    ca_key: Path | None,
+    uplinks: dict[str, str],
+    roles: tuple[str, ...],
+    address: str,
+    name: str,
+    yes: bool,
+    ignore_firewall: bool,
+    chassis: str,
+    adopt: bool,
+    dry_run: bool,
+    output: str,
+) -> None:
+    """Create a new cluster with this host as its first member.
+
+    By default the host gets the roles central and compute, and also gateway if it has an --uplink. Add more hosts with
+    `ovenbird host add`. All preflight checks run before anything is changed, and it is safe to run the command again.
+
+    With --adopt, the cluster takes over the databases of an existing OVN, and the roles and uplinks are detected; see
+    `ovenbird docs adopt`.
+    """
+    from ovenbird.cli.hosts.adoption import adopter_for, finish_adoption
+    from ovenbird.install.join import create_cluster, known_cluster, new_cluster_settings
+    from ovenbird.install.system_setup import missing_setup
+    from ovenbird.model.cluster import Role
+    from ovenbird.model.layout import Layout
+    from ovenbird.pacemaker.shared import new_shared, read_shared, write_shared
+
+    layout, own_ca = Layout(), _external_ca(ca_cert, ca_key)
+    preflight = _preflight(ignore_firewall=ignore_firewall or prints)
+    cluster, missing = known_cluster(layout), missing_setup()
+    is_new = cluster is None
+    active_backup = {
+        "databases": databases, "address": address, "load_balancer": load_balancer, "accepted_risk": accept_risk or ""
+    }  # fmt: skip
+    if cluster is None:
+        adopter, (own_address, option) = (
+            adopter_for(layout, adopt=adopt),
+            _own_address(databases, address, host_address),
+        )
+        host = _detect_host(name, own_address, option, uplinks, chassis, adopter)
+        settings = (active_backup if databases != "raft" else {}) | new_cluster_settings()
+        if adopter is not None:
+            host, roles = adopter.first_host(host, roles, databases)
+            settings = adopter.cluster_settings
+        wanted = roles or ("central", *(["gateway"] if uplinks else []), "compute")
+        if Role.CENTRAL.value not in wanted:
+            raise UserError("the first host must be a central host", hint="add central to --roles")
+        arguments = (_valid_cluster_name(cluster_name), host, [Role(role) for role in wanted], layout)
+        cluster = preflight.first_host(*arguments, missing.packages, settings)
+        if prints:
+            return _print_resources(cluster)
+        own = host.name
+        _prepare_system(missing, yes=yes, dry_run=dry_run)
+        if adopter is not None:
+            adopter.begin(cluster, cluster.hosts[0], dry_run=dry_run)
+        if not dry_run:
+            # Check again: the newly installed tools can detect more.
+            create_cluster(preflight.first_host(*arguments, (), settings) if missing else cluster, layout, own_ca)
+            if cluster.is_active_backup and read_shared() is None:
+                write_shared(new_shared())
+    else:
+        own = _check_member(cluster, layout, preflight, own_ca)
+        _prepare_system(missing, yes=yes, dry_run=dry_run)
+    is_new |= finish_adoption(layout, dry_run=dry_run)
+    _finish(cluster, own, changed=is_new or bool(missing), dry_run=dry_run, output=output, back_up=True)
+    if not dry_run and len(cluster.hosts) == 1:
+        say("next: run `ovenbird host add NAME` to get the join command for another host")
+
+
+@click.command(epilog="Example: ovenbird join TOKEN --uplink ext=eth1")
+@click.argument("token")
+@host_options
+@click.option(
+    "--replace-ca", is_flag=True, help="For a host of this cluster that missed a CA rotation: trust the token's CA."
+)
+@output_option
+def join(
+    token: str,
+    uplinks: dict[str, str],
+    roles: tuple[str, ...],
+    address: str,
+    name: str,
+    yes: bool,
+    ignore_firewall: bool,
+    chassis: str,
+    adopt: bool,
+    dry_run: bool,
+    replace_ca: bool,
+    output: str,
+) -> None:
+    """Join this host to an existing cluster.
+
+    Get TOKEN by running `ovenbird host add` on a host of that cluster. The first three hosts become central hosts,
+    unless the token or --roles specifies otherwise. All preflight checks run before anything is changed, and it is safe
+    to run the command again.
+
+    On a host that is already in the cluster, the command replaces an expired certificate and keeps everything else.
+    A machine that is a copy of a host, or was removed and has not left yet, needs `ovenbird host reset` first.
+    """
+    from ovenbird.cli.hosts.adoption import adopter_for, finish_adoption
+    from ovenbird.cli.hosts.preflight import expected_cluster
+    from ovenbird.install.join import join_cluster, known_cluster
+    from ovenbird.install.system_setup import missing_setup
+    from ovenbird.model.cluster import Role
+    from ovenbird.model.layout import Layout
+    from ovenbird.pki.certificate_renewal import is_certified
+    from ovenbird.pki.join_client import JoinClient
+
+    layout, join_token = Layout(), _host_token(token, roles)
+    preflight = _preflight(ignore_firewall=ignore_firewall)
+    cluster, missing = known_cluster(layout), missing_setup()
+    is_new, client, greeting = cluster is None, JoinClient(join_token), dict[str, Any]()
+    _check_same_cluster(cluster, join_token)
+    if cluster is None:
+        adopter = adopter_for(layout, adopt=adopt)
+        host = _check_token_host(join_token.host, _detect_host(name, address, "--address", uplinks, chassis, adopter))
+        if adopter is not None:
+            greeting = client.verify_cluster()
+            host, roles = adopter.joining_host(host, roles or join_token.scope.roles, greeting)
+        preflight.joining_host(client, host, roles, layout, missing.packages)
+        _prepare_system(missing, yes=yes, dry_run=dry_run)
+        if adopter is not None:
+            own, known = expected_cluster(join_token, greeting, host, roles)
+            adopter.begin(replace(known, hosts=(*known.hosts, own), tls=str(layout.keys)), own, dry_run=dry_run)
+        if dry_run:
+            say(f"{host.name} can join {join_token.cluster}; nothing was changed")
+            result = {"cluster": join_token.cluster, "host": host.name, "address": host.address}
+            emit({**result, "changed": True, "dry_run": True}, output, str)
+            return
+        if missing:
+            preflight.joining_host(client, host, roles, layout)  # the newly installed tools can detect more
+        cluster = join_cluster(client, host, [Role(role) for role in roles], layout, _store_corosync_secrets)
+    else:
+        _refuse_stray(cluster, layout, join_token.doors)
+        preflight.member(join_token.host, cluster)
+        is_new = not is_certified(layout, client, replace_ca=replace_ca)
+        _prepare_system(missing, yes=yes, dry_run=dry_run)
+        cluster = _rejoin(cluster, client, layout, needs_certificate=is_new, dry_run=dry_run)
+    is_new |= finish_adoption(layout, lambda: greeting or client.verify_cluster(), dry_run=dry_run)
+    _finish(cluster, join_token.host, changed=is_new or bool(missing), dry_run=dry_run, output=output)
+
+
+def _check_member(cluster: Cluster, layout: Layout, preflight: Preflight, own_ca: CertificateAuthority | None) -> str:
+    """Check a host on which `init` runs again, and return its name."""
+    own = layout.node_file.read_text("utf-8").strip()
+    if own_ca is not None:
+        hint = "to replace it, run `ovenbird cert rotate-ca --ca-cert FILE --ca-key FILE`"
+        raise UserError(f"cluster {cluster.name} already has a CA", code="has_authority", hint=hint)
+    _refuse_stray(cluster, layout)
+    say(f"{own} is already in cluster {cluster.name}")
+    preflight.member(own, cluster)
+    return own
+
+
+def _check_same_cluster(cluster: Cluster | None, token: Token) -> None:
+    if cluster is not None and cluster.name != token.cluster:
+        raise Refused(
+            f"this host is in cluster {cluster.name}, but the token is for cluster {token.cluster}",
+            code="another_cluster",
+            hint=(
+                "first remove this host from its current cluster with `ovenbird host remove`; if this machine is a "
+                "copy, or that cluster is gone, run `ovenbird host reset` here"
+            ),
+        )
+
+
+def _rejoin(cluster: Cluster, client: JoinClient, layout: Layout, *, needs_certificate: bool, dry_run: bool) -> Cluster:
+    """Get a new certificate for a host of the cluster if it needs one, and return the current configuration."""
+    from ovenbird.pki.certificate_renewal import renew_with_token
+
+    if not needs_certificate:
+        say(f"{client.token.host} is already in cluster {cluster.name}")
+    elif dry_run:
+        say(f"{client.token.host} would get a new certificate from cluster {cluster.name}")
+    else:
+        cluster = renew_with_token(client, layout)
+        say(f"{client.token.host} has a new certificate from cluster {cluster.name}")
+    return cluster
+
+
+def _refuse_stray(cluster: Cluster, layout: Layout, more_addresses: Sequence[str] = ()) -> None:
+    from ovenbird.agent.hosts.reset import refuse_stray
+
+    asyncio.run(refuse_stray(cluster, layout, more_addresses))
+
+
+def _host_token(text: str, roles: Sequence[str]) -> Token:
+    """Parse a token and check its scope now, before any packages are installed."""
+    from ovenbird.pki.tokens import Purpose, read_token
+
+    token = read_token(text)
+    token.scope.check(token.host, Purpose.HOST, roles)
+    return token
+
+
+def _preflight(*, ignore_firewall: bool) -> Preflight:
+    from ovenbird.cli.hosts.preflight import Preflight
+    from ovenbird.process.daemons.pidfd import require_pidfd
+
+    require_pidfd()
+    preflight = Preflight(ignore_firewall=ignore_firewall)
+    preflight.warn_about_system()
+    return preflight
+
+
+def _print_resources(cluster: Cluster) -> None:
+    from ovenbird.pacemaker.status import own_addresses
+    from ovenbird.plan.pacemaker.commands import crm, pcs
+    from ovenbird.plan.pacemaker.site import site_on
+
+    if not cluster.is_active_backup:
+        raise UserError("only active-backup databases run under Pacemaker", hint="add --databases active-backup")
+    site = site_on(cluster, asyncio.run(own_addresses()))
+    click.echo("\n".join(["# either", *pcs(site, alone=True), "# or", *crm(site, alone=True)]))
+
+
+def _store_corosync_secrets(secrets: Mapping[str, str]) -> None:
+    from ovenbird.pacemaker.host import is_externally_managed
+    from ovenbird.pacemaker.shared import SharedSecrets, write_shared
+
+    if not is_externally_managed():  # such a Corosync has its own key
+        write_shared(SharedSecrets.from_json(secrets))
+
+
+def _external_ca(ca_cert: Path | None, ca_key: Path | None) -> CertificateAuthority | None:
+    from ovenbird.pki.external_ca import external_ca
+
+    given = read_ca_options(ca_cert, ca_key)
+    return external_ca(**given) if given else None
+
+
+def _own_address(databases: str, address: str, host_address: str) -> tuple[str, str]:
+    """Return the first host's address, if it was given, and the name of the option that sets it."""
+    if databases != "raft":
+        return host_address, "--host-address"
+    if address and host_address not in ("", address):
+        raise UserError("with Raft, --address and --host-address must be the same", hint="give only one of them")
+    return host_address or address, "--address"
+
+
+def _detect_host(
+    name: str, address: str, option: str, uplinks: dict[str, str], chassis: str, adopter: Adopter | None
+) -> ThisHost:
+    from ovenbird.install.this_host import detect_host
+    from ovenbird.model.preflight import preflight_error
+
+    endpoint = adopter.found.address.partition(",")[0] if adopter is not None else ""
+    host, problems = detect_host(name, address or endpoint, uplinks, option)
+    if host is None:
+        raise preflight_error(problems)
+    return replace(host, fields={"chassis": chassis}) if chassis not in ("", host.name) else host
+
+
+def _check_token_host(name: str, host: ThisHost) -> ThisHost:
+    if host.name != name:
+        raise UserError(
+            f"the token is for {name}, but this host is {host.name}",
+            code="another_host",
+            hint=f"get a token with `ovenbird host add {host.name}`, or pass --name {name}",
+        )
+    return host
+
+
+def _valid_cluster_name(cluster_name: str) -> str:
+    import re
+
+    from ovenbird.model.input.explain import name_hint
+    from ovenbird.model.names import NAME_PATTERN
+
+    if not re.fullmatch(NAME_PATTERN, cluster_name):
+        raise UserError(f"{cluster_name!r} is not a valid cluster name", hint=name_hint(cluster_name))
+    return cluster_name
+
+
+def _prepare_system(missing: MissingSetup, *, yes: bool, dry_run: bool) -> None:
+    """Install the packages and units that the Debian package would have installed, after confirmation."""
+    from ovenbird.install.system_setup import apply_setup
+
+    if not missing:
+        return
+    steps = missing.steps()
+    if not (yes or dry_run or sys.stdin.isatty()):
+        raise UserError(
+            "this host needs the system setup that the Debian package normally does; nothing was changed",
+            code="not_agreed",
+            hint="pass --yes to confirm these steps",
+            problems=[Problem(message=step) for step in steps],
+        )
+    say("\n".join([f"these setup steps {'would' if dry_run else 'will'} run, as with the Debian package:", *steps]))
+    if dry_run:
+        return
+    if not yes:
+        click.confirm("Continue?", abort=True, err=True)
+    apply_setup(missing)
+
+
+def _finish(cluster: Cluster, own: str, *, changed: bool, dry_run: bool, output: str, back_up: bool = False) -> None:
+    """Start the agent, wait for it, and print the host's cluster and roles."""
+    from ovenbird.cli.databases.backup import make_first_backup
+    from ovenbird.install.service import await_up, start
+    from ovenbird.model.layout import Layout
+
+    host = cluster.host(own)
+    roles: Sequence[Role] = sorted(host.roles, key=lambda role: role.value) if host is not None else ()
+    result = {
+        "cluster": cluster.name,
+        "host": own,
+        "address": host.address if host is not None else "",
+        "roles": [role.value for role in roles],
+        "uplinks": dict(host.uplinks) if host is not None else {},
+        "changed": changed,
+        "dry_run": dry_run,
+    }
+    if not dry_run and host is not None:
+        if start(restart=changed):
+            asyncio.run(await_up(cluster, host, timeout_s=UP_S))
+            if back_up and host.is_central:
+                make_first_backup(cluster, own, Layout())
+        else:
+            say("this host has no systemd: run `ovenbird agent` under your own supervisor")
+    verb = "would be" if dry_run else "is"
+    emit(result, output, lambda: f"{own} {verb} in cluster {cluster.name}: {', '.join(role.value for role in roles)}")

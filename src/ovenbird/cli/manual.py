@@ -1,0 +1,76 @@
+"""`ovenbird docs`: prints the manual, which is part of every installation."""
+
+from __future__ import annotations
+
+import difflib
+import re
+from pathlib import Path
+
+import click
+
+from ovenbird.cli.shell.options import WORD
+from ovenbird.cli.shell.tables import wrapped_table
+from ovenbird.model.errors import UserError
+
+PACKAGED = Path(__file__).parents[1] / "docs"
+CHECKOUT = Path(__file__).parents[3] / "docs"
+_HEADING_OR_CODE = re.compile(r"^```(?s:.*?)^```|^(#+) (.+)$", re.MULTILINE)
+
+
+def pages() -> dict[str, Path]:
+    """Return the pages by their path below docs/, without the suffix."""
+    folder = PACKAGED if PACKAGED.is_dir() else CHECKOUT
+    found = [*sorted(folder.glob("*.md")), *sorted(folder.glob("*/*.md"))]
+    return {str(path.relative_to(folder).with_suffix("")): path for path in found}
+
+
+def _pages_by_any_name() -> dict[str, Path]:
+    """Return the pages by their path, and also by their file name alone."""
+    by_path = pages()
+    return {path.stem: path for path in by_path.values()} | by_path
+
+
+def sections(text: str) -> dict[str, str]:
+    """Return a page's sections, each with its subsections, by anchor."""
+    headings = [found for found in _HEADING_OR_CODE.finditer(text) if found[1]]
+    by_anchor: dict[str, str] = {}
+    for index, heading in enumerate(headings):
+        end = next((later.start() for later in headings[index + 1 :] if len(later[1]) <= len(heading[1])), None)
+        by_anchor.setdefault(re.sub(r"[^\w -]", "", heading[2].lower()).replace(" ", "-"), text[heading.start() : end])
+    return by_anchor
+
+
+def read(reference: str) -> str:
+    """Return a page or a section: `backup`, `how-to/backup#steps` or `docs/how-to/backup.md#steps`."""
+    name, _, anchor = reference.removeprefix("docs/").partition("#")
+    name = name.removesuffix(".md")
+    known = _pages_by_any_name()
+    if name not in known:
+        similar = difflib.get_close_matches(name, known, n=1)
+        hint = f'did you mean "{similar[0]}"?' if similar else "`ovenbird docs` lists the pages"
+        raise UserError(f'there is no page "{name}"', code="not_found", hint=hint)
+    text = known[name].read_text(encoding="utf-8")
+    found = {"": text} | sections(text)
+    if anchor not in found:
+        hint = f"its sections are: {', '.join(filter(None, found))}"
+        raise UserError(f'the page "{name}" has no section "{anchor}"', code="not_found", hint=hint)
+    return found[anchor]
+
+
+def _complete(_ctx: click.Context, _param: click.Parameter, incomplete: str) -> list[str]:
+    return sorted(name for name in _pages_by_any_name() if name.startswith(incomplete))
+
+
+@click.command(epilog="Example: ovenbird docs disaster-recovery")
+@click.argument("page", required=False, type=WORD, shell_complete=_complete)
+def docs(page: str | None) -> None:
+    """Print a page of the manual, or list the pages.
+
+    The directory may be left out of PAGE, and PAGE#SECTION prints one section. A path from an alert also works, for
+    example docs/runbooks/OvenbirdNoLeader.md.
+    """
+    if page is not None:
+        click.echo(read(page).rstrip("\n"))
+        return
+    titles = {name: path.read_text(encoding="utf-8").partition("\n")[0].lstrip("# ") for name, path in pages().items()}
+    click.echo(wrapped_table(["page", "title"], [[name, title] for name, title in titles.items()]))

@@ -1,0 +1,142 @@
+"""`ovenbird graph`: draws the declared topology with each router's active gateway."""
+
+from __future__ import annotations
+
+import json
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import asdict
+from typing import Any
+
+import click
+
+from ovenbird.cli.objects.graph_elements import Edge, Node
+from ovenbird.cli.objects.graph_svg import svg
+from ovenbird.cli.shell.output import output_option
+from ovenbird.cli.shell.servers import Servers
+from ovenbird.client.client import path_to
+
+FORMATS = ("mermaid", "svg", "dot", "json")
+MAX_PORTS = 8
+"""A network with more ports than this gets a single box with their count."""
+_MERMAID = {"ExternalNetwork": '{{"%s"}}', "Router": '(("%s"))', "Network": '["%s"]', "Port": '("%s")'}
+_BREAK = "\\n"
+"""A line break in Graphviz syntax."""
+_DOT = {"ExternalNetwork": "hexagon", "Router": "circle", "Network": "box", "Port": "ellipse"}
+
+
+def _format_option(function: Any) -> Any:
+    """Add the option -o with the diagram formats."""
+    decorated: Any = output_option(function)
+    option = decorated.__click_params__[-1]
+    option.type, option.default = click.Choice(FORMATS), FORMATS[0]
+    return decorated
+
+
+@click.command(epilog="Example: ovenbird graph -o svg > network.svg")
+@_format_option
+@click.pass_obj
+def graph(servers: Servers, output: str) -> None:
+    """Draw the network topology as Mermaid, SVG or Graphviz.
+
+    The diagram shows the declared objects, each router's active gateway and each workload's host. Many sites render
+    Mermaid inside Markdown; SVG opens in a browser.
+    """
+    client = servers.client()
+    objects = client.get(path_to("objects"))["objects"]
+    routers = client.get(path_to("gateways"))["routers"]
+    places = {each["port"]: each["node"] for each in client.get(path_to("attachments"))["attachments"]}
+    nodes, edges = build_graph(objects, {each["name"]: each["active"] or "none" for each in routers}, places)
+    draw = {"mermaid": mermaid, "svg": svg, "dot": dot, "json": as_json}[output]
+    click.echo(draw(nodes, edges))
+
+
+def build_graph(
+    objects: Sequence[Mapping[str, Any]], active: Mapping[str, str], places: Mapping[str, str]
+) -> tuple[list[Node], list[Edge]]:
+    """Return the nodes and edges. `active` maps gateway ports to gateways, and `places` maps ports to hosts."""
+    of_kind: dict[str, list[Mapping[str, Any]]] = defaultdict(list)
+    for each in objects:
+        of_kind[each["kind"]].append(each)
+    nodes = [_node(each, each["spec"]["cidr"]) for each in of_kind["ExternalNetwork"]]
+    edges: list[Edge] = []
+    for each in of_kind["Router"]:
+        nodes.append(_node(each))
+        edges += _gateway_edges(each, active)
+    for each in of_kind["Network"]:
+        nodes.append(_node(each, each["spec"]["cidr"]))
+        if router := each["spec"].get("router"):
+            edges.append(Edge(f"Router/{router}", f"Network/{each['name']}"))
+    ports: dict[str, list[Mapping[str, Any]]] = defaultdict(list)
+    for each in of_kind["Port"]:
+        ports[each["spec"]["network"]].append(each)
+    boxes = dict[str, str]()
+    for network, found in ports.items():
+        for node, members in _ports(network, found, places):
+            nodes.append(node)
+            edges.append(Edge(f"Network/{network}", node.id))
+            boxes |= dict.fromkeys(members, node.id)
+    for each in (*of_kind["FloatingIP"], *of_kind["LoadBalancer"]):
+        edges += _inbound_edges(each, boxes)
+    return nodes, list(dict.fromkeys(edges))
+
+
+def _node(declared: Mapping[str, Any], *more: str) -> Node:
+    return Node(f"{declared['kind']}/{declared['name']}", declared["kind"], (declared["name"], *more))
+
+
+def _gateway_edges(router: Mapping[str, Any], active: Mapping[str, str]) -> Iterator[Edge]:
+    """Yield a router's edges to its external networks, labeled with the active gateways."""
+    name, spec = router["name"], router["spec"]
+    for at, external in enumerate((spec["external"], *spec.get("further", ())) if spec.get("external") else ()):
+        own = (f"{name}_{external['network']}",) if at else (name, *(f"{name}_{number}" for number in range(1, 6)))
+        gateways = dict.fromkeys(active[each] for each in own if each in active)
+        yield Edge(f"ExternalNetwork/{external['network']}", f"Router/{name}", ", ".join(gateways))
+
+
+def _inbound_edges(declared: Mapping[str, Any], boxes: Mapping[str, str]) -> Iterator[Edge]:
+    """Yield the edges from a floating IP's or load balancer's external network to its ports."""
+    spec, address = declared["spec"], declared.get("assigned", {}).get("address", "")
+    outside = f"ExternalNetwork/{spec['network']}"
+    if declared["kind"] == "FloatingIP":
+        yield Edge(outside, boxes[spec["port"]], address)
+        return
+    for listener in spec["ports"]:
+        for target in listener["targets"]:
+            yield Edge(outside, boxes[target["port"]], f"{address}:{listener['port']}")
+
+
+def _ports(
+    network: str, ports: Sequence[Mapping[str, Any]], places: Mapping[str, str]
+) -> Iterator[tuple[Node, list[str]]]:
+    """Yield the nodes for a network's ports, each with the ports that it represents."""
+    if len(ports) > MAX_PORTS:
+        yield Node(f"Port/*{network}", "Port", (f"{len(ports)} ports",)), [each["name"] for each in ports]
+        return
+    for each in ports:
+        there = (f"on {places[each['name']]}",) if each["name"] in places else ()
+        yield _node(each, each.get("assigned", {}).get("address", ""), *there), [each["name"]]
+
+
+def mermaid(nodes: Sequence[Node], edges: Sequence[Edge]) -> str:
+    """Return a Mermaid flowchart."""
+    ids = {node.id: f"n{at}" for at, node in enumerate(nodes)}
+    lines = ["flowchart TD"]
+    lines += [f"  {ids[node.id]}{_MERMAID[node.kind] % '<br>'.join(node.lines)}" for node in nodes]
+    for edge in edges:
+        label = f'|"{edge.label}"|' if edge.label else ""
+        lines.append(f"  {ids[edge.source]} ---{label} {ids[edge.target]}")
+    return "\n".join(lines)
+
+
+def dot(nodes: Sequence[Node], edges: Sequence[Edge]) -> str:
+    """Return a Graphviz graph."""
+    lines = ["graph network {"]
+    lines += [f'  "{node.id}" [label="{_BREAK.join(node.lines)}", shape={_DOT[node.kind]}];' for node in nodes]
+    lines += [f'  "{edge.source}" -- "{edge.target}" [label="{edge.label}"];' for edge in edges]
+    return "\n".join([*lines, "}"])
+
+
+def as_json(nodes: Sequence[Node], edges: Sequence[Edge]) -> str:
+    """Return the nodes and edges as JSON."""
+    return json.dumps({"nodes": [asdict(node) for node in nodes], "edges": [asdict(edge) for edge in edges]}, indent=2)

@@ -1,0 +1,1 @@
+"""What all commands share: output, options, completion, and the choice of a server."""

@@ -1,0 +1,1 @@
+"""Commands that attach workloads and run programs in them."""

@@ -1,0 +1,188 @@
+"""`ovenbird port attach|detach|list|exec|shell`."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+import click
+
+from ovenbird.cli.shell.completion import complete_attached, complete_hosts, complete_kind
+from ovenbird.cli.shell.force import force_option
+from ovenbird.cli.shell.help_text import example_list
+from ovenbird.cli.shell.kinds import port_name
+from ovenbird.cli.shell.options import WORD
+from ovenbird.cli.shell.output import emit, outline, output_option, say
+from ovenbird.cli.shell.servers import Servers
+from ovenbird.cli.shell.tables import WIDE, wide_output_option, wrapped_table
+from ovenbird.cli.status.workloads import guests, rows_of, workload_of, workloads
+from ovenbird.cli.workloads.namespace_exec import exec_in_namespace
+from ovenbird.cli.workloads.port_flows import wait_flows
+from ovenbird.client.client import Client, path_to
+from ovenbird.model.errors import Timeout, UserError
+from ovenbird.process.waiting import attempts
+
+POLL_S = 0.2
+
+
+@click.group()
+def port() -> None:
+    """Attach, detach and list workloads, and run commands in them."""
+
+
+@port.command(
+    epilog=example_list("ovenbird port attach vm1 vm2 --node n1", "ovenbird port attach v3 --node h3 --interface tap7")
+)
+@click.argument(
+    "names",
+    metavar="NAME...",
+    nargs=-1,
+    required=True,
+    type=WORD,
+    callback=port_name,
+    shell_complete=complete_kind("Port"),
+)
+@click.option("--node", required=True, type=WORD, help="Host to attach the workload on.", shell_complete=complete_hosts)
+@click.option(
+    "--interface",
+    type=WORD,
+    metavar="IF",
+    help="Bind this existing interface or tap device instead of creating a namespace.",
+)
+@click.option(
+    "--static", is_flag=True, help="Configure the port's address in the namespace statically instead of using DHCP."
+)
+@click.option("--wait", "wait_", is_flag=True, help="Wait until the port is up and every chassis has its flows.")
+@click.option(
+    "--timeout", "timeout_s", default=30.0, show_default=True, metavar="SECONDS", help="Time limit for --wait."
+)
+@force_option
+@output_option
+@click.pass_obj
+def attach(
+    servers: Servers,
+    names: tuple[str, ...],
+    node: str,
+    interface: str | None,
+    static: bool,
+    wait_: bool,
+    timeout_s: float,
+    force: bool,
+    output: str,
+) -> None:
+    """Attach workloads to declared ports.
+
+    Without --interface, the workload is a new network namespace on that host, with a veth interface, an address from
+    DHCP and a default route.
+    """
+    if interface and static:
+        raise click.UsageError("--static applies only to namespaces and cannot be used with --interface")
+    if interface and len(names) > 1:
+        raise click.UsageError("--interface takes exactly one port")
+    spec = {"type": "interface" if interface else "namespace", "address": "static" if static else "dhcp"}
+    if interface:
+        spec["interface"] = interface
+    client = servers.client()
+    _require_declared(client, names)
+    answers = []
+    for name in names:
+        body = {"port": name, "node": node, "spec": spec, "force": force}
+        answers.append(client.post(path_to("attachments"), body))
+        if not wait_:
+            say(f"requested attachment of Port/{name} on {node}; the agent attaches it in the background")
+    if wait_:
+        deadline = time.monotonic() + timeout_s
+        answers = [wait_attached(client, name, timeout_s, deadline=deadline) for name in names]
+        wait_flows(client, names, node, timeout_s, deadline=deadline)
+    data = answers[0] if len(answers) == 1 else {"attachments": answers}
+    emit(data, output, lambda: "\n\n".join(map(outline, answers)))
+
+
+def _require_declared(client: Client, names: tuple[str, ...]) -> None:
+    """Check that all ports exist before attaching the first. For a single port, the API does that."""
+    for name in names if len(names) > 1 else ():
+        client.get(path_to("objects", "Port", name))
+
+
+@port.command(epilog="Example: ovenbird port detach vm1 vm2")
+@click.argument(
+    "names", metavar="NAME...", nargs=-1, required=True, type=WORD, callback=port_name, shell_complete=complete_attached
+)
+@output_option
+@click.pass_obj
+def detach(servers: Servers, names: tuple[str, ...], output: str) -> None:
+    """Detach workloads from their ports; the ports are kept."""
+    client = servers.client()
+    if len(names) > 1:
+        attached = {one["port"] for one in client.get(path_to("attachments"))["attachments"]}
+        if missing := [f"Port/{name}" for name in names if name not in attached]:
+            verb = "is" if len(missing) == 1 else "are"
+            raise UserError(f"{', '.join(missing)} {verb} not attached", code="not_found", hint="nothing was detached")
+    answer: dict[str, Any] = {}
+    for name in names:
+        answer = client.delete(path_to("attachments", name))
+    emit(answer, output, lambda: "\n".join(f"Port/{name} detached" for name in names))
+
+
+@port.command("list", epilog=example_list("ovenbird port list", "ovenbird port list -o wide"))
+@wide_output_option
+@click.pass_obj
+def list_(servers: Servers, output: str) -> None:
+    """List the workloads with their host, state and addresses."""
+    client = servers.client()
+    found, unmanaged = workloads(client), guests(client)
+    wide = output == WIDE
+    shown = {"attachments": found, "guests": unmanaged}
+    emit(shown, "table" if wide else output, lambda: as_table([*found, *unmanaged], wide=wide))
+
+
+def as_table(found: list[dict[str, Any]], *, wide: bool = False) -> str:
+    """Return one line per workload."""
+    if not found:
+        return "no workloads are attached"
+    more = ["network", "interface"] if wide else []
+    headers = ["port", "node", "type", "state", "address", "floating ip", *more, "detail"]
+    return wrapped_table(headers, rows_of(found, wide=wide))
+
+
+@port.command(
+    "exec",
+    context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False},
+    epilog="Example: ovenbird port exec vm1 -- ping -c3 172.16.0.254",
+)
+@click.argument("name", type=WORD, callback=port_name, shell_complete=complete_attached)
+@click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
+@click.pass_obj
+def execute(servers: Servers, name: str, command: tuple[str, ...]) -> None:
+    """Run a command in a workload's network namespace.
+
+    The exit status is that of COMMAND.
+    """
+    words = list(command[1:] if command[0] == "--" else command)
+    if not words:
+        raise UserError("no command was given", hint=f"example: `ovenbird port exec {name} -- ip address`")
+    exec_in_namespace(servers, name, words)
+
+
+@port.command(epilog="Example: ovenbird port shell vm1")
+@click.argument("name", type=WORD, callback=port_name, shell_complete=complete_attached)
+@click.pass_obj
+def shell(servers: Servers, name: str) -> None:
+    """Open a shell in a workload's network namespace."""
+    exec_in_namespace(servers, name, ["sh", "-c", "exec $(command -v bash || echo sh)"])
+
+
+def wait_attached(client: Client, name: str, timeout_s: float, *, deadline: float | None = None) -> dict[str, Any]:
+    """Return the attachment once its host reports it up. Raises Timeout with its last state."""
+    for _ in attempts(timeout_s if deadline is None else deadline - time.monotonic(), POLL_S):
+        one = workload_of(client, name) or {}
+        status = one.get("status") or {}
+        if status.get("state") == "attached":
+            return one
+    raise Timeout(
+        f"Port/{name} is not up after {timeout_s:g} s",
+        code="not_attached",
+        evidence=f"{one.get('node', 'no host')}: {status.get('state', 'no report from the agent')}"
+        + (f", {status['detail']}" if status.get("detail") else ""),
+        hint="see `ovenbird status` and the agent's log on that host",
+    )

@@ -1,1 +1,0 @@
-"""The desired state: how it is stored and changed, and the controller's replicas of NB and SB."""

@@ -1,0 +1,1 @@
+"""The stored records of hosts: join tokens, installations and heartbeat locks."""

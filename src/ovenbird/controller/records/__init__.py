@@ -1,0 +1,1 @@
+"""Other records in the Ovenbird database."""

@@ -1,0 +1,1 @@
+"""The desired state in the Ovenbird database: reading, changing and reverting it."""

@@ -1,0 +1,396 @@
+"""Builds the transaction for each kind of change to the desired state. This module neither waits nor sends.
+
+Every proposal states its preconditions as `wait` operations, and provides a check of whether it was committed. It must
+never have more preconditions than it needs: for example, an attachment does not force an apply to retry.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+from ovenbird.controller.store import batches, event_log, history
+from ovenbird.controller.store.attached import where_plugged
+from ovenbird.controller.store.marks import require_same_operations
+from ovenbird.controller.store.records import (
+    CLUSTER_UUID,
+    AttachmentRecord,
+    attachment_uuid,
+    object_row,
+    object_uuid,
+    preferred_gateway_uuid,
+)
+from ovenbird.controller.store.state import DeclaredState
+from ovenbird.controller.store.unpacking import unpack_first
+from ovenbird.controller.store.writer import Proposal
+from ovenbird.model.cluster import Cluster, Role
+from ovenbird.model.errors import Problem, Refused, UserError
+from ovenbird.model.manifests.documents import Document, bad_input
+from ovenbird.model.objects.kinds import Key, Port, Router
+from ovenbird.model.problems import first_few
+from ovenbird.ovsdb import Transaction
+from ovenbird.plan.admission.address_conflicts import ProbeResults
+from ovenbird.plan.admission.admit import AdmissionContext, admit, admit_delete
+from ovenbird.plan.admission.bgp import routed_physnets
+from ovenbird.plan.admission.hosts import HOST_KINDS, check_hosts
+from ovenbird.plan.admission.workloads import PortLocation, manual_change_warnings, misplaced_ports, unknown_hosts
+from ovenbird.plan.capabilities import BASELINE, Capabilities
+from ovenbird.plan.chassis.attaching import why_not_interface
+from ovenbird.plan.objects.change import Admission, Change, Widening
+from ovenbird.plan.objects.gateway_ports import gateway_port_names, router_of
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.reachability import attachment_blocker
+
+Guard = Callable[[Admission], None]
+"""Inspects an admitted change, and raises to reject it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Observed:
+    """Observed state that an apply is checked against. A field that is None skips its check."""
+
+    probed: ProbeResults | None = None
+    interfaces: Mapping[str, Collection[str] | None] | None = None
+    """By host, the interfaces that could be uplinks."""
+    guard: Guard | None = None
+
+
+NOTHING_OBSERVED = Observed()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ApplyOutcome:
+    """The result of a change to declared objects, or of its dry run."""
+
+    revision: int
+    """Revision of the desired state that contains the changes."""
+    changes: tuple[Change, ...]
+    warnings: tuple[Problem, ...] = ()
+    widens: tuple[Widening, ...] = ()
+    attached: tuple[AttachmentRecord, ...] = ()
+    detached: tuple[AttachmentRecord, ...] = ()
+    rollback_to: int | None = None
+    """The revision to roll back to in order to undo the changes; None if a rollback cannot undo them."""
+
+
+def apply(
+    state: DeclaredState,
+    cluster: Cluster,
+    documents: Sequence[Document],
+    *,
+    dry_run: bool,
+    batched: bool = False,
+    joining: Collection[str] = (),
+    capabilities: Capabilities = BASELINE,
+    observed: Observed = NOTHING_OBSERVED,
+) -> Proposal[ApplyOutcome]:
+    """Propose to apply these documents.
+
+    `batched` says whether the schema supports batches. `joining` names the hosts that may be new.
+    """
+    admission = admitted(state, cluster, documents, joining=joining, capabilities=capabilities, observed=observed)
+    return propose_objects(state, admission, dry_run=dry_run, batched=batched)
+
+
+def admitted(
+    state: DeclaredState,
+    cluster: Cluster,
+    documents: Sequence[Document],
+    *,
+    deleted: Collection[Key] = (),
+    joining: Collection[str] = (),
+    capabilities: Capabilities,
+    observed: Observed,
+) -> Admission:
+    """Return the changes for these documents, once they have passed every check and the guard."""
+    admission = admit(
+        state.inventory,
+        documents,
+        deleted=deleted,
+        physnets=cluster.physnets,
+        underlay_mtu=cluster.underlay_mtu,
+        revision=state.revision + 1,
+        around=AdmissionContext(
+            gateways=gateways_by_physnet(cluster),
+            zones=cluster.gateway_zones,
+            routed=routed_physnets(cluster),
+            has_tls=bool(cluster.tls),
+            capabilities=capabilities,
+            probed=observed.probed,
+        ),
+    )
+    if admission.view is not None:
+        about_hosts = check_hosts(
+            state.inventory, admission.view, documents, cluster=cluster, joining=joining, interfaces=observed.interfaces
+        )
+        admission = replace(admission, warnings=(*admission.warnings, *about_hosts))
+    admission = _with_attached(state, cluster, documents, admission)
+    if observed.guard is not None:
+        observed.guard(admission)
+    return admission
+
+
+def _with_attached(
+    state: DeclaredState, cluster: Cluster, documents: Sequence[Document], admission: Admission
+) -> Admission:
+    """Add warnings about attached workloads to an admission. Raises UserError if a change conflicts with one."""
+    if admission.view is None:
+        return admission
+
+    def where(port: str) -> PortLocation | None:
+        return where_plugged(state, cluster, port)
+
+    changes = admission.effective
+    problems = list(
+        unknown_hosts(changes, documents, frozenset(host.name for host in cluster.hosts if host.is_chassis))
+    )
+    if state.attachments:
+        problems += misplaced_ports(changes, documents, where, admission.view)
+    if problems:
+        files = {document.file for document in documents}
+        raise bad_input(files.pop() if len(files) == 1 else "", problems)
+    if not state.attachments:
+        return admission
+    left = manual_change_warnings(changes, where, state.inventory, admission.view, cluster.underlay_mtu)
+    return replace(admission, warnings=(*admission.warnings, *left))
+
+
+def gateways_by_physnet(cluster: Cluster) -> Counter[str]:
+    """Return the number of configured gateways on each physical network."""
+    return Counter(physnet for host in cluster.hosts if Role.GATEWAY in host.roles for physnet in host.physnets)
+
+
+def delete(
+    state: DeclaredState,
+    keys: Sequence[Key],
+    *,
+    dry_run: bool,
+    detach: bool = False,
+    batched: bool = False,
+    guard: Guard | None = None,
+) -> Proposal[ApplyOutcome]:
+    """Propose to delete these objects from the desired state. Attached ports are refused without `detach`."""
+    admission = admit_delete(state.inventory, keys)
+    if guard is not None:
+        guard(admission)
+    ports = [key.name for key in keys if key.kind == "Port"]
+    if not detach and (attached := [state.attachments[port] for port in ports if port in state.attachments]):
+        problems = [
+            Problem(
+                message=f"is attached to {each.node}",
+                kind="Port",
+                name=each.port,
+                hint=f"run `ovenbird port detach {each.port}` first",
+            )
+            for each in attached
+        ]
+        names = first_few([f"Port/{each.port} (on {each.node})" for each in attached])
+        raise Refused(
+            f"cannot delete attached ports: {names}", code="attached", hint="detach them first", problems=problems
+        )
+    return propose_objects(state, admission, dry_run=dry_run, batched=batched)
+
+
+def propose_objects(
+    state: DeclaredState,
+    admission: Admission,
+    *,
+    dry_run: bool,
+    batched: bool,
+    attach: Sequence[AttachmentRecord] = (),
+    cause: str = "",
+) -> Proposal[ApplyOutcome]:
+    """Propose an admitted change with its history. It also detaches the deleted ports, and adds `attach`."""
+    changes = admission.effective
+    revision = state.revision + bool(changes)
+    deleted = [change.key.name for change in changes if change.new is None and change.key.kind == "Port"]
+    outcome = ApplyOutcome(
+        revision=state.revision if dry_run else revision,
+        changes=admission.changes,
+        warnings=admission.warnings,
+        widens=admission.widens,
+        attached=tuple(attach),
+        detached=tuple(state.attachments[port] for port in deleted if port in state.attachments),
+    )
+    if dry_run or not (changes or attach):
+        return Proposal(outcome, None)
+    if (first := unpack_first(state, outcome)) is not None:
+        return first
+    txn = Transaction(f"revision {revision}")
+    txn.wait_exists("Cluster", uuid=CLUSTER_UUID, where=[("revision", "==", state.revision)])
+    if any(change.key.kind in HOST_KINDS for change in changes):
+        require_same_operations(txn, state)
+    _write_attachments(txn, state, deleted, attach)
+    summary = event_log.summarize(changes, revision, attached=[each.port for each in attach], cause=cause)
+    if changes:
+        _write_objects(txn, state, changes, revision, batched=batched)
+        previous = history.of_revision(revision, changes, outcome.detached)
+        summary, outcome = replace(summary, previous=previous), _with_rollback(outcome, changes, previous)
+
+    def is_applied() -> bool:
+        return _is_applied(state, changes, revision) and all(_is_attached(state, each) for each in attach)
+
+    return Proposal(outcome, txn, is_applied, rows=len(changes) + len(attach), summary=summary)
+
+
+def _with_rollback(outcome: ApplyOutcome, changes: Sequence[Change], previous: history.Previous) -> ApplyOutcome:
+    if not previous.content:
+        message = f"revision {previous.revision} is too large for the history, so it cannot be rolled back"
+        return replace(outcome, warnings=(*outcome.warnings, Problem(message=message, hint=history.BACKUP_HINT)))
+    if all(change.key.kind in HOST_KINDS for change in changes):
+        return outcome
+    return replace(outcome, rollback_to=previous.revision - 1)
+
+
+def _write_attachments(
+    txn: Transaction, state: DeclaredState, deleted: Sequence[str], attach: Sequence[AttachmentRecord]
+) -> None:
+    for port in deleted:
+        if port in state.attachments:
+            txn.delete("Attachment", uuid=attachment_uuid(port))
+        else:
+            txn.wait("Attachment", where=[("_uuid", "==", attachment_uuid(port))])
+    for each in attach:
+        txn.wait("Attachment", where=[("_uuid", "==", attachment_uuid(each.port))])
+        row = {"port": each.port, "node": each.node, "spec": json.dumps(each.spec, separators=(",", ":"))}
+        txn.insert("Attachment", row, uuid=attachment_uuid(each.port))
+
+
+def _write_objects(
+    txn: Transaction, state: DeclaredState, changes: Sequence[Change], revision: int, *, batched: bool
+) -> None:
+    if batched and len(changes) >= batches.MIN_OBJECTS:
+        _write_batches(txn, state, changes, revision)
+    else:
+        _write_rows(txn, state, changes)
+    for gateway_port in _deleted_gateway_ports(state, changes):
+        txn.delete("Home", uuid=preferred_gateway_uuid(gateway_port))
+    txn.update("Cluster", {"revision": revision}, uuid=CLUSTER_UUID)
+
+
+def _write_rows(txn: Transaction, state: DeclaredState, changes: Sequence[Change]) -> None:
+    writing = {change.key: (change.new, object_row(change.new)) for change in changes if change.new is not None}
+    for change in changes:
+        uuid = object_uuid(change.key)
+        if change.new is None:
+            txn.delete("Object", uuid=uuid)
+        elif change.old is None:
+            txn.insert("Object", writing[change.key][1], uuid=uuid)
+        else:
+            txn.update("Object", writing[change.key][1], uuid=uuid)
+    state.expect(writing)
+
+
+def _write_batches(txn: Transaction, state: DeclaredState, changes: Sequence[Change], revision: int) -> None:
+    packed = batches.pack(changes, revision)
+    for batch in packed:
+        txn.insert("Batch", batch.columns(), uuid=batch.uuid)
+    state.expect({}, packed)
+
+
+def _deleted_gateway_ports(state: DeclaredState, changes: Sequence[Change]) -> list[str]:
+    """Return the gateway ports that these changes delete and that have a preferred gateway."""
+    routers = {change.key.name: change.new for change in changes if change.key.kind == "Router"}
+    left = {
+        gateway_port
+        for name, new in routers.items()
+        if new is not None and isinstance(new.spec, Router)
+        for gateway_port in gateway_port_names(name, new.spec)
+    }
+    return sorted(
+        gateway_port for gateway_port in state.homes if router_of(gateway_port) in routers and gateway_port not in left
+    )
+
+
+def _is_applied(state: DeclaredState, changes: Sequence[Change], revision: int) -> bool:
+    """Whether the state contains these changes, made by exactly this revision."""
+    if state.revision < revision:
+        return False
+    for change in changes:
+        there = state.inventory.get(change.key)
+        if there is change.new:
+            continue  # the usual case: the state reuses the proposed object (`DeclaredState.expect`)
+        if change.new is None:
+            if there is not None:
+                return False
+        elif there is None or (there.revision, there.spec, there.assigned) != (
+            revision,
+            change.new.spec,
+            change.new.assigned,
+        ):
+            return False
+    return True
+
+
+def check_attachable(
+    inventory: InventoryView, cluster: Cluster, port: str, node: str, spec: Mapping[str, Any], underlay: str = ""
+) -> None:
+    """Raise UserError or Refused if a port cannot be attached to a node. `underlay` is the interface it reports."""
+    host = cluster.host(node)
+    if inventory.get(Key("Port", port)) is None:
+        raise UserError(f"Port/{port} is not declared", code="not_found", hint="apply it first")
+    if host is None or not host.is_chassis:
+        chassis = ", ".join(host.name for host in cluster.hosts if host.is_chassis)
+        raise UserError(
+            f"{node} is not a host that runs workloads", code="not_found", hint=f"hosts that run workloads: {chassis}"
+        )
+    if reason := attachment_blocker(host, port, inventory):
+        is_virtual_ip = bool((spec_of := inventory.spec(Port, port)) and spec_of.holders)
+        raise Refused(
+            f"Port/{port} cannot be attached to {node}: {reason[0]}",
+            code="unfit_host",
+            subject=f"Port/{port}",
+            evidence=reason[1],
+            hint="attach those ports instead"
+            if is_virtual_ip
+            else "choose another host, or change the configuration of this host",
+        )
+    host = replace(host, underlay_interface=host.underlay_interface or underlay)  # `join` does not declare it
+    if spec.get("type") == "interface" and (why := why_not_interface(spec.get("interface"), host)):
+        raise UserError(why, code="bad_interface", subject=f"Port/{port}", hint="specify the workload's own interface")
+
+
+def attach(
+    state: DeclaredState, cluster: Cluster, port: str, node: str, spec: Mapping[str, Any]
+) -> Proposal[AttachmentRecord]:
+    """Propose to attach a port to a node."""
+    tunnels = state.nodes[node].facts.tunnels if node in state.nodes else None
+    check_attachable(state.inventory, cluster, port, node, spec, tunnels.interface if tunnels else "")
+    wanted = AttachmentRecord(port=port, node=node, spec=dict(spec))
+    there = state.attachments.get(port)
+    if there is not None:
+        if (there.node, there.spec) == (node, wanted.spec):
+            return Proposal(there, None)
+        raise Refused(
+            f"Port/{port} is attached to {there.node}" + (" with different settings" if there.node == node else ""),
+            code="attached",
+            subject=f"Port/{port}",
+            evidence=json.dumps(there.to_json()),
+            hint=f"run `ovenbird port detach {port}` first",
+        )
+    if (first := unpack_first(state, wanted, Key("Port", port))) is not None:
+        return first
+    txn = Transaction(f"attached Port/{port} to {node}")
+    txn.wait_exists("Object", uuid=object_uuid(Key("Port", port)))
+    _write_attachments(txn, state, (), [wanted])
+    return Proposal(wanted, txn, lambda: _is_attached(state, wanted), rows=1)
+
+
+def _is_attached(state: DeclaredState, wanted: AttachmentRecord) -> bool:
+    there = state.attachments.get(wanted.port)
+    return there is not None and (there.node, there.spec) == (wanted.node, wanted.spec)
+
+
+def detach(state: DeclaredState, port: str) -> Proposal[None]:
+    """Propose to detach a port."""
+    if port not in state.attachments:
+        raise UserError(f"Port/{port} is not attached", code="not_found")
+    txn = Transaction(f"detached Port/{port}")
+    txn.wait_exists("Cluster", uuid=CLUSTER_UUID, where=[("revision", "==", state.revision)])  # orders the history
+    txn.delete("Attachment", uuid=attachment_uuid(port))
+    previous = history.of_detachment(state.revision + 1, state.attachments[port])
+    summary = event_log.ChangeSummary(text=txn.purpose, previous=previous)
+    return Proposal(None, txn, lambda: port not in state.attachments, rows=1, summary=summary)

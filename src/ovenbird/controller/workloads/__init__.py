@@ -1,0 +1,1 @@
+"""Which workloads run on which host."""

@@ -1,0 +1,333 @@
+"""Keeps the host's IP addresses on the bridges to which their interfaces were added.
+
+The host's IP stack receives nothing on an Open vSwitch port. This affects every uplink that has addresses. With the
+userspace datapath it also affects the interface with the host's cluster address, which is added to `br-phy` unless it
+is an uplink. Such an interface becomes a port only through an `AddressMove`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Callable, Collection
+from dataclasses import replace
+from pathlib import Path
+
+from ovenbird.host.addresses import link_services
+from ovenbird.host.addresses.last_move import LastMove, adopt, forget_move, last_move, remember_move
+from ovenbird.host.addresses.move import AddressMove, Moved
+from ovenbird.host.addresses.rollback import moves_dir
+from ovenbird.host.switch.link import watch_ip_config
+from ovenbird.host.switch.underlay import own_interface
+from ovenbird.install.firewall import check_host
+from ovenbird.model.bridge_names import UNDERLAY_BRIDGE
+from ovenbird.model.cluster import Cluster, Host
+from ovenbird.model.errors import OvenbirdError
+from ovenbird.model.layout import Layout
+from ovenbird.model.reports.facts import Finding, State
+from ovenbird.plan.chassis.evidence import MOVE
+from ovenbird.plan.chassis.links import (
+    Config,
+    KernelState,
+    addresses_of,
+    config_of,
+    configured_addresses,
+    has_address,
+    uses_ra,
+)
+from ovenbird.plan.chassis.switch import Datapath, SwitchView, WantedBridge, WantedPort, WantedSwitch, wanted_switch
+from ovenbird.plan.firewall.findings import Severity
+from ovenbird.process.atomic_file import write_atomically
+from ovenbird.process.system.abandoned_moves import OWN_UPLINK, AbandonedMove, read_abandoned_move
+from ovenbird.process.system.links import find_obstacles, has_addresses, read_state
+from ovenbird.process.tasks import task_health
+from ovenbird.process.waiting import wait_event
+
+UPLINK_GIVEN_UP = "uplink.given_up"
+NOT_ASSERTED = "underlay.not_asserted"
+
+COMPLETE_S = 10.0
+"""How long to wait for the network manager to configure everything that the interface had at its last move."""
+ANY_ADDRESS_S = 60.0
+"""How long to wait for the first address of an uplink that had one before. After that, it is treated as having none."""
+QUIET_S, QUIET_TRIES = 0.5, 4
+"""A network manager fails if the address vanishes before it has added the routes."""
+BUSY_POLL_S, IDLE_POLL_S = 0.25, 2.0
+
+_log = logging.getLogger(__name__)
+
+
+class HostAddresses:
+    """The addresses of one chassis host. `own` is the interface with the cluster address, if that must move."""
+
+    def __init__(self, cluster: Cluster, host: Host, layout: Layout, datapath: Datapath, own: str) -> None:
+        self.own = own
+        self.cluster = cluster
+        self._host = host
+        self._layout = layout
+        self._datapath = datapath
+        self._in_userspace = datapath is Datapath.NETDEV
+        self._moves = {name: self._move_of(name) for name in (own, *host.uplinks.values()) if name}
+        self._addressed = {own} if own else set()
+        """The interfaces that have addresses, or are expected to."""
+        self._ports: set[str] = set()
+        """The ports of all bridges, as last seen."""
+        self._began_s = time.monotonic()
+        self._addressed_s: dict[str, float] = {}
+        """When each interface was first seen with its address."""
+        self._lock = asyncio.Lock()
+        self._changed = asyncio.Event()
+        self._is_stale = True
+        """Whether a bridge may have lost routes."""
+        self._logged: set[AbandonedMove] = set()
+
+    @classmethod
+    async def prepare(cls, cluster: Cluster, host: Host, layout: Layout, datapath: Datapath) -> HostAddresses:
+        """Inspect the host's interfaces without changing them. Raises `Refused` for a bad underlay."""
+        state, in_userspace = await read_state(), datapath is Datapath.NETDEV
+        for name in (folder.name for folder in moves_dir(layout).glob("*")):
+            # An agent that stopped during its first move has not recorded it, and the bridge would look foreign.
+            moved = AddressMove(name, layout, in_userspace=in_userspace).moved
+            if moved is not None and last_move(layout, name) is None:
+                remember_move(layout, name, moved, mtu=state.links.get(name, {}).get("mtu", 0))
+        own = await own_interface(host, layout.state_dir / "underlay.json", in_userspace=in_userspace)
+        made = cls(cluster, host, layout, datapath, own)
+        for name, move in made._moves.items():
+            if move.moved is not None and has_address(move.moved.config, host.address):
+                made.own = name
+            if move.moved or last_move(layout, name) or await has_addresses(state, name):
+                made._addressed.add(name)
+        return made
+
+    def _move_of(self, interface: str) -> AddressMove:
+        return AddressMove(interface, self._layout, in_userspace=self._in_userspace, virtual_ip=self.cluster.address)
+
+    def _candidate_bridges(self, interface: str) -> dict[str, Path]:
+        """Return an interface's candidate bridges, best first, each with the file that records a failed move."""
+        is_own, folder = interface == self.own, self._layout.state_dir
+        bridges = [self._host.bridge(physnet) for physnet, name in self._host.uplinks.items() if name == interface]
+        found = {bridge: folder / (OWN_UPLINK if is_own else f"{bridge}-given-up.json") for bridge in bridges}
+        if is_own and self._in_userspace:
+            found[UNDERLAY_BRIDGE] = folder / f"{UNDERLAY_BRIDGE}-given-up.json"
+        return found
+
+    def _given_up(self, interface: str) -> list[AbandonedMove]:
+        found = (
+            read_abandoned_move(file, interface, bridge) for bridge, file in self._candidate_bridges(interface).items()
+        )
+        return [each for each in found if each is not None and each.interface == interface]
+
+    def bridge_for(self, interface: str) -> str:
+        """Return the bridge that an interface should be added to, or "" if all moves failed."""
+        failed = {each.file for each in self._given_up(interface)}
+        return next((bridge for bridge, file in self._candidate_bridges(interface).items() if file not in failed), "")
+
+    def _is_done(self, interface: str) -> bool:
+        return self._moves[interface].is_confirmed and self._moves[interface].is_on(self.bridge_for(interface))
+
+    @property
+    def bridges(self) -> set[str]:
+        """The bridges that may receive host addresses."""
+        return {bridge for name in self._addressed for bridge in self._candidate_bridges(name)}
+
+    @property
+    def ports(self) -> list[str]:
+        """The interfaces that are permanently ports, so no rollback can return them to the kernel."""
+        plain = (name for name in self.host.uplinks.values() if name not in self._addressed)
+        return [*plain, *(name for name in self._moves if self._is_done(name))]
+
+    @property
+    def host(self) -> Host:
+        """The host as Open vSwitch should be configured for it: without the uplinks whose move failed.
+
+        A port stays in its bridge for as long as its addresses are there.
+        """
+        now = {
+            name: moved.bridge if (moved := move.moved) else self.bridge_for(name) for name, move in self._moves.items()
+        }
+        uplinks = {net: name for net, name in self._host.uplinks.items() if now[name] == self._host.bridge(net)}
+        underlay = self.own if now.get(self.own) == UNDERLAY_BRIDGE else ""
+        return replace(self._host, uplinks=uplinks, underlay_interface=underlay)
+
+    def wanted_switch(
+        self, view: SwitchView, attached: tuple[WantedPort, ...], absent: Collection[str], southbound: str
+    ) -> WantedSwitch:
+        """Return the desired Open vSwitch configuration. An interface with addresses is added only by its move."""
+        self._ports = {name for bridge in view.bridges.values() for name in bridge.ports}
+        confirmed = {name: moved for name, move in self._moves.items() if self._is_done(name) and (moved := move.moved)}
+        own = confirmed.get(self.own)
+        wanted = wanted_switch(
+            self.cluster,
+            self.host,
+            self._datapath,
+            underlay_bridge=own.bridge if own else "",
+            underlay_mac=own.mac if own else "",
+            attached=attached,
+            absent=frozenset(absent),
+            southbound=southbound,
+        )
+
+        def adjusted(bridge: WantedBridge) -> WantedBridge:
+            present = view.bridges[bridge.name].ports if bridge.name in view.bridges else {}
+            macs = {name: moved.mac for name, moved in confirmed.items() if moved.bridge == bridge.name}
+            withheld = self._addressed.difference(macs, present)
+            ports = tuple(port for port in bridge.ports if port.name not in withheld)
+            return replace(bridge, ports=ports, mac=next(iter(macs.values()), bridge.mac))
+
+        return replace(wanted, bridges=tuple(map(adjusted, wanted.bridges)))
+
+    def report(self) -> dict[str, Finding]:
+        """Return the failed and the unconfirmed moves, for the host report."""
+        found = {}
+        for name in self._moves:
+            if failed := self._given_up(name):
+                found[MOVE + name] = Finding(State.BAD, "; ".join(each.message for each in failed))
+            elif name in self._addressed and not self._is_done(name):
+                why = f"the move of the addresses of {name} to {self.bridge_for(name)} is not confirmed yet"
+                found[MOVE + name] = Finding(State.UNKNOWN, why)
+        return found
+
+    async def take_over(self) -> None:
+        """Resume the moves that earlier agents made in this boot. Call it before removing ports from bridges."""
+        async with self._lock:
+            await adopt(self._layout, in_userspace=self._in_userspace)
+            for folder in sorted(moves_dir(self._layout).glob("*")):
+                move = self._move_of(folder.name)
+                if move.moved is not None and not move.is_on(self.bridge_for(folder.name)):
+                    await move.revert()
+                    forget_move(self._layout, folder.name)
+
+    def recheck(self) -> None:
+        """Make `run` restore any configuration that the bridges have lost, for example by being recreated."""
+        self._is_stale = True
+        self._changed.set()
+
+    async def place_own(self, reconcile: Callable[[], None]) -> None:
+        """Wait until the host's cluster address is on its bridge, or is known to stay on its interface. Idempotent.
+
+        `reconcile` triggers a reconciliation of the switch settings. `run` handles the other interfaces.
+        """
+        with task_health.step(f"{self.own} to get the address {self._host.address}"):
+            while self.own:
+                try:
+                    async with self._lock:
+                        if await self._advance(self._moves[self.own], await read_state(), is_forced=True):
+                            return
+                except OvenbirdError as error:
+                    if not self._moves[self.own].is_confirmed:
+                        raise
+                    _log.warning(NOT_ASSERTED, extra={"error": str(error)})  # `run` retries and reports the error
+                    return
+                reconcile()  # to create another bridge if the move failed
+                await asyncio.sleep(BUSY_POLL_S)
+
+    async def run(self, reconcile: Callable[[], None]) -> None:
+        """Perform and confirm the moves, and follow the network manager. `reconcile` applies the switch settings."""
+        self._is_stale = True
+        async with asyncio.TaskGroup() as group:
+            links = {*self._moves, *(bridge for name in self._moves for bridge in self._candidate_bridges(name))}
+            group.create_task(watch_ip_config(self._changed, links))
+            services: dict[tuple[str, str], asyncio.Task[None]] = {}
+            is_busy, seen = True, None
+            while self._moves:
+                if is_busy or self._changed.is_set():
+                    is_busy = not await self._advance_all()
+                moved = {(name, found.bridge) for name, move in self._moves.items() if (found := move.moved)}
+                for each in services.keys() - moved:
+                    services.pop(each).cancel()
+                for each in moved - services.keys():
+                    services[each] = group.create_task(link_services.while_moved(*each, self._layout))
+                if (now := (self.host, self.report())) != seen:  # the watchdog and the operator act through files
+                    is_busy, seen = True, now
+                    reconcile()
+                await self._await_change(BUSY_POLL_S if is_busy else IDLE_POLL_S)
+
+    async def _await_change(self, timeout_s: float) -> None:
+        """Wait for the timeout, or until the IP configuration has changed and is stable again."""
+        await wait_event(self._changed, timeout_s)
+        if self._changed.is_set():
+            for _ in range(QUIET_TRIES):
+                self._changed.clear()
+                await asyncio.sleep(QUIET_S)
+                if not self._changed.is_set():
+                    break
+            self._changed.set()
+
+    async def _advance_all(self) -> bool:
+        """Take the next step for every interface; return whether all are done."""
+        self._changed.clear()
+        is_forced, self._is_stale, is_done = self._is_stale, False, True
+        state = await read_state()
+        for name, move in self._moves.items():
+            async with self._lock:
+                if configured_addresses(config_of(state, name)):
+                    self._addressed.add(name)
+                is_done &= await self._advance(move, state, is_forced=is_forced)
+            if move.is_pending and not await move.confirm():
+                is_done = False
+        return is_done
+
+    async def _advance(self, move: AddressMove, state: KernelState, *, is_forced: bool) -> bool:
+        """Take the next step for one interface; return whether its configuration is now in the right place."""
+        moved, name = move.moved, move.interface
+        bridge = self.bridge_for(name)  # read after `moved`, because a rollback writes its reason first
+        if moved is not None and moved.bridge != bridge:
+            await move.revert()
+        elif moved is not None and bridge in state.links and (is_forced or move.has_drifted(state)):
+            await move.converge()
+        elif moved is not None:
+            return True
+        elif name in self._addressed and bridge in state.links and self._is_configured(name, config_of(state, name)):
+            await self._begin(move, bridge, state)
+        await move.renumber(self._host.address if name == self.own else "")
+        if (moved := move.moved) is not None:
+            remember_move(self._layout, name, moved, mtu=state.links.get(name, {}).get("mtu", 0))
+        for each in set(self._given_up(name)) - self._logged:
+            _log.error(UPLINK_GIVEN_UP, extra={"interface": name, "error": each.message, "hint": each.hint})
+        self._logged |= set(self._given_up(name))
+        return moved is not None or name not in self._addressed or not self.bridge_for(name)
+
+    def _is_configured(self, interface: str, config: Config) -> bool:
+        """Return whether the network manager has finished. Once the interface is a port, DHCP gets no replies on it."""
+        if interface == self.own and not has_address(config, self._host.address):
+            return False
+        if not addresses_of(config):
+            if time.monotonic() - self._began_s > ANY_ADDRESS_S:
+                forget_move(self._layout, interface)
+                self._addressed.discard(interface)
+            return False
+        last = last_move(self._layout, interface)
+        waited_s = time.monotonic() - self._addressed_s.setdefault(interface, time.monotonic())
+        return last is None or waited_s > COMPLETE_S or last.is_complete(config)
+
+    async def _begin(self, move: AddressMove, bridge: str, state: KernelState) -> None:
+        name, file = move.interface, self._candidate_bridges(move.interface)[bridge]
+        config, last = config_of(state, name), last_move(self._layout, name) or LastMove()
+        # A move that worked before is not refused at boot, when no operator is there to fix the problem.
+        is_new = last.bridge != bridge and name not in self._ports
+        if is_new and (reason := await self._refusal(state, name, bridge)):
+            write_atomically(file, AbandonedMove(file=file, interface=name, bridge=bridge, reason=reason).to_json())
+            return
+        moved = Moved(
+            bridge=bridge,
+            mac=state.links[name]["address"],
+            config=config,
+            given_up=str(file),
+            own_address=self._host.address if name == self.own else "",
+            uses_ra=last.uses_ra or uses_ra(config),
+        )
+        await move.begin(moved, [each.address for each in self.cluster.hosts if each.name != self._host.name])
+
+    async def _refusal(self, state: KernelState, interface: str, bridge: str) -> str:
+        """Return the preflight blockers, if any. An uplink that was added later has not had a preflight check."""
+        cluster = replace(self.cluster, datapath=self._datapath.value)
+        findings = await asyncio.to_thread(check_host, self.host, cluster, is_new=True)
+        lockouts = [each for each in findings if each.severity is Severity.LOCKOUT and bridge in each.message]
+        problems = await find_obstacles(state, interface, bridge, in_userspace=self._in_userspace)
+        return "; ".join(
+            [
+                *(f"{each.message} ({'; '.join(each.commands) or each.hint})" for each in lockouts),
+                *(each.render() for each in problems),
+            ]
+        )

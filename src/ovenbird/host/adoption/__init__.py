@@ -1,0 +1,1 @@
+"""Takes a host over from an OVN that was set up by hand."""

@@ -1,0 +1,158 @@
+"""Inspects, backs up and stops an OVN that was set up by hand. Open vSwitch keeps running and forwarding."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+
+from ovenbird.host.switch.database import DATABASE
+from ovenbird.host.wire.bridge_flows import ANY_OPENFLOW
+from ovenbird.model.cluster import Database
+from ovenbird.model.errors import OvenbirdError, Unavailable
+from ovenbird.model.layout import Layout
+from ovenbird.model.reports.raft_status import parse_raft_status
+from ovenbird.ovsdb import Client, OvsdbError, Replica, probe_server
+from ovenbird.plan.adoption.inventory import CENTRAL_TABLES
+from ovenbird.plan.adoption.ovsdb_settings import FLOWS, Setting, flattened
+from ovenbird.plan.adoption.settings import ExistingOvn
+from ovenbird.plan.chassis.switch import MAPPINGS, parse_mappings
+from ovenbird.process.atomic_file import move_into_place
+from ovenbird.process.command import run
+from ovenbird.process.daemons import daemon
+from ovenbird.process.daemons.daemon import DaemonSpec
+from ovenbird.process.daemons.snapshot import write_snapshot
+
+OVN_DATABASES = (Database.NB, Database.SB)
+UNITS = ("ovn-central", "ovn-ovsdb-server-nb", "ovn-ovsdb-server-sb", "ovn-northd", "ovn-host", "ovn-controller")
+"""The distribution's units, in the order in which they start."""
+READ_S = 5.0
+SNAPSHOT_S = 300.0
+_SWITCH_TABLES = ("Open_vSwitch", "SSL", "Manager", "Controller", "Bridge", "Port", "Interface")
+_OVN_TABLES = {
+    Database.NB: ("NB_Global", "Connection", "SSL"),
+    Database.SB: ("SB_Global", "Connection", "SSL", "Chassis", "Encap"),
+}
+_SYSTEMD = Path("/run/systemd/system")
+
+
+async def inspect_ovn(layout: Layout) -> ExistingOvn:
+    """Return what runs on this host. Raises `Unavailable` if that cannot be read."""
+    override = layout.root / "etc/ovn/system-id-override"
+    found = ExistingOvn(
+        has_databases=all(daemon.find(_server(layout, each)) for each in OVN_DATABASES),
+        hostname=socket.gethostname(),
+        system_id_override=override.read_text("utf-8", "replace").strip() if override.exists() else "",
+    )
+    if not (layout.ovs_run / "db.sock").exists():
+        return found
+    chassis = replace(found, values=await _read(layout.ovs_socket, DATABASE, _SWITCH_TABLES))
+    if not chassis.is_chassis:
+        return found
+    return replace(chassis, values={**chassis.values, **await _flows_of_secure_bridges(layout, chassis)})
+
+
+async def with_databases(found: ExistingOvn, layout: Layout) -> ExistingOvn:
+    """Add the settings of NB and SB. Raises `Unavailable`."""
+    values, timers_ms = dict(found.values), [0]
+    for database, tables in _OVN_TABLES.items():
+        read = await _read(_remote(layout, database), database.value, tables)
+        values |= {setting: value for setting, value in read.items() if setting.table in CENTRAL_TABLES}
+        with suppress(OvsdbError):  # a standalone server lacks the command
+            status = await daemon.appctl(_server(layout, database), "cluster/status", database.value)
+            timers_ms.append(parse_raft_status(status).election_timer_ms)
+    return replace(found, values=values, election_timer_ms=max(timers_ms))
+
+
+async def _read(remote: str, database: str, tables: Sequence[str]) -> dict[Setting, str]:
+    try:
+        async with (
+            Client(database, [remote], leader_only=False) as client,
+            Replica(client, dict.fromkeys(tables)) as rows,
+        ):
+            await rows.ready(timeout_s=READ_S)
+            return flattened({table: rows.table(table) for table in tables})
+    except (OvsdbError, TimeoutError) as error:
+        hint = "start its server, or delete the socket if that server is no longer used"
+        raise Unavailable(f"cannot read {database} at {remote}", evidence=str(error), hint=hint) from error
+
+
+async def _flows_of_secure_bridges(layout: Layout, found: ExistingOvn) -> Mapping[Setting, str]:
+    flows = {}
+    for bridge in parse_mappings(found.settings.get(MAPPINGS, "")).values():
+        if found.values.get(Setting("Bridge", bridge, "fail_mode")) == "secure":
+            target = f"unix:{layout.ovs_run / bridge}.mgmt"
+            dumped = await run("ovs-ofctl", ANY_OPENFLOW, "--no-stats", "dump-flows", target)
+            flows[Setting("Bridge", bridge, FLOWS)] = "\n".join(line.strip() for line in dumped.splitlines())
+    return flows
+
+
+async def why_stale(layout: Layout, database: Database) -> str:
+    """Return why this host's server may not have the current content of a database; "" if it has."""
+    try:
+        rows = await probe_server(_remote(layout, database), timeout_s=READ_S)
+        state = await daemon.appctl(_server(layout, database), "ovsdb-server/sync-status")
+    except (OvsdbError, OSError) as error:
+        return f"its server does not respond: {error}"
+    if not any(row.name == database.value and row.connected for row in rows):
+        return "its member is not connected to a majority"
+    return "its server is a backup of another one" if "state: backup" in state else ""
+
+
+async def save(layout: Layout, database: Database, file: Path) -> None:
+    """Write a database's current content to a standalone file, atomically."""
+    await _snapshot(_remote(layout, database), database.value, file)
+
+
+async def save_switch(layout: Layout, file: Path) -> None:
+    """Write the Open vSwitch database to a file, atomically."""
+    await _snapshot(layout.ovs_socket, DATABASE, file)
+
+
+async def _snapshot(remote: str, database: str, file: Path) -> None:
+    unfinished = file.with_suffix(".unfinished")
+    await write_snapshot(remote, database, unfinished, timeout_s=SNAPSHOT_S)
+    await asyncio.to_thread(move_into_place, unfinished, file)
+
+
+async def active_units() -> list[str]:
+    """Return the distribution's OVN units that are running."""
+    if not _SYSTEMD.exists():
+        return []
+    states = await run("systemctl", "show", "--property=ActiveState", "--value", *UNITS)
+    return [unit for unit, state in zip(UNITS, states.split(), strict=True) if state == "active"]
+
+
+async def stop_ovn(layout: Layout) -> None:
+    """Stop OVN's daemons. Raft members stay members, and the chassis keeps its row in SB, its tunnels and its flows."""
+    # First, because the unit would stop it with a plain `exit`, upon which the other hosts delete their tunnels to it.
+    await daemon.stop_or_kill(_daemon(layout, "ovn-controller", "exit", "--restart"))
+    for unit in reversed(await active_units()):
+        with suppress(OvenbirdError):  # what is left is stopped below
+            await run("systemctl", "stop", unit, timeout_s=60)
+    for spec in (_daemon(layout, "ovn-northd", "exit"), *(_server(layout, each) for each in OVN_DATABASES)):
+        await daemon.stop_or_kill(spec)
+
+
+def _remote(layout: Layout, database: Database) -> str:
+    return f"unix:{layout.database_run(database)}.sock"
+
+
+def _server(layout: Layout, database: Database) -> DaemonSpec:
+    stem = layout.database_run(database)
+    return replace(_daemon(layout, stem.name, "exit"), argv=("ovsdb-server",), control=f"{stem}.ctl")
+
+
+def _daemon(layout: Layout, name: str, *exit_command: str) -> DaemonSpec:
+    """Return a daemon as ovn-ctl(8) starts it."""
+    return DaemonSpec(
+        name=name,
+        argv=(name,),
+        pidfile=layout.ovn_run / f"{name}.pid",
+        control=str(layout.ovn_run / f"{name}.{{pid}}.ctl"),
+        log=layout.ovn_log / f"{name}.log",
+        exit_command=exit_command,
+    )

@@ -1,0 +1,1 @@
+"""Advertises a gateway's addresses on routed physical networks."""

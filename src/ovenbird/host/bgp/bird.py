@@ -1,0 +1,175 @@
+"""Runs BIRD on a routed gateway, and monitors its BGP sessions.
+
+Like the other daemons, BIRD is adopted and left running, so an agent restart interrupts no session. This module does
+not choose routes; BIRD reads them from the kernel.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import grp
+import logging
+import pwd
+import shutil
+import time
+from pathlib import Path
+
+from ovenbird.host.bgp import links as routed_links
+from ovenbird.host.bgp.bird_socket import CONFIGURE, PROTOCOLS, send_command
+from ovenbird.model.cluster import Bgp, Cluster, Host
+from ovenbird.model.errors import OvenbirdError
+from ovenbird.model.layout import Layout
+from ovenbird.model.reports.facts import BgpReport, DaemonReport, Finding, State
+from ovenbird.plan.bgp.bird import Session, configuration, read_sessions, uplink_finding
+from ovenbird.process.atomic_file import write_atomically
+from ovenbird.process.daemons import cpu_priority, daemon, unit
+from ovenbird.process.daemons.daemon import DaemonSpec
+from ovenbird.process.daemons.supervisor import DaemonSupervisor
+
+CHANGED = "bgp.changed"
+UNCONFIGURED = "bgp.not_configured"
+ENDED = "bgp.ended"
+NOT_ENDED = "bgp.not_ended"
+POLL_S = 0.2
+QUERY_TIMEOUT_S = 1.0
+CONFIGURE_S = 5.0
+STARTUP_GRACE_S = 8.0
+"""How long sessions may take to come up after BIRD starts. Until then, a missing session is not a failure."""
+PROGRAM = "bird"
+USER = "bird"
+"""The name of BIRD's user and group."""
+
+_log = logging.getLogger(__name__)
+
+
+class Bird:
+    """BIRD on one host. `finding` is the state of the upstream connection according to its sessions."""
+
+    def __init__(self, cluster: Cluster, host: Host, bgp: Bgp, layout: Layout) -> None:
+        log = str(layout.bird_log)
+        self._config = configuration(bgp, host.address, cluster.bfd, log, use_syslog=unit.are_enabled())
+        self._file = layout.bird_run / "bird.conf"
+        self._control = layout.bird_run / "bird.ctl"
+        self._kept = DaemonSupervisor(_spec(layout), before_start=self._prepare, on_up=self._configure)
+        self._began_s = time.monotonic()
+        self._was_up = False
+        self._has_answered = False
+        self.sessions: tuple[Session, ...] = ()
+        self.finding = Finding(State.UNKNOWN, "BIRD has not been queried yet")
+
+    def report(self) -> tuple[BgpReport, ...]:
+        """Return the sessions for the host report."""
+        return tuple(
+            BgpReport(neighbor=each.address, state="up" if each.is_up else "down", default_route=bool(each.imported))
+            for each in self.sessions
+        )
+
+    def report_daemon(self) -> DaemonReport:
+        """Return the process state for the host report."""
+        running = daemon.find(self._kept.spec)
+        if running is None:
+            return DaemonReport(pid=0, alive=False)
+        return DaemonReport(pid=running.pid, alive=True if self.sessions else None)
+
+    async def run(self) -> None:
+        """Keep BIRD running and monitor its sessions, until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._kept.run())
+            group.create_task(self._watch())
+
+    async def _write(self) -> None:
+        group = grp.getgrnam(USER).gr_gid if _has_user() else -1
+        write_atomically(self._file, self._config, mode=0o640, group=group)
+        self._began_s = time.monotonic()
+
+    async def _prepare(self) -> None:
+        """Write the configuration, and create the pid and log files, because BIRD does not own their directories."""
+        await self._write()
+        spec = self._kept.spec
+        for file in (spec.pidfile, spec.log):
+            file.parent.mkdir(parents=True, exist_ok=True)
+            file.touch(mode=0o640)
+            _chown_to_bird(file)
+        spec.pidfile.write_text("", encoding="ascii")
+
+    async def _configure(self) -> None:
+        """Reload a running BIRD if its configuration changed. Unchanged sessions are not interrupted."""
+        if self._file.exists() and self._file.read_text(encoding="ascii") == self._config:
+            return
+        await self._write()
+        try:
+            await send_command(self._control, CONFIGURE, timeout_s=CONFIGURE_S)
+        except OvenbirdError as error:
+            _log.error(UNCONFIGURED, extra={"error": str(error)})
+
+    async def _watch(self) -> None:
+        while True:
+            before = self.finding
+            self.finding = await self._check_sessions()
+            if (before.state, before.evidence) != (self.finding.state, self.finding.evidence):
+                _log.info(CHANGED, extra={"state": self.finding.state.value, "evidence": self.finding.evidence})
+            await asyncio.sleep(POLL_S)
+
+    async def _check_sessions(self) -> Finding:
+        try:
+            lines = await send_command(self._control, PROTOCOLS, timeout_s=QUERY_TIMEOUT_S)
+        except OvenbirdError:
+            self.sessions = ()
+            return self._no_response_finding()
+        self._has_answered = True
+        self.sessions = read_sessions(lines)
+        found = uplink_finding(self.sessions)
+        self._was_up = self._was_up or found.state is State.OK
+        if found.state is State.BAD and not self._was_up and time.monotonic() - self._began_s < STARTUP_GRACE_S:
+            return Finding(State.UNKNOWN, f"{found.evidence}; BIRD has just started")
+        return found
+
+    def _no_response_finding(self) -> Finding:
+        if shutil.which(PROGRAM) is None:
+            return Finding(State.BAD, "BIRD is not installed (package bird2)")
+        runs = daemon.find(self._kept.spec) is not None
+        starts = not self._has_answered and time.monotonic() - self._began_s < STARTUP_GRACE_S
+        return Finding(State.UNKNOWN if starts else State.BAD, f"BIRD is not {'responding' if runs else 'running'}")
+
+
+async def stop_leftover(layout: Layout) -> None:
+    """On a host that no longer uses BGP, stop a leftover BIRD so that neighbors drop it, and remove its routes."""
+    spec = _spec(layout)
+    if not spec.pidfile.exists():
+        return
+    try:
+        await daemon.stop(spec)
+        await routed_links.clear()
+        spec.pidfile.unlink(missing_ok=True)
+        _log.info(ENDED)
+    except (OvenbirdError, OSError) as error:
+        _log.warning(NOT_ENDED, extra={"error": str(error)})
+
+
+def _has_user() -> bool:
+    """Return whether the distribution's package has created BIRD's user and group."""
+    try:
+        return bool(pwd.getpwnam(USER) and grp.getgrnam(USER))
+    except KeyError:
+        return False
+
+
+def _chown_to_bird(file: Path) -> None:
+    if _has_user():
+        shutil.chown(file, USER, USER)
+
+
+def _spec(layout: Layout) -> DaemonSpec:
+    run = layout.bird_run
+    # Under its own user, BIRD drops all root privileges except the network capabilities.
+    user = ("-u", USER, "-g", USER) if _has_user() else ()
+    files = ("-c", str(run / "bird.conf"), "-s", str(run / "bird.ctl"), "-P", str(run / "bird.pid"))
+    return DaemonSpec(
+        name=PROGRAM,
+        argv=(PROGRAM, *user, *files),
+        pidfile=run / "bird.pid",
+        control=str(run / "bird.ctl"),
+        log=layout.bird_log,
+        session_niceness=cpu_priority.SWITCH,
+        is_ovs=False,
+    )

@@ -1,0 +1,140 @@
+"""Flushes this host's conntrack entries of removed NAT rules and of excluded UDP targets (ADR 0032)."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import re
+from collections.abc import Iterable
+from contextlib import aclosing
+
+from ovenbird.host.conntrack.table import BATCH, COMMAND_S, SETTLE_S, Conntrack, sweep_when_due
+from ovenbird.ovsdb import Client, Replica, Transaction
+from ovenbird.ovsdb.schema import ZERO_UUID
+from ovenbird.ovsdb.transaction import Condition
+from ovenbird.plan.conntrack.entries import Entry
+from ovenbird.plan.conntrack.nat import (
+    STAGES,
+    InForce,
+    Rule,
+    Translations,
+    datapaths_with_zones,
+    may_leave_stale,
+    with_companions,
+)
+from ovenbird.process.tasks_process import batches
+
+FLUSHED = "conntrack.flushed"
+TABLES = {"Logical_Flow": ("logical_datapath", "match", "actions"), "Datapath_Binding": ("external_ids",)}
+MAX_DATAPATHS = 200
+"""A host with more monitors all of them, because SB evaluates every condition for every row."""
+FIRST_REPEAT_S, MAX_REPEAT_S = 0.5, 30.0
+LAST_PASS_S = 10.0
+"""ovn-controller may install a change later than the agent sees it, and the old flows create entries until then."""
+GROUP = 10_000
+"""Stale entries are flushed in groups of this size, which bounds the memory of a pass."""
+
+_UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+
+_log = logging.getLogger(__name__)
+
+
+def _where(zones: Iterable[str]) -> dict[str, list[Condition]]:
+    """Return the monitor conditions for a host with these zones.
+
+    A row matches any one condition, so flows can be selected by stage or by router, but not by both. The stages are far
+    fewer rows, because a router has flows for each port behind it.
+    """
+    flows: list[Condition] = [("external_ids", "includes", {"stage-name": stage}) for stage in STAGES]
+    local = sorted(datapaths_with_zones(zones))
+    if len(local) > MAX_DATAPATHS:
+        return {"Logical_Flow": flows}
+    by_uuid: list[Condition] = [("_uuid", "==", each) for each in (ZERO_UUID, *filter(_UUID.fullmatch, local))]
+    by_name: list[Condition] = [("external_ids", "includes", {"name": each}) for each in local]
+    return {"Logical_Flow": flows, "Datapath_Binding": by_uuid + by_name}
+
+
+WHERE = _where(())
+
+
+class NatSweep:
+    """Makes passes over the conntrack table at the start, and after a translation has changed."""
+
+    def __init__(self, conntrack: Conntrack, southbound: Client) -> None:
+        self._conntrack = conntrack
+        self._southbound = southbound
+        self._replica = Replica(southbound, TABLES, where=WHERE)
+        self._translations = Translations()
+        self._changed: list[tuple[Rule | None, Rule | None]] = []
+        """The old and new rule of the flows that have changed since the last pass."""
+        self._due = asyncio.Event()
+        self._is_forced = True
+        """Whether the next pass is needed even if no change concerns this host."""
+        self._repeat: asyncio.TimerHandle | None = None
+        self._repeat_s = FIRST_REPEAT_S
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        async with self._replica, asyncio.TaskGroup() as group:
+            group.create_task(sweep_when_due(self._due, self._sweep))
+            async for changes in self._replica.changes():
+                for table, uuid, _, row in changes.rows:
+                    if table == "Datapath_Binding":
+                        self._translations.read_datapath(uuid, row)
+                        continue
+                    old, new = self._translations.read_flow(uuid, row)
+                    if old != new:
+                        self._changed.append((old, new))
+                if changes.initial or self._changed:
+                    self._due.set()
+
+    async def _sweep(self) -> None:
+        zones = self._conntrack.zones()
+        self._replica.set_where(where := _where(zones))
+        await self._replica.wait_until(lambda replica: replica.where == where, timeout_s=COMMAND_S)
+        await asyncio.sleep(0)  # lets `run` read the routers
+        changed, self._changed = self._changed, []
+        local = set(self._translations.routers(zones).values())
+        is_new = any(may_leave_stale(old, new, local) for old, new in changed)
+        if not is_new and not self._is_forced:
+            return
+        self._is_forced = True  # until the pass has succeeded
+        if is_new:
+            self._repeat_s = FIRST_REPEAT_S
+        table, in_force, stale, flushed = self._conntrack.table, await self._in_force(zones), list[Entry](), 0
+        async with aclosing(table.entries(self._translations.swept_zones(zones))) as parts:
+            async for part in parts:
+                stale += (each for each in part if table.can_delete(each) and in_force.is_stale(each))
+                if len(stale) >= GROUP:
+                    flushed, stale = flushed + await self._flush(stale, zones), []
+        flushed += await self._flush(stale, zones) if stale else 0
+        if flushed:
+            _log.info(FLUSHED, extra={"entries": flushed})
+        self._is_forced = False
+        self._repeat_after(self._repeat_s if flushed else LAST_PASS_S if is_new else None)
+        self._repeat_s = min(MAX_REPEAT_S, 2 * self._repeat_s)
+
+    async def _flush(self, entries: list[Entry], zones: dict[str, int]) -> int:
+        """Flush those that are still stale: they may belong to a new rule that ovn-controller has received first."""
+        await asyncio.sleep(SETTLE_S)
+        await self._southbound.transact(Transaction("conntrack: is the replica current?"))
+        in_force, routers, flushed = await self._in_force(zones), self._translations.routers(zones), 0
+        async for batch in batches(entries, BATCH):
+            stale = list(filter(in_force.is_stale, batch))
+            await self._conntrack.table.delete(list(with_companions(stale, routers)))
+            flushed += len(stale)
+        return flushed
+
+    async def _in_force(self, zones: dict[str, int]) -> InForce:
+        await self._replica.wait_until(lambda replica: replica.synced, timeout_s=COMMAND_S)
+        await asyncio.sleep(0)  # lets `run` read the changes
+        return await asyncio.to_thread(self._translations.copy().in_force, zones)
+
+    def _repeat_after(self, delay_s: float | None) -> None:
+        def force() -> None:
+            self._is_forced = True
+            self._due.set()
+
+        if self._repeat is not None:
+            self._repeat.cancel()
+        self._repeat = None if delay_s is None else asyncio.get_running_loop().call_later(delay_s, force)

@@ -1,1 +1,0 @@
-"""Gateway-only tasks: health checks, announcements, BGP routes and planned moves."""

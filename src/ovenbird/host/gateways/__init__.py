@@ -1,0 +1,1 @@
+"""What a gateway host does: health checks, announcements and planned moves."""

@@ -1,0 +1,230 @@
+"""Runs a gateway's health checks for failures that tunnel BFD cannot detect: uplinks, next hops and hung daemons.
+
+Results go into the host report immediately, and the active controller decides whether to move routers
+(`plan.gateways.health`). The only local action is to kill a hung ovn-controller so that its supervisor restarts it.
+Otherwise its flows would keep answering ARP for routers that are now active elsewhere.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import time
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any
+
+from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.switch.uplinks import ProviderBridges, carrier
+from ovenbird.host.wire.arp_probe import Target
+from ovenbird.host.wire.next_hops import NextHops
+from ovenbird.model.cluster import Host
+from ovenbird.model.reports.facts import Finding, GatewayHealthReport, State
+from ovenbird.ovsdb import Client, Replica
+from ovenbird.plan.gateway_host.next_hops import Upstream
+from ovenbird.plan.gateways.health import BRIDGE, NEXT_HOP, OVN_CONTROLLER, OVS_VSWITCHD, ROUTE, UPLINK
+from ovenbird.plan.gateways.next_hops import Hop, hops_to_probe
+from ovenbird.plan.gateways.probing import NORMAL_INTERVAL_S
+from ovenbird.process.daemons import daemon
+from ovenbird.process.daemons.hang_detector import HangDetector
+from ovenbird.process.tasks import task_health
+from ovenbird.process.waiting import wait_event
+
+if TYPE_CHECKING:
+    from ovenbird.host.bgp.bird import Bird
+
+HEALTH_CHANGED = "fitness.changed"
+CONTROLLER_KILLED = "fitness.hung_controller_ended"
+DAEMON_POLL_S = 0.5
+REPEATED_S = 30.0
+"""An ovn-controller that hung twice within this time is reported as failed."""
+SETTLE_S = 5.0
+"""Checks start after this time even if the switch is not set up, because that is when they matter most."""
+NETWORKS = {"Object": ("kind", "name", "spec")}
+
+_log = logging.getLogger(__name__)
+
+
+class GatewayHealthChecks:
+    """The health checks of one gateway host. `report` returns the results."""
+
+    def __init__(self, host: Host, chassis: Chassis, client: Client, bird: Bird | None = None) -> None:
+        """`bird` provides the state of routed physical networks."""
+        self._host = host
+        self._bird = bird
+        self._chassis = chassis
+        self._client = client
+        self._daemons = {
+            OVS_VSWITCHD: HangDetector(chassis.vswitchd_spec),
+            OVN_CONTROLLER: HangDetector(chassis.controller_spec),
+        }
+        self._next_hops = {physnet: NextHops(host.bridge(physnet)) for physnet in host.uplinks}
+        self._bridges = ProviderBridges(host)
+        self._found: dict[tuple[str, str], Finding] = {}
+        """(physical network, or "" for the host; measurement) -> result."""
+        self._hops: dict[str, dict[str, Hop]] = {}
+        """Physical network -> measurement -> the next hop that it probes."""
+        self._macs: dict[str, str] = {}
+        """Measurement -> the next hop's MAC address, as last reported."""
+        self._killed_s: list[float] = []
+        """When a hung ovn-controller was killed (monotonic)."""
+        self._vswitchd_alive_s = 0.0
+        """When the last request that ovs-vswitchd answered was sent (monotonic)."""
+        self._probe_missed = asyncio.Event()
+
+    def report(self) -> GatewayHealthReport:
+        """Return the results for the host report."""
+        physnets: dict[str, dict[str, Finding]] = {physnet: {} for physnet in sorted(self._host.physnets)}
+        host: dict[str, Finding] = {}
+        for (physnet, what), finding in sorted(self._found.items()):
+            (physnets[physnet] if physnet else host)[what] = finding
+        upstream, neighbors = {}, dict[str, dict[str, str]]()
+        for hops in self._hops.values():
+            for name, hop in hops.items():
+                if mac := self._macs.get(name):
+                    neighbors.setdefault(hop.network, {})[hop.address] = mac
+                    if hop.is_upstream and ":" not in hop.address:
+                        upstream[hop.network] = mac
+        return GatewayHealthReport(host=host, physnets=physnets, next_hops=upstream, neighbors=neighbors)
+
+    def upstreams(self) -> list[Upstream]:
+        """Return the current IPv4 upstream routers of the external networks."""
+        return [
+            Upstream(
+                physnet=physnet,
+                vlan=hop.vlan,
+                address=hop.address,
+                cidr=hop.cidr,
+                mac=self._next_hops[physnet].mac(name),
+            )
+            for physnet, hops in self._hops.items()
+            for name, hop in hops.items()
+            if hop.is_upstream and ":" not in hop.address
+        ]
+
+    @property
+    def hangs(self) -> bool:
+        """Whether ovn-controller is known not to respond, so that querying it would only waste time."""
+        return self._found.get(("", OVN_CONTROLLER), Finding(State.OK)).state is not State.OK
+
+    @property
+    def controller_is_bad(self) -> bool:
+        """Whether ovn-controller is known to have failed, so that its flows are stale."""
+        return self._found.get(("", OVN_CONTROLLER), Finding(State.OK)).state is State.BAD
+
+    async def run(self) -> None:
+        """Run the checks until cancelled."""
+        await wait_event(self._chassis.settled, SETTLE_S)
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._watch_uplinks())
+                group.create_task(self._watch_networks())
+                group.create_task(self._watch_vswitchd_loop())
+                for name in self._daemons:
+                    group.create_task(self._watch_daemon(name))
+        finally:
+            for probes in self._next_hops.values():
+                probes.close()
+
+    def _note(self, physnet: str, what: str, finding: Finding) -> None:
+        """Store a result, and report it immediately if its state or evidence changed."""
+        before = self._found.get((physnet, what), Finding())
+        if (physnet, what) in self._found and replace(before, since_s=0.0) == finding:
+            return
+        since_s = before.since_s if before.state is finding.state and before.since_s else time.time()
+        self._found[physnet, what] = replace(finding, since_s=since_s)
+        fields = {"physnet": physnet, "what": what, "state": finding.state.value, "evidence": finding.evidence}
+        _log.info(HEALTH_CHANGED, extra=fields)
+        self._chassis.news.set()
+
+    # Uplinks and next hops.
+
+    async def _watch_uplinks(self) -> None:
+        last_s = time.monotonic()
+        while True:
+            late = time.monotonic() - last_s > 2 * NORMAL_INTERVAL_S
+            last_s = time.monotonic()
+            for physnet, interface in self._host.uplinks.items():
+                self._note(physnet, UPLINK, carrier(interface))
+                self._note(physnet, BRIDGE, self._bridges.check(self._chassis.replica, physnet, interface))
+                # If this process was delayed, a missing reply proves nothing. The same holds while the startup gate
+                # holds a new ovs-vswitchd, which forwards nothing.
+                is_held = self._next_hops[physnet].has_suspect and self._chassis.held is not False
+                found = self._next_hops[physnet].tick(
+                    count_misses=not (late or is_held), switch_alive_s=self._vswitchd_alive_s
+                )
+                for name, finding in found.items():
+                    self._note(physnet, name, finding)
+            self._note_macs()
+            if self._bird is not None:
+                for physnet in self._host.routed:
+                    self._note(physnet, UPLINK, self._bird.finding)
+                    bridge = self._bridges.check(self._chassis.replica, physnet, self._host.bridge(physnet))
+                    self._note(physnet, BRIDGE, bridge)
+            if any(probes.has_suspect for probes in self._next_hops.values()):
+                self._probe_missed.set()
+            await asyncio.sleep(min((probes.pause_s for probes in self._next_hops.values()), default=NORMAL_INTERVAL_S))
+
+    def _note_macs(self) -> None:
+        """Store the next hops' MAC addresses, and report a change immediately."""
+        macs = {name: mac for probes in self._next_hops.values() for name, mac in probes.macs().items()}
+        if macs != self._macs:
+            self._macs = macs
+            self._chassis.news.set()
+
+    async def _watch_vswitchd_loop(self) -> None:
+        """While a next hop misses probes, check that ovs-vswitchd's main loop runs; if not, no probe can pass."""
+        while True:
+            await self._probe_missed.wait()
+            self._probe_missed.clear()
+            sent_s = time.monotonic()
+            if await daemon.is_responsive(self._chassis.vswitchd_spec):
+                self._vswitchd_alive_s = sent_s
+
+    async def _watch_networks(self) -> None:
+        """Keep the probed next hops in sync with the desired state. While that is unreadable, keep the last set."""
+        where = {"Object": [("kind", "==", kind) for kind in ("ExternalNetwork", "Router")]}
+        async with Replica(self._client, NETWORKS, where=where) as replica:
+            async for _ in replica.changes():
+                rows = [(row["kind"], row["name"], _spec(row["spec"])) for row in replica.table("Object").values()]
+                routers = [spec for kind, _, spec in rows if kind == "Router" and spec.get("routes")]
+                for physnet, probes in self._next_hops.items():
+                    networks = {name: spec for _, name, spec in rows if spec.get("physnet") == physnet}
+                    hops = self._hops[physnet] = hops_to_probe(networks, routers)
+                    probes.set_targets({name: Target(hop.address, hop.vlan) for name, hop in hops.items()})
+                    for key in [
+                        key for key in self._found if key[0] == physnet and key[1].startswith((NEXT_HOP, ROUTE))
+                    ]:
+                        if key[1] not in hops:
+                            del self._found[key]
+                            self._chassis.news.set()
+
+    # Daemons.
+
+    async def _watch_daemon(self, name: str) -> None:
+        working = self._daemons[name]
+        while True:
+            with task_health.step(f"the check of {name}"):
+                finding = await working.check()
+            if name == OVN_CONTROLLER:
+                if finding.state is State.BAD and working.kill_if_hung():
+                    self._killed_s = [*self._killed_s[-9:], time.monotonic()]
+                    _log.warning(CONTROLLER_KILLED, extra={"evidence": finding.evidence})
+                finding = self._fail_if_repeated(finding)
+            self._note("", name, finding)
+            await asyncio.sleep(DAEMON_POLL_S)
+
+    def _fail_if_repeated(self, finding: Finding) -> Finding:
+        recent = [at_s for at_s in self._killed_s if time.monotonic() - at_s < REPEATED_S]
+        if finding.state is State.OK and len(recent) > 1:
+            return Finding(State.BAD, f"hung {len(recent)} times within {REPEATED_S:.0f} s")
+        return finding
+
+
+def _spec(text: str) -> Mapping[str, Any]:
+    try:
+        value = json.loads(text)
+    except ValueError:
+        return {}
+    return value if isinstance(value, dict) else {}

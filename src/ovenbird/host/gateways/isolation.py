@@ -1,0 +1,142 @@
+"""Stops an isolated gateway, or one without a working ovn-controller, from answering for other gateways' addresses.
+
+An isolated gateway is blocked completely if its ovn-controller cannot release its routers. Otherwise only the addresses
+that it does not serve are muted, until it sees the other gateways again. Traffic from the routers is dropped on the
+provider bridge, by flows that expire if the agent dies. The host's other traffic is not affected.
+`ovenbird.plan.gateway_host.isolation` makes the decisions.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Collection
+
+from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.chassis.southbound import Southbound
+from ovenbird.host.gateways.announcer import Announcer
+from ovenbird.host.gateways.bridge_rules import BridgeRules
+from ovenbird.host.gateways.stale_flows import StaleFlows
+from ovenbird.model.cluster import Host
+from ovenbird.model.errors import OvenbirdError
+from ovenbird.ovsdb import OvsdbError
+from ovenbird.plan.gateway_host.announcing import Announcement
+from ovenbird.plan.gateway_host.isolation import Isolation, evaluate, is_isolated, muted
+from ovenbird.process.daemons import daemon
+
+BLOCKED = "isolation.silenced"
+RELEASED = "isolation.released"
+RESTRICTED = "isolation.wary"
+UNRESTRICTED = "isolation.trusting"
+STALE_FLOWS = "isolation.left_behind"
+BLOCK_FAILED = "isolation.not_silenced"
+POLL_S = 0.5
+RECOVERY_POLL_S = 0.1
+QUERY_TIMEOUT_S = 0.5
+
+_log = logging.getLogger(__name__)
+
+
+def bfd_sessions(chassis: Chassis) -> dict[str, bool | None]:
+    """Return the BFD session states by peer; empty while the startup gate, which has its own logic, is closed."""
+    replica = chassis.replica
+    if replica is None or not replica.synced or chassis.held:
+        return {}
+    interfaces = replica.table("Interface")
+    found: dict[str, bool | None] = {}
+    for port in replica.table("Port").values():
+        peer = chassis.peer_of(port)
+        for uuid in port["interfaces"] if peer else ():
+            if (row := interfaces.get(uuid)) is not None and (status := row["bfd_status"]):
+                up = {"up": True, "down": False, "init": False}.get(str(status.get("state")))
+                found[peer] = True if found.get(peer) else up
+    return found
+
+
+class IsolationGuard:
+    """Detects the isolation of one gateway, and applies the resulting rules."""
+
+    def __init__(
+        self,
+        host: Host,
+        chassis: Chassis,
+        southbound: Southbound,
+        announcer: Announcer,
+        rules: BridgeRules,
+        gateways: Collection[str],
+        stale_flows: StaleFlows,
+    ) -> None:
+        """`announcer` knows which addresses this host serves. `gateways` names all gateways of the cluster."""
+        self._stale_flows = stale_flows
+        self._chassis = chassis
+        self._southbound = southbound
+        self._announcer = announcer
+        self._rules = rules
+        self._gateways = frozenset(gateways) - {host.name}
+        self._known = Isolation()
+        self._muted: frozenset[Announcement] = frozenset()
+        self._served: frozenset[Announcement] = frozenset()
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether all of OVN's traffic to the provider networks must be blocked."""
+        return self._known.blocked
+
+    async def run(self) -> None:
+        """Watch until cancelled."""
+        await self._chassis.settled.wait()
+        while True:
+            await self._check()
+            await asyncio.sleep(RECOVERY_POLL_S if self._known.recovering else POLL_S)
+
+    async def _check(self) -> None:
+        # A gateway whose only peer has failed is not isolated.
+        sessions = {} if self._southbound.failed_peer else bfd_sessions(self._chassis)
+        # Query ovn-controller only when the result matters.
+        works = await self._controller_works() if is_isolated(sessions) or self._known.restricted else None
+        fresh = self._southbound.on_members
+        before, now_s = self._known, time.monotonic()
+        now = self._known = evaluate(sessions, self._gateways, works, before, now_s, fresh=fresh)
+        try:
+            if now.blocked:
+                await self._rules.block_all()
+            stale = self._stale_flows.addresses_to_mute()
+            if stale or now.restricted or now.alone_since_s is not None or self._rules.muted:
+                await self._mute(now, stale)
+            if before.blocked and not now.blocked:
+                await self._rules.unblock_all()
+        except OvenbirdError as error:
+            _log.error(BLOCK_FAILED, extra={"error": str(error)})
+        if now.blocked != before.blocked:
+            _log.warning(BLOCKED if now.blocked else RELEASED)
+            self._announcer.wake()
+        if now.restricted != before.restricted:
+            _log.info(RESTRICTED if now.restricted else UNRESTRICTED, extra={"addresses": len(self._muted)})
+
+    async def _mute(self, now: Isolation, stale: frozenset[Announcement]) -> None:
+        """Mute addresses that were not served in both this check and the previous one: flows may be ahead of BFD."""
+        known, served = self._announcer.known, self._announcer.served
+        steady, self._served = served & self._served, served
+        self._muted = muted(known, steady, self._muted, now)
+        to_mute = self._muted | stale
+        if to_mute or self._rules.muted:
+            before = self._rules.muted
+            await self._rules.mute(to_mute)
+            if self._rules.muted != before:
+                self._announcer.wake()
+                if stale:
+                    _log.warning(STALE_FLOWS, extra={"addresses": len(stale)})
+
+    async def _controller_works(self) -> bool:
+        """Return whether ovn-controller responds and has a working SB connection.
+
+        It takes ten seconds to notice an unresponsive member, and does nothing while a commit is pending there.
+        """
+        if not self._southbound.is_alive:
+            return False
+        try:
+            status = await daemon.appctl(self._chassis.controller_spec, "connection-status", timeout_s=QUERY_TIMEOUT_S)
+        except (OvsdbError, OSError):
+            return False
+        return status.strip() == "connected"

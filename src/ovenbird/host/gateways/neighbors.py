@@ -1,0 +1,132 @@
+"""Sends the other hosts the MAC bindings that this gateway learns while it uses its local copy of SB (ADR 0041).
+
+It also corrects the bindings of next hops in the copy, as the active controller does in SB. The decisions are in
+`plan.chassis.neighbors` and `plan.gateways.neighbors`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Mapping
+
+from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.chassis.southbound import Southbound
+from ovenbird.host.chassis.southbound_rows import CLAIMED, PINNED
+from ovenbird.host.gateways.health import GatewayHealthChecks
+from ovenbird.host.tunnels.checks import tunnel_ports
+from ovenbird.host.wire.neighbor_flows import message
+from ovenbird.host.wire.openflow import Connection
+from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
+from ovenbird.model.cluster import Database
+from ovenbird.model.errors import OvenbirdError
+from ovenbird.model.layout import Layout
+from ovenbird.ovsdb import Client, OvsdbError, Replica, Transaction
+from ovenbird.plan.chassis.neighbors import TICK_S, Neighbor, RouterPort, due, to_share
+from ovenbird.plan.gateways.neighbors import MacBinding, corrections
+from ovenbird.plan.objects.names import network_of_router_port
+from ovenbird.plan.objects.rows import OWNER
+
+CORRECTED = "neighbors.corrected_in_copy"
+IDLE_POLL_S = 1.0
+WRITE_S = 5.0
+TABLES = {
+    "MAC_Binding": ("logical_port", "ip", "mac", "timestamp"),
+    "Port_Binding": ("logical_port", "type", "datapath", "tunnel_key", "mac", "chassis", "options", "external_ids"),
+    "Datapath_Binding": ("tunnel_key",),
+    "Chassis": ("name",),
+}
+WHERE = {"Port_Binding": [("type", "==", kind) for kind in ("patch", PINNED, CLAIMED)]}
+
+_log = logging.getLogger(__name__)
+
+
+class NeighborSharing:
+    """The sender on one gateway."""
+
+    def __init__(self, chassis: Chassis, southbound: Southbound, health: GatewayHealthChecks, layout: Layout) -> None:
+        self._chassis = chassis
+        self._southbound = southbound
+        self._health = health
+        self._layout = layout
+        self._since_ms = 0
+        """When SB was last in use (Unix time). An agent that starts during an outage sends all bindings."""
+        self._sent_s: dict[Neighbor, float] = {}
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        while True:
+            if not self._southbound.on_members:
+                await self._share()
+            elif self._southbound.is_alive:
+                self._since_ms = round(1000 * time.time())
+            await asyncio.sleep(IDLE_POLL_S)
+
+    async def _share(self) -> None:
+        remotes = [f"unix:{self._layout.southbound_copy}.sock"]
+        seen: object = None
+        neighbors: list[Neighbor] = []
+        async with (
+            Client(Database.SB.value, remotes, leader_only=False) as client,
+            Replica(client, TABLES, where=WHERE) as copy,
+        ):
+            while not self._southbound.on_members:
+                next_hops = self._health.report().neighbors
+                try:
+                    if copy.synced and (state := (copy.version, next_hops)) != seen:
+                        bindings = _bindings(copy)
+                        neighbors = to_share(bindings, _active_ports(copy, self._chassis.name), self._since_ms)
+                        self._sent_s = {one: self._sent_s[one] for one in neighbors if one in self._sent_s}
+                        await _correct(client, copy, bindings, next_hops)
+                        seen = state
+                    await self._send(neighbors)
+                except (OSError, EOFError, OvenbirdError, OvsdbError):
+                    await asyncio.sleep(IDLE_POLL_S)  # a daemon is restarting, which its supervisor reports
+                await asyncio.sleep(TICK_S)
+
+    async def _send(self, neighbors: list[Neighbor]) -> None:
+        ports = [port.number for port in tunnel_ports(self._chassis).values() if port.number] if neighbors else []
+        now_s = time.monotonic()
+        if ports and (batch := due(neighbors, self._sent_s, len(ports), now_s)):
+            async with Connection(self._layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt") as bridge:
+                await bridge.execute([message(one, ports) for one in batch])
+            self._sent_s |= dict.fromkeys(batch, now_s)
+
+
+def _bindings(copy: Replica) -> list[MacBinding]:
+    return [
+        MacBinding(uuid=uuid, port=row["logical_port"], address=row["ip"], mac=row["mac"], at_ms=row["timestamp"])
+        for uuid, row in copy.table("MAC_Binding").items()
+    ]
+
+
+def _active_ports(copy: Replica, chassis: str) -> dict[str, RouterPort]:
+    """Return the distributed gateway ports that are active here. A gateway router's bindings concern no other host."""
+    own = {uuid for uuid, row in copy.table("Chassis").items() if row["name"] == chassis}
+    rows, datapaths = copy.table("Port_Binding").values(), copy.table("Datapath_Binding")
+    names = {row["options"].get("distributed-port") for row in rows if row["type"] == CLAIMED and row["chassis"] in own}
+    return {
+        row["logical_port"]: RouterPort(
+            datapath_key=datapaths[row["datapath"]]["tunnel_key"],
+            port_key=row["tunnel_key"],
+            addresses=" ".join(row["mac"]),
+        )
+        for row in rows
+        if row["logical_port"] in names
+    }
+
+
+async def _correct(
+    client: Client, copy: Replica, bindings: list[MacBinding], next_hops: Mapping[str, Mapping[str, str]]
+) -> None:
+    """Write the probed MAC addresses of next hops, also for standby routers, which may become active here."""
+    ports = (row["logical_port"] for row in copy.table("Port_Binding").values() if OWNER in row["external_ids"])
+    probed = {port: next_hops.get(network_of_router_port(port), {}) for port in ports}
+    now_ms = round(1000 * time.time())
+    if changed := [one for one in corrections(bindings, probed, now_ms) if one.has_changed]:
+        txn = Transaction("MAC bindings of next hops")
+        for one in changed:
+            txn.update("MAC_Binding", {"mac": one.mac, "timestamp": now_ms}, uuid=one.binding.uuid)
+        await client.transact(txn, timeout_s=WRITE_S)
+        _log.info(CORRECTED, extra={"macs": {one.binding.address: one.mac for one in changed}})

@@ -1,0 +1,103 @@
+"""Triggers a full recompute in ovn-controller in two cases where it keeps stale state.
+
+ovn-controller 23.03 reevaluates a router's active gateway when BFD changes, but misses these cases:
+
+- This gateway was removed from a router's HA chassis group, but may keep answering for the router. A recompute releases
+  the router.
+- Another gateway briefly claimed one of this gateway's routers and released it, so SB shows no active gateway. Traffic
+  flows, but the controller cannot move or track the router. A recompute claims it again.
+
+A recompute takes seconds in a large network. It is never triggered for a port that another gateway claims, because two
+partitioned gateways would then recompute continuously.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Mapping
+
+from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.chassis.southbound_rows import SouthboundRows
+from ovenbird.host.gateways.announcer import Announcer
+from ovenbird.host.switch.pause import RECOMPUTE
+from ovenbird.ovsdb import OvsdbError, Row
+from ovenbird.process.daemons import daemon
+
+LEFT = "recompute.left_group"
+UNCLAIMED = "recompute.unclaimed"
+TABLES = ("HA_Chassis_Group", "HA_Chassis", "Chassis")
+AFTER_S = (0.1, 0.5, 2.0)
+"""Delays between recomputes after leaving a group. ovn-controller has its own SB connection and may learn of it later.
+"""
+POLL_S = 0.5
+UNCLAIMED_S = 1.5
+"""A normal claim arrives within this time; OVN postpones repeated claims by half a second."""
+PAUSE_S = 10.0
+"""The interval between attempts to get a router claimed."""
+
+_log = logging.getLogger(__name__)
+
+
+class Recompute:
+    """Watches one gateway for both cases."""
+
+    def __init__(self, name: str, chassis: Chassis, rows: SouthboundRows, announcer: Announcer) -> None:
+        """`announcer` knows which addresses this host answers for, according to its flows."""
+        self._name = name
+        self._chassis = chassis
+        self._rows = rows
+        self._announcer = announcer
+        self._has_left = asyncio.Event()
+
+    async def run(self) -> None:
+        """Watch until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._watch_groups())
+            group.create_task(self._after_leaving_group())
+            group.create_task(self._watch_unclaimed())
+
+    async def _watch_groups(self) -> None:
+        groups: frozenset[str] = frozenset()
+        async for replica in self._rows.changes(*TABLES):
+            now = groups_of(self._name, {table: replica.table(table) for table in TABLES})
+            if groups - now:
+                self._has_left.set()
+            groups = now
+
+    async def _after_leaving_group(self) -> None:
+        while True:
+            await self._has_left.wait()
+            self._has_left.clear()
+            for wait_s in AFTER_S:
+                await asyncio.sleep(wait_s)
+                await self._recompute(LEFT, {})
+
+    async def _watch_unclaimed(self) -> None:
+        since_s: dict[str, float] = {}
+        """Unclaimed port that is active on this host -> since when."""
+        while True:
+            now_s = time.monotonic()
+            unclaimed = self._rows.unclaimed()
+            served = set(map(self._announcer.gateway_port, self._announcer.served)) if unclaimed else set()
+            since_s = {port: since_s.get(port, now_s) for port in unclaimed & served}
+            if any(now_s - at_s >= UNCLAIMED_S for at_s in since_s.values()):
+                await self._recompute(UNCLAIMED, {"ports": len(since_s), "first": min(since_s)})
+                since_s.clear()
+                await asyncio.sleep(PAUSE_S)
+            await asyncio.sleep(POLL_S)
+
+    async def _recompute(self, why: str, fields: dict[str, object]) -> None:
+        try:
+            await daemon.appctl(self._chassis.controller_spec, RECOMPUTE)
+        except (OvsdbError, OSError) as error:
+            fields = {**fields, "error": str(error)}
+        _log.info(why, extra=fields)
+
+
+def groups_of(chassis: str, tables: Mapping[str, Mapping[str, Row]]) -> frozenset[str]:
+    """Return the names of the HA chassis groups that contain a chassis. `tables` has the SB rows by table and UUID."""
+    ours = {uuid for uuid, row in tables["Chassis"].items() if row["name"] == chassis}
+    members = {uuid for uuid, row in tables["HA_Chassis"].items() if row["chassis"] in ours}
+    return frozenset(row["name"] for row in tables["HA_Chassis_Group"].values() if members & set(row["ha_chassis"]))

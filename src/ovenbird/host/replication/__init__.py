@@ -1,0 +1,1 @@
+"""Replicates conntrack entries between gateways (ADR 0037)."""

@@ -1,0 +1,1 @@
+"""Open vSwitch on this host: its daemons, database, datapath and links."""

@@ -1,0 +1,111 @@
+"""The three daemons of a chassis host."""
+
+from __future__ import annotations
+
+import logging
+import shutil
+
+from ovenbird.model.cluster import Cluster, Host, Role
+from ovenbird.model.errors import OvenbirdError
+from ovenbird.model.layout import Layout
+from ovenbird.plan.chassis.switch import Datapath
+from ovenbird.process.command import run
+from ovenbird.process.daemons import cpu_priority
+from ovenbird.process.daemons import resources as allocator
+from ovenbird.process.daemons.daemon import DaemonSpec
+from ovenbird.process.system.keys import tls_of, tls_options
+
+NOT_CONVERTED = "conf_db.not_converted"
+VSWITCH_SCHEMA = "/usr/share/openvswitch/vswitch.ovsschema"
+REALTIME_THREADS = {
+    Datapath.SYSTEM: frozenset({"monitor"}),
+    Datapath.NETDEV: frozenset({"monitor", "ovs-vswitchd"}),
+}
+"""The threads of ovs-vswitchd that get real-time priority: the one that sends BFD and, with the userspace datapath, the
+main thread, which forwards.
+
+With the kernel datapath, the main thread would starve forwarding instead (ksoftirqd is an ordinary thread). Threads
+whose load grows with workload traffic (handler, revalidator) or that never sleep (pmd) are excluded.
+"""
+MANAGERS = "--remote=db:Open_vSwitch,Open_vSwitch,manager_options"
+"""Serves the `Manager` table, as ovs-ctl does. Nova and Neutron's metadata agent connect there."""
+USERSPACE_ONLY = "--disable-system"
+"""The ovs-vswitchd option that disables the kernel datapath.
+
+The systemd unit omits it, because the operator's own bridges may use that datapath.
+"""
+
+_log = logging.getLogger(__name__)
+
+
+def ovs_database(layout: Layout) -> DaemonSpec:
+    """Return the specification of the conf.db server. Its control socket has the name that ovs-appctl expects."""
+    return DaemonSpec(
+        name="ovsdb-server",
+        argv=("ovsdb-server", str(layout.conf_db), f"--remote=punix:{layout.ovs_run / 'db.sock'}", MANAGERS),
+        pidfile=layout.ovs_run / "ovsdb-server.pid",
+        control=str(layout.ovs_run / "ovsdb-server.{pid}.ctl"),
+        log=layout.ovs_log / "ovsdb-server.log",
+        env=_environment(layout),
+    )
+
+
+def vswitchd(layout: Layout, datapath: Datapath) -> DaemonSpec:
+    """Return the specification of ovs-vswitchd."""
+    options = (USERSPACE_ONLY,) if datapath is Datapath.NETDEV else ()
+    return DaemonSpec(
+        name="ovs-vswitchd",
+        argv=("ovs-vswitchd", *options, layout.ovs_socket),
+        pidfile=layout.ovs_run / "ovs-vswitchd.pid",
+        control=str(layout.ovs_run / "ovs-vswitchd.{pid}.ctl"),
+        log=layout.ovs_log / "ovs-vswitchd.log",
+        env=_environment(layout),
+        session_niceness=cpu_priority.SWITCH,
+        realtime_threads=REALTIME_THREADS[datapath],
+    )
+
+
+def ovn_controller(cluster: Cluster, layout: Layout, host: Host | None = None) -> DaemonSpec:
+    """Return the specification of ovn-controller.
+
+    A plain `exit` would delete the chassis and its tunnels; `exit --restart` keeps them. Stopping it needs no `host`.
+    """
+    is_gateway = host is not None and Role.GATEWAY in host.roles
+    return DaemonSpec(
+        name="ovn-controller",
+        argv=("ovn-controller", *tls_options(cluster, host), layout.ovs_socket),
+        pidfile=layout.ovn_run / "ovn-controller.pid",
+        control=str(layout.ovn_run / "ovn-controller.{pid}.ctl"),
+        log=layout.ovn_log / "ovn-controller.log",
+        env={**_environment(layout), **allocator.environment()},
+        exit_command=("exit", "--restart"),
+        session_niceness=cpu_priority.GATEWAY if is_gateway else cpu_priority.DAEMON,
+    )
+
+
+async def set_tls_keys(cluster: Cluster, host: Host, layout: Layout) -> None:
+    """Configure the host's TLS keys, without a restart, for an ovn-controller that was started without any."""
+    if tls := tls_of(cluster, host):
+        files = map(str, (tls.private_key, tls.certificate, tls.ca_certificate))
+        await run("ovs-vsctl", "--timeout=5", "--no-wait", f"--db={layout.ovs_socket}", "set-ssl", *files)
+
+
+def _environment(layout: Layout) -> dict[str, str]:
+    return {"OVS_RUNDIR": str(layout.ovs_run), "OVN_RUNDIR": str(layout.ovn_run)}
+
+
+async def ensure_conf_db(layout: Layout) -> None:
+    """Create conf.db, or convert it to the installed schema and keep a backup, as ovs-ctl does."""
+    file = layout.conf_db.resolve()
+    if not file.exists() or file.stat().st_size == 0:  # a power loss can leave it empty
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.unlink(missing_ok=True)
+        await run("ovsdb-tool", "create", str(file), VSWITCH_SCHEMA)
+        return
+    try:
+        if (await run("ovsdb-tool", "needs-conversion", str(file), VSWITCH_SCHEMA)).strip() == "yes":
+            version = (await run("ovsdb-tool", "db-version", str(file))).strip()
+            shutil.copy2(file, f"{file}.backup{version}")
+            await run("ovsdb-tool", "convert", str(file), VSWITCH_SCHEMA)
+    except (OvenbirdError, OSError) as error:  # Open vSwitch also works with an older schema
+        _log.warning(NOT_CONVERTED, extra={"error": str(error)})

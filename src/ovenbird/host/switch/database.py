@@ -1,0 +1,178 @@
+"""Reads the Open vSwitch database, and turns the steps of `plan.chassis.switch` into one transaction."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Any
+
+from ovenbird.ovsdb import Replica, Row, Transaction
+from ovenbird.plan.chassis.switch import (
+    MARK,
+    AddBridge,
+    AddPort,
+    BridgeView,
+    MovePort,
+    PortView,
+    RemoveBridge,
+    RemovePort,
+    SetBridge,
+    SetInterface,
+    SetKeys,
+    SwitchStep,
+    SwitchView,
+    WantedBridge,
+    WantedPort,
+)
+
+DATABASE = "Open_vSwitch"
+TABLES: Mapping[str, tuple[str, ...]] = {
+    "Open_vSwitch": ("bridges", "external_ids", "other_config", "cur_cfg", "next_cfg", "ovs_version"),
+    "Bridge": ("name", "ports", "datapath_type", "fail_mode", "protocols", "other_config", "external_ids"),
+    "Port": ("name", "interfaces", "external_ids"),
+    "Interface": ("name", "type", "external_ids", "bfd_status", "error", "mac_in_use", "ofport"),
+    "SSL": ("private_key",),
+}
+"""The monitored columns. Interface.statistics is omitted because it changes constantly."""
+
+
+def root_row(replica: Replica) -> Row | None:
+    """Return the single row of the Open_vSwitch table, or None if the database is new."""
+    return next(iter(replica.table("Open_vSwitch").values()), None)
+
+
+def remote_chassis(port: Row) -> str:
+    """Return the chassis at the other end of a tunnel port, or "" for any other port."""
+    return str(port["external_ids"].get("ovn-chassis-id", "").partition("@")[0])
+
+
+def remote_address(port: Row) -> str:
+    """Return the address at the other end of a tunnel port, which ovn-controller marks CHASSIS@REMOTE[%LOCAL]."""
+    return str(port["external_ids"].get("ovn-chassis-id", "").partition("@")[2].partition("%")[0])
+
+
+def view_of(replica: Replica) -> SwitchView:
+    """Return the current Open vSwitch configuration."""
+    root = root_row(replica)
+    if root is None:
+        return SwitchView(uuid="", external_ids={}, bridges={})
+    bridges = replica.table("Bridge")
+    return SwitchView(
+        uuid=root.uuid,
+        external_ids=root["external_ids"],
+        bridges={
+            bridge["name"]: BridgeView(
+                uuid=bridge.uuid,
+                datapath_type=bridge["datapath_type"],
+                secure=bridge["fail_mode"] == "secure",
+                mac=bridge["other_config"].get("hwaddr", ""),
+                ports=_ports(replica, bridge),
+                protocols=bridge["protocols"],
+            )
+            for bridge in (bridges[uuid] for uuid in root["bridges"] if uuid in bridges)
+        },
+    )
+
+
+def _ports(replica: Replica, bridge: Row) -> dict[str, PortView]:
+    ports, interfaces = replica.table("Port"), replica.table("Interface")
+    views: dict[str, PortView] = {}
+    for port in (ports[uuid] for uuid in bridge["ports"] if uuid in ports):
+        interface = next((interfaces[uuid] for uuid in _set(port["interfaces"]) if uuid in interfaces), None)
+        views[port["name"]] = PortView(
+            uuid=port.uuid,
+            mark=port["external_ids"].get(MARK, ""),
+            interface_uuid=interface.uuid if interface else "",
+            interface_ids=interface["external_ids"] if interface else {},
+        )
+    return views
+
+
+def _set(value: Any) -> frozenset[str]:
+    return frozenset({value}) if isinstance(value, str) else frozenset(value or ())
+
+
+def is_settled(replica: Replica) -> bool:
+    """Return whether ovs-vswitchd has applied all requested changes (ovs-vswitchd.conf.db(5), `cur_cfg`)."""
+    root = root_row(replica)
+    return root is not None and int(root["cur_cfg"]) >= int(root["next_cfg"])
+
+
+def transaction_of(steps: tuple[SwitchStep, ...], view: SwitchView) -> Transaction:
+    """Return one transaction that performs the steps and increments `next_cfg`."""
+    txn = Transaction("ovenbird agent")
+    root = view.uuid
+    keys = next((step for step in steps if isinstance(step, SetKeys)), None)
+    added = frozenset(_insert_bridge(txn, step.bridge) for step in steps if isinstance(step, AddBridge))
+    if not root:
+        txn.insert("Open_vSwitch", {"external_ids": dict(keys.set) if keys else {}, "bridges": added, "next_cfg": 1})
+        return txn
+    if keys is not None:
+        _set_keys(txn, "Open_vSwitch", "external_ids", keys.set, uuid=root, remove=keys.remove)
+    if added:
+        txn.mutate("Open_vSwitch", "bridges", "insert", added, uuid=root)
+    for step in steps:
+        _add_step(txn, step, root)
+    txn.mutate("Open_vSwitch", "next_cfg", "+=", 1, uuid=root)
+    return txn
+
+
+def _add_step(txn: Transaction, step: SwitchStep, root: str) -> None:
+    match step:
+        case SetBridge(uuid, bridge, protocols):
+            txn.update("Bridge", {**_bridge_columns(bridge), "protocols": protocols}, uuid=uuid)
+            gone = () if bridge.mac else ("hwaddr",) if bridge.not_mac else ()
+            _set_keys(txn, "Bridge", "other_config", _bridge_config(bridge), uuid=uuid, remove=gone)
+        case AddPort(bridge_uuid, port):
+            txn.mutate("Bridge", "ports", "insert", frozenset({_insert_port(txn, port)}), uuid=bridge_uuid)
+        case SetInterface(interface_uuid, keys):
+            _set_keys(txn, "Interface", "external_ids", keys, uuid=interface_uuid)
+        case RemovePort(bridge_uuid, port_uuid, _):
+            txn.mutate("Bridge", "ports", "delete", frozenset({port_uuid}), uuid=bridge_uuid)
+        case MovePort(from_uuid, to_uuid, port_uuid, _):
+            txn.mutate("Bridge", "ports", "delete", frozenset({port_uuid}), uuid=from_uuid)
+            txn.mutate("Bridge", "ports", "insert", frozenset({port_uuid}), uuid=to_uuid)
+        case RemoveBridge(uuid):
+            txn.mutate("Open_vSwitch", "bridges", "delete", frozenset({uuid}), uuid=root)
+        case SetKeys() | AddBridge():
+            pass
+
+
+def _set_keys(
+    txn: Transaction,
+    table: str,
+    column: str,
+    keys: Mapping[str, str],
+    *,
+    uuid: str,
+    remove: Collection[str] = (),
+) -> None:
+    """Set and remove keys of a map column, leaving all other keys untouched."""
+    if keys or remove:
+        txn.mutate(table, column, "delete", [*keys, *remove], uuid=uuid)
+    if keys:
+        txn.mutate(table, column, "insert", dict(keys), uuid=uuid)
+
+
+def _bridge_columns(bridge: WantedBridge) -> dict[str, Any]:
+    return {"datapath_type": bridge.datapath.value, "fail_mode": "secure" if bridge.secure else None}
+
+
+def _bridge_config(bridge: WantedBridge) -> dict[str, str]:
+    """Return our keys of a bridge's `other_config`."""
+    ours = {"hwaddr": bridge.mac} if bridge.mac else {}
+    return {**ours, "disable-in-band": "true"} if bridge.secure else ours
+
+
+def _insert_bridge(txn: Transaction, bridge: WantedBridge) -> str:
+    interface = txn.insert("Interface", {"name": bridge.name, "type": "internal"})
+    own = txn.insert("Port", {"name": bridge.name, "interfaces": frozenset({interface})})
+    ports = frozenset({own, *(_insert_port(txn, port) for port in bridge.ports)})
+    columns = {**_bridge_columns(bridge), "other_config": _bridge_config(bridge)}
+    return txn.insert("Bridge", {"name": bridge.name, "ports": ports, **columns})
+
+
+def _insert_port(txn: Transaction, port: WantedPort) -> str:
+    patch = {"type": "patch", "options": {"peer": port.peer}} if port.peer else {}
+    interface = txn.insert("Interface", {"name": port.name, "external_ids": dict(port.interface_ids), **patch})
+    columns = {"name": port.name, "interfaces": frozenset({interface}), "external_ids": {MARK: port.mark}}
+    return txn.insert("Port", columns)

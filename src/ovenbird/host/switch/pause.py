@@ -1,0 +1,103 @@
+"""Pauses the host's ovn-controller briefly, and guarantees that it is resumed.
+
+After `debug/pause`, the flows stay unchanged, while BFD, ovs-vswitchd and the thread that answers ARP and DHCP keep
+running. ovn-controller does not process the changes that it missed, so a full recompute is requested after resuming.
+Without it, ovn-controller would keep answering for a router that has moved.
+
+A paused ovn-controller is effectively dead. A separate watchdog process therefore resumes it even if the agent is
+killed, and a starting agent resumes it first.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import signal
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+
+from ovenbird.ovsdb import OvsdbError
+from ovenbird.process.daemons import daemon
+from ovenbird.process.daemons.daemon import DaemonSpec
+from ovenbird.process.waiting import async_attempts
+
+NOT_PAUSED = "controller.not_paused"
+NOT_RESUMED = "controller.not_resumed"
+RECOMPUTE = "inc-engine/recompute"
+"""The ovn-controller command for a full recompute."""
+PAUSE, RESUME, STATUS = "debug/pause", "debug/resume", "debug/status"
+WATCHDOG_S = 5
+"""The watchdog resumes ovn-controller after this time, so the caller must be done by then."""
+PAUSE_TIMEOUT_S = 0.3
+RECOMPUTE_TIMEOUT_S = 30.0
+RETRY_S = 0.2
+RESUME_TIMEOUT_S = 2.0
+"""How long to retry resuming an ovn-controller that does not respond."""
+
+_log = logging.getLogger(__name__)
+
+
+@asynccontextmanager
+async def paused(controller: DaemonSpec) -> AsyncIterator[bool]:
+    """Pause ovn-controller while the block runs. Yields False if it did not respond to the pause command."""
+    watchdog = await _start_watchdog(controller)
+    try:
+        yield await _pause(controller)
+    finally:
+        if await resume(controller):
+            with suppress(ProcessLookupError):
+                os.killpg(watchdog.pid, signal.SIGKILL)
+        await watchdog.wait()
+
+
+async def resume(controller: DaemonSpec) -> bool:
+    """Resume ovn-controller, then request a recompute; return whether it received both commands.
+
+    The order matters: a paused ovn-controller discards the recompute request.
+    """
+    async for _ in async_attempts(RESUME_TIMEOUT_S, RETRY_S):
+        try:
+            await daemon.appctl(controller, RESUME)
+            await daemon.appctl(controller, RECOMPUTE)
+        except (OvsdbError, OSError) as error:
+            why = str(error)
+        else:
+            return True
+    # If it has exited in the meantime, its replacement starts unpaused.
+    _log.error(NOT_RESUMED, extra={"error": why})
+    return False
+
+
+async def recompute_after(controller: DaemonSpec, delay_s: float) -> None:
+    """Request a full recompute after a delay, for flows that OVN's incremental processing omits."""
+    await asyncio.sleep(delay_s)
+    await daemon.appctl(controller, RECOMPUTE, timeout_s=RECOMPUTE_TIMEOUT_S)
+
+
+async def resume_if_paused(controller: DaemonSpec) -> None:
+    """Resume ovn-controller if an earlier agent left it paused."""
+    with suppress(OvsdbError, OSError):
+        if (await daemon.appctl(controller, STATUS)).strip() == "paused":
+            await resume(controller)
+
+
+async def _pause(controller: DaemonSpec) -> bool:
+    try:
+        await daemon.appctl(controller, PAUSE, timeout_s=PAUSE_TIMEOUT_S)
+    except (OvsdbError, OSError) as error:
+        _log.warning(NOT_PAUSED, extra={"error": str(error)})
+        return False
+    return True
+
+
+async def _start_watchdog(controller: DaemonSpec) -> asyncio.subprocess.Process:
+    """Start a process that resumes ovn-controller if this agent dies first."""
+    running = daemon.find(controller)
+    control = controller.control.replace("{pid}", str(running.pid) if running else "none")
+    appctl = "ovs-appctl --timeout=5 --target"
+    script = f'sleep {WATCHDOG_S}; {appctl} "$0" {RESUME}; {appctl} "$0" {RECOMPUTE}'
+    quiet = asyncio.subprocess.DEVNULL
+    return await asyncio.create_subprocess_exec(
+        "sh", "-c", script, control, stdin=quiet, stdout=quiet, stderr=quiet, start_new_session=True
+    )

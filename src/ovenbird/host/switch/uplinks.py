@@ -1,0 +1,66 @@
+"""Checks whether an uplink is usable: its link state, and its port in the provider bridge."""
+
+from __future__ import annotations
+
+from ovenbird.host.switch.link import SYSFS
+from ovenbird.model.bridge_names import provider_bridge
+from ovenbird.model.cluster import Host
+from ovenbird.model.reports.facts import Finding, State
+from ovenbird.ovsdb import Replica
+from ovenbird.process.daemons.daemon import read_small_file
+
+
+class ProviderBridges:
+    """The state of a host's provider bridges, recomputed only when the Open vSwitch database changes."""
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._known: dict[str, tuple[Replica, int, Finding]] = {}
+
+    def check(self, replica: Replica | None, physnet: str, interface: str) -> Finding:
+        """Check that the interface is a port of the provider bridge, and that the bridge is mapped for OVN."""
+        if replica is None or not replica.synced:
+            return Finding(State.UNKNOWN, "the Open vSwitch database cannot be read")
+        known = self._known.get(physnet)
+        if known is None or known[0] is not replica or known[1] != replica.version:
+            finding = _bridge(replica, physnet, self._host.bridge(physnet), interface)
+            known = self._known[physnet] = (replica, replica.version, finding)
+        return known[2]
+
+
+def _bridge(replica: Replica, physnet: str, bridge: str, interface: str) -> Finding:
+    there = next((row for row in replica.table("Bridge").values() if row["name"] == bridge), None)
+    if there is None:
+        return Finding(State.BAD, f"{bridge} does not exist")
+    ports = {row["name"]: row for uuid in there["ports"] if (row := replica.table("Port").get(uuid)) is not None}
+    if interface not in ports:
+        return Finding(State.BAD, f"{bridge} has no port {interface}")
+    errors = (row["error"] for uuid in ports[interface]["interfaces"] if (row := replica.table("Interface").get(uuid)))
+    if error := next((str(error) for error in errors if error), ""):
+        return Finding(State.BAD, error)
+    root = next(iter(replica.table("Open_vSwitch").values()), None)
+    mappings = root["external_ids"].get("ovn-bridge-mappings", "").split(",") if root is not None else []
+    if f"{physnet}:{bridge}" not in mappings:
+        return Finding(State.BAD, f"{physnet} is not mapped to {bridge}")
+    return Finding(State.OK)
+
+
+def in_other_bridges(replica: Replica | None) -> set[str]:
+    """Return the interfaces of Open vSwitch bridges other than provider bridges: an interface can be in only one."""
+    if replica is None or not replica.synced:
+        return set()
+    ports, interfaces = replica.table("Port"), replica.table("Interface")
+    bridges = (row for row in replica.table("Bridge").values() if not row["name"].startswith(provider_bridge("")))
+    members = (uuid for bridge in bridges for port in bridge["ports"] for uuid in ports[port]["interfaces"])
+    return {interfaces[uuid]["name"] for uuid in members}
+
+
+def carrier(interface: str) -> Finding:
+    """Check that an interface exists, is up and has a carrier."""
+    try:
+        carrier = read_small_file(f"{SYSFS}/{interface}/carrier").strip()
+    except FileNotFoundError:
+        return Finding(State.BAD, f"{interface} does not exist")
+    except OSError:  # EINVAL: the interface is administratively down
+        return Finding(State.BAD, f"{interface} is administratively down")
+    return Finding(State.OK, interface) if carrier == "1" else Finding(State.BAD, f"{interface} has no carrier")

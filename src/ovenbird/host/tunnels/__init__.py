@@ -1,0 +1,1 @@
+"""Checks this host's tunnels, and resolves their next hops."""

@@ -1,1 +1,0 @@
-"""Workload interfaces on one host."""

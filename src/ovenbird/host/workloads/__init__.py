@@ -1,0 +1,1 @@
+"""The workloads of this host: attachments, guests and live migration."""

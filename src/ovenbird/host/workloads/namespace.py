@@ -1,0 +1,185 @@
+"""Creates, configures and removes the network namespace of one workload.
+
+Every step is idempotent: an agent restart changes nothing, and after a reboot everything is recreated. A workload is
+never unplugged to change its settings.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from ovenbird.host.switch.link import give_to_userspace
+from ovenbird.host.workloads.interface import interface_exists, is_admin_up
+from ovenbird.model.bridge_names import interface_name
+from ovenbird.model.errors import Refused
+from ovenbird.plan.chassis.switch import WantedPort
+from ovenbird.plan.objects.port_settings import PortSettings
+from ovenbird.process.atomic_file import EXECUTABLE, write_atomically
+from ovenbird.process.command import CommandFailed, run
+
+NAMESPACES = Path("/run/netns")
+INNER_INTERFACE = "eth0"
+"""Name of the interface inside a workload's namespace."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Workload:
+    """A workload with all of its settings resolved."""
+
+    port: str
+    type: str
+    """"namespace" or "interface"."""
+    interface: str
+    """Interface on this host that becomes a port of br-int."""
+    settings: PortSettings
+    dhcp: bool = True
+
+    @property
+    def mark(self) -> str:
+        """The ownership tag of its Open vSwitch port."""
+        return mark_of(self.port)
+
+    def switch_port(self) -> WantedPort:
+        """Return its port on br-int. ovn-controller binds it by `iface-id`."""
+        ids = {"iface-id": self.port, "attached-mac": self.settings.mac}
+        return WantedPort(name=self.interface, mark=self.mark, interface_ids=ids)
+
+
+@dataclass(frozen=True, slots=True)
+class InterfaceState:
+    """The current configuration of the interface inside a namespace."""
+
+    mac: str
+    mtu: int
+    addresses: tuple[str, ...]
+    """The IPv4 addresses, with prefix lengths."""
+
+
+def mark_of(port: str) -> str:
+    """Return the ownership tag of a workload's Open vSwitch port."""
+    return f"attachment:{port}"
+
+
+def host_end(port: str) -> str:
+    """Return the name of the veth end that stays on the host."""
+    return interface_name("w-", port)
+
+
+def is_namespace_complete(workload: Workload) -> bool:
+    """Return whether `make_namespace` has finished. Its last step sets the host's end up."""
+    return is_admin_up(workload.interface) and (NAMESPACES / workload.port).exists()
+
+
+async def make_namespace(workload: Workload, *, ours: bool, is_userspace: bool) -> None:
+    """Create or complete the namespace and its veth pair. Raises `Refused` if a foreign namespace has the name."""
+    name, settings = workload.port, workload.settings
+    if (NAMESPACES / name).exists() and not ours:
+        raise Refused(
+            f"network namespace {name} already exists on this host and was not created for this port",
+            code="namespace_taken",
+            subject=name,
+            hint=f"remove it (ip netns delete {name}) or rename the port",
+        )
+    if not os.path.ismount(NAMESPACES / name):
+        (NAMESPACES / name).unlink(missing_ok=True)  # an interrupted `ip netns add` leaves an empty file
+        await run("ip", "netns", "add", name)
+    if not interface_exists(workload.interface):
+        await run(
+            "ip", "link", "add", workload.interface, "type", "veth", "peer", "name", INNER_INTERFACE, "netns", name
+        )
+    inside = [
+        "link set lo up",
+        f"link set {INNER_INTERFACE} address {settings.mac} mtu {settings.mtu}",
+        f"link set {INNER_INTERFACE} up",
+    ]
+    await run("ip", "-netns", name, "-batch", "-", stdin="\n".join(inside) + "\n")
+    if is_userspace:
+        # Unlike the kernel datapath, ovs-vswitchd does not add checksums.
+        await run("ip", "netns", "exec", name, "ethtool", "-K", INNER_INTERFACE, "tx", "off")
+        await give_to_userspace(workload.interface)
+    await run("ip", "link", "set", workload.interface, "up")
+
+
+async def change_link(workload: Workload, inside: InterfaceState, had: PortSettings, script: Path) -> None:
+    """Set the interface's MAC address and MTU, and restart IPv6 if the inputs of its SLAAC address changed."""
+    name, wanted = workload.port, workload.settings
+    if inside.mac != wanted.mac or had.mtu != wanted.mtu:
+        await run(
+            "ip", "-netns", name, "link", "set", INNER_INTERFACE, "address", wanted.mac, "mtu", str(wanted.mtu), "up"
+        )
+    if inside.mac != wanted.mac or _slaac_inputs(had) != _slaac_inputs(wanted):
+        await _configure(name, script, "restart-ipv6", {})
+
+
+def _slaac_inputs(settings: PortSettings) -> tuple[object, ...]:
+    """Return the settings that determine the SLAAC address, apart from the MAC address."""
+    return settings.network, settings.prefix6, bool(settings.gateway)
+
+
+async def configure_address(workload: Workload, script: Path, *, instead_of: str = "") -> None:
+    """Configure the namespace's address; DHCP may not respond yet. `instead_of` is the previous address."""
+    name, settings = workload.port, workload.settings
+    if workload.dhcp:
+        await _run_dhcp(name, script, instead_of)
+        return
+    address, _, prefix_len = settings.address.partition("/")
+    variables = {"ip": address, "mask": prefix_len, "router": settings.gateway, "mtu": "", "instead_of": instead_of}
+    await _configure(name, script, "bound", variables)
+
+
+async def _configure(name: str, script: Path, what: str, variables: Mapping[str, str]) -> None:
+    _write_script(script)
+    await run("ip", "netns", "exec", name, str(script), what, env={"interface": INNER_INTERFACE, **variables})
+
+
+def _write_script(script: Path) -> None:
+    """Write the script if it is missing or outdated."""
+    content = Path(__file__).with_name("udhcpc.sh").read_bytes()
+    if not script.exists() or script.read_bytes() != content:
+        write_atomically(script, content.decode(), mode=EXECUTABLE)
+
+
+async def _run_dhcp(name: str, script: Path, instead_of: str) -> None:
+    """Run udhcpc once: three requests, one second apart. The lease needs no renewal: the declared address stays."""
+    _write_script(script)
+    words = ("udhcpc", "-i", INNER_INTERFACE, "-f", "-n", "-q", "-t", "3", "-T", "1", "-O", "mtu", "-s", str(script))
+    try:
+        await run("ip", "netns", "exec", name, "busybox", *words, timeout_s=15, env={"instead_of": instead_of})
+    except CommandFailed as error:
+        if error.status != 1:
+            raise
+
+
+async def read_interface(name: str) -> InterfaceState:
+    """Return the current configuration of the interface in a workload's namespace."""
+    links: list[Mapping[str, Any]] = json.loads(
+        await run("ip", "-netns", name, "-json", "address", "show", INNER_INTERFACE)
+    )
+    link = links[0]
+    found = (one for one in link.get("addr_info", ()) if one.get("family") == "inet")
+    return InterfaceState(
+        str(link.get("address", "")),
+        int(link.get("mtu", 0)),
+        tuple(f"{one['local']}/{one['prefixlen']}" for one in found),
+    )
+
+
+async def default_gateway(name: str) -> str:
+    """Return the gateway of a workload's default route, or ""."""
+    routes: list[Mapping[str, Any]] = json.loads(
+        await run("ip", "-netns", name, "-json", "-4", "route", "show", "default", "dev", INNER_INTERFACE) or "[]"
+    )
+    return next((str(route.get("gateway", "")) for route in routes), "")
+
+
+async def remove_namespace(port: str, interface: str) -> None:
+    """Remove the veth pair and the namespace. It is no error if they are already gone."""
+    if interface_exists(interface):
+        await run("ip", "link", "delete", interface)
+    if (NAMESPACES / port).exists():
+        await run("ip", "netns", "delete", port)

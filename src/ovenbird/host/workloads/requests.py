@@ -1,0 +1,78 @@
+"""Monitors the requests to this host, executes each (`model.records.requests`) once, and caches its result for the report.
+
+The result is discarded when the request is withdrawn.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator
+from typing import Generic, Protocol, TypeVar
+
+from ovenbird.model.cluster import Host
+from ovenbird.model.records.marks import agent_conditions, all_marks
+from ovenbird.model.records.requests import HostRequest, read_request
+from ovenbird.ovsdb import Client, Replica
+
+TABLES = {"Cluster": ("marks",), "Record": ("key", "value"), "Request": ("key", "value")}
+
+
+class MarkWatch:
+    """One monitor of the marks that a host needs, and of the requests that are addressed to it (ADR 0044)."""
+
+    def __init__(self, client: Client, host: Host) -> None:
+        self.client = client
+        records = agent_conditions(host.name, is_central=host.is_central)
+        requests = [("hosts", "includes", frozenset({host.name}))]
+        self._replica = Replica(client, TABLES, where={"Record": records, "Request": requests})
+
+    async def run(self) -> None:
+        """Monitor until cancelled."""
+        async with self._replica:
+            await asyncio.Event().wait()
+
+    async def changes(self) -> AsyncIterator[dict[str, str]]:
+        """Yield the values by key, at first and after each change. While a host is older, requests are marks too."""
+        replica = self._replica
+        async for _ in replica.changes():
+            requests = {row["key"]: row["value"] for row in replica.table("Request").values()}
+            yield all_marks(replica.table("Cluster").values(), replica.table("Record").values()) | requests
+
+
+class Report(Protocol):
+    """The result of a request."""
+
+    @property
+    def id(self) -> str:
+        """The ID of the request."""
+
+
+O = TypeVar("O", bound=HostRequest)  # noqa: E741 - the request type
+R = TypeVar("R", bound=Report)
+
+
+class RequestHandler(ABC, Generic[O, R]):
+    """Handles one kind of request."""
+
+    def __init__(self, kind: type[O], news: asyncio.Event) -> None:
+        """`news` is set when the result changes."""
+        self._kind = kind
+        self._news = news
+        self.report: R | None = None
+
+    async def handle(self, text: str) -> None:
+        """Execute the request unless it was already executed. If there is no request, discard the last result."""
+        request = read_request(self._kind, text)
+        if request is not None and request.until_s < time.time():
+            request = None  # expired; the requester is no longer waiting
+        if request is not None and self.report is not None and self.report.id == request.id:
+            return
+        before, self.report = self.report, await self._execute(request) if request else None
+        if self.report != before:
+            self._news.set()
+
+    @abstractmethod
+    async def _execute(self, request: O) -> R | None:
+        """Execute a request. Return None if it does not concern this host."""

@@ -1,0 +1,1 @@
+"""Reads what users write, and explains what is wrong with it."""

@@ -1,0 +1,1 @@
+"""What Ovenbird stores for itself."""

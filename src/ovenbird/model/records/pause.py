@@ -1,0 +1,32 @@
+"""The pause (maintenance mode), during which the controller and agents change nothing. Stored in `Cluster.marks`."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from ovenbird.model.lenient_json import from_json, to_json
+from ovenbird.model.records.marks import PAUSE_MARK
+from ovenbird.model.untrusted_json import read_object
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Pause:
+    """A pause: who requested it, why, and until when."""
+
+    by: str = ""
+    reason: str
+    since_s: int
+    """Unix time in seconds."""
+    until_s: int
+
+    def to_text(self) -> str:
+        """Serialize the pause for `Cluster.marks`."""
+        return json.dumps(to_json(self))
+
+
+def current_pause(marks: Mapping[str, str] | None, now_s: float) -> Pause | None:
+    """Return the pause that is in effect, if any."""
+    pause = from_json(Pause, read_object((marks or {}).get(PAUSE_MARK, "")))
+    return pause if pause is not None and now_s < pause.until_s else None

@@ -1,0 +1,1 @@
+"""What agents and daemons report."""

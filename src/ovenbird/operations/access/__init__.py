@@ -1,0 +1,1 @@
+"""Operations on certificates, the CA and clients."""

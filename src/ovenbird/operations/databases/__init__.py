@@ -1,0 +1,1 @@
+"""Maintenance, conversion and restore of the databases."""

@@ -1,0 +1,1 @@
+"""Join, upgrade, replacement and removal of hosts."""

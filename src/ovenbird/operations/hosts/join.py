@@ -1,0 +1,70 @@
+"""Join tokens, and what a join has to do with the operations in progress."""
+
+from __future__ import annotations
+
+import re
+import time
+
+from ovenbird.controller.hosts import predecessors
+from ovenbird.controller.hosts.join_tokens import store_token
+from ovenbird.controller.service import ControllerService
+from ovenbird.controller.store.records import JoinTokenRecord
+from ovenbird.controller.store.state import DeclaredState
+from ovenbird.model.errors import UserError
+from ovenbird.model.input.explain import name_hint
+from ovenbird.model.names import NAME_PATTERN
+from ovenbird.model.objects.kinds import Host
+from ovenbird.model.records.operations import read_operations
+from ovenbird.model.replies import Invited
+from ovenbird.operations.declared_hosts import declared_cluster, signing_ca
+from ovenbird.pki.ca import fingerprint
+from ovenbird.pki.tokens import Scope, Token, hash_secret
+from ovenbird.plan.operations.conflicts import conflict_error
+from ovenbird.plan.operations.host_changes import join_conflict
+from ovenbird.plan.operations.replacement import after_rejoin, inherit, replacement_by
+
+READY_S = 10.0
+TOKEN_LIFETIME_S = 24 * 3600
+MAX_TOKEN_LIFETIME_S = 30 * TOKEN_LIFETIME_S
+
+
+def check_host_name(host: str) -> None:
+    """Raise UserError if no host can have this name."""
+    if not re.fullmatch(NAME_PATTERN, host):
+        raise UserError(f"{host!r} is not a valid host name", subject=host, hint=name_hint(host))
+
+
+async def create_join_token(service: ControllerService, host: str, valid_s: int, scope: Scope) -> Invited:
+    """Create a join token for a host and return it with its expiry time. Raises Refused if hosts cannot join."""
+    check_host_name(host)
+    if not 0 < valid_s <= MAX_TOKEN_LIFETIME_S:
+        raise UserError(
+            f"the lifetime of a join token must be between 1 and {MAX_TOKEN_LIFETIME_S} seconds", subject=host
+        )
+    authority, secret = signing_ca(service.cluster), scope.new_secret()
+    await service.store.ready(READY_S)
+    cluster = declared_cluster(service)
+    expires_s = int(time.time()) + valid_s
+    record = JoinTokenRecord(host=host, secret=hash_secret(secret), expires_s=expires_s)
+    await service.store.write(lambda: store_token(service.store.state, record))
+    token = Token(
+        cluster=cluster.name,
+        host=host,
+        doors=tuple(each.address for each in cluster.centrals),
+        authority=fingerprint(authority.certificate),
+        secret=secret,
+    )
+    return {"host": host, "token": token.text(), "expires_s": expires_s}
+
+
+def admit_join(state: DeclaredState, name: str, requested: Host) -> Host:
+    """Return the settings of a joining host, with those that it keeps or inherits. Raises Refused for a conflict."""
+    operations, before = read_operations(state.marks), state.inventory.spec(Host, name)
+    if (running := join_conflict(name, before, requested, operations)) is not None:
+        raise conflict_error(running)
+    if before is not None:
+        return after_rejoin(before, requested)
+    if (replacement := replacement_by(name, operations)) is None:
+        return requested
+    old = predecessors.settings_of(state, replacement.host)
+    return requested if old is None else inherit(old, requested)

@@ -1,0 +1,1 @@
+"""What the adoption of an existing OVN keeps, changes and refuses."""

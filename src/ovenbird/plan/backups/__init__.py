@@ -1,0 +1,1 @@
+"""Which backups to keep, and what a restore takes from one."""

@@ -1,0 +1,1 @@
+"""BIRD's configuration and the kernel routes of a routed gateway."""

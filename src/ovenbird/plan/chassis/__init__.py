@@ -1,0 +1,1 @@
+"""The decisions of an agent on any chassis."""

@@ -1,0 +1,72 @@
+"""Decides which MAC bindings a gateway sends to the other hosts while SB is unreachable, and when (ADR 0041). Pure.
+
+The active gateway learns a router's neighbors, but the host of the workload needs them, because it routes the packet.
+Normally SB carries them from one to the other.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from ipaddress import IPv4Address, IPv6Address, ip_address
+
+from ovenbird.plan.gateways.neighbors import MacBinding
+
+TICK_S = 0.2
+REPEAT_S = 5.0
+"""A binding is repeated this often, because nothing acknowledges it."""
+LIFETIME_S = 30
+"""A host forgets a binding that has not been repeated for this long."""
+MAX_BINDINGS = 1000
+"""Per gateway."""
+BINDINGS_PER_TICK, PACKETS_PER_TICK = 50, 500
+"""These bound the load on each receiver, and on the sender's ovs-vswitchd."""
+_ROUND_TICKS = 100
+"""All bindings must be sent within this many ticks, which is well within their lifetime."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RouterPort:
+    """A router port that is active on this gateway."""
+
+    datapath_key: int
+    port_key: int
+    addresses: str
+    """As in `Port_Binding.mac`: "MAC NETWORK..."."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Neighbor:
+    """A MAC binding in the terms of OpenFlow."""
+
+    datapath_key: int
+    port_key: int
+    address: IPv4Address | IPv6Address
+    mac: bytes
+
+
+def to_share(bindings: Iterable[MacBinding], ports: Mapping[str, RouterPort], since_ms: int) -> list[Neighbor]:
+    """Return the bindings of these ports that were written since SB was last reachable, the newest first."""
+    recent = sorted((one for one in bindings if one.port in ports and one.at_ms >= since_ms), key=lambda b: -b.at_ms)
+    return [neighbor for one in recent if (neighbor := _neighbor(one, ports[one.port]))][:MAX_BINDINGS]
+
+
+def _neighbor(binding: MacBinding, port: RouterPort) -> Neighbor | None:
+    # An IPv6 binding of the router's own address would match all its packets (`host.wire.neighbor_flows`).
+    if {binding.address, binding.mac} & {word.partition("/")[0] for word in port.addresses.lower().split()}:
+        return None
+    try:
+        address, mac = ip_address(binding.address), bytes.fromhex(binding.mac.replace(":", ""))
+    except ValueError:  # any chassis can write any text to SB
+        return None
+    if len(mac) != 6:
+        return None
+    return Neighbor(datapath_key=port.datapath_key, port_key=port.port_key, address=address, mac=mac)
+
+
+def due(neighbors: Sequence[Neighbor], sent_s: Mapping[Neighbor, float], hosts: int, now_s: float) -> list[Neighbor]:
+    """Return the bindings to send to `hosts` hosts in this tick: new ones first, then those that waited longest."""
+    most = max(1, min(BINDINGS_PER_TICK, PACKETS_PER_TICK // max(1, hosts)))
+    waiting = [one for one in neighbors[: most * _ROUND_TICKS] if now_s - sent_s.get(one, -math.inf) >= REPEAT_S]
+    return sorted(waiting, key=lambda one: sent_s.get(one, -math.inf))[:most]

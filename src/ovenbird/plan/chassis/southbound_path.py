@@ -1,0 +1,77 @@
+"""Decides whether a gateway's ovn-controller uses the SB members or, while none is reachable, a local copy. Pure.
+
+ovn-controller takes over a router only while it is connected to SB. When the central hosts become unreachable, a
+gateway therefore serves a local copy, taken at that moment. It never switches to a copy that could not be made.
+
+It leaves working members only when its last BFD peer has failed (`ovenbird.plan.gateway_host.pair`). The copy then
+omits that peer, until the controller has removed it from the routers' groups in SB itself.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import Enum
+
+LOST_S = 2.0
+"""The copy is made after this long without a member. Switching members or electing a leader takes less."""
+BACK_S = 0.5
+"""How long a member must be reachable before the copy is left.
+
+It is short because priorities may have changed, and a gateway that uses the old ones would take back routers that have
+moved.
+"""
+
+
+class Path(Enum):
+    """The SB source that ovn-controller uses."""
+
+    MEMBERS = "members"
+    COPY = "copy"
+
+
+class Step(Enum):
+    """The next action."""
+
+    STAY = "stay"
+    TAKE_COPY = "take copy"
+    """Make a copy from the relay, serve it, and point ovn-controller to it."""
+    SERVE_OLD_COPY = "serve old copy"
+    """Serve the copy that is on disk, because this host restarted while the central hosts were unreachable."""
+    LEAVE_COPY = "leave copy"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SouthboundState:
+    """A host's view of SB."""
+
+    path: Path
+    members: bool
+    """Whether it is connected to a member that has quorum."""
+    for_s: float
+    """How long `members` has had its current value."""
+    relay_filled: bool = False
+    """Whether the local relay holds SB: it was connected to a member and has not restarted since."""
+    copy_on_disk: bool = False
+    """Whether a copy from the current outage is on disk."""
+    needs_copy: bool = False
+    """Whether the routers depend on a copy without the failed peer."""
+
+
+def next_step(seen: SouthboundState) -> Step:
+    """Return the next action."""
+    if seen.path is Path.COPY:
+        return Step.LEAVE_COPY if seen.members and seen.for_s >= BACK_S and not seen.needs_copy else Step.STAY
+    if not seen.needs_copy and (seen.members or seen.for_s < LOST_S):
+        return Step.STAY
+    if seen.relay_filled:
+        return Step.TAKE_COPY
+    return Step.SERVE_OLD_COPY if seen.copy_on_disk else Step.STAY
+
+
+def works_alone(seen: SouthboundState, *, copy_served: bool) -> tuple[bool, str]:
+    """Return whether failover would work on this gateway without the central hosts and, if not, the reason."""
+    if seen.path is Path.COPY:
+        return copy_served, "" if copy_served else "the local copy of SB is not being served"
+    if seen.relay_filled:
+        return True, ""
+    return False, "the local SB relay is still empty"

@@ -1,0 +1,399 @@
+"""Computes a chassis host's desired Open vSwitch configuration, and the steps that reconcile it. Pure.
+
+Only our own bridges, ports and keys are compared. Others, such as ovn-controller's tunnels and patch ports or an
+operator's settings, are never touched. A workload's port is removed only on explicit request, because a restarted agent
+may not know about it yet.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from enum import Enum
+from fnmatch import fnmatchcase
+
+from ovenbird.model.addresses import derived_mac
+from ovenbird.model.bridge_names import INTEGRATION_BRIDGE, UNDERLAY_BRIDGE, provider_bridge
+from ovenbird.model.cluster import Cluster, Host, Role
+from ovenbird.plan.chassis.controller_settings import controller_settings
+from ovenbird.plan.objects.names import vlan_physnet
+
+MARK = "ovenbird-port"
+"""The external_ids key that tags a Port as ours. Its value gives the port's purpose."""
+TO_VLANS, FROM_VLANS = "to-vlan-bridge", "to-provider-bridge"
+"""The tags of the patch ports that join a provider bridge and its VLAN bridge."""
+STATIC_MARKS = frozenset({"uplink", "underlay", TO_VLANS})
+"""The tags of ports that depend only on the cluster configuration."""
+MAPPINGS = "ovn-bridge-mappings"
+KEEP_FLOWS = "ovn-ofctrl-wait-before-clear"
+FLOWS_KEPT_MS = 500
+"""Without `KEEP_FLOWS`, packets were lost for 130 to 300 ms at each ovn-controller start."""
+OPENFLOW = "OpenFlow10"
+"""The version that the agent speaks."""
+
+
+class Datapath(Enum):
+    """Where packets are switched."""
+
+    SYSTEM = "system"
+    """In the kernel."""
+    NETDEV = "netdev"
+    """In ovs-vswitchd itself."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WantedPort:
+    """A port with its one interface."""
+
+    name: str
+    mark: str
+    """Its ownership tag, such as `uplink` or `attachment:vm1`."""
+    interface_ids: Mapping[str, str] = field(default_factory=dict)
+    """external_ids of the Interface."""
+    peer: str = ""
+    """The other end, if this is a patch port."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WantedBridge:
+    """A bridge with the ports that we manage."""
+
+    name: str
+    datapath: Datapath
+    secure: bool = False
+    """Drop all packets until a controller has installed flows."""
+    mac: str = ""
+    """The MAC address of the bridge's internal port; "" lets Open vSwitch choose."""
+    not_mac: str = ""
+    """A MAC address that the bridge must give up, because another interface now has it."""
+    ports: tuple[WantedPort, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WantedSwitch:
+    """The desired Open vSwitch configuration of this host. A key with the value None must be absent."""
+
+    external_ids: Mapping[str, str | None]
+    bridges: tuple[WantedBridge, ...]
+    absent: frozenset[str] = frozenset()
+    """The tags of ports to remove."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PortView:
+    """An existing port."""
+
+    uuid: str
+    mark: str
+    interface_uuid: str
+    interface_ids: Mapping[str, str]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BridgeView:
+    """An existing bridge."""
+
+    uuid: str
+    datapath_type: str
+    """Both "system" and "" mean the kernel datapath (ovs-vswitchd.conf.db(5))."""
+    secure: bool
+    mac: str
+    ports: Mapping[str, PortView]
+    protocols: frozenset[str] = frozenset()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SwitchView:
+    """The current Open vSwitch configuration."""
+
+    uuid: str
+    """The UUID of the Open_vSwitch row; "" if the database is new."""
+    external_ids: Mapping[str, str]
+    bridges: Mapping[str, BridgeView]
+
+
+@dataclass(frozen=True, slots=True)
+class SetKeys:
+    """Set and remove keys of Open_vSwitch.external_ids."""
+
+    set: Mapping[str, str]
+    remove: frozenset[str]
+
+
+@dataclass(frozen=True, slots=True)
+class AddBridge:
+    """Create a bridge with all of its ports."""
+
+    bridge: WantedBridge
+
+
+@dataclass(frozen=True, slots=True)
+class SetBridge:
+    """Correct the bridge columns that we manage."""
+
+    uuid: str
+    bridge: WantedBridge
+    protocols: frozenset[str] = frozenset()
+
+
+@dataclass(frozen=True, slots=True)
+class AddPort:
+    """Add a port to an existing bridge."""
+
+    bridge_uuid: str
+    port: WantedPort
+
+
+@dataclass(frozen=True, slots=True)
+class SetInterface:
+    """Set keys of an interface's external_ids."""
+
+    interface_uuid: str
+    keys: Mapping[str, str]
+
+
+@dataclass(frozen=True, slots=True)
+class RemovePort:
+    """Remove one of our ports that is no longer wanted."""
+
+    bridge_uuid: str
+    port_uuid: str
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class MovePort:
+    """Move a port to another bridge."""
+
+    from_uuid: str
+    to_uuid: str
+    port_uuid: str
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveBridge:
+    """Remove one of our bridges that is no longer needed."""
+
+    uuid: str
+
+
+SwitchStep = SetKeys | AddBridge | SetBridge | AddPort | SetInterface | RemovePort | MovePort | RemoveBridge
+
+
+def routed_mac(physnet: str) -> str:
+    """Return the gateways' MAC address on a routed physical network.
+
+    It is the same on all gateways, because SB has only one MAC binding for the next hop.
+    """
+    return derived_mac("routed", physnet)
+
+
+def vlan_bridge(physnet: str) -> str:
+    """Return the name of the bridge for a physical network's VLAN Networks, which is patched to its provider bridge.
+
+    They cannot share the provider bridge: Neutron rejects a chassis that maps one bridge twice.
+    """
+    return provider_bridge(vlan_physnet(physnet))
+
+
+def localnet_patch(localnet: str) -> str:
+    """Return ovn-controller's name for the end of a localnet port's patch that is not in br-int."""
+    return f"patch-{localnet}-to-{INTEGRATION_BRIDGE}"
+
+
+def parse_mappings(mappings: str) -> dict[str, str]:
+    """Return the bridge of each physical network in `ovn-bridge-mappings`."""
+    pairs = (pair.strip().partition(":") for pair in mappings.split(","))
+    return {name: bridge for name, _, bridge in pairs if bridge}
+
+
+def sharing_a_bridge(mappings: str) -> list[str]:
+    """Return the physical networks whose VLAN Networks an earlier version mapped to the provider bridge."""
+    pairs = mappings.split(",")
+    names = (pair.partition(":")[0] for pair in pairs)
+    return [name for name in names if f"{vlan_physnet(name)}:{provider_bridge(name)}" in pairs]
+
+
+def remapped(mappings: str, bridges: Mapping[str, str]) -> str:
+    """Return `ovn-bridge-mappings` with other bridges for some of its names."""
+    pairs = (pair.partition(":") for pair in mappings.split(","))
+    return ",".join(f"{name}:{bridges.get(name, bridge)}" for name, _, bridge in pairs)
+
+
+def usable_protocols(protocols: Iterable[str]) -> frozenset[str]:
+    """Return a bridge's `protocols` with the agent's version. An empty set allows all versions."""
+    allowed = frozenset(protocols)
+    return allowed | {OPENFLOW} if allowed else allowed
+
+
+def wanted_switch(
+    cluster: Cluster,
+    host: Host,
+    datapath: Datapath,
+    *,
+    underlay_bridge: str = UNDERLAY_BRIDGE,
+    underlay_mac: str = "",
+    attached: tuple[WantedPort, ...] = (),
+    absent: frozenset[str] = frozenset(),
+    southbound: str = "",
+) -> WantedSwitch:
+    """Return the desired Open vSwitch configuration of this host. `attached` are the workloads' ports.
+
+    `underlay_bridge` has the host's cluster address, and therefore the MAC address of the original interface.
+    `southbound` is ovn-controller's SB remote; "" selects all members.
+    """
+    bridges = [
+        WantedBridge(name=INTEGRATION_BRIDGE, datapath=datapath, secure=True, ports=attached),
+        *(
+            WantedBridge(
+                name=host.bridge(physnet),
+                datapath=datapath,
+                mac=underlay_mac if host.bridge(physnet) == underlay_bridge else "",
+                not_mac=underlay_mac if host.bridge(physnet) != underlay_bridge else "",
+                ports=(WantedPort(name=interface, mark="uplink"), _patch(physnet, vlan_physnet(physnet), TO_VLANS)),
+            )
+            for physnet, interface in sorted(host.uplinks.items())
+        ),
+        *(_wanted_vlan_bridge(physnet, datapath) for physnet in sorted(host.uplinks)),
+        *(
+            WantedBridge(name=provider_bridge(physnet), datapath=datapath, mac=routed_mac(physnet))
+            for physnet in sorted(host.routed)
+        ),
+    ]
+    if datapath is Datapath.NETDEV and host.underlay_interface:
+        underlay = WantedPort(name=host.underlay_interface, mark="underlay")
+        bridges.append(WantedBridge(name=UNDERLAY_BRIDGE, datapath=datapath, mac=underlay_mac, ports=(underlay,)))
+    keys = _external_ids(cluster, host, datapath)
+    if southbound:
+        keys["ovn-remote"] = southbound
+    return WantedSwitch(external_ids=keys, bridges=tuple(bridges), absent=absent)
+
+
+def _wanted_vlan_bridge(physnet: str, datapath: Datapath) -> WantedBridge:
+    patch = _patch(vlan_physnet(physnet), physnet, FROM_VLANS)
+    return WantedBridge(name=vlan_bridge(physnet), datapath=datapath, ports=(patch,))
+
+
+def _patch(here: str, there: str, mark: str) -> WantedPort:
+    # Named like OVN's, so that an isolated gateway blocks it with them (`host.gateways.bridge_rules`).
+    return WantedPort(name=f"patch-{here}-to-{there}", mark=mark, peer=f"patch-{there}-to-{here}")
+
+
+def keeping_flows(wanted: WantedSwitch, host: Host, *, has_flows: bool | None) -> WantedSwitch:
+    """Add the setting that makes a starting ovn-controller keep the existing flows briefly, if there are any.
+
+    With conditional monitoring, ovn-controller needs several rounds to fetch its data, and would delete all flows
+    first. The setting is left unchanged while it is unknown whether there are flows.
+    """
+    if has_flows is None:
+        return wanted
+    wait_ms = max(host.wait_before_clear_ms, 0 if Role.GATEWAY in host.roles else FLOWS_KEPT_MS)
+    kept = {KEEP_FLOWS: str(wait_ms) if has_flows and wait_ms else None}
+    return replace(wanted, external_ids={**wanted.external_ids, **kept})
+
+
+def _external_ids(cluster: Cluster, host: Host, datapath: Datapath) -> dict[str, str | None]:
+    names = (*host.physnets, *map(vlan_physnet, host.uplinks))
+    bridges = {**host.bridge_mappings, **{name: host.bridge(name) for name in names}}
+    return {
+        **controller_settings(cluster, host),
+        "ovn-bridge": INTEGRATION_BRIDGE,
+        "ovn-bridge-datapath-type": datapath.value if datapath is Datapath.NETDEV else None,
+        MAPPINGS: ",".join(f"{name}:{bridge}" for name, bridge in sorted(bridges.items())) or None,
+    }
+
+
+def plan_switch(wanted: WantedSwitch, view: SwitchView) -> tuple[SwitchStep, ...]:
+    """Return the steps of one transaction; empty if nothing needs to change."""
+    steps: list[SwitchStep] = []
+    keys = {key: value for key, value in wanted.external_ids.items() if value is not None}
+    if MAPPINGS in keys:  # an old mapping changes only together with its patch ports (`plan.chassis.vlans`)
+        shared = sharing_a_bridge(view.external_ids.get(MAPPINGS, ""))
+        keys[MAPPINGS] = remapped(keys[MAPPINGS], {vlan_physnet(name): provider_bridge(name) for name in shared})
+    set_keys = {key: value for key, value in keys.items() if view.external_ids.get(key) != value}
+    remove = frozenset(key for key, value in wanted.external_ids.items() if value is None and key in view.external_ids)
+    if set_keys or remove or not view.uuid:
+        steps.append(SetKeys(set_keys, remove))
+    if MAPPINGS in set_keys:
+        steps += _stranded_patches(parse_mappings(set_keys[MAPPINGS]), view)
+    for bridge in wanted.bridges:
+        present = view.bridges.get(bridge.name)
+        if present is None:
+            steps.append(AddBridge(bridge))
+        else:
+            steps += _bridge_steps(bridge, present)
+    wanted_names = {bridge.name: {port.name for port in bridge.ports} for bridge in wanted.bridges}
+    for name, present in view.bridges.items():
+        if name not in wanted_names and _is_left_over(name, present, wanted):
+            steps.append(RemoveBridge(present.uuid))
+            continue
+        steps += [
+            RemovePort(present.uuid, port.uuid, port_name)
+            for port_name, port in present.ports.items()
+            if port.mark in wanted.absent or (port.mark in STATIC_MARKS and port_name not in wanted_names.get(name, ()))
+        ]
+    return tuple(steps)
+
+
+def _stranded_patches(mappings: Mapping[str, str], view: SwitchView) -> list[SwitchStep]:
+    """Remove OVN's patch ports from a bridge whose network gets another one: their names block the new ports."""
+    before = parse_mappings(view.external_ids.get(MAPPINGS, ""))
+    left = {bridge for name, bridge in before.items() if name in mappings} - set(mappings.values())
+    return [
+        RemovePort(view.bridges[bridge].uuid, port.uuid, name)
+        for bridge in sorted(left & view.bridges.keys())
+        for name, port in view.bridges[bridge].ports.items()
+        if fnmatchcase(name, localnet_patch("*"))
+    ]
+
+
+def describe_steps(steps: Iterable[SwitchStep], view: SwitchView) -> str:
+    """Describe what the steps change."""
+    bridges = {bridge.uuid: name for name, bridge in view.bridges.items()}
+
+    def word(step: SwitchStep) -> str:
+        match step:
+            case SetKeys():
+                return f"settings {', '.join(sorted({*step.set, *step.remove}))}"
+            case AddBridge() | SetBridge():
+                return f"bridge {step.bridge.name}"
+            case AddPort():
+                return f"port {step.port.name} of {bridges.get(step.bridge_uuid, '')}"
+            case RemovePort():
+                return f"port {step.name} of {bridges.get(step.bridge_uuid, '')}"
+            case MovePort():
+                return f"port {step.name} of {bridges.get(step.to_uuid, '')}"
+            case RemoveBridge():
+                return f"bridge {bridges.get(step.uuid, '')}"
+        return f"settings {', '.join(sorted(step.keys))} of an interface"
+
+    return ", ".join(dict.fromkeys(map(word, steps)))
+
+
+def _is_left_over(name: str, present: BridgeView, wanted: WantedSwitch) -> bool:
+    """Return whether an unwanted bridge is ours to remove: a VLAN bridge, or br-phy with the kernel datapath."""
+    if any(port.mark == FROM_VLANS for port in present.ports.values()):
+        return True
+    is_system = any(bridge.datapath is Datapath.SYSTEM for bridge in wanted.bridges)
+    others = [port for port_name, port in present.ports.items() if port_name != name and port.mark != "underlay"]
+    return name == UNDERLAY_BRIDGE and is_system and not others
+
+
+def _bridge_steps(bridge: WantedBridge, present: BridgeView) -> list[SwitchStep]:
+    steps: list[SwitchStep] = []
+    wrong_mac = (bridge.mac and present.mac != bridge.mac) or (bridge.not_mac and present.mac == bridge.not_mac)
+    # ovn-controller replaces an empty value with "system", so reverting that would cause an endless loop.
+    wrong_datapath = (present.datapath_type or Datapath.SYSTEM.value) != bridge.datapath.value
+    protocols = usable_protocols(present.protocols)
+    if wrong_datapath or present.secure != bridge.secure or wrong_mac or protocols != present.protocols:
+        steps.append(SetBridge(present.uuid, bridge, protocols))
+    for port in bridge.ports:
+        there = present.ports.get(port.name)
+        if there is None:
+            steps.append(AddPort(present.uuid, port))
+            continue
+        wrong = {key: value for key, value in port.interface_ids.items() if there.interface_ids.get(key) != value}
+        if wrong:
+            steps.append(SetInterface(there.interface_uuid, wrong))
+    return steps

@@ -1,0 +1,116 @@
+"""Decides which tunnels a host probes in a round, with which sizes, and when one counts as failed. Pure.
+
+Time is counted in rounds of at least a second, so a host that is too busy to probe also draws no conclusions.
+Sizes are those of the outer IP packet.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, replace
+
+from ovenbird.model.reports.tunnel_facts import TunnelFault
+
+ROUND_S = 1.0
+PEERS_PER_ROUND = 20
+RETRIES_PER_ROUND = 10
+PERIOD_ROUNDS = 5
+"""A working tunnel is probed at most this often."""
+SUSPECT_LOSSES = 3
+"""After this many consecutive losses, look up whether OVN uses the tunnel."""
+FAILED_LOSSES = 10
+USE_VALID_ROUNDS = 10
+MAX_FAULTS = 16
+SMALL_BYTES = 100
+STEP_BYTES = 10
+"""The resolution of the path MTU. Many drivers accept 4 bytes more than their MTU, for a VLAN tag."""
+_NEVER = -(10**9)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Tunnel:
+    """The probe results of one tunnel."""
+
+    probed_round: int = _NEVER
+    has_worked: bool = False
+    losses: int = 0
+    """Consecutive rounds in which the full-size probe was lost."""
+    silences: int = 0
+    """Consecutive rounds in which all probes were lost."""
+    passes_bytes: int = 0
+    drops_bytes: int = 0
+    """The path MTU is at least `passes_bytes`, and less than this."""
+    path_mtu: int = 0
+    """Set once those two bounds have converged."""
+    is_used: bool | None = None
+    """Whether OVN sends through it; looked up only after losses."""
+    looked_up_round: int = _NEVER
+
+
+def due(tunnels: Mapping[str, Tunnel], this_round: int) -> list[str]:
+    """Return the peers to probe now: retries after a loss, then those that have waited longest."""
+
+    def urgency(peer: str) -> tuple[bool, bool, int]:
+        # Finish the nearest decisions first, so that many broken tunnels do not delay all of them.
+        one = tunnels[peer]
+        is_decided = one.losses >= FAILED_LOSSES
+        return is_decided, not (is_decided or one.has_worked), one.probed_round if is_decided else -one.losses
+
+    lossy = [peer for peer, one in tunnels.items() if one.losses and one.is_used is not False]
+    retries = sorted(lossy, key=urgency)[:RETRIES_PER_ROUND]
+    waiting = [
+        peer for peer, one in tunnels.items() if this_round - one.probed_round >= PERIOD_ROUNDS and peer not in retries
+    ]
+    return retries + sorted(waiting, key=lambda peer: tunnels[peer].probed_round)[:PEERS_PER_ROUND]
+
+
+def sizes(tunnel: Tunnel, mtu: int) -> list[int]:
+    """Return the probe sizes: small and full, plus intermediate ones to find the path MTU if only small ones pass."""
+    found = {SMALL_BYTES, mtu}
+    if low := tunnel.passes_bytes:
+        high = tunnel.drops_bytes
+        quarters = (low + (high - low) * part // 4 for part in range(5))
+        found |= {min(high, -(-size // STEP_BYTES) * STEP_BYTES) for size in quarters}
+    return sorted(found)
+
+
+def probed(tunnel: Tunnel, mtu: int, returned: Collection[int], this_round: int) -> Tunnel:
+    """Return the tunnel after a round in which these of its `sizes` came back."""
+    if mtu in returned:
+        return Tunnel(probed_round=this_round, has_worked=True)
+    losses = tunnel.losses + 1
+    if tunnel.is_used is False:  # when OVN begins to use it, fresh losses have to confirm the fault
+        losses = min(losses, SUSPECT_LOSSES)
+    tunnel = replace(tunnel, probed_round=this_round, losses=losses)
+    sent = sizes(tunnel, mtu)
+    passes = max((size for size in sent if size in returned), default=0)
+    if not passes:
+        silences = tunnel.silences + 1
+        forgotten = replace(tunnel, passes_bytes=0, drops_bytes=0, path_mtu=0)
+        return replace(forgotten if silences >= SUSPECT_LOSSES else tunnel, silences=silences)
+    drops = min(size for size in sent if size > passes)
+    path_mtu = passes if drops - passes <= STEP_BYTES else tunnel.path_mtu
+    return replace(tunnel, silences=0, passes_bytes=passes, drops_bytes=drops, path_mtu=path_mtu)
+
+
+def to_look_up(tunnels: Mapping[str, Tunnel], this_round: int) -> str | None:
+    """Return the peer whose tunnel usage to look up now. Only one per round: Open vSwitch scans all flows for it."""
+    stale = [
+        (one.looked_up_round, not one.has_worked, peer)
+        for peer, one in tunnels.items()
+        if one.losses >= SUSPECT_LOSSES and this_round - one.looked_up_round >= USE_VALID_ROUNDS
+    ]
+    return min(stale)[2] if stale else None
+
+
+def faults(tunnels: Mapping[str, Tunnel]) -> tuple[TunnelFault, ...]:
+    """Return the failed tunnels that are in use.
+
+    Those that never replied come last: the peer may be an older version.
+    """
+    failed = sorted(
+        (not (one.has_worked or one.path_mtu), peer, one.path_mtu)
+        for peer, one in tunnels.items()
+        if one.losses >= FAILED_LOSSES and one.is_used
+    )
+    return tuple(TunnelFault(peer=peer, path_mtu=path_mtu) for _, peer, path_mtu in failed[:MAX_FAULTS])

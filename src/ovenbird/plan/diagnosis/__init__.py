@@ -1,0 +1,1 @@
+"""The findings of `ovenbird check`, and the choice of connectivity probes."""

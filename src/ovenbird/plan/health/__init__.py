@@ -1,1 +1,0 @@
-"""Health of the cluster: the snapshot, the status derived from it, and its presentation."""

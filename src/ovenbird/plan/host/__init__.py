@@ -1,1 +1,0 @@
-"""Decisions about one host's switch configuration, announcements and routes."""

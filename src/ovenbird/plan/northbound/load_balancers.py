@@ -1,0 +1,149 @@
+"""Rows of a load balancer: one Load_Balancer in its router's Load_Balancer_Group.
+
+The group is attached to the router, whose active gateway balances external traffic. It is also attached to the switches
+of all the router's networks, which balance their workloads' traffic on the client's host (`router.py`, `network.py`).
+Adding a network therefore changes no load balancer, and vice versa.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from ovenbird.model.cluster import bracketed
+from ovenbird.model.ipv6 import embed_ipv4
+from ovenbird.model.objects.kinds import BalancedPort, Declared, Key, LoadBalancer, Network, Port
+from ovenbird.model.reports.load_balancers import Listener, TargetView
+from ovenbird.plan.northbound.hairpin import hairpin_rows
+from ovenbird.plan.northbound.reply_routes import load_balancer_pins, target_address
+from ovenbird.plan.objects import names
+from ovenbird.plan.objects.index_terms import probe_sources, target_ports
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.reachability import router_between
+from ovenbird.plan.objects.rows import OWNER, NbRow, Parent, row_uuid
+from ovenbird.plan.objects.virtual_ips import current_holder
+
+_AFFINITY_FIELDS = frozenset(("ip_src", "ip_dst"))
+_AFFINITY_FIELDS6 = frozenset(("ipv6_src", "ipv6_dst"))
+"""The selection fields for client affinity.
+
+`options:affinity_timeout` also provides affinity, but with it OVN 23.03 loses the first packet of each client
+(measured), and the learned state is lost in a failover.
+"""
+
+
+def router_and_listeners(
+    declared: Declared, spec: LoadBalancer, inventory: InventoryView, announced: Mapping[str, str]
+) -> tuple[str, tuple[Listener, ...]]:
+    """Return the router of a load balancer's first target, and its listeners with the targets behind that router."""
+    routers = (router_between(spec.network, port, inventory) for port in target_ports(spec))
+    router = next(filter(None, routers), None)
+    address = declared.assigned.address
+    if router is None or not address:
+        return "", ()
+    return router, tuple(
+        Listener(socket=f"{bracketed(outside)}:{listener.port}", targets=backends)
+        for outside in (address, spec.address6)
+        for listener in spec.ports
+        if outside
+        and (backends := _backends(listener, spec.network, router, inventory, announced, ipv6=":" in outside))
+    )
+
+
+def load_balancer_rows(
+    declared: Declared, spec: LoadBalancer, inventory: InventoryView, announced: Mapping[str, str]
+) -> tuple[NbRow, ...]:
+    """Return the rows of a load balancer."""
+    router, listeners = router_and_listeners(declared, spec, inventory, announced)
+    vips = {listener.socket: ",".join(target.socket for target in listener.targets) for listener in listeners}
+    if not vips:
+        return ()
+    row = row_uuid("Load_Balancer", declared.name)
+    checks = _health_checks(declared, spec, row, vips)
+    return (
+        NbRow(
+            "Load_Balancer",
+            row,
+            {
+                "name": declared.name,
+                "vips": vips,
+                "protocol": spec.protocol,
+                "selection_fields": _selection_fields(spec),
+                # A UDP client that keeps sending never notices that its target was removed, so its conntrack entry must
+                # be flushed. A TCP connection may finish on its original target.
+                "options": {"ct_flush": "true"} if spec.protocol == "udp" else {},
+                "ip_port_mappings": _ip_port_mappings(declared, listeners, inventory) if checks else {},
+                "external_ids": {OWNER: str(declared.key)},
+            },
+            declared.key,
+            Parent("Load_Balancer_Group", names.load_balancer_group(router), "load_balancer"),
+        ),
+        *checks,
+        *load_balancer_pins(declared, spec, inventory),
+        *hairpin_rows(declared, inventory),
+    )
+
+
+def _selection_fields(spec: LoadBalancer) -> frozenset[str]:
+    if spec.affinity != "client":
+        return frozenset()
+    return _AFFINITY_FIELDS | _AFFINITY_FIELDS6 if spec.address6 else _AFFINITY_FIELDS
+
+
+def _health_checks(declared: Declared, spec: LoadBalancer, parent: str, vips: Iterable[str]) -> list[NbRow]:
+    """Return a health check row for each external address and port."""
+    check = spec.health_check
+    if check is None:
+        return []
+    options = {
+        "interval": str(check.interval_s),
+        "timeout": str(check.timeout_s),
+        "failure_count": str(check.failures),
+        "success_count": str(check.successes),
+    }
+    return [
+        NbRow(
+            "Load_Balancer_Health_Check",
+            row_uuid("Load_Balancer_Health_Check", f"{declared.name} {vip}"),
+            {"vip": vip, "options": options, "external_ids": {OWNER: str(declared.key)}},
+            declared.key,
+            Parent("Load_Balancer", parent, "health_check"),
+        )
+        for vip in vips
+    ]
+
+
+def _ip_port_mappings(declared: Declared, listeners: Iterable[Listener], inventory: InventoryView) -> dict[str, str]:
+    """Map each target's address to its logical port and the health check source address.
+
+    ovn-controller cannot send a probe to a virtual port, so the port of its holder is used. Without a holder, the
+    virtual port is unbound, and the target is marked offline like that of a stopped guest.
+    """
+    sources, found = probe_sources(declared), {}
+    for target in (target for listener in listeners for target in listener.targets):
+        port = inventory.spec(Port, target.port)
+        network = inventory.spec(Network, port.network) if port else None
+        if port and network and (source := sources.get(port.network)):
+            source = embed_ipv4(network.cidr6, source) if network.cidr6 and ":" in target.address else source
+            found[bracketed(target.address)] = f"{target.served_by}:{bracketed(source)}"
+    return found
+
+
+def _backends(
+    listener: BalancedPort,
+    external: str,
+    router: str,
+    inventory: InventoryView,
+    announced: Mapping[str, str],
+    *,
+    ipv6: bool,
+) -> tuple[TargetView, ...]:
+    """Return the targets in declaration order."""
+    found = []
+    for target in listener.targets:
+        port = inventory.get(Key("Port", target.port))
+        address = target_address(port, inventory, ipv6=ipv6) if port else ""
+        if address and router_between(external, target.port, inventory) == router:
+            spec, number = inventory.spec(Port, target.port), target.target_port or listener.port
+            holder = current_holder(target.port, spec, announced) if spec and spec.holders else None
+            found.append(TargetView(port=target.port, address=address, number=number, holder=holder))
+    return tuple(found)

@@ -1,0 +1,109 @@
+"""Routing policies that make replies leave an active-active router through the gateway router that they arrived on.
+
+A floating IP is translated on one gateway router, which tracks its connections. A reply that ECMP sent through another
+one would leave with the wrong source address. OVN 23.03 supports symmetric replies only on gateway routers (ovn-nb(5),
+ecmp_symmetric_reply), so a policy on the distributed router sends the port's traffic to the gateway router that has its
+address. A higher-priority policy for each of the router's own networks exempts internal traffic.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+
+from ovenbird.model.objects.kinds import Declared, Key, LoadBalancer, Network, Port, Router
+from ovenbird.plan.objects import names
+from ovenbird.plan.objects.gateway_ports import (
+    GatewayPort,
+    floating_ip_gateway_port,
+    gateway_port_count,
+    gateway_ports_of,
+    is_pinned,
+)
+from ovenbird.plan.objects.index_terms import target_ports
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.ipv6 import port_address6
+from ovenbird.plan.objects.reachability import router_between
+from ovenbird.plan.objects.rows import OWNER, NbRow, Parent, row_uuid
+from ovenbird.plan.objects.transit import transit_address, transit_address6
+
+_INTERNAL_PRIORITY, _PIN_PRIORITY = 2000, 1000
+"""Policy priorities. The higher one is evaluated first."""
+
+
+def floating_ip_pin(declared: Declared, router: Declared, port: str, inside: Iterable[str]) -> Iterator[NbRow]:
+    """Yield the policies that send a port's traffic through the gateway router of its floating IP."""
+    gateway_port = floating_ip_gateway_port(router, port)
+    if gateway_port is not None and _has_several_gateway_routers(router):
+        for address in inside:
+            yield _pin(declared, router.name, port, address, gateway_port)
+
+
+def load_balancer_pins(declared: Declared, spec: LoadBalancer, inventory: InventoryView) -> Iterator[NbRow]:
+    """Yield the policies that send the targets' replies through the first gateway router, which has the VIP."""
+    for name in target_ports(spec):
+        router_name = router_between(spec.network, name, inventory)
+        router = inventory.get(Key("Router", router_name)) if router_name else None
+        port = inventory.get(Key("Port", name))
+        if router is None or port is None or not _has_several_gateway_routers(router):
+            continue
+        for ipv6 in (False, True) if spec.address6 else (False,):
+            if address := target_address(port, inventory, ipv6=ipv6):
+                yield _pin(declared, router.name, name, address, next(gateway_ports_of(router)))
+
+
+def target_address(port: Declared, inventory: InventoryView, *, ipv6: bool) -> str:
+    """Return a port's IPv4 or IPv6 address, or "" if it has none."""
+    if not ipv6:
+        return port.assigned.address
+    network = inventory.spec(Network, port.spec.network) if isinstance(port.spec, Port) else None
+    return port_address6(port, network) if network else ""
+
+
+def internal_traffic_policy(
+    declared: Declared, router: Declared, cidr: str, outside: Sequence[str] = ()
+) -> Iterator[NbRow]:
+    """Yield the policy that exempts traffic to a prefix behind the router from pinning.
+
+    `outside` has the parts of the prefix that are routed to the external network.
+    """
+    if _has_several_gateway_routers(router):
+        excluded = f" && {_ip(cidr)}.dst != {{{', '.join(outside)}}}" if outside else ""
+        columns = {
+            "priority": _INTERNAL_PRIORITY,
+            "match": f"{_ip(cidr)}.dst == {cidr}{excluded}",
+            "action": "allow",
+            "nexthops": frozenset[str](),
+        }
+        yield _policy(declared, router.name, f"{router.name} inside {cidr}", columns)
+
+
+def _has_several_gateway_routers(router: Declared) -> bool:
+    return isinstance(router.spec, Router) and is_pinned(router.spec) and gateway_port_count(router.spec) > 1
+
+
+def _pin(declared: Declared, router: str, port: str, address: str, gateway_port: GatewayPort) -> NbRow:
+    is_ipv6 = ":" in address
+    columns = {
+        "priority": _PIN_PRIORITY,
+        "match": f"{_ip(address)}.src == {address}",
+        "action": "reroute",
+        "nexthops": frozenset(
+            (transit_address6(gateway_port.number) if is_ipv6 else transit_address(gateway_port.number),)
+        ),
+    }
+    return _policy(declared, router, f"{declared.key} {port} IPv6" if is_ipv6 else f"{declared.key} {port}", columns)
+
+
+def _ip(text: str) -> str:
+    """Return the match field prefix for the family of an address or network (ovn-sb(5))."""
+    return "ip6" if ":" in text else "ip4"
+
+
+def _policy(declared: Declared, router: str, identity: str, columns: dict[str, object]) -> NbRow:
+    return NbRow(
+        "Logical_Router_Policy",
+        row_uuid("Logical_Router_Policy", identity),
+        {**columns, "external_ids": {OWNER: str(declared.key)}},
+        declared.key,
+        Parent("Logical_Router", names.logical_router(router), "policies"),
+    )

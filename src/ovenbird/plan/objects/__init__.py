@@ -1,0 +1,1 @@
+"""The desired state, and what follows directly from declared objects."""

@@ -1,0 +1,130 @@
+"""The gateway ports of a router, which are the unit that is placed on gateways.
+
+Most routers have one gateway port. Active-active routers and routers with `further` have several. Each gateway port has
+an ordered list of gateways, a preferred gateway, and one active gateway.
+
+A gateway port has the name of its router. Those of an active-active router are named "ROUTER_1", "ROUTER_2" and so on,
+and those on additional networks "ROUTER_NETWORK" (declared names contain no underscore).
+
+In NB, it is either a distributed gateway port, which OVN moves automatically when BFD detects a gateway failure, or a
+separate gateway router that is pinned to one chassis and that only the controller moves.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from ovenbird.model.addresses import derived_mac
+from ovenbird.model.objects.kinds import Declared, Router
+from ovenbird.plan.objects import names
+from ovenbird.plan.objects.rows import row_uuid
+
+PINNED_MODES = frozenset({"gateway-router", "active-active"})
+"""The modes that use gateway routers."""
+SHARED = "shared"
+SHARED_FIELDS = ("count", "zones", "failback", "failback_delay_s")
+"""The fields of `gateways` that must be equal among routers that share a gateway list."""
+ACTIVE_ACTIVE = "active-active"
+DEFAULT_ACTIVE = 2
+"""Number of gateway ports of an active-active router if `gateways.active` is not set."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class GatewayPort:
+    """One gateway port of a router."""
+
+    name: str
+    router: str
+    number: int
+    """The 1-based position among the router's gateway ports."""
+    network: str
+    """The name of its ExternalNetwork."""
+    address: str
+    """Its address in that network; "" until admission has assigned one."""
+    mac: str
+    pinned: bool
+    """Whether it is implemented as a gateway router."""
+
+    @property
+    def port(self) -> str:
+        """The name of the logical router port on the external network."""
+        if self.pinned:
+            return names.pinned_port(self.name, self.network)
+        return names.router_port(self.router, self.network)
+
+    @property
+    def peer(self) -> str:
+        """The name of the peer port on the external network's switch."""
+        return names.peer_port(self.network, names.gateway_router_name(self.name) if self.pinned else self.router)
+
+    @property
+    def binding(self) -> str:
+        """The SB logical port that is bound to the active gateway."""
+        if self.pinned:
+            return self.port
+        return names.chassisredirect_port(self.router, self.network)
+
+    @property
+    def group_binding(self) -> str:
+        """The SB logical port that refers to the HA_Chassis_Group of this gateway port."""
+        return f"cr-{names.watch_port(self.name)}" if self.pinned else self.binding
+
+
+def is_pinned(spec: Router) -> bool:
+    """Whether a router uses gateway routers."""
+    return spec.external is not None and spec.gateways.mode in PINNED_MODES
+
+
+def gateway_port_count(spec: Router) -> int:
+    """Return the number of a router's gateway ports, each of which has one external address."""
+    if spec.external is None:
+        return 0
+    return (spec.gateways.active or DEFAULT_ACTIVE) if spec.gateways.mode == ACTIVE_ACTIVE else len(spec.externals)
+
+
+def gateway_port_networks(spec: Router) -> tuple[str, ...]:
+    """Return the ExternalNetwork of each of a router's gateway ports."""
+    if spec.gateways.mode != ACTIVE_ACTIVE:
+        return tuple(external.network for external in spec.externals)
+    return (spec.external.network,) * gateway_port_count(spec) if spec.external else ()
+
+
+def gateway_port_names(router: str, spec: Router) -> tuple[str, ...]:
+    """Return the names of a router's gateway ports."""
+    wanted = gateway_port_count(spec)
+    if spec.gateways.mode != ACTIVE_ACTIVE:
+        return (router,)[:wanted] + tuple(f"{router}_{each.network}" for each in spec.further)
+    return tuple(f"{router}_{number}" for number in range(1, wanted + 1))
+
+
+def router_of(gateway_port: str) -> str:
+    """Return the router name for the name of a gateway port."""
+    return gateway_port.partition("_")[0]
+
+
+def gateway_ports_of(declared: Declared) -> Iterator[GatewayPort]:
+    """Yield the gateway ports of a declared router, in order."""
+    spec, assigned = declared.spec, declared.assigned
+    if not isinstance(spec, Router) or spec.external is None:
+        return
+    addresses = (assigned.address, *assigned.others)
+    networks = gateway_port_networks(spec)
+    for at, name in enumerate(gateway_port_names(declared.name, spec)):
+        address = addresses[at] if at < len(addresses) else ""
+        own = assigned.mac if at == 0 else ""
+        yield GatewayPort(
+            name=name,
+            router=declared.name,
+            number=at + 1,
+            network=networks[at],
+            address=address,
+            mac=own or derived_mac("router", name, address),
+            pinned=is_pinned(spec),
+        )
+
+
+def floating_ip_gateway_port(router: Declared, port: str) -> GatewayPort | None:
+    """Return the gateway port for a port's floating IP. It is stable while the number of gateway ports is unchanged."""
+    gateway_ports = tuple(gateway_ports_of(router))
+    return gateway_ports[int(row_uuid("Leg", port)[:8], 16) % len(gateway_ports)] if gateway_ports else None

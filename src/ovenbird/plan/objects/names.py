@@ -1,0 +1,128 @@
+"""The names and UUIDs of Ovenbird's rows in NB, defined in one place so that all components agree.
+
+Declared names contain no underscore, so "_" is an unambiguous separator. A router port and its peer switch port must
+have different names even if the router and the network have the same name, because ovn-northd keeps router ports and
+switch ports in one namespace (ovn-nb(5), Logical_Router_Port.name).
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+
+from ovenbird.model.names import VLAN_SUFFIX
+from ovenbird.plan.objects.rows import row_uuid
+
+_CACHE_SIZE = 4096
+"""Number of networks whose UUIDs are cached. Every port of a network needs them."""
+
+
+def router_port(router: str, network: str) -> str:
+    """Return the name of a router's port in a Network or ExternalNetwork."""
+    return f"{router}_{network}"
+
+
+def network_of_router_port(port: str) -> str:
+    """Return the network of a port that `router_port` or `pinned_port` has named."""
+    return port.rpartition("_")[2]
+
+
+def peer_port(network: str, router: str) -> str:
+    """Return the name of the switch port that connects to a router."""
+    return f"{network}_to_{router}"
+
+
+def localnet_port(network: str) -> str:
+    """Return the name of the localnet port of an ExternalNetwork or a VLAN network."""
+    return f"{network}_localnet"
+
+
+def vlan_physnet(physnet: str) -> str:
+    """Return the name under which OVN knows a physical network for VLAN networks.
+
+    `ovn-chassis-mac-mappings` is set per name. A gateway needs a chassis MAC address on these VLANs but must not have
+    one on external networks, because ovn-controller 23.03.1 keeps replacing the router's MAC address with it after a
+    failover.
+    """
+    return physnet + VLAN_SUFFIX
+
+
+def watch(external: str) -> str:
+    """Return the name of the port and HA chassis group that keep BFD running among an ExternalNetwork's gateways."""
+    return f"{external}_watch"
+
+
+def chassisredirect_port(router: str, external: str) -> str:
+    """Return the chassisredirect port that ovn-northd creates in SB, which is bound to the active gateway."""
+    return f"cr-{router_port(router, external)}"
+
+
+def pinned_port(gateway_port: str, external: str) -> str:
+    """Return the name of a gateway router's external port, which SB binds to the active gateway."""
+    return f"{gateway_port}_gw_{external}"
+
+
+def watch_port(gateway_port: str) -> str:
+    """Return the name of the port that enables BFD for the gateways of a gateway router. It forwards no traffic."""
+    return f"{gateway_port}__watch"
+
+
+def gateway_router_name(gateway_port: str) -> str:
+    """Return the name of the gateway router for a gateway port."""
+    return f"{gateway_port}_gw"
+
+
+def gateway_router(gateway_port: str) -> str:
+    """Return the UUID of the gateway router for a gateway port."""
+    return row_uuid("Logical_Router", gateway_router_name(gateway_port))
+
+
+@lru_cache(_CACHE_SIZE)
+def network_switch(network: str) -> str:
+    """Return the UUID of a Network's Logical_Switch."""
+    return row_uuid("Logical_Switch", f"Network/{network}")
+
+
+def external_switch(external: str) -> str:
+    """Return the UUID of an ExternalNetwork's Logical_Switch."""
+    return row_uuid("Logical_Switch", f"ExternalNetwork/{external}")
+
+
+def logical_router(router: str) -> str:
+    """Return the UUID of a Router's Logical_Router."""
+    return row_uuid("Logical_Router", router)
+
+
+def gateway_group(gateway_port: str) -> str:
+    """Return the UUID of a gateway port's HA_Chassis_Group, which has the name of the gateway port."""
+    return row_uuid("HA_Chassis_Group", gateway_port)
+
+
+def load_balancer_group(router: str) -> str:
+    """Return the UUID of a Router's Load_Balancer_Group, which has the name of the router."""
+    return row_uuid("Load_Balancer_Group", router)
+
+
+def port_group_name(group: str) -> str:
+    """Return the name of a SecurityGroup's port group. Its address sets have the suffixes "_ip4" and "_ip6".
+
+    Names in match expressions cannot contain "-" (ovn-sb(5)), and declared names cannot contain "_".
+    """
+    return f"sg_{group.replace('-', '_')}"
+
+
+@lru_cache(_CACHE_SIZE)
+def port_group(group: str) -> str:
+    """Return the UUID of a SecurityGroup's Port_Group."""
+    return row_uuid("Port_Group", group)
+
+
+@lru_cache(_CACHE_SIZE)
+def dhcp_options(network: str) -> str:
+    """Return the UUID of a Network's DHCP_Options."""
+    return row_uuid("DHCP_Options", network)
+
+
+@lru_cache(_CACHE_SIZE)
+def dhcpv6_options(network: str) -> str:
+    """Return the UUID of a Network's DHCP_Options for IPv6."""
+    return row_uuid("DHCP_Options", f"{network} IPv6")

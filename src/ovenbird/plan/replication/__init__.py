@@ -1,0 +1,1 @@
+"""Which conntrack entries gateways replicate, and what each side knows."""

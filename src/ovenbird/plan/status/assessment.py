@@ -1,0 +1,390 @@
+"""Evaluates the health of a cluster: independent rules turn one snapshot into a status and its reasons. Pure.
+
+docs/reference/health.md lists the rules. Those for databases, hosts, gateways and the data path are in the `rules`
+package. A failed query alone never makes the status DOWN; `tests/core/status/test_health.py` checks this as a property.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+
+from ovenbird.model.reports.facts import NorthdState
+from ovenbird.model.reports.heartbeat import is_reporting, is_silent
+from ovenbird.plan.gateways.foreign_states import FOREIGN_KIND
+from ovenbird.plan.status.bfd_sessions import down_by_bfd, sessions_needed
+from ovenbird.plan.status.certificates import certificate_problems
+from ovenbird.plan.status.clients import client_reasons
+from ovenbird.plan.status.observation import Chassis, Controller, Northd, RouterView, Snapshot
+from ovenbird.plan.status.reason import TRAFFIC_CONTINUES, HealthStatus, Reason, because, degraded, down, unknown
+from ovenbird.plan.status.rules.active_backup import pacemaker_rules
+from ovenbird.plan.status.rules.address_conflicts import address_rules
+from ovenbird.plan.status.rules.databases import database_rules
+from ovenbird.plan.status.rules.gateways import gateway_findings, unanswered_next_hops
+from ovenbird.plan.status.rules.hosts import host_rules
+from ovenbird.plan.status.rules.load_balancers import load_balancer_rules
+from ovenbird.plan.status.rules.operations import operation_rules
+from ovenbird.plan.status.rules.tunnels import tunnel_rules
+from ovenbird.plan.status.rules.vlans import vlan_rules
+from ovenbird.plan.status.rules.workloads import workload_rules
+
+CONFIRM_STALE_S = 10.0
+"""Twice the time after which a controller resigns if its writes are not confirmed."""
+LAG_GRACE_S = 10.0
+"""Time that a chassis may take to confirm a change in SB."""
+
+
+@dataclass(frozen=True, slots=True)
+class Health:
+    """The health status and every reason for it, worst first."""
+
+    verdict: HealthStatus
+    reasons: tuple[Reason, ...] = ()
+
+    def about(self, section: str, subject: str) -> HealthStatus:
+        """Return the status of one subject in a section."""
+        return worst(reason for reason in self.reasons if reason.section == section and reason.subject == subject)
+
+
+SEVERITY = (HealthStatus.HEALTHY, HealthStatus.DEGRADED, HealthStatus.DOWN)
+
+
+def worst(reasons: Iterator[Reason] | tuple[Reason, ...] | list[Reason]) -> HealthStatus:
+    """Return the worst status among the reasons; healthy if there are none."""
+    return max((reason.verdict for reason in reasons), key=SEVERITY.index, default=HealthStatus.HEALTHY)
+
+
+def evaluate_health(snapshot: Snapshot) -> Health:
+    """Apply all rules to a snapshot."""
+    reasons = [reason for rule in RULES for reason in rule(snapshot)]
+    ordered = sorted(reasons, key=lambda reason: SEVERITY.index(reason.verdict), reverse=True)
+    return Health(worst(ordered), tuple(ordered))
+
+
+def northd_rules(snapshot: Snapshot) -> Iterator[Reason]:
+    """Check the ovn-northd instances."""
+    if not snapshot.northds:
+        return
+    by_state: dict[NorthdState, list[Northd]] = {state: [] for state in NorthdState}
+    for northd in snapshot.northds:
+        by_state[northd.state].append(northd)
+    active, unresponsive = by_state[NorthdState.ACTIVE], by_state[NorthdState.UNKNOWN]
+    states = ", ".join(f"{northd.host} {northd.state.value}{_age_suffix(northd.age_s)}" for northd in snapshot.northds)
+    hosts = [northd.host for northd in snapshot.northds]
+    if not active and not unresponsive and any(northd.age_s is not None for northd in by_state[NorthdState.STANDBY]):
+        yield degraded("northd.taking_over", "northd", f"no ovn-northd has reported being active yet: {states}").on(
+            *hosts
+        )
+    elif not active and not unresponsive:
+        hint = f"changes do not reach the hosts; {TRAFFIC_CONTINUES}"
+        yield down("northd.none_active", "northd", f"no ovn-northd is active: {states}", hint).on(*hosts)
+    elif not active:
+        yield unknown("northd.unknown_active", "northd", f"no ovn-northd is known to be active: {states}").on(*hosts)
+    if len(active) > 1:
+        yield degraded("northd.two_active", "northd", f"more than one ovn-northd reports being active: {states}").on(
+            *hosts
+        )
+    for northd in snapshot.northds:
+        yield from _northd(northd, is_covered=bool(active))
+
+
+def _northd(northd: Northd, *, is_covered: bool) -> Iterator[Reason]:
+    if northd.state in (NorthdState.STOPPED, NorthdState.PAUSED):
+        yield degraded("northd.missing", "northd", f"ovn-northd on {northd.host} is {northd.state.value}").on(
+            northd.host
+        )
+    elif northd.state is NorthdState.UNKNOWN and northd.hangs:
+        message = f"ovn-northd on {northd.host} is running but not responding: it is hung or busy with a large change"
+        hint = f"if this persists, kill ovn-northd on {northd.host}; the agent restarts it"
+        yield degraded("northd.hangs", "northd", message, hint).on(northd.host)
+    elif northd.state is NorthdState.UNKNOWN and is_covered:
+        message = f"the state of ovn-northd on {northd.host} is unknown{because(northd.why)}"
+        yield unknown("northd.unknown", "northd", message).on(northd.host)
+
+
+def progress_rules(snapshot: Snapshot) -> Iterator[Reason]:
+    """Check that changes in NB reach SB, regardless of the state that ovn-northd reports."""
+    silent_s = snapshot.northd_silent_s
+    if silent_s is None or silent_s <= snapshot.northd_timeout_s:
+        return
+    active = ", ".join(one.host for one in snapshot.northds if one.state is NorthdState.ACTIVE)
+    message = (
+        f"ovn-northd has not updated SB for {silent_s:.0f} s: nb_cfg is {snapshot.nb_cfg} in NB and "
+        f"{snapshot.sb_has} in SB"
+    )
+    log = f"ovn-northd.log on {active}" if active else "ovn-northd.log"
+    hint = f"changes do not reach the hosts; {TRAFFIC_CONTINUES}. See {log}"
+    yield degraded("northd.behind", "northd", message, hint)
+
+
+def _age_suffix(age_s: float | None) -> str:
+    return "" if age_s is None else f" ({age_s:.0f} s ago)"
+
+
+def active_controller(seen: Controller) -> str | None:
+    """Return the active controller's host: "" if there is none or the recorded one is stale, None if unknown."""
+    if seen.holder and seen.confirmed_age_s is not None and seen.confirmed_age_s > CONFIRM_STALE_S:
+        return "" if seen.nb_epoch is not None else None
+    return seen.holder
+
+
+def controller_rules(snapshot: Snapshot) -> Iterator[Reason]:
+    """Check the active controller."""
+    seen = snapshot.controller
+    if seen.holder is None or seen.epoch is None:
+        yield unknown("controller.unknown", "controller", f"the active controller is unknown{because(seen.why)}")
+        return
+    if not seen.holder:
+        yield degraded(
+            "controller.none",
+            "controller",
+            "there is no active controller: changes to the desired state are not applied",
+        )
+        return
+    if seen.nb_epoch is not None and seen.nb_epoch != seen.epoch:
+        message = f"NB is at epoch {seen.nb_epoch}, but the controller on {seen.holder} has epoch {seen.epoch}"
+        yield degraded("controller.fence", "controller", f"{message}: a controller takeover is in progress")
+    if seen.nb_epoch is None:
+        yield unknown("controller.unknown", "controller", f"the controller's state in NB is unknown{because(seen.why)}")
+    if seen.confirmed_age_s is not None and seen.confirmed_age_s > CONFIRM_STALE_S:
+        age = f"{seen.confirmed_age_s:.0f} s"
+        message = f"the controller on {seen.holder} has had no NB write confirmed for {age}{because(seen.why)}"
+        yield degraded("controller.silent", "controller", message)
+    declared, held = seen.declared_revision, seen.nb_revision
+    if declared is not None and held is not None and held < declared:
+        yield degraded(
+            "controller.behind",
+            "controller",
+            f"NB is at revision {held}, but the desired state is at revision {declared}",
+        )
+
+
+def chassis_rules(snapshot: Snapshot) -> Iterator[Reason]:
+    """Check each chassis."""
+    for chassis in snapshot.chassis:
+        name = chassis.name
+        if not chassis.declared:
+            message = f"{name} is a chassis in SB but not a host of this cluster"
+            hint = "add the host to the cluster, with --adopt if it still runs OVN, or delete the chassis from SB"
+            yield degraded("chassis.undeclared", name, message, hint)
+            continue
+        if chassis.registered is None:
+            yield unknown(
+                "chassis.unknown", name, f"it is unknown whether {name} is registered in SB{because(chassis.why)}"
+            )
+        elif not chassis.registered:
+            yield degraded("chassis.unregistered", name, f"{name} is not registered as a chassis in SB")
+        if chassis.heartbeat_age_s is None:
+            message = f"the state of the agent on {name} is unknown{because(chassis.heartbeat_why)}"
+            yield unknown("chassis.agent_unknown", name, message)
+        elif is_silent(chassis.heartbeat_age_s):
+            age = f"{chassis.heartbeat_age_s:.0f} s"
+            yield unknown("chassis.agent_silent", name, f"the agent on {name} has sent no heartbeat for {age}")
+        else:
+            yield from _daemons(chassis)
+        if chassis.registered and _lags(snapshot, chassis.nb_cfg):
+            has = f"nb_cfg {chassis.nb_cfg or 0} of {snapshot.sb_cfg}"
+            message = f"{name} is lagging: it has not applied the latest changes ({has})"
+            yield degraded("chassis.lagging", name, message)
+
+
+def _daemons(chassis: Chassis) -> Iterator[Reason]:
+    for daemon in chassis.dead_daemons:
+        yield degraded("chassis.daemon_dead", chassis.name, f"{daemon} is not running on {chassis.name}")
+    if chassis.connected is False:
+        message = f"ovn-controller on {chassis.name} is not connected to SB"
+        hint = "a standby gateway cannot take over without this connection"
+        yield degraded("chassis.disconnected", chassis.name, message, hint)
+
+
+def _lags(snapshot: Snapshot, nb_cfg: int | None) -> bool:
+    if snapshot.sb_cfg is None:
+        return False
+    is_recent = snapshot.sb_cfg_age_s is not None and snapshot.sb_cfg_age_s <= LAG_GRACE_S
+    return (nb_cfg or 0) < (snapshot.sb_cfg_due if is_recent else snapshot.sb_cfg)
+
+
+def unreachable_rules(snapshot: Snapshot) -> Iterator[Reason]:
+    """Report hosts that their BFD peers see as down. BFD detects this long before a heartbeat is missed."""
+    for name in sorted(down_by_bfd(snapshot)):
+        by = ", ".join(sorted({one.host for one in snapshot.bfd if one.peer == name and one.up is False}))
+        message = f"{name} is down or unreachable: BFD to it is down on {by}"
+        yield degraded(
+            "chassis.dead", name, message, f"check the power and network of {name}; its last report is out of date"
+        )
+
+
+def bfd_rules(snapshot: Snapshot) -> Iterator[Reason]:
+    """Check the BFD sessions that gateway groups need."""
+    reported = {(one.host, one.peer): one.up for one in snapshot.bfd if one.up is not None and is_reporting(one.age_s)}
+    for first, second in sessions_needed(snapshot.all_routers):
+        ends = [reported[pair] for pair in ((first, second), (second, first)) if pair in reported]
+        subject = f"{first}-{second}"
+        if not ends:
+            yield unknown("bfd.unknown", subject, f"the state of BFD between {first} and {second} is unknown").on(
+                first, second
+            )
+        elif not all(ends):
+            yield degraded("bfd.down", subject, f"BFD between {first} and {second} is down").on(first, second)
+
+
+def is_gateway_up(snapshot: Snapshot, name: str) -> bool | None:
+    """Return whether a gateway is up, based on its registration and its peers' BFD state; None if unknown."""
+    seen = next((chassis for chassis in snapshot.chassis if chassis.name == name), None)
+    if seen is not None and seen.registered is False:
+        return False
+    fresh = [one for one in snapshot.bfd if one.up is not None and is_reporting(one.age_s)]
+    by_others = [one.up for one in fresh if one.peer == name]
+    if by_others:
+        # The peers' view overrides the gateway's own last report.
+        return any(by_others)
+    if any(one.up for one in fresh if one.host == name):
+        return True
+    if seen is None or seen.registered is None or seen.heartbeat_age_s is None:
+        return None
+    return True if is_reporting(seen.heartbeat_age_s) else None
+
+
+def gateway_liveness(snapshot: Snapshot) -> dict[str, bool | None]:
+    """Return whether each active or standby gateway of any router is up."""
+    names = {name for router in snapshot.all_routers for name in _candidates(router)}
+    return {name: is_gateway_up(snapshot, name) for name in names}
+
+
+def router_rules(snapshot: Snapshot) -> Iterator[Reason]:
+    """Check each router that has a gateway port."""
+    if snapshot.routers is None:
+        yield unknown(
+            "router.unknown", "routers", f"the routers' active gateways are unknown{because(snapshot.routers_why)}"
+        )
+        return
+    live = gateway_liveness(snapshot)
+    stranded = [router.name for router in snapshot.routers if _has_no_gateway(router, live)]
+    verdict = HealthStatus.DOWN if len(stranded) == len(snapshot.routers) else HealthStatus.DEGRADED
+    for router in snapshot.routers:
+        if router.name in stranded:
+            yield _no_gateway_reason(router, verdict)
+        elif router.active is None:
+            message = f"the active gateway of {router.name} is unknown{because(router.why)}"
+            yield unknown("router.unknown", router.name, message)
+        else:
+            yield from _moved(router)
+            yield from _standby_reasons(router, live, snapshot.drained)
+    for router in snapshot.managed_routers:
+        # `rules.workloads` reports a foreign router without a live gateway.
+        if not _has_no_gateway(router, live):
+            yield from _standby_reasons(router, live, snapshot.drained)
+
+
+def gateway_rules(snapshot: Snapshot) -> Iterator[Reason]:
+    """Check the gateways themselves: their health checks, their SB connections and partitions between them."""
+    yield from gateway_findings(snapshot)
+    yield from unanswered_next_hops(snapshot)
+
+
+def why_unhealthy(snapshot: Snapshot, router: RouterView, name: str) -> str:
+    """Return why a gateway is unhealthy for a router; "" if it is healthy or no reason is known."""
+    if router.lacking is not None:
+        return router.lacking.get(name, "")
+    there = (one for one in snapshot.fitness if one.name == name and one.physnet == router.physnet)
+    return next((one.unfit or "; ".join(one.bad) for one in there), "")
+
+
+def _candidates(router: RouterView) -> set[str]:
+    return {name for name, _ in router.gateways} | ({router.active} if router.active else set())
+
+
+def _has_no_gateway(router: RouterView, live: dict[str, bool | None]) -> bool:
+    return router.active == "" or (router.active is not None and live.get(router.active) is False)
+
+
+def _no_gateway_reason(router: RouterView, verdict: HealthStatus) -> Reason:
+    cause = (
+        f"{router.active} is unreachable and no standby has taken over"
+        if router.active
+        else "no gateway has claimed its port"
+    )
+    candidates = ", ".join(name for name, _ in router.gateways)
+    # SB lists no candidates if no gateway is eligible, or if ovn-northd has not updated SB yet.
+    hint = (
+        f"candidate gateways: {candidates}"
+        if candidates
+        else "SB lists no gateway for this router: run `ovenbird gateway list`"
+    )
+    message = f"{router.name} has no active gateway: {cause}"
+    return Reason(verdict=verdict, rule="router.no_gateway", subject=router.name, message=message, hint=hint)
+
+
+def _moved(router: RouterView) -> Iterator[Reason]:
+    preferred = router.gateways[0][0] if router.gateways else router.active
+    if router.active != preferred:
+        message = f"{router.name} is active on {router.active} instead of its preferred gateway {preferred}"
+        yield degraded("router.moved", router.name, message)
+
+
+def _standby_reasons(router: RouterView, live: dict[str, bool | None], drained: frozenset[str]) -> Iterator[Reason]:
+    dead = [name for name, _ in router.gateways if live.get(name) is False]
+    if len(router.gateways) > 1 and len(router.gateways) - len(dead) <= 1:
+        message = f"{router.name} has no standby gateway (down: {', '.join(dead)})"
+        yield degraded(
+            "router.last_gateway", router.name, message, "one more gateway failure stops its north-south traffic"
+        )
+        return
+    others = standbys(router, live)
+    if others and drained.issuperset(others):
+        message = f"{router.name} has no standby gateway (drained: {', '.join(others)})"
+        hint = f"Run `ovenbird gateway undrain {others[0]}` when the maintenance is finished"
+        yield degraded("router.drained_standby", router.name, message, hint)
+
+
+def standbys(router: RouterView, live: Mapping[str, bool | None]) -> list[str]:
+    """Return a router's standby gateways in failover order, drained ones included. See `gateway_liveness`."""
+    return [name for name, _ in router.gateways if name != router.active and live.get(name) is not False]
+
+
+def certificate_rules(snapshot: Snapshot) -> Iterator[Reason]:
+    """Check the hosts' certificates."""
+    yield from (
+        degraded(*found)
+        for found in certificate_problems(snapshot.certificates, snapshot.at_s, snapshot.manual_tls_dir)
+    )
+
+
+def client_rules(snapshot: Snapshot) -> Iterator[Reason]:
+    """Check the clients of NB and SB."""
+    return client_reasons(snapshot.client_needs)
+
+
+def problem_rules(snapshot: Snapshot) -> Iterator[Reason]:
+    """Report the declared objects that the controller cannot realise."""
+    for problem in snapshot.problems or ():
+        kind, _, name = problem.subject.partition("/")
+        if kind == FOREIGN_KIND:
+            hint = "Move it in that system, or run `ovenbird gateway move` to try again"
+            yield degraded("foreign_router.disputed", name, f"the foreign router {name} {problem.detail}", hint)
+        else:
+            yield degraded("problem", problem.subject, f"{problem.subject}: {problem.detail}")
+
+
+RULES: tuple[Callable[[Snapshot], Iterator[Reason]], ...] = (
+    unreachable_rules,
+    host_rules,
+    database_rules,
+    pacemaker_rules,
+    northd_rules,
+    progress_rules,
+    controller_rules,
+    chassis_rules,
+    bfd_rules,
+    router_rules,
+    gateway_rules,
+    tunnel_rules,
+    vlan_rules,
+    address_rules,
+    workload_rules,
+    load_balancer_rules,
+    certificate_rules,
+    client_rules,
+    operation_rules,
+    problem_rules,
+)

@@ -1,0 +1,74 @@
+"""Health rules for external addresses, based on the gateways' probes (`plan.gateway_host.address_conflicts`). Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from ovenbird.model.cluster import Role
+from ovenbird.model.problems import first_few
+from ovenbird.model.reports.address_conflicts import AddressConflict
+from ovenbird.model.reports.facts import State
+from ovenbird.plan.status.observation import Report, Snapshot
+from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Reason, degraded, unknown
+
+
+def address_rules(snapshot: Snapshot) -> Iterator[Reason]:
+    """Check the external addresses for conflicts."""
+    duplicates: dict[str, dict[str, AddressConflict]] = {}
+    for host, report in sorted(snapshot.reports.items()):
+        for conflict in report.facts.addresses.conflicts if report.facts.addresses else ():
+            if conflict.other_mac == conflict.mac:
+                duplicates.setdefault(conflict.port, {}).setdefault(host, conflict)
+            else:
+                yield _conflict(snapshot, host, conflict)
+        yield from _unchecked(host, report)
+    for by_host in duplicates.values():
+        yield _duplicate(snapshot, by_host)
+
+
+def _conflict(snapshot: Snapshot, host: str, conflict: AddressConflict) -> Reason:
+    owner = snapshot.address_owners.get((conflict.localnet, conflict.address))
+    message = (
+        f"address conflict: another machine ({conflict.other_mac}) is using {conflict.address} of "
+        f"{owner or f'router port {conflict.port}'} on {_segment(conflict)}, detected by {host}"
+    )
+    hint = (
+        f"find {conflict.other_mac} in the switches' MAC tables and remove the address from that machine, or give "
+        f"{owner or 'the router'} another address"
+    )
+    return degraded("address.conflict", owner or conflict.address, message, hint)
+
+
+def _duplicate(snapshot: Snapshot, by_host: Mapping[str, AddressConflict]) -> Reason:
+    host, conflict = next(iter(by_host.items()))
+    router = snapshot.address_owners.get((conflict.localnet, conflict.mac))
+    what = f"{conflict.address} ({conflict.mac}) of {router or f'router port {conflict.port}'} on {_segment(conflict)}"
+    if len(by_host) > 1:
+        message = f"gateways {' and '.join(by_host)} are active at the same time for {what}"
+        hint = "check the tunnels between these gateways and their connections to SB"
+    else:
+        gateways = (each for each in snapshot.hosts if Role.GATEWAY in each.roles and conflict.physnet in each.uplinks)
+        silent = [each.name for each in gateways if each.name not in snapshot.reports]
+        suspects = (
+            f"{first_few(silent)}, whose agent is not reporting" if silent else "a removed, replaced or cloned host"
+        )
+        message = f"a second gateway besides {host} is active for {what}"
+        hint = (
+            f"it may be {suspects}; find the switch port other than {host}'s that learns {conflict.mac}, "
+            "and disconnect that machine or stop its Open vSwitch"
+        )
+    return degraded("address.duplicate_gateway", router or conflict.port, message, hint)
+
+
+def _unchecked(host: str, report: Report) -> Iterator[Reason]:
+    """Yield missing evidence, unless the gateway's health check already names a fault there."""
+    findings = report.facts.fitness.by_physnet()
+    for physnet, unchecked in sorted(report.facts.addresses.unchecked.items()) if report.facts.addresses else ():
+        is_explained = any(each.state is State.BAD for each in findings.get(physnet, {}).values())
+        if not is_explained and report.elapsed_s(unchecked.since_s) > UNKNOWN_GRACE_S:
+            message = f"{host} does not check for address conflicts on physical network {physnet}: {unchecked.why}"
+            yield unknown("address.unchecked", host, message, f"see the agent's log on {host}")
+
+
+def _segment(conflict: AddressConflict) -> str:
+    return f"physical network {conflict.physnet}" + (f", VLAN {conflict.vlan}" if conflict.vlan else "")

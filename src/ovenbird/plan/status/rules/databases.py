@@ -1,0 +1,217 @@
+"""Health rules for the databases: quorum, based on the actual Raft membership, and the state of each member. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from ovenbird.model.cluster import Database
+from ovenbird.model.reports.facts import DIVERGED
+from ovenbird.plan.raft.quorum import majority
+from ovenbird.plan.status.observation import DatabaseView, Member, MemberState, Snapshot
+from ovenbird.plan.status.reason import Reason, because, degraded, down, unknown
+from ovenbird.plan.status.rules.replicas import replica_rules
+
+RUNNING_STATES = (MemberState.LEADER, MemberState.FOLLOWER, MemberState.DISCONNECTED)
+ANSWERED_S = 1.0
+"""A term that is this recent was read while the probe was waiting."""
+LATE_S = 0.5
+"""Half the time that a member has to respond."""
+
+
+def is_overloaded(snapshot: Snapshot) -> bool:
+    """Whether the observer's own slowness may be why members did not respond."""
+    return snapshot.late_s >= LATE_S and any(view.members_in(MemberState.UNKNOWN) for view in snapshot.databases)
+
+
+def database_rules(snapshot: Snapshot) -> Iterator[Reason]:
+    """Check each database and its disks."""
+    for database in snapshot.databases:
+        if database.is_active_backup:
+            yield from replica_rules(database, snapshot.observer)
+            continue
+        yield from _quorum(database, snapshot.observer)
+        yield from _members(database, is_overloaded=is_overloaded(snapshot))
+        yield from _stale_members(database)
+        yield from _consistency(database)
+        yield from _withdrawn(database)
+    yield from _two_members(snapshot)
+    for disk in snapshot.disks:
+        message = f"the database disk on {disk.host} ({disk.directory}) has a problem: {disk.trouble}"
+        hint = (
+            "the databases stop before the disk is full and restart when space is freed; a slow disk delays "
+            "every change"
+        )
+        yield degraded("database.disk", disk.host, message, hint)
+
+
+def _two_members(snapshot: Snapshot) -> Iterator[Reason]:
+    """Two Raft members fail twice as often as one, and tolerate no failure either."""
+    view = next(iter(snapshot.databases), None)
+    if view is not None and not view.is_active_backup and len(view.members) == 2:
+        message = f"the databases have two Raft members ({_hosts(view.members)}): if either fails, quorum is lost"
+        hint = "Add a third central host with `ovenbird host add NAME`, or run `ovenbird db convert active-backup`"
+        yield degraded("database.two_members", "databases", message, hint).on(*_names(view.members))
+
+
+def _quorum(database: DatabaseView, observer: str) -> Iterator[Reason]:
+    name, voters = database.name, database.voters
+    connected = database.members_in(MemberState.LEADER, MemberState.FOLLOWER)
+    disconnected = database.members_in(MemberState.DISCONNECTED)
+    lost = [one for one in voters if one.state not in (MemberState.LEADER, MemberState.FOLLOWER, MemberState.UNKNOWN)]
+    unresponsive = [one for one in voters if one.state is MemberState.UNKNOWN]
+    leaders = database.members_in(MemberState.LEADER)
+    if not connected and len(voters) - len(lost) < database.quorum:
+        yield down("database.no_quorum", name, f"{name} has no quorum: {_states(lost)}", quorum_hint(database)).on(
+            *_names(lost)
+        )
+    elif not connected and disconnected and unresponsive:
+        yield down(
+            "database.cut_off",
+            name,
+            f"{name} has no quorum as seen from {observer}: {_states(disconnected)}; no response from "
+            f"{_hosts(unresponsive)}",
+            f"{quorum_hint(database)}; if only {observer} is partitioned, check the status on another central host",
+        ).on(observer, *_names(disconnected), *_names(unresponsive))
+    elif connected and not leaders and not unresponsive:
+        yield degraded("database.no_leader", name, f"{name} has no leader: an election is in progress")
+    if len(leaders) > 1:
+        former = min(leaders, key=lambda one: one.term or 0).host
+        hint = f"The old leader cannot commit and steps down automatically; if not, run `ovenbird db restart {former}`"
+        yield degraded("database.two_leaders", name, f"{name}: {_hosts(leaders)} each claim to be the leader", hint).on(
+            *_names(leaders)
+        )
+    if len({member.cid for member in database.members if member.cid}) > 1:
+        ids = ", ".join(f"{member.host} {member.cid[:8]}" for member in database.members if member.cid)
+        yield degraded(
+            "database.two_clusters",
+            name,
+            f"split brain: the members of {name} belong to different Raft clusters: {ids}",
+            "On each host of the wrong cluster, run `systemctl stop ovenbird 'ovenbird-*_db'`, move the database "
+            f"file and /var/lib/ovenbird/replaced-{name}.cids away, and run `systemctl start ovenbird`; the host then "
+            "joins the other cluster",
+        ).on(*(member.host for member in database.members if member.cid))
+
+
+def quorum_hint(database: DatabaseView) -> str:
+    """Return the hint for restoring quorum. It asks to bring back only hosts that are down."""
+    running = [one for one in database.voters if one.state in RUNNING_STATES]
+    off = [one for one in database.voters if one.state in (MemberState.ABSENT, MemberState.UNKNOWN)]
+    off = [one for one in off if one.host not in database.withdrawn]
+    short = database.quorum - len(running)
+    needed = f"quorum needs {database.quorum} of {len(database.voters)} members, {len(running)} running"
+    if short <= 0:
+        return f"{_hosts(running)} are running but cannot reach each other: check the network between them"
+    if len(off) < short:
+        where = f" on {running[0].host}" if running else " on a surviving central host"
+        return f"{needed}, and too few of the others can return: run `ovenbird db recover`{where}"
+    if len(off) == short:
+        return f"bring back {_hosts(off)}: {needed}"
+    return f"bring back {'one' if short == 1 else short} of these hosts: {_hosts(off)}"
+
+
+def _members(database: DatabaseView, *, is_overloaded: bool) -> Iterator[Reason]:
+    if not database.members_in(MemberState.LEADER, MemberState.FOLLOWER) and database.members_in(
+        MemberState.DISCONNECTED
+    ):
+        return  # the quorum rule has already reported these members
+    name = database.name
+    for member in database.members_in(MemberState.DISCONNECTED, MemberState.ABSENT):
+        if member.host in database.withdrawn:
+            continue
+        yield degraded("database.member_missing", name, f"{name}: {_states([member])}", _member_hint(member)).on(
+            member.host
+        )
+    for member in database.members_in(MemberState.UNKNOWN):
+        yield unknown(
+            "database.member_unknown",
+            name,
+            f"{name}: no response from {member.host}{because(member.why)}",
+            "" if is_overloaded else _member_hint(member),
+        ).on(member.host)
+
+
+def _member_hint(member: Member) -> str:
+    """Return the hint for a failed member. It names no database, so that all three merge into one diagnosis."""
+    host = member.host
+    if member.state is MemberState.ABSENT:
+        return (
+            f"On {host}, run `systemctl start ovenbird` to start the member; if that fails, see `journalctl -u "
+            "ovenbird`"
+        )
+    ports = ", ".join(str(database.raft_port) for database in Database)
+    if member.state is MemberState.DISCONNECTED:
+        return (
+            f"Allow TCP ports {ports} between {host} and the other central hosts, then verify with `ovenbird db "
+            "members`"
+        )
+    if member.term_age_s is not None and member.term_age_s <= ANSWERED_S:
+        return f"The server on {host} still answers its own agent: check the network, and the load there with `top`"
+    return (
+        f"If {host} is reachable and not overloaded, its database server is hung: run "
+        "`systemctl restart 'ovenbird-*_db'` on it"
+    )
+
+
+def _stale_members(database: DatabaseView) -> Iterator[Reason]:
+    """Report members that are still in the Raft configuration but should not be."""
+    name, size = database.name, len(database.voters)
+    counts = f"{name} has {size} members, so quorum needs {majority(size)}"
+    for one in database.stale_members:
+        if one.state is MemberState.GONE:
+            message = f"{counts}: the former member {one.sid} on {one.host} is permanently lost"
+            # Use the server ID: after the automatic removal, the host name would refer to the live member.
+            hint = (
+                f"With quorum it is removed automatically within seconds; if not, run `ovenbird host remove {one.sid}`"
+            )
+            yield degraded("database.member_gone", name, message, hint).on(one.host)
+        else:
+            message = f"{counts}: the member at {one.remote} is not a central host of this cluster ({one.state.value})"
+            hint = f"Run `ovenbird host remove {one.host}` to remove that member"
+            yield degraded("database.member_undeclared", name, message, hint).on(one.host)
+
+
+def _consistency(database: DatabaseView) -> Iterator[Reason]:
+    if not database.inconsistent:
+        return
+    name, hosts = database.name, ", ".join(database.inconsistent)
+    others = [
+        one
+        for one in database.members_in(MemberState.LEADER, MemberState.FOLLOWER)
+        if one.host not in database.inconsistent
+    ]
+    if len(others) >= database.quorum:
+        hint = "The member is replaced automatically within a minute; if not, run `ovenbird db recover` to see why"
+    else:
+        where = others[0].host if others else "a central host"
+        hint = f"Too few consistent members remain to replace it: run `ovenbird db recover` on {where}"
+    leads = any(one.host in database.inconsistent for one in database.members_in(MemberState.LEADER))
+    message = f"{name} on {hosts} is inconsistent: it failed to apply a change and rejects writes"
+    yield (down if leads else degraded)("database.inconsistent", name, message, hint).on(*database.inconsistent)
+
+
+def _withdrawn(database: DatabaseView) -> Iterator[Reason]:
+    name = database.name
+    hint = "The member is replaced automatically once the others have quorum; see `ovenbird docs revert-host`"
+    for host, fault in sorted(database.withdrawn.items()):
+        if fault == DIVERGED:
+            message = f"{name} on {host} has diverged: it has applied changes that the leader does not have"
+            yield degraded("database.diverged", name, message, hint).on(host)
+        else:
+            message = f"{name} on {host} is outdated: its file is older than its last run, so it must not vote"
+            yield degraded("database.outdated", name, message, hint).on(host)
+
+
+def _names(members: Iterable[Member]) -> list[str]:
+    return [member.host for member in members]
+
+
+def _hosts(members: Iterable[Member]) -> str:
+    return ", ".join(_names(members))
+
+
+def _states(members: list[Member]) -> str:
+    return ", ".join(f"{member.host} is {_state(member)}{because(member.why)}" for member in members)
+
+
+def _state(member: Member) -> str:
+    return "permanently lost" if member.state is MemberState.GONE else member.state.value

@@ -1,0 +1,118 @@
+"""Health rules for gateways: failed checks, hold-down, dependence on the central hosts, and partitions. Pure.
+
+Each finding makes the status DEGRADED.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from ovenbird.model.reports.facts import State
+from ovenbird.plan.chassis.evidence import OPENFLOW_VERSION
+from ovenbird.plan.gateways.partition import PairFault, parse_partitions
+from ovenbird.plan.status.observation import Report, Snapshot
+from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Reason, degraded, unknown
+
+
+def gateway_findings(snapshot: Snapshot) -> Iterator[Reason]:
+    """Yield the gateways' faults."""
+    yield from _failed_checks(snapshot)
+    yield from _autonomy(snapshot)
+    yield from _separated_pairs(snapshot)
+    yield from _unlearned_addresses(snapshot)
+
+
+def unanswered_next_hops(snapshot: Snapshot) -> Iterator[Reason]:
+    """Yield the next hops that routers depend on and whose state has been unknown for the whole grace period."""
+    bad = {one.name for one in snapshot.fitness if one.bad}
+    for name, report in sorted(snapshot.reports.items()):
+        for physnet, what, evidence in _unanswered(snapshot, report) if name not in bad else ():
+            message = f"gateway {name} on physical network {physnet}: {what} is unknown: {evidence}"
+            hint = "Check the next hop's address and VLAN in `ovenbird get externalnetworks`, and the cabling"
+            yield unknown("gateway.unknown", name, message, hint)
+
+
+def _unanswered(snapshot: Snapshot, report: Report) -> Iterator[tuple[str, str, str]]:
+    """Yield one gateway's unknown next hops, each with its physical network and the evidence."""
+    for physnet, findings in report.facts.fitness.physnets.items():
+        for what, found in sorted(findings.items()):
+            is_overdue = found.state is State.UNKNOWN and report.elapsed_s(found.since_s) >= UNKNOWN_GRACE_S
+            if is_overdue and any(what in router.measured for router in snapshot.all_routers):
+                yield physnet, what, found.evidence
+
+
+def is_gateway_healthy(snapshot: Snapshot, name: str) -> bool | None:
+    """Return whether a gateway is measured to be healthy; None when evidence is missing."""
+    if any(one.name == name for one in snapshot.fitness):
+        return False
+    report = snapshot.reports.get(name)
+    if report is None or report.facts.unknown or report.facts.tasks:
+        return None
+    return None if any(_unanswered(snapshot, report)) else True
+
+
+def _failed_checks(snapshot: Snapshot) -> Iterator[Reason]:
+    for gateway in snapshot.fitness:
+        place = f"{gateway.name} on physical network {gateway.physnet}"
+        hint = "declared routers fail over to a healthier gateway, if there is one" if gateway.unfit else ""
+        for what in gateway.bad:
+            yield degraded("gateway.bad", gateway.name, f"gateway {place}: {what}", hint)
+        if gateway.unfit and not gateway.bad:
+            message = f"gateway {place} has recovered and is in hold-down; the failure was: {gateway.unfit}"
+            yield degraded(
+                "gateway.held_down", gateway.name, message, "it becomes eligible for routers again automatically"
+            )
+
+
+def _autonomy(snapshot: Snapshot) -> Iterator[Reason]:
+    for one in snapshot.autonomy:
+        if one.works_alone is False:
+            message = f"gateway {one.name} cannot take over if the central hosts are down: {one.why}"
+            yield degraded(
+                "gateway.needs_central",
+                one.name,
+                message,
+                "see the logs of ovnsb_relay and the agent on that gateway",
+            )
+        if one.path == "copy" and one.failed_peer:
+            message = (
+                f"{one.name} is serving the routers from its local replica of SB, because {one.failed_peer} failed"
+            )
+            hint = "it receives changes again once a controller is active and not in maintenance mode"
+            yield degraded("gateway.on_copy", one.name, message, hint)
+        elif one.path == "copy":
+            message = f"ovn-controller on {one.name} cannot reach any SB member and is using its local replica"
+            yield degraded(
+                "gateway.on_copy",
+                one.name,
+                message,
+                "failover still works, but the gateway receives no changes; check its network",
+            )
+
+
+def _separated_pairs(snapshot: Snapshot) -> Iterator[Reason]:
+    for pair, known in sorted(parse_partitions(snapshot.apart).items(), key=lambda item: sorted(item[0])):
+        first, second = sorted(pair)
+        subject = f"{first}-{second}"
+        if known.why is PairFault.PARTITION:
+            message = (
+                f"gateways {first} and {second} are partitioned from each other: each router keeps only one of them"
+            )
+            hint = "check the network between them; they are paired again automatically"
+        else:
+            message = f"gateway {known.lost} is down, so {first if known.lost == second else second} has no standby"
+            hint = f"{known.lost} is added back automatically when it is reachable again"
+        yield degraded("gateway.apart", subject, message, hint).on(first, second)
+
+
+def _unlearned_addresses(snapshot: Snapshot) -> Iterator[Reason]:
+    for one in snapshot.unlearned:
+        report = snapshot.reports.get(one.gateway)
+        if report is not None and OPENFLOW_VERSION in report.facts.switch:
+            continue  # the announcements never left the gateway
+        message = (
+            f"the upstream network has not learned that {one.address} ({one.mac}) is on gateway {one.gateway}: "
+            f"{one.next_hop} replies to other addresses there, but not to this one"
+        )
+        hint = f"look up {one.mac} in the MAC tables of the switches upstream of {one.gateway}; announcements continue"
+        yield degraded("gateway.not_learnt", one.gateway, message, hint)

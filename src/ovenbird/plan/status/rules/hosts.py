@@ -1,0 +1,131 @@
+"""Health rules for what a host's own agent reports about itself, and for hosts whose agents do not report. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from itertools import groupby
+
+from ovenbird.model.problems import first_few
+from ovenbird.model.reports.facts import HostFacts, State
+from ovenbird.plan.chassis.evidence import DROPS, FLOWS, MOVE, OPENFLOW_VERSION, TLS_KEYS
+from ovenbird.plan.status.certificates import replace_ca_hint
+from ovenbird.plan.status.observation import MemberState, Reach, Report, Snapshot
+from ovenbird.plan.status.reason import Reason, because, degraded, unknown
+from ovenbird.plan.status.rules.databases import is_overloaded
+
+_SETTING_HINTS = {
+    OPENFLOW_VERSION: "run `ovs-vsctl add Bridge BRIDGE protocols OpenFlow10`, and stop whatever removes it",
+    TLS_KEYS: "run `ovs-vsctl del-ssl`, and stop whatever sets these keys",
+}
+
+
+def host_rules(snapshot: Snapshot) -> Iterator[Reason]:
+    """Check each host's agent, its measurements and its switch."""
+    yield from _withheld(snapshot)
+    if is_overloaded(snapshot):
+        message = (
+            f"{snapshot.observer} is overloaded: its own probes ran {snapshot.late_s:.1f} s late, so the servers that "
+            "did not respond in time may be healthy"
+        )
+        hint = f"On {snapshot.observer}, run `top` to find the load, and check the status on another central host"
+        yield unknown("host.overloaded", snapshot.observer, message, hint)
+    yield from _rejected_certificates(snapshot)
+    for name in sorted(snapshot.joining):
+        message = f"{name} is joining, and the agent on {snapshot.observer} has not loaded the new configuration yet"
+        hint = f"Wait a few seconds; if this persists, run `journalctl -u ovenbird` on {snapshot.observer}"
+        yield degraded("host.joining", name, message, hint)
+    yield from _stray_machines(snapshot)
+    for name, group in groupby(snapshot.cut_off, key=lambda each: each.host):
+        cut_off = list(group)
+        names = first_few([f"FloatingIP/{each.floating_ip}" for each in cut_off])
+        message = f"{name} cannot reach the upstream router, which disconnects {names}: {cut_off[0].evidence}"
+        hint = f"Check the cabling and the VLANs of the uplink of {name}, or set `distributed: false`"
+        yield degraded("host.no_upstream", name, message, hint)
+    for host in snapshot.hosts:
+        if (report := snapshot.reports.get(host.name)) is not None:
+            yield from _tasks(host.name, report.facts)
+            yield from _switch(host.name, report.facts)
+            for what, why in report.facts.unknown.items():
+                yield unknown("host.unknown", host.name, f"{host.name}: {what} is unknown: {why}")
+
+
+def _withheld(snapshot: Snapshot) -> Iterator[Reason]:
+    for host, daemons in snapshot.withheld.items():
+        for one in dict.fromkeys(daemons.values()):
+            names = ", ".join(sorted(name for name, other in daemons.items() if other == one))
+            hint = f"On {host}, {one.hint or 'run `journalctl -u ovenbird` for details'}"
+            yield degraded("agent.withholds", host, f"the agent on {host} is not running {names}: {one.why}", hint)
+
+
+def _rejected_certificates(snapshot: Snapshot) -> Iterator[Reason]:
+    """Report the hosts with a rejected certificate, or the observer if it rejects those that serve the databases."""
+    centrals, own = [host.name for host in snapshot.hosts if host.is_central], snapshot.observer
+    others = [name for name in centrals if name in snapshot.contacts and snapshot.contacts[name].has_other_ca]
+    # Of active-backup hosts, only the active one listens.
+    can_serve = 2 * len(others) > len(centrals) or any(view.is_active_backup for view in snapshot.databases)
+    if others and can_serve and not any(view.members_in(MemberState.LEADER) for view in snapshot.databases):
+        message = (
+            f"{own} does not trust the CA of {first_few(others)}: it has missed a CA rotation, or was reverted to a "
+            "snapshot from before one"
+        )
+        yield degraded("host.certificate_rejected", own, message, replace_ca_hint(own))
+        return
+    for name, contact in sorted(snapshot.contacts.items()):
+        if contact.reach is Reach.REJECTED:
+            message = f"{name} is reachable, but its certificate is rejected{because(contact.why)}"
+            yield degraded("host.certificate_rejected", name, message, replace_ca_hint(name))
+
+
+def _stray_machines(snapshot: Snapshot) -> Iterator[Reason]:
+    """Report the machines that act for this cluster without being its hosts."""
+    for name, address in sorted(snapshot.second_cluster.items()):
+        message = f"split brain: the removed host at {address}, formerly {name}, is serving a second cluster"
+        hint = f"Power off {address} now; with this version on it, run `ovenbird host reset` there before it is reused"
+        yield degraded("host.second_cluster", address, message, hint)
+    for name in sorted(snapshot.duplicated):
+        message = f"two machines are reporting as {name}: one is a copy of the other"
+        hint = "Power off the copy; to keep it, give it another address and run `ovenbird host reset` on it"
+        yield degraded("host.duplicate", name, message, hint)
+
+
+def _tasks(host: str, facts: HostFacts) -> Iterator[Reason]:
+    hint = f"On {host}, run `journalctl -u ovenbird` for details"
+    for name, task in facts.tasks.items():
+        if task.error:
+            message = f"task {name} of the agent on {host} keeps failing: {task.error}"
+            yield degraded("agent.task_failed", host, message, hint)
+        else:
+            message = f"task {name} of the agent on {host} is stuck waiting for {task.waits_for}"
+            yield degraded("agent.task_stuck", host, message, hint)
+
+
+def _switch(host: str, facts: HostFacts) -> Iterator[Reason]:
+    for what, finding in facts.switch.items():
+        if finding.state is State.BAD and what == FLOWS:
+            hint = f"On {host}, run `systemctl restart ovenbird-ovn-controller` to reinstall the flows"
+            yield degraded("host.no_flows", host, f"{host}: {finding.evidence}", hint)
+        elif finding.state is State.BAD and what == DROPS:
+            hint = "Run `ovenbird check` to find the cause; see `ovenbird docs networks#size-limits`"
+            yield degraded("host.switch_limit", host, f"{host}: {finding.evidence}", hint)
+        elif finding.state is State.BAD and what in _SETTING_HINTS:
+            yield degraded(
+                "host.switch_setting", host, f"{host}: {finding.evidence}", f"On {host}, {_SETTING_HINTS[what]}"
+            )
+        elif finding.state is State.BAD and what.startswith(MOVE):
+            hint = f"On {host}, correct the cause, then run `rm /var/lib/ovenbird/*-given-up.json` to retry"
+            yield degraded("host.move_given_up", host, f"{host}: {finding.evidence}", hint)
+        elif finding.state is State.BAD:
+            message = (
+                f"{host}: {what}: {finding.evidence}; its VLAN networks and distributed floating IPs are disconnected"
+            )
+            hint = f"On {host}, run `ip link`, then repair the link or correct the host's uplinks"
+            yield degraded("host.uplink", host, message, hint)
+
+
+def cluster_file_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
+    """Yield a warning if hosts have a static cluster file that has no effect."""
+    if hosts := sorted(name for name, report in reports.items() if report.facts.ignores_cluster_file):
+        yield (
+            f"/etc/ovenbird/cluster.yaml on {first_few(hosts)} is ignored, because this cluster's hosts and settings "
+            "are declared objects; remove the file, and see `ovenbird docs change-configuration`"
+        )

@@ -1,0 +1,1 @@
+"""The path of a packet, in terms of declared objects."""

@@ -1,0 +1,39 @@
+"""The database schemas that are installed on this host. A running database may still have an older one."""
+
+from __future__ import annotations
+
+import json
+from functools import lru_cache
+from pathlib import Path
+from typing import Any
+
+from ovenbird.model.cluster import Database
+
+SCHEMAS = {
+    Database.NB: Path("/usr/share/ovn/ovn-nb.ovsschema"),
+    Database.SB: Path("/usr/share/ovn/ovn-sb.ovsschema"),
+    Database.OVENBIRD: Path(__file__).parents[2] / "ovenbird.ovsschema",
+}
+
+
+def packaged_schema(database: Database) -> dict[str, Any]:
+    """Return a database's RFC 7047 schema with all ephemeral columns made persistent, as clustered databases need.
+
+    `ovsdb-client convert` does this automatically. A clustered server that receives an ephemeral column hangs forever.
+    """
+    file = SCHEMAS[database]
+    return _read(file, file.stat().st_mtime_ns)
+
+
+def packaged_version(database: Database) -> str:
+    """Return the version of a database's installed schema."""
+    return str(packaged_schema(database)["version"])
+
+
+@lru_cache(maxsize=len(SCHEMAS))
+def _read(file: Path, _changed_ns: int) -> dict[str, Any]:
+    found: dict[str, Any] = json.loads(file.read_text("utf-8"))
+    for table in found["tables"].values():
+        for column in table["columns"].values():
+            column.pop("ephemeral", None)
+    return found

@@ -1,0 +1,191 @@
+"""Keeps one daemon running: adopts it, starts it if it is missing, and detects its exit at once through a pidfd.
+
+Stopping the supervisor does not stop the daemon. The supervisor must never kill a daemon: the agent reports one that
+hangs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import re
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+
+from ovenbird.model.errors import OvenbirdError, Timeout
+from ovenbird.model.reports.facts import Withheld
+from ovenbird.process.agent_state import repair_pause
+from ovenbird.process.daemons import cpu_priority, daemon, open_files
+from ovenbird.process.daemons.daemon import DaemonSpec, Running
+from ovenbird.process.tasks import MAX_TEXT_LENGTH
+from ovenbird.process.tasks_process import first_of
+from ovenbird.process.waiting import async_attempts
+from ovenbird.process.withheld import withheld
+
+DAEMON_ADOPTED = "daemon.adopted"
+DAEMON_RENEWED = "daemon.renewed"
+DAEMON_STARTED = "daemon.started"
+DAEMON_DIED = "daemon.died"
+DAEMON_RETURNED = "daemon.returned"
+"""A daemon that crashed or was killed externally is running again."""
+DAEMON_START_FAILED = "daemon.start_failed"
+
+FIRST_DELAY_S = 0.2
+MAX_DELAY_S = 10.0
+STABLE_S = 30.0
+"""A daemon that ran for at least this long is restarted without delay."""
+THREADS_POLL_S = 2.0
+"""How often to check for new threads that need real-time scheduling."""
+PAUSED_POLL_S = 0.5
+"""How often to check whether an operator has started the daemon during a pause, or it is no longer withheld."""
+MONITOR_TIMEOUT_S = 15.0
+"""OVS's monitor restarts a crashed child at most every 10 s."""
+_PAUSED = Withheld(why="the cluster is paused", hint="run `ovenbird resume`, or start the daemon yourself")
+
+_log = logging.getLogger(__name__)
+
+
+class DaemonSupervisor:
+    """Supervises one daemon.
+
+    `before_start` runs before every start, but not before an adoption. `on_up` runs after every start or adoption,
+    before `up` is set. While `is_withheld` is true, the daemon is adopted but not started.
+    """
+
+    def __init__(
+        self,
+        spec: DaemonSpec,
+        *,
+        before_start: Callable[[], Awaitable[None]] | None = None,
+        on_up: Callable[[], Awaitable[None]] | None = None,
+        is_withheld: Callable[[], bool] = lambda: False,
+    ) -> None:
+        self.spec = spec
+        self.up = asyncio.Event()
+        self.running: Running | None = None
+        self._outdated = asyncio.Event()
+        self._before_start = before_start
+        self._on_up = on_up
+        self._delay_s = 0.0
+        self._is_withheld = is_withheld
+        self._starting = asyncio.Lock()
+        self._lost: tuple[Running, float] | None = None
+        """The process that exited unexpectedly and the monotonic time of its exit, until it is replaced."""
+        self.failure = ""
+        """Why the last start failed, with every number replaced by `#`; "" after a successful start."""
+
+    async def run(self) -> None:
+        """Supervise the daemon until cancelled."""
+        while True:
+            self._outdated.clear()
+            running = await self._adopt_or_start()
+            if running is None:
+                continue
+            self.running = running
+            withheld.pop(self.spec.name, None)
+            self._log_restart(running)
+            cpu_priority.set_session_niceness(running.pid, self.spec.session_niceness)
+            realtime = asyncio.create_task(self._keep_threads_realtime(running), name=f"hasten-{self.spec.name}")
+            up_since = time.monotonic()
+            try:
+                if self._on_up is not None:
+                    await self._on_up()
+                self.up.set()
+                await first_of(daemon.wait_for_exit(running), self._outdated.wait())
+            finally:
+                realtime.cancel()
+            self.up.clear()
+            self.running = None
+            if self._outdated.is_set():
+                continue
+            lived_s = time.monotonic() - up_since
+            _log.warning(
+                DAEMON_DIED, extra={"daemon": self.spec.name, "pid": running.pid, "lived_s": round(lived_s, 1)}
+            )
+            if running not in daemon.stopped_on_purpose:
+                self._lost = running, time.monotonic()
+            self._back_off(reset=lived_s > STABLE_S)
+            async with self._starting:
+                await self._let_monitor_restart(running)
+            while repair_pause.is_active and daemon.find(self.spec) is None:
+                withheld[self.spec.name] = _PAUSED
+                await asyncio.sleep(PAUSED_POLL_S)
+
+    def renew(self, spec: DaemonSpec) -> None:
+        """Take a new specification. The daemon is restarted if it has `restart_on_change` and its arguments differ."""
+        if spec != self.spec:
+            self.spec = spec
+            self._outdated.set()
+
+    async def stop_daemon(self) -> None:
+        """Stop the daemon, after any start that is in progress. It restarts unless it is withheld. Raises `Timeout`."""
+        async with self._starting:
+            await daemon.stop_or_kill(self.spec)
+
+    def _log_restart(self, running: Running) -> None:
+        if self._lost is None:
+            return
+        (before, lost_s), self._lost = self._lost, None
+        away_s = round(time.monotonic() - lost_s, 1)
+        fields = {"daemon": self.spec.name, "pid": running.pid, "away_s": away_s}
+        _log.info(DAEMON_RETURNED, extra=fields | {"why": daemon.exit_reason(self.spec, before)})
+
+    async def _keep_threads_realtime(self, running: Running) -> None:
+        """Give real-time scheduling to the daemon's threads, including those that it starts later."""
+        while self.spec.realtime_threads and cpu_priority.set_realtime(running.pid, self.spec.realtime_threads):
+            await asyncio.sleep(THREADS_POLL_S)
+
+    async def _adopt_or_start(self) -> Running | None:
+        """Adopt or start the daemon. Return None if it is withheld or the start fails; the next attempt is delayed."""
+        running = daemon.find(self.spec)
+        if running is not None and self.spec.restart_on_change and not daemon.matches_spec(self.spec, running):
+            _log.info(DAEMON_RENEWED, extra={"daemon": self.spec.name, "pid": running.pid})
+            with suppress(Timeout):  # if it hangs, adopt it as it is
+                await daemon.stop(self.spec)
+            running = daemon.find(self.spec)
+        if running is not None:
+            _log.info(DAEMON_ADOPTED, extra={"daemon": self.spec.name, "pid": running.pid})
+            open_files.raise_limit(running.pid)
+            return running
+        await asyncio.sleep(self._delay_s)
+        async with self._starting:
+            if not self._is_withheld():
+                return await self._start()
+        await asyncio.sleep(PAUSED_POLL_S)
+        return None
+
+    async def _start(self) -> Running | None:
+        began = time.monotonic()
+        try:
+            if self._before_start is not None:
+                await self._before_start()
+            running = await daemon.start(self.spec)
+        except (OvenbirdError, TimeoutError) as error:
+            self._back_off()
+            reason = re.sub(r"\d+", "#", str(error))  # drop timestamps, to log the same failure once
+            if reason != self.failure:
+                _log.error(DAEMON_START_FAILED, extra={"daemon": self.spec.name, "error": str(error)})
+                self.failure = reason
+                hint = error.hint if isinstance(error, OvenbirdError) else ""
+                withheld[self.spec.name] = Withheld(why=str(error)[:MAX_TEXT_LENGTH], hint=hint)
+            return None
+        self.failure = ""
+        took_ms = round((time.monotonic() - began) * 1000)
+        _log.info(DAEMON_STARTED, extra={"daemon": self.spec.name, "pid": running.pid, "took_ms": took_ms})
+        return running
+
+    def _back_off(self, *, reset: bool = False) -> None:
+        self._delay_s = 0.0 if reset else min(MAX_DELAY_S, max(FIRST_DELAY_S, self._delay_s * 2))
+
+    async def _let_monitor_restart(self, dead: Running) -> None:
+        """Give the daemon's own monitor the first chance: return when it has started a new child or has exited."""
+        monitor = daemon.process_of(dead.parent)
+        if monitor is None or dead.parent <= 1:
+            return
+        async for _ in async_attempts(MONITOR_TIMEOUT_S, 0.02, strict=True):
+            if daemon.find(self.spec) is not None:
+                return
+            now = daemon.process_of(dead.parent)
+            if now is None or now.started != monitor.started:
+                return

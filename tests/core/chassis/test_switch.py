@@ -1,0 +1,256 @@
+"""A chassis host's desired Open vSwitch configuration, and the steps that reconcile it."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from ovenbird.model.addresses import parse_mac
+from ovenbird.model.bridge_names import interface_name, provider_bridge
+from ovenbird.model.cluster import Cluster, Host, Role
+from ovenbird.plan.chassis.switch import (
+    AddBridge,
+    AddPort,
+    BridgeView,
+    Datapath,
+    MovePort,
+    PortView,
+    RemoveBridge,
+    RemovePort,
+    SetBridge,
+    SetInterface,
+    SetKeys,
+    SwitchView,
+    WantedPort,
+    WantedSwitch,
+    keeping_flows,
+    plan_switch,
+    wanted_switch,
+)
+from ovenbird.plan.chassis.vlans import plan_vlan_move
+
+CENTRALS = tuple(Host(name=f"c{i}", address=f"10.0.0.{i}", roles=frozenset({Role.CENTRAL})) for i in (1, 2, 3))
+GATEWAY = Host(
+    name="g1", address="10.0.0.11", roles=frozenset({Role.GATEWAY}), uplinks={"ext": "eth1"}, underlay_interface="eth0"
+)
+COMPUTE = Host(name="n1", address="10.0.0.21", roles=frozenset({Role.COMPUTE}))
+CLUSTER = Cluster(name="t", hosts=(*CENTRALS, GATEWAY, COMPUTE))
+VM1 = WantedPort(
+    name="w-vm1", mark="attachment:vm1", interface_ids={"iface-id": "vm1", "attached-mac": "02:00:00:00:00:01"}
+)
+
+
+def applied(wanted: WantedSwitch) -> SwitchView:
+    """Return the switch as it is after the desired configuration was applied."""
+    return SwitchView(
+        uuid="root",
+        external_ids={key: value for key, value in wanted.external_ids.items() if value is not None},
+        bridges={
+            bridge.name: BridgeView(
+                uuid=f"bridge {bridge.name}",
+                datapath_type=bridge.datapath.value,
+                secure=bridge.secure,
+                mac=bridge.mac,
+                ports={
+                    port.name: PortView(
+                        uuid=f"port {port.name}",
+                        mark=port.mark,
+                        interface_uuid=f"interface {port.name}",
+                        interface_ids=port.interface_ids,
+                    )
+                    for port in bridge.ports
+                },
+            )
+            for bridge in wanted.bridges
+        },
+    )
+
+
+def with_port(view: SwitchView, bridge: str, name: str, port: PortView | None) -> SwitchView:
+    ports = {key: value for key, value in view.bridges[bridge].ports.items() if key != name}
+    if port is not None:
+        ports[name] = port
+    return replace(view, bridges={**view.bridges, bridge: replace(view.bridges[bridge], ports=ports)})
+
+
+def wanted(host: Host = GATEWAY, datapath: Datapath = Datapath.NETDEV, **more: object) -> WantedSwitch:
+    return wanted_switch(CLUSTER, host, datapath, underlay_mac="02:00:00:00:00:aa", **more)  # type: ignore[arg-type]
+
+
+def test_settings_of_a_gateway():
+    ids = wanted().external_ids
+    assert ids["system-id"] == "g1"
+    assert ids["ovn-remote"] == "tcp:10.0.0.1:6642,tcp:10.0.0.2:6642,tcp:10.0.0.3:6642"
+    assert ids["ovn-encap-ip"] == "10.0.0.11"
+    assert ids["ovn-bridge-mappings"] == "ext:br-ext,ext_vlans:br-ext_vlans"
+    assert ids["ovn-cms-options"] == "enable-chassis-as-gw"
+    assert ids["ovn-bridge-datapath-type"] == "netdev"
+
+
+def test_zone_is_published_in_the_format_of_other_ovn_managers():
+    assert wanted(replace(GATEWAY, zone="east")).external_ids["ovn-cms-options"] == (
+        "enable-chassis-as-gw,availability-zones=east"
+    )
+
+
+def chassis_macs(host: Host) -> dict[str, str]:
+    mappings = str(wanted(host).external_ids["ovn-chassis-mac-mappings"])
+    return {name: parse_mac(mac) for name, _, mac in (each.partition(":") for each in mappings.split(","))}
+
+
+def test_each_host_has_its_own_chassis_mac_addresses():
+    compute = replace(COMPUTE, uplinks=GATEWAY.uplinks)
+    # On external networks, a gateway must use its routers' own MAC addresses.
+    assert set(chassis_macs(GATEWAY)) == {"ext_vlans"}
+    assert set(chassis_macs(compute)) == {"ext", "ext_vlans"}
+    macs = [mac for host in (GATEWAY, replace(GATEWAY, name="g2"), compute) for mac in chassis_macs(host).values()]
+    assert len(set(macs)) == 4
+
+
+def test_compute_host_is_not_advertised_as_a_gateway():
+    ids = wanted(COMPUTE, Datapath.SYSTEM).external_ids
+    assert (ids["ovn-cms-options"], ids["ovn-bridge-mappings"], ids["ovn-bridge-datapath-type"]) == (None, None, None)
+
+
+def test_flows_are_kept_across_an_ovn_controller_restart_only_with_conditional_monitoring():
+    def wait(host: Host, *, has_flows: bool) -> str | None:
+        return keeping_flows(wanted(host), host, has_flows=has_flows).external_ids["ovn-ofctrl-wait-before-clear"]
+
+    assert (wait(COMPUTE, has_flows=True), wait(COMPUTE, has_flows=False), wait(GATEWAY, has_flows=True)) == (
+        "500",
+        None,
+        None,
+    )
+
+
+def test_only_the_userspace_datapath_takes_the_underlay():
+    assert {bridge.name for bridge in wanted().bridges} == {"br-int", "br-ext", "br-ext_vlans", "br-phy"}
+    assert {bridge.name for bridge in wanted(datapath=Datapath.SYSTEM).bridges} == {"br-int", "br-ext", "br-ext_vlans"}
+
+
+def test_new_switch_is_configured_in_one_transaction():
+    steps = plan_switch(wanted(), SwitchView(uuid="", external_ids={}, bridges={}))
+    assert {type(step) for step in steps} == {SetKeys, AddBridge}
+    assert len(steps) == 5
+
+
+def test_switch_in_the_desired_state_needs_no_steps():
+    want = wanted(attached=(VM1,))
+    assert plan_switch(want, applied(want)) == ()
+
+
+def test_only_the_wrong_key_is_written_and_a_stale_one_removed():
+    view = applied(wanted(COMPUTE))
+    view = replace(
+        view, external_ids={**view.external_ids, "ovn-encap-ip": "10.9.9.9", "ovn-cms-options": "x", "rundir": "/run"}
+    )
+    assert plan_switch(wanted(COMPUTE), view) == (
+        SetKeys({"ovn-encap-ip": "10.0.0.21"}, frozenset({"ovn-cms-options"})),
+    )
+
+
+def test_empty_datapath_type_equals_system():
+    want = wanted(COMPUTE, Datapath.SYSTEM)
+    view = applied(want)
+    unnamed = replace(view.bridges["br-int"], datapath_type="")
+    assert plan_switch(want, replace(view, bridges={"br-int": unnamed})) == ()
+    in_userspace = replace(unnamed, datapath_type="netdev")
+    assert plan_switch(want, replace(view, bridges={"br-int": in_userspace})) == (
+        SetBridge("bridge br-int", want.bridges[0]),
+    )
+
+
+def test_underlay_bridge_is_removed_with_the_userspace_datapath_unless_it_has_foreign_ports():
+    before = applied(wanted())
+    want = wanted(datapath=Datapath.SYSTEM)
+    assert RemoveBridge("bridge br-phy") in plan_switch(want, before)
+    others = with_port(before, "br-phy", "tap7", PortView(uuid="p", mark="", interface_uuid="i", interface_ids={}))
+    steps = plan_switch(want, others)
+    assert RemoveBridge("bridge br-phy") not in steps
+    assert RemovePort("bridge br-phy", "port eth0", "eth0") in steps
+
+
+def test_foreign_ports_are_kept():
+    tunnel = PortView(uuid="p", mark="", interface_uuid="i", interface_ids={})
+    assert plan_switch(wanted(), with_port(applied(wanted()), "br-int", "ovn-n1-0", tunnel)) == ()
+
+
+def test_a_workload_that_this_agent_does_not_know_stays_plugged():
+    view = applied(wanted(attached=(VM1,)))
+    assert plan_switch(wanted(), view) == ()
+
+
+def test_a_detached_workload_is_unplugged():
+    view = applied(wanted(attached=(VM1,)))
+    steps = plan_switch(wanted(absent=frozenset({VM1.mark})), view)
+    assert steps == (RemovePort("bridge br-int", "port w-vm1", "w-vm1"),)
+
+
+def test_a_lost_workload_port_is_plugged_again():
+    want = wanted(attached=(VM1,))
+    assert plan_switch(want, with_port(applied(want), "br-int", "w-vm1", None)) == (AddPort("bridge br-int", VM1),)
+
+
+def test_changed_mac_updates_only_the_interface():
+    view = applied(wanted(attached=(VM1,)))
+    moved = replace(VM1, interface_ids={**VM1.interface_ids, "attached-mac": "02:00:00:00:00:99"})
+    steps = plan_switch(wanted(attached=(moved,)), view)
+    assert steps == (SetInterface("interface w-vm1", {"attached-mac": "02:00:00:00:00:99"}),)
+
+
+def test_uplink_port_is_replaced_when_its_interface_changes():
+    moved = replace(GATEWAY, uplinks={"ext": "eth7"})
+    steps = plan_switch(wanted(moved), applied(wanted()))
+    assert steps == (
+        AddPort("bridge br-ext", WantedPort(name="eth7", mark="uplink")),
+        RemovePort("bridge br-ext", "port eth1", "eth1"),
+    )
+
+
+def test_no_bridge_is_mapped_twice():
+    uplinks = {"ext": "eth1", "a-long-physical-network": "eth2", "a-long-physical-network2": "eth3"}
+    want = wanted(replace(GATEWAY, uplinks=uplinks))
+    bridges = [pair.partition(":")[2] for pair in str(want.external_ids["ovn-bridge-mappings"]).split(",")]
+    assert len(set(bridges)) == len(bridges) == 6
+    assert set(bridges) <= {bridge.name for bridge in want.bridges}
+
+
+def test_vlan_bridge_is_removed_with_its_uplink():
+    steps = plan_switch(wanted(replace(GATEWAY, uplinks={})), applied(wanted()))
+    assert RemoveBridge("bridge br-ext_vlans") in steps
+    assert {step.name for step in steps if isinstance(step, RemovePort)} == {"eth1", "patch-ext-to-ext_vlans"}
+
+
+def test_an_old_mapping_changes_only_together_with_the_patch_ports_of_vlan_networks():
+    view = applied(wanted())
+    view = replace(view, external_ids={**view.external_ids, "ovn-bridge-mappings": "ext:br-ext,ext_vlans:br-ext"})
+    for name in ("public", "rack"):
+        port = PortView(uuid=name, mark="", interface_uuid="i", interface_ids={})
+        view = with_port(view, "br-ext", f"patch-{name}_localnet-to-br-int", port)
+    assert plan_switch(wanted(), view) == ()
+    localnets = {"public_localnet": "ext", "rack_localnet": "ext_vlans", "elsewhere_localnet": "ext_vlans"}
+    assert plan_vlan_move(view, localnets) == (
+        SetKeys({"ovn-bridge-mappings": "ext:br-ext,ext_vlans:br-ext_vlans"}, frozenset()),
+        MovePort("bridge br-ext", "bridge br-ext_vlans", "rack", "patch-rack_localnet-to-br-int"),
+    )
+    assert plan_vlan_move(view, {"public_localnet": "ext"}) == (), "SB does not know all patch ports"
+    assert plan_vlan_move(applied(wanted()), localnets) == ()
+
+
+def test_interface_names_fit_and_differ():
+    long = [interface_name("w-", f"a-rather-long-port-name-{i}") for i in range(50)]
+    assert all(len(name) <= 15 for name in long)
+    assert len(set(long)) == 50
+    assert provider_bridge("ext") == "br-ext"
+    assert len(provider_bridge("a-long-physical-network")) <= 15
+
+
+def test_provider_bridge_has_the_nic_mac_only_while_it_has_the_nic_address():
+    """Neighbors keep reaching the host at the NIC's MAC address, but two interfaces with it would both reply."""
+    nic_mac = "02:00:00:00:00:aa"
+    shared = wanted(replace(GATEWAY, underlay_interface=""), underlay_bridge="br-ext")
+    assert {bridge.name: bridge.mac for bridge in shared.bridges if bridge.mac} == {"br-ext": nic_mac}
+    alone = wanted()
+    before = applied(shared)
+    (step,) = (one for one in plan_switch(alone, before) if isinstance(one, SetBridge))
+    assert (step.uuid, step.bridge.mac) == ("bridge br-ext", "")
+    assert not any(isinstance(one, SetBridge) for one in plan_switch(alone, applied(alone)))

@@ -1,0 +1,372 @@
+"""Gateway health evaluation: an example of every rule, and invariants for arbitrary reports."""
+
+from __future__ import annotations
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from ovenbird.model.reports.facts import Finding, State
+from ovenbird.plan.gateways.health import (
+    OVN_CONTROLLER,
+    UPLINK,
+    HealthPolicy,
+    HealthStatus,
+    Measurements,
+    Requirements,
+    corroborated,
+    evaluate,
+    failed_checks,
+    is_waiting,
+    unhealthy_gateways,
+)
+from ovenbird.plan.gateways.probing import FAST_PROBES_AFTER_FAILURE, NORMAL_INTERVAL_S, SLOW_INTERVAL_S, ProbeState
+
+OK, BAD, UNKNOWN = Finding(State.OK), Finding(State.BAD, "evidence"), Finding(State.UNKNOWN)
+HOP = "next hop of public"
+ROUTE = "route via 172.16.0.50 in public"
+NEED = Requirements(physnets=frozenset({"ext"}), next_hops=frozenset({HOP}))
+POLICY = HealthPolicy()
+
+
+def measured(name, *, fresh=True, physnet="ext", uplink=OK, hop=OK, controller=OK):
+    return Measurements(
+        name=name, is_fresh=fresh, physnets={physnet: {UPLINK: uplink, HOP: hop, OVN_CONTROLLER: controller}}
+    )
+
+
+class Timeline:
+    """A series of evaluations, each starting from the previous result."""
+
+    def __init__(self):
+        self.statuses = {}
+
+    def at(self, now_s, *gateways, need=NEED):
+        self.statuses = evaluate(gateways, (need,), self.statuses, now_s, POLICY)
+        return set(unhealthy_gateways(self.statuses).get(need, ()))
+
+
+def test_dead_uplink_counts_immediately_with_its_evidence():
+    timeline = Timeline()
+    assert timeline.at(0, measured("g1"), measured("g2")) == set()
+    assert timeline.at(1, measured("g1", uplink=BAD), measured("g2")) == {"g1"}
+    assert timeline.statuses["g1", NEED].why == "uplink: evidence"
+
+
+def test_gateway_recovers_after_an_uninterrupted_hold_down():
+    timeline = Timeline()
+    timeline.at(0, measured("g1", uplink=BAD), measured("g2"))
+    assert timeline.at(1, measured("g1"), measured("g2")) == {"g1"}
+    assert timeline.at(10.9, measured("g1"), measured("g2")) == {"g1"}
+    assert timeline.at(11, measured("g1"), measured("g2")) == set()
+
+
+def test_relapse_restarts_the_hold_down():
+    timeline = Timeline()
+    timeline.at(0, measured("g1", uplink=BAD), measured("g2"))
+    timeline.at(1, measured("g1"), measured("g2"))
+    timeline.at(9, measured("g1", uplink=BAD), measured("g2"))
+    timeline.at(10, measured("g1"), measured("g2"))
+    assert timeline.at(15, measured("g1"), measured("g2")) == {"g1"}
+    assert timeline.at(20, measured("g1"), measured("g2")) == set()
+
+
+def test_each_relapse_doubles_the_hold_down_up_to_a_limit():
+    timeline, now_s, waits = Timeline(), 0.0, []
+    for _ in range(12):
+        timeline.at(now_s, measured("g1", uplink=BAD), measured("g2"))
+        waits.append(POLICY.hold_down.duration_s(timeline.statuses["g1", NEED].failures_s, now_s))
+        now_s += 1
+        timeline.at(now_s, measured("g1"), measured("g2"))
+        now_s += waits[-1]
+        assert timeline.at(now_s, measured("g1"), measured("g2")) == set()
+        now_s += 1
+    assert waits[:4] == [10, 20, 40, 80]
+    assert max(waits) <= POLICY.hold_down.longest_s
+
+
+def test_flapping_uplink_causes_only_a_few_moves():
+    timeline, moves, before = Timeline(), 0, set()
+    for tick in range(600):
+        now = timeline.at(float(tick), measured("g1", uplink=BAD if tick % 15 < 2 else OK), measured("g2"))
+        moves += now != before
+        before = now
+    assert moves <= 3
+
+
+def test_unknown_state_neither_fails_nor_restores_a_gateway():
+    timeline = Timeline()
+    assert timeline.at(0, measured("g1", uplink=UNKNOWN, hop=UNKNOWN, controller=UNKNOWN), measured("g2")) == set()
+    timeline.at(1, measured("g1", uplink=BAD), measured("g2"))
+    assert timeline.at(100, measured("g1", uplink=UNKNOWN), measured("g2")) == {"g1"}
+    assert timeline.at(200, measured("g1", fresh=False), measured("g2")) == {"g1"}
+
+
+def test_stale_report_is_ignored():
+    assert Timeline().at(0, measured("g1", fresh=False, uplink=BAD), measured("g2")) == set()
+    assert Timeline().at(0, measured("g1", uplink=BAD), measured("g2", fresh=False)) == set(), (
+        "no gateway is known to be better"
+    )
+
+
+def test_next_hop_that_no_gateway_reaches_moves_nothing():
+    timeline = Timeline()
+    for now_s in range(10):
+        assert (
+            timeline.at(float(now_s), measured("g1", hop=BAD), measured("g2", hop=BAD), measured("g3", hop=BAD))
+            == set()
+        )
+
+
+def test_next_hop_that_returns_moves_nothing_although_gateways_notice_it_at_different_times():
+    timeline = Timeline()
+    timeline.at(0, measured("g1", hop=BAD), measured("g2", hop=BAD))
+    assert not is_waiting(timeline.statuses, 60, POLICY)
+    for now_s in (60, 60 + SLOW_INTERVAL_S):
+        assert timeline.at(now_s, measured("g1", hop=BAD), measured("g2")) == set()
+        assert is_waiting(timeline.statuses, now_s, POLICY)
+    assert timeline.at(61.5, measured("g1", hop=BAD), measured("g2")) == {"g1"}, "it did not return for g1"
+
+
+def test_next_hop_that_answers_for_the_first_time_moves_nothing():
+    timeline = Timeline()
+    gateways = corroborated([measured("g1", hop=Finding(State.UNKNOWN, unanswered_probes=5)), measured("g2")])
+    assert timeline.at(0, *gateways) == set()
+    assert timeline.at(SLOW_INTERVAL_S, *gateways) == set()
+    assert timeline.at(1.5, *gateways) == {"g1"}, "its uplink is miswired"
+
+
+def test_lost_carrier_counts_immediately_while_no_gateway_reaches_the_next_hop():
+    timeline = Timeline()
+    timeline.at(0, measured("g1", hop=BAD), measured("g2", hop=BAD))
+    assert timeline.at(60, measured("g1", uplink=BAD, hop=BAD), measured("g2", hop=BAD)) == {"g1"}
+
+
+def test_failure_on_most_gateways_waits_for_the_others_to_report():
+    timeline = Timeline()
+    gateways = (measured("g1", hop=BAD), measured("g2", hop=BAD), measured("g3"))
+    assert timeline.at(0, *gateways) == set()
+    assert timeline.at(1, *gateways) == set()
+    assert timeline.at(1.5, *gateways) == {"g1", "g2"}, "g3 still reaches it"
+
+
+def test_hung_controller_is_first_left_to_local_repair():
+    timeline = Timeline()
+    assert timeline.at(0, measured("g1", controller=BAD), measured("g2")) == set()
+    assert timeline.at(1.9, measured("g1", controller=BAD), measured("g2")) == set()
+    assert timeline.at(2, measured("g1", controller=BAD), measured("g2")) == {"g1"}
+
+
+def test_recovered_gateway_skips_the_hold_down_when_the_last_healthy_one_fails():
+    timeline = Timeline()
+    timeline.at(0, measured("g1", uplink=BAD), measured("g2"))
+    for now_s in (1, 2, 9):
+        assert timeline.at(now_s, measured("g1", uplink=BAD), measured("g2", hop=BAD)) == {"g1"}, (
+            "no gateway is better than g2"
+        )
+    assert timeline.at(10, measured("g1"), measured("g2", hop=BAD)) == {"g2"}
+
+
+def test_next_hop_failure_on_one_gateway_counts_after_a_short_delay():
+    timeline = Timeline()
+    assert timeline.at(0, measured("g1", hop=BAD), measured("g2")) == set()
+    assert is_waiting(timeline.statuses, 0, POLICY)
+    assert timeline.at(0.1, measured("g1", hop=BAD), measured("g2")) == set()
+    assert timeline.at(0.2, measured("g1", hop=BAD), measured("g2")) == {"g1"}
+    assert not is_waiting(timeline.statuses, 0.5, POLICY)
+
+
+# Requirements, and the comparison of gateways.
+
+
+def failing(*bad):
+    """Return a gateway's measurements, in which only these checks fail."""
+    names = (UPLINK, HOP, "next hop of public by IPv6", "next hop of partner", ROUTE, OVN_CONTROLLER)
+    return {"ext": {what: BAD if what in bad else OK for what in names}}
+
+
+def pair(one, other):
+    return (
+        Measurements(name="g1", is_fresh=True, physnets=failing(*one)),
+        Measurements(name="g2", is_fresh=True, physnets=failing(*other)),
+    )
+
+
+def after_a_while(one, other, need=NEED):
+    timeline = Timeline()
+    timeline.at(0, *pair((), ()), need=need)
+    for now_s in (1, 2, 3):
+        timeline.at(now_s, *pair((), other), need=need)  # the standby fails first
+    return [timeline.at(now_s, *pair(one, other), need=need) for now_s in (10, 12, 14)][-1]
+
+
+def test_dead_next_hop_of_another_network_neither_causes_nor_prevents_a_move():
+    assert after_a_while(("next hop of partner",), ()) == set()
+    assert after_a_while((UPLINK, "next hop of partner"), ("next hop of partner",)) == {"g1"}
+
+
+def test_missing_carrier_is_worse_than_an_unreachable_next_hop():
+    assert after_a_while((UPLINK, HOP), (HOP,)) == {"g1"}
+    assert after_a_while((UPLINK,), (HOP,)) == {"g1"}
+    assert after_a_while((HOP,), (UPLINK,)) == {"g2"}
+    both = NEED | Requirements(physnets=frozenset({"ext"}), next_hops=frozenset({"next hop of public by IPv6"}))
+    assert after_a_while((UPLINK,), ("next hop of public by IPv6",), both) == {"g1"}
+
+
+def test_routers_do_not_move_between_equally_bad_gateways():
+    both = NEED | Requirements(physnets=frozenset({"ext"}), next_hops=frozenset({"next hop of public by IPv6"}))
+    assert after_a_while((HOP,), ("next hop of public by IPv6",), both) == {"g2"}, "g2 failed first"
+
+
+def test_static_route_next_hop_affects_only_its_router_and_ranks_below_the_default_route():
+    need = NEED | Requirements(physnets=frozenset({"ext"}), routes=frozenset({ROUTE}))
+    assert after_a_while((ROUTE,), ()) == set()
+    assert after_a_while((ROUTE,), (), need) == {"g1"}
+    assert after_a_while((HOP,), (ROUTE,), need) == {"g1"}
+
+
+def test_routers_do_not_move_to_a_gateway_without_ovn_controller():
+    assert after_a_while((HOP,), (OVN_CONTROLLER,)) == {"g2"}
+
+
+def test_failure_shared_by_all_gateways_does_not_extend_a_hold_down():
+    timeline = Timeline()
+    timeline.at(0, *pair((), ()))
+    assert timeline.at(1, *pair((UPLINK,), ())) == {"g1"}
+    assert timeline.at(2, *pair((HOP,), (HOP,))) == {"g1"}
+    assert timeline.at(13, *pair((HOP,), (HOP,))) == set()
+    timeline.at(90, *pair((), ()))
+    timeline.at(99, *pair((HOP,), ()))
+    timeline.at(100, *pair((HOP,), ()))
+    assert timeline.at(101, *pair((HOP,), (HOP,))) == {"g1"}, "g1 failed first"
+    assert timeline.at(130, *pair((HOP,), (HOP,))) == set()
+
+
+def test_gateway_with_a_failure_returns_immediately_when_all_others_are_worse():
+    timeline = Timeline()
+    timeline.at(0, *pair((), ()))
+    timeline.at(1, *pair((HOP,), ()))
+    assert timeline.at(2, *pair((HOP,), ())) == {"g1"}
+    assert timeline.at(3, *pair((HOP,), (UPLINK, HOP))) == {"g2"}
+    assert timeline.at(4, *pair((HOP,), ())) == {"g1"}, "a hold-down does not apply to the only healthy gateway"
+
+
+def test_failed_checks_are_sorted_by_severity_and_limited_to_the_requirements():
+    (gateway, _) = pair((HOP, UPLINK, "next hop of partner"), ())
+    assert failed_checks(gateway, NEED) == ("uplink: evidence", f"{HOP}: evidence")
+
+
+def test_deleted_network_does_not_extend_a_hold_down():
+    timeline = Timeline()
+    timeline.at(0, measured("g1", hop=BAD), measured("g2"))
+    without = {UPLINK: OK, OVN_CONTROLLER: OK}
+    for now_s in (1, 11):
+        seen = timeline.at(now_s, Measurements(name="g1", is_fresh=True, physnets={"ext": without}), measured("g2"))
+    assert seen == set()
+
+
+def after(probing: ProbeState, outcomes: str) -> ProbeState:
+    """Apply `outcomes`, which has one character per probe: + for a reply and - for a miss."""
+    for outcome in outcomes:
+        probing = probing.after_reply() if outcome == "+" else probing.after_timeout()
+    return probing
+
+
+def test_five_consecutive_misses_fail_and_three_replies_recover():
+    assert after(ProbeState(), "-----").state is State.UNKNOWN, "a target that never replied stays unknown"
+    assert after(ProbeState(), "+----").state is State.OK
+    assert after(ProbeState(), "+----+----").state is State.OK, "not consecutive"
+    bad = after(ProbeState(), "+-----")
+    assert bad.state is State.BAD
+    assert after(bad, "++").state is State.BAD
+    assert after(bad, "++-++").state is State.BAD, "not consecutive"
+    assert after(bad, "+++").state is State.OK
+
+
+def test_suspect_target_is_probed_quickly_and_a_dead_one_slowly():
+    assert after(ProbeState(), "+").pause_s == after(ProbeState(), "+--+").pause_s == NORMAL_INTERVAL_S
+    assert after(ProbeState(), "---").pause_s == SLOW_INTERVAL_S, "it has never replied"
+    detection_s, probing = 0.0, ProbeState().after_reply()
+    while probing.state is State.OK:
+        detection_s, probing = detection_s + probing.pause_s, probing.after_timeout()
+    assert 0.3 <= detection_s <= 0.4, "long enough to ignore a short stall, but short enough to limit an outage"
+    again_s, answers = 0.0, probing
+    while answers.state is State.BAD:
+        again_s, answers = again_s + answers.pause_s, answers.after_reply()
+    assert again_s < POLICY.next_hop_s, "a target that returns immediately recovers before any router moves"
+    assert after(probing, "-" * FAST_PROBES_AFTER_FAILURE).pause_s == SLOW_INTERVAL_S
+    assert after(probing, "-" * 100 + "++").pause_s == SLOW_INTERVAL_S, (
+        "a target that was down for long recovers slowly"
+    )
+
+
+findings = st.sampled_from([OK, BAD, UNKNOWN])
+NAMES = ("g1", "g2", "g3")
+observations = st.lists(
+    st.tuples(st.sampled_from([0.0, 0.4, 2.0, 12.0]), *[st.tuples(st.booleans(), findings, findings)] * 3), max_size=12
+)
+
+
+def seen(observation):
+    return [
+        measured(name, fresh=fresh, uplink=up, hop=hop)
+        for name, (fresh, up, hop) in zip(NAMES, observation, strict=True)
+    ]
+
+
+@settings(deadline=None)
+@given(observations)
+def test_at_least_one_gateway_stays_healthy(timeline):
+    statuses, now_s = {}, 0.0
+    for wait_s, *observation in timeline:
+        now_s += wait_s
+        statuses = evaluate(seen(observation), (NEED,), statuses, now_s)
+        out = unhealthy_gateways(statuses).get(NEED, frozenset())
+        assert len(out) < len(NAMES)
+
+
+@settings(deadline=None)
+@given(observations, st.lists(st.tuples(st.floats(0, 1000), st.booleans()), min_size=1, max_size=5))
+def test_unknown_state_changes_nothing_after_any_history(timeline, later_steps):
+    statuses, now_s = {}, 0.0
+    for wait_s, *observation in timeline:
+        now_s += wait_s
+        statuses = evaluate(seen(observation), (NEED,), statuses, now_s)
+    before = unhealthy_gateways(statuses)
+    for wait_s, fresh in later_steps:
+        now_s += wait_s
+        nothing = [
+            measured(name, fresh=fresh, uplink=UNKNOWN, hop=UNKNOWN, controller=UNKNOWN) if fresh
+            else measured(name, fresh=False, uplink=BAD)
+            for name in NAMES
+        ]  # fmt: skip
+        statuses = evaluate(nothing, (NEED,), statuses, now_s)
+        assert unhealthy_gateways(statuses) == before
+
+
+@settings(deadline=None)
+@given(observations)
+def test_only_a_gateway_with_a_failed_check_becomes_unhealthy(timeline):
+    statuses, now_s = {}, 0.0
+    for wait_s, *observation in timeline:
+        now_s += wait_s
+        before, statuses = statuses, evaluate(seen(observation), (NEED,), statuses, now_s)
+        for name, (fresh, up, hop) in zip(NAMES, observation, strict=True):
+            was, now = (known.get((name, NEED), HealthStatus()) for known in (before, statuses))
+            if was.is_healthy and not now.is_healthy:
+                assert fresh
+                assert BAD in (up, hop)
+
+
+def test_next_hop_that_never_replied_fails_only_if_it_replies_to_another_gateway():
+    def states(mine, theirs, *, is_fresh=True):
+        seen = [
+            Measurements(name="g1", is_fresh=True, physnets={"ext": {"next hop of public": mine}}),
+            Measurements(name="g2", is_fresh=is_fresh, physnets={"ext": {"next hop of public": theirs}}),
+        ]
+        return corroborated(seen)[0].physnets["ext"]["next hop of public"].state
+
+    unanswered = Finding(State.UNKNOWN, "never answered", unanswered_probes=5)
+    assert states(unanswered, Finding(State.OK)) is State.BAD
+    assert states(unanswered, unanswered) is State.UNKNOWN
+    assert states(unanswered, Finding(State.OK), is_fresh=False) is State.UNKNOWN
+    assert states(Finding(State.UNKNOWN, "just started"), Finding(State.OK)) is State.UNKNOWN

@@ -1,0 +1,170 @@
+"""Diagnoses: all reasons caused by one failed host become one diagnosis, and no reason is dropped."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from tests.core.status.test_health import DEAD_G1, A, D, F, L, U, chassis, database, healthy, router, with_bfd
+from tests.core.status.test_pacemaker import FINE
+
+from ovenbird.model.cluster import Host, Role
+from ovenbird.plan.status.advice import MAX_SIMILAR, Diagnosis, advise
+from ovenbird.plan.status.assessment import evaluate_health
+from ovenbird.plan.status.observation import Contact, Northd, Reach, Snapshot
+from ovenbird.plan.status.reason import HealthStatus
+
+ADDRESSES = {"g1": "10.0.0.11", "c3": "10.0.0.3"}
+
+
+def diagnoses(snapshot: Snapshot) -> tuple[Diagnosis, ...]:
+    return advise(snapshot, evaluate_health(snapshot), ADDRESSES)
+
+
+def test_healthy_cluster_has_no_diagnosis():
+    assert diagnoses(healthy()) == ()
+
+
+def test_failed_gateway_is_one_diagnosis_with_impact_and_commands():
+    (diagnosis,) = diagnoses(with_bfd(**DEAD_G1))
+    assert diagnosis.title == "g1 is down or unreachable"
+    assert "`ping 10.0.0.11`" in diagnosis.steps[0]
+    assert "`ovenbird host remove g1`" in diagnosis.steps[-1]
+    assert any("r1" in effect for effect in diagnosis.effects), diagnosis
+    assert diagnosis.signs
+
+
+def test_failed_central_host_reports_remaining_failure_tolerance():
+    views = tuple(database(name, (L, F, U)) for name in ("nb", "sb", "ovenbird"))
+    northds = (*healthy().northds[:2], Northd(host="c3", why="silent"))
+    (diagnosis,) = diagnoses(healthy(databases=views, northds=northds))
+    assert diagnosis.title == "c3 is down or unreachable"
+    assert diagnosis.effects == ("2 of 3 central hosts are serving the databases; one more failure blocks all changes",)
+    assert "`ovenbird host replace c3 NEW`" in diagnosis.steps[-1]
+
+
+def test_central_host_whose_agent_still_reports_is_not_called_down():
+    views = tuple(database(name, (L, F, U)) for name in ("nb", "sb", "ovenbird"))
+    northds = (*healthy().northds[:2], replace(healthy().northds[2], age_s=2.0))
+    assert not any("is down" in diagnosis.title for diagnosis in diagnoses(healthy(databases=views, northds=northds)))
+
+
+def test_diagnosis_warns_that_a_failed_host_may_have_newer_data():
+    """An operator who misses this warning loses the changes that only that host has."""
+    views = tuple(
+        replace(database(name, (A, U)), is_active_backup=True, promotion_blocker="c2 may have newer data")
+        for name in ("nb", "sb", "ovenbird")
+    )
+    northds = (healthy().northds[0], Northd(host="c2", why="silent"))
+    (diagnosis, *_) = diagnoses(healthy(databases=views, northds=northds))
+    assert diagnosis.title == "c2 is down or unreachable"
+    assert diagnosis.steps[-1].startswith("c1 cannot be promoted: c2 may have newer data")
+
+
+def test_standby_whose_peer_was_reinstalled_suggests_recovery():
+    views = tuple(
+        replace(database(name, (D, A)), is_active_backup=True, promotion_blocker="c2 may have newer data")
+        for name in ("nb", "sb", "ovenbird")
+    )
+    (diagnosis, *_) = diagnoses(healthy(databases=views))
+    assert diagnosis.steps[0].endswith("permanently lost: run `ovenbird db recover --without c2` on c1")
+
+
+@pytest.mark.parametrize(
+    ("states", "rejected", "is_pair", "blamed"),
+    [
+        ((A, U), ["c2"], True, "c1"),
+        ((D, U, U), ["c2", "c3"], False, "c1"),
+        ((D, U, U), ["c2"], False, "c2"),
+        ((L, F, U), ["c3"], False, "c3"),
+    ],
+)
+def test_the_host_with_the_old_ca_is_told_to_rejoin(states, rejected, is_pair, blamed):
+    views = tuple(replace(database(name, states), is_active_backup=is_pair) for name in ("nb", "sb", "ovenbird"))
+    names = [f"c{number + 1}" for number in range(len(states))]
+    hosts = tuple(Host(name=name, address="", roles=frozenset({Role.CENTRAL})) for name in names)
+    contacts = dict.fromkeys(rejected, Contact(reach=Reach.REJECTED, has_other_ca=True))
+    found = diagnoses(healthy(databases=views, hosts=hosts, contacts=contacts))
+    assert [step[-2:] for one in found for step in one.steps if "--replace-ca" in step] == [blamed]
+
+
+def test_quorum_loss_is_one_diagnosis_that_names_the_hosts_to_restore():
+    views = tuple(database(name, (D, U, U)) for name in ("nb", "sb", "ovenbird"))
+    chassis = tuple(replace(one, heartbeat_age_s=99.0) for one in healthy().chassis)
+    (diagnosis,) = diagnoses(healthy(databases=views, chassis=chassis, routers=None))
+    assert (diagnosis.verdict, diagnosis.title) == (HealthStatus.DOWN, "nb, sb, ovenbird have no quorum")
+    assert diagnosis.steps[0].startswith("Bring back one of these hosts: c2, c3")
+    assert "Run `ping 10.0.0.3` to check whether c3 is reachable" in diagnosis.steps
+    assert diagnosis.steps[-1] == "Only if they are permanently lost: run `ovenbird db recover` on c1"
+    assert any("g1" in sign for sign in diagnosis.signs)
+
+
+@pytest.mark.parametrize("lost", ["nb", "sb"])
+def test_quorum_loss_refers_to_what_stops_and_warns_of_restarts_only_without_sb(lost):
+    views = tuple(database(name, (D, U, U)) if name == lost else database(name) for name in ("nb", "sb", "ovenbird"))
+    effects = " ".join(diagnoses(healthy(databases=views))[0].effects)
+    assert "database-ha#traffic-while-the-databases-are-down" in effects
+    assert ("stays offline" in effects) == (lost == "sb")
+
+
+@pytest.mark.parametrize(("states", "may_recover"), [((D, U, U), True), ((D, A, U), False), ((A, A, A), False)])
+def test_recovery_is_suggested_only_if_the_hosts_that_answer_are_no_quorum(states, may_recover):
+    databases = tuple(database(name, states) for name in ("nb", "sb", "ovenbird"))
+    first = diagnoses(healthy(databases=databases))[0]
+    assert ("db recover" in " ".join(first.steps)) == may_recover
+
+
+def test_drained_standby_suggests_undrain():
+    (diagnosis,) = diagnoses(healthy(drained=frozenset({"g2"})))
+    assert diagnosis.steps == ("Run `ovenbird gateway undrain g2` when the maintenance is finished",)
+
+
+def test_thousand_routers_with_the_same_fault_are_one_diagnosis():
+    lonely = tuple(router(f"r{number}", active="", gateways=()) for number in range(1000))
+    (diagnosis,) = diagnoses(healthy(routers=lonely))
+    assert (diagnosis.verdict, len(diagnosis.effects)) == (HealthStatus.DOWN, MAX_SIMILAR + 1)
+    assert diagnosis.effects[-1] == f"and {999 - MAX_SIMILAR} more of the same kind"
+
+
+@given(st.sets(st.sampled_from(["g1", "g2", "n1", "n2"])), st.sets(st.sampled_from(["g1", "g2"])))
+def test_no_reason_is_dropped(silent: set[str], drained: set[str]) -> None:
+    chassis = tuple(replace(one, heartbeat_age_s=99.0) if one.name in silent else one for one in healthy().chassis)
+    snapshot = healthy(chassis=chassis, drained=frozenset(drained))
+    text = " ".join(text for each in diagnoses(snapshot) for text in (each.title, *each.effects, *each.signs))
+    assert [reason.message for reason in evaluate_health(snapshot).reasons if reason.message not in text] == []
+
+
+def test_fencing_failure_is_listed_before_its_consequences():
+    base = healthy()
+    states = {"c1": A, "c2": U}
+    views = tuple(
+        replace(
+            view, is_active_backup=True, members=tuple(replace(one, state=states[one.host]) for one in view.members[:2])
+        )
+        for view in base.databases
+    )
+    report = replace(FINE, online=("c1",), offline=("c2",), failed_fencing="c2 at noon: no route")
+    northds = tuple(replace(one, age_s=99.0) for one in base.northds[:2])
+    found = diagnoses(replace(base, databases=views, pacemaker=report, northds=northds))
+    diagnosis = next(each for each in found if each.title == "c2 is down or unreachable")
+    assert "fencing c2 failed" in diagnosis.effects[1]
+
+
+@pytest.mark.parametrize(
+    ("reach", "title"),
+    [
+        (Reach.NO_ANSWER, "n2 is down or unreachable"),
+        (Reach.REACHABLE, "the agent on n2 is not reporting"),
+        (Reach.REJECTED, "n2 is reachable, but its certificate is rejected"),
+    ],
+)
+def test_unresponsive_host_is_diagnosed_by_a_connection_attempt(reach: Reach, title: str) -> None:
+    seen = replace(chassis("n2", heartbeat_age_s=60.0), contacts={"n2": Contact(reach=reach)})
+    assert [one.title for one in diagnoses(seen)] == [title]
+
+
+def test_unresponsive_host_with_bfd_up_is_not_called_down() -> None:
+    seen = replace(chassis("n1", heartbeat_age_s=60.0), contacts={"n1": Contact(reach=Reach.NO_ANSWER)})
+    assert [one.title for one in diagnoses(seen)] == ["the agent on n1 is not reporting"]

@@ -1,0 +1,580 @@
+"""Health rules: one example triggers each rule and a near miss does not. Also properties of every snapshot."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from ovenbird.model.cluster import Host, Role
+from ovenbird.model.reports.facts import (
+    CertificateReport,
+    Finding,
+    GatewayHealthReport,
+    HostFacts,
+    State,
+    TaskReport,
+    Withheld,
+)
+from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S
+from ovenbird.plan.status.assessment import (
+    CONFIRM_STALE_S,
+    LAG_GRACE_S,
+    HealthStatus,
+    evaluate_health,
+    is_gateway_up,
+    sessions_needed,
+    why_unhealthy,
+)
+from ovenbird.plan.status.certificates import DAY_S
+from ovenbird.plan.status.observation import (
+    Autonomy,
+    BadDisk,
+    Bfd,
+    Chassis,
+    Contact,
+    Controller,
+    CutOffFloatingIP,
+    DatabaseView,
+    GatewayHealthView,
+    Member,
+    MemberState,
+    Northd,
+    NorthdState,
+    Problem,
+    Reach,
+    Report,
+    RouterView,
+    Snapshot,
+    UnlearnedAddress,
+)
+from ovenbird.plan.status.reason import UNKNOWN_GRACE_S
+
+L, F, D, A, U = (
+    MemberState.LEADER,
+    MemberState.FOLLOWER,
+    MemberState.DISCONNECTED,
+    MemberState.ABSENT,
+    MemberState.UNKNOWN,
+)
+HOSTS = ("c1", "c2", "c3")
+GATEWAYS = ("g1", "g2")
+CID = "11111111-1111-4111-8111-111111111111"
+OTHER_CID = "22222222-2222-4222-8222-222222222222"
+
+
+def database(name="nb", states=(L, F, F)):
+    members = [
+        Member(host=host, remote=f"tcp:10.0.0.{n}:6641", state=state, cid="" if state in (A, U) else CID, term=3)
+        for n, (host, state) in enumerate(zip(HOSTS, states, strict=False), 1)
+    ]
+    return DatabaseView(name=name, members=tuple(members))
+
+
+def bfd(host, peer, up=True, age_s=1.0):
+    return Bfd(host=host, peer=peer, up=up, age_s=age_s)
+
+
+def router(name="r1", **changes):
+    seen = RouterView(
+        name=name, binding=f"cr-{name}_public", active="g1", gateways=(("g1", 100), ("g2", 99)), peers=frozenset({"n1"})
+    )
+    return replace(seen, **changes)
+
+
+def healthy(**changes):
+    seen = Snapshot(
+        cluster="lab",
+        observer="c1",
+        at_s=1_000_000.0,
+        databases=tuple(database(name) for name in ("nb", "sb", "ovenbird")),
+        northds=tuple(
+            Northd(host=host, state=NorthdState.ACTIVE if host == "c1" else NorthdState.STANDBY) for host in HOSTS
+        ),
+        controller=Controller(
+            holder="c2", epoch=7, nb_epoch=7, declared_revision=4, nb_revision=4, confirmed_age_s=1.0
+        ),
+        sb_cfg=12,
+        sb_cfg_age_s=60.0,
+        chassis=tuple(
+            Chassis(name=name, registered=True, nb_cfg=12, heartbeat_age_s=2.0) for name in (*GATEWAYS, "n1", "n2")
+        ),
+        bfd=(bfd("g1", "g2"), bfd("g2", "g1"), bfd("g1", "n1"), bfd("n1", "g1"), bfd("g2", "n1"), bfd("n1", "g2")),
+        routers=(router(),),
+    )
+    return replace(seen, **changes)
+
+
+def nb(*states):
+    return healthy(databases=(database(states=states), database("sb"), database("ovenbird")))
+
+
+def northds(*states, report_age_s=None):
+    """The first state is queried directly; the others come from host reports of the given age."""
+    ages = (None, report_age_s, report_age_s)
+    return healthy(
+        northds=tuple(
+            Northd(host=host, state=state, age_s=age) for host, state, age in zip(HOSTS, states, ages, strict=True)
+        )
+    )
+
+
+def controller(**changes):
+    return healthy(controller=replace(healthy().controller, **changes))
+
+
+def chassis(name, **changes):
+    """Return a healthy snapshot in which one chassis differs."""
+    return healthy(chassis=tuple(replace(c, **changes) if c.name == name else c for c in healthy().chassis))
+
+
+def with_bfd(**ups):
+    """Return a healthy snapshot in which some ends of BFD sessions are changed, as in `g1_g2=False`."""
+    changed = {tuple(pair.split("_")): up for pair, up in ups.items()}
+    return healthy(bfd=tuple(replace(b, up=changed.get((b.host, b.peer), b.up)) for b in healthy().bfd))
+
+
+def withdrawn(fault):
+    return healthy(databases=(replace(database(), withdrawn={"c2": fault}),))
+
+
+def two_clusters():
+    view = database()
+    return healthy(databases=(replace(view, members=(*view.members[:2], replace(view.members[2], cid=OTHER_CID))),))
+
+
+def listed(*strangers, **changes):
+    """Return a healthy snapshot in which NB has more members than its hosts."""
+    view = database()
+    view = replace(view, listed=(*view.members, *strangers))
+    return healthy(databases=(replace(view, **changes), database("sb"), database("ovenbird")))
+
+
+FORMER = Member(host="c2", remote="tcp:10.0.0.2:6641", state=MemberState.GONE, sid="1a2b")
+STRANGER = Member(host="10.0.0.9", remote="tcp:10.0.0.9:6641", state=U, sid="9999")
+
+ACTIVE, STANDBY, PAUSED = NorthdState.ACTIVE, NorthdState.STANDBY, NorthdState.PAUSED
+STOPPED, NOT_ASKED = NorthdState.STOPPED, NorthdState.UNKNOWN
+DEAD_G1 = {"g1_g2": False, "g2_g1": False, "g1_n1": False, "n1_g1": False}
+
+
+def hung_northd():
+    """Return a healthy snapshot in which one ovn-northd is running but not responding."""
+    seen = northds(ACTIVE, STANDBY, NOT_ASKED)
+    return replace(seen, northds=(*seen.northds[:2], replace(seen.northds[2], hangs=True)))
+
+
+BAD_GATEWAY = GatewayHealthView(name="g1", physnet="ext", bad=("uplink: eth1 has no carrier",), unfit="uplink: ...")
+HELD_GATEWAY = GatewayHealthView(name="g1", physnet="ext", unfit="uplink: eth1 has no carrier")
+
+
+def certificate(left_days, life_days=365, **changes):
+    ends_s = round(healthy().at_s + left_days * DAY_S)
+    one = CertificateReport(host="n2", serial="ab", begins_s=ends_s - life_days * DAY_S, ends_s=ends_s)
+    return healthy(certificates={"n2": replace(one, **changes)})
+
+
+def reporting(**facts):
+    """Return a healthy snapshot with a recent report of g1."""
+    host = Host(name="g1", address="10.0.0.11", roles=frozenset({Role.GATEWAY}))
+    return healthy(hosts=(host,), reports={"g1": Report(facts=HostFacts(**facts), host_now_s=100.0)})
+
+
+def unanswered(for_s, needed="next hop of public"):
+    finding = Finding(State.UNKNOWN, "it has never answered", 100.0 - for_s)
+    seen = reporting(fitness=GatewayHealthReport(physnets={"ext": {"next hop of public": finding}}))
+    return replace(seen, routers=(router(measured=frozenset({needed})),))
+
+
+FULL = Withheld(why="/var/lib/ovn is full", hint="free space")
+TRIGGERS = {
+    "agent.withholds": (healthy(withheld={"c1": {"ovnnb_db": FULL}}), HealthStatus.DEGRADED),
+    "host.overloaded": (replace(nb(L, F, U), late_s=0.5), HealthStatus.DEGRADED),
+    "host.joining": (healthy(joining=frozenset({"n9"})), HealthStatus.DEGRADED),
+    "host.duplicate": (healthy(duplicated=frozenset({"n2"})), HealthStatus.DEGRADED),
+    "host.second_cluster": (healthy(second_cluster={"c4": "10.0.0.4"}), HealthStatus.DEGRADED),
+    "database.two_members": (healthy(databases=(database(states=(L, F)),)), HealthStatus.DEGRADED),
+    "agent.task_failed": (reporting(tasks={"switch": TaskReport(error="no such device")}), HealthStatus.DEGRADED),
+    "agent.task_stuck": (reporting(tasks={"switch": TaskReport(waits_for="bridges")}), HealthStatus.DEGRADED),
+    "host.unknown": (reporting(unknown={"flows": "not measured"}), HealthStatus.DEGRADED),
+    "host.no_flows": (reporting(switch={"flows": Finding(State.BAD)}), HealthStatus.DEGRADED),
+    "host.switch_setting": (reporting(switch={"OpenFlow version": Finding(State.BAD)}), HealthStatus.DEGRADED),
+    "host.switch_limit": (reporting(switch={"drops": Finding(State.BAD)}), HealthStatus.DEGRADED),
+    "host.move_given_up": (reporting(switch={"move of eth0": Finding(State.BAD)}), HealthStatus.DEGRADED),
+    "host.uplink": (reporting(switch={"uplink of ext": Finding(State.BAD)}), HealthStatus.DEGRADED),
+    "host.certificate_rejected": (healthy(contacts={"n2": Contact(reach=Reach.REJECTED)}), HealthStatus.DEGRADED),
+    "host.no_upstream": (
+        healthy(cut_off=(CutOffFloatingIP(host="n2", floating_ip="web", evidence="silent"),)),
+        HealthStatus.DEGRADED,
+    ),
+    "gateway.unknown": (unanswered(UNKNOWN_GRACE_S), HealthStatus.DEGRADED),
+    "database.no_quorum": (nb(D, A, A), HealthStatus.DOWN),
+    "database.cut_off": (nb(D, U, U), HealthStatus.DOWN),
+    "database.no_leader": (nb(F, F, F), HealthStatus.DEGRADED),
+    "database.two_leaders": (nb(L, L, F), HealthStatus.DEGRADED),
+    "database.two_clusters": (two_clusters(), HealthStatus.DEGRADED),
+    "database.member_missing": (nb(L, F, A), HealthStatus.DEGRADED),
+    "database.member_unknown": (nb(L, F, U), HealthStatus.DEGRADED),
+    "database.member_gone": (listed(FORMER), HealthStatus.DEGRADED),
+    "database.member_undeclared": (listed(STRANGER), HealthStatus.DEGRADED),
+    "database.inconsistent": (healthy(databases=(replace(database(), inconsistent=("c2",)),)), HealthStatus.DEGRADED),
+    "database.diverged": (withdrawn("diverged"), HealthStatus.DEGRADED),
+    "database.outdated": (withdrawn("outdated"), HealthStatus.DEGRADED),
+    "database.disk": (
+        healthy(disks=(BadDisk(host="c1", directory="/var/lib/ovn", trouble="it is full"),)),
+        HealthStatus.DEGRADED,
+    ),
+    "northd.none_active": (northds(STANDBY, STOPPED, PAUSED), HealthStatus.DOWN),
+    "northd.taking_over": (northds(STANDBY, STANDBY, STOPPED, report_age_s=1.0), HealthStatus.DEGRADED),
+    "northd.unknown_active": (northds(STANDBY, STANDBY, NOT_ASKED), HealthStatus.DEGRADED),
+    "northd.two_active": (northds(ACTIVE, ACTIVE, STANDBY), HealthStatus.DEGRADED),
+    "northd.missing": (northds(ACTIVE, STANDBY, STOPPED), HealthStatus.DEGRADED),
+    "northd.unknown": (northds(ACTIVE, STANDBY, NOT_ASKED), HealthStatus.DEGRADED),
+    "northd.hangs": (hung_northd(), HealthStatus.DEGRADED),
+    "northd.behind": (healthy(nb_cfg=13, northd_silent_s=16.0), HealthStatus.DEGRADED),
+    "controller.none": (controller(holder=""), HealthStatus.DEGRADED),
+    "controller.unknown": (controller(holder=None), HealthStatus.DEGRADED),
+    "controller.fence": (controller(nb_epoch=6), HealthStatus.DEGRADED),
+    "controller.silent": (controller(confirmed_age_s=CONFIRM_STALE_S + 1), HealthStatus.DEGRADED),
+    "controller.behind": (controller(nb_revision=3), HealthStatus.DEGRADED),
+    "chassis.dead": (replace(with_bfd(**DEAD_G1), routers=(router(active="g2"),)), HealthStatus.DEGRADED),
+    "chassis.unregistered": (chassis("n2", registered=False), HealthStatus.DEGRADED),
+    "chassis.unknown": (chassis("n2", registered=None), HealthStatus.DEGRADED),
+    "chassis.agent_silent": (chassis("n2", heartbeat_age_s=HEARTBEAT_STALE_S + 1), HealthStatus.DEGRADED),
+    "chassis.agent_unknown": (chassis("n2", heartbeat_age_s=None), HealthStatus.DEGRADED),
+    "chassis.lagging": (chassis("n2", nb_cfg=11), HealthStatus.DEGRADED),
+    "chassis.daemon_dead": (chassis("n2", dead_daemons=("ovs-vswitchd",)), HealthStatus.DEGRADED),
+    "chassis.disconnected": (chassis("n2", connected=False), HealthStatus.DEGRADED),
+    "chassis.undeclared": (chassis("n2", declared=False), HealthStatus.DEGRADED),
+    "bfd.down": (with_bfd(g1_n1=False), HealthStatus.DEGRADED),
+    "bfd.unknown": (with_bfd(g1_g2=None, g2_g1=None), HealthStatus.DEGRADED),
+    "router.no_gateway": (healthy(routers=(router(active=""),)), HealthStatus.DOWN),
+    "router.unknown": (healthy(routers=(router(active=None),)), HealthStatus.DEGRADED),
+    "router.moved": (healthy(routers=(router(active="g2"),)), HealthStatus.DEGRADED),
+    "router.last_gateway": (with_bfd(g1_g2=False, n1_g2=False, g2_g1=False, g2_n1=False), HealthStatus.DEGRADED),
+    "router.drained_standby": (healthy(drained=frozenset({"g2"})), HealthStatus.DEGRADED),
+    "gateway.bad": (healthy(fitness=(BAD_GATEWAY,)), HealthStatus.DEGRADED),
+    "gateway.held_down": (healthy(fitness=(HELD_GATEWAY,)), HealthStatus.DEGRADED),
+    "gateway.needs_central": (
+        healthy(autonomy=(Autonomy(name="g1", works_alone=False, why="its relay holds nothing"),)),
+        HealthStatus.DEGRADED,
+    ),
+    "gateway.on_copy": (healthy(autonomy=(Autonomy(name="g1", works_alone=True, path="copy"),)), HealthStatus.DEGRADED),
+    "gateway.apart": (healthy(apart=frozenset({"partition g1 g2"})), HealthStatus.DEGRADED),
+    "certificate.unusable": (certificate(0, serial="", trouble="no such file"), HealthStatus.DEGRADED),
+    "certificate.ended": (certificate(-1), HealthStatus.DEGRADED),
+    "certificate.ending": (certificate(59), HealthStatus.DEGRADED),
+    "certificate.other_host": (certificate(300, host="n1"), HealthStatus.DEGRADED),
+    "foreign_router.disputed": (
+        healthy(problems=(Problem("ForeignRouter/edge", "should be on g2"),)),
+        HealthStatus.DEGRADED,
+    ),
+    "problem": (healthy(problems=(Problem("Router/r1", "its name is taken"),)), HealthStatus.DEGRADED),
+}
+
+NEAR_MISSES = {
+    "agent.withholds": healthy(withheld={"c1": {}}),
+    "host.overloaded": healthy(late_s=5.0),
+    "host.joining": healthy(duplicated=frozenset({"n2"})),
+    "host.duplicate": healthy(second_cluster={"c4": "10.0.0.4"}),
+    "host.second_cluster": healthy(duplicated=frozenset({"n2"})),
+    "database.two_members": healthy(databases=(replace(database(states=(L, F)), is_active_backup=True),)),
+    "agent.task_failed": reporting(tasks={"switch": TaskReport(waits_for="bridges")}),
+    "agent.task_stuck": reporting(tasks={"switch": TaskReport(error="no such device")}),
+    "host.unknown": reporting(switch={"flows": Finding(State.UNKNOWN)}),
+    "host.no_flows": reporting(switch={"uplink of ext": Finding(State.BAD)}),
+    "host.switch_setting": reporting(switch={"flows": Finding(State.BAD)}),
+    "host.switch_limit": reporting(switch={"flows": Finding(State.BAD)}),
+    "host.move_given_up": reporting(switch={"move of eth0": Finding(State.UNKNOWN)}),
+    "host.uplink": reporting(switch={"uplink of ext": Finding(State.OK)}),
+    "host.certificate_rejected": healthy(contacts={"n2": Contact(reach=Reach.REACHABLE)}),
+    "host.no_upstream": reporting(upstream={"next hop of public": Finding(State.BAD)}),
+    "gateway.unknown": unanswered(UNKNOWN_GRACE_S - 1),
+    "database.no_quorum": nb(L, F, A),
+    "database.cut_off": nb(D, F, U),
+    "database.no_leader": nb(F, F, U),
+    "database.two_leaders": nb(L, F, F),
+    "database.two_clusters": nb(L, F, A),
+    "database.member_missing": nb(L, F, U),
+    "database.member_unknown": nb(L, F, A),
+    "database.member_gone": listed(STRANGER),
+    "database.member_undeclared": listed(FORMER),
+    "database.inconsistent": nb(L, F, A),
+    "database.diverged": withdrawn("outdated"),
+    "database.outdated": withdrawn("diverged"),
+    "database.disk": nb(L, F, A),
+    "northd.none_active": northds(STANDBY, STOPPED, NOT_ASKED),
+    "northd.taking_over": northds(STANDBY, PAUSED, STOPPED, report_age_s=1.0),
+    "northd.unknown_active": northds(ACTIVE, STANDBY, NOT_ASKED),
+    "northd.two_active": northds(ACTIVE, STANDBY, STANDBY),
+    "northd.missing": northds(ACTIVE, STANDBY, NOT_ASKED),
+    "northd.unknown": hung_northd(),
+    "northd.hangs": northds(ACTIVE, STANDBY, NOT_ASKED),
+    "northd.behind": healthy(nb_cfg=13, northd_silent_s=16.0, northd_timeout_s=60.0),
+    "controller.none": controller(holder="c1"),
+    "controller.unknown": controller(holder=""),
+    "controller.fence": controller(nb_epoch=7),
+    "controller.silent": controller(confirmed_age_s=CONFIRM_STALE_S),
+    "controller.behind": controller(nb_revision=5),
+    "chassis.dead": with_bfd(g1_n1=False, n1_g1=False),
+    "chassis.unregistered": chassis("n2", registered=None),
+    "chassis.unknown": chassis("n2", registered=False),
+    "chassis.agent_silent": chassis("n2", heartbeat_age_s=HEARTBEAT_STALE_S),
+    "chassis.agent_unknown": chassis("n2", heartbeat_age_s=HEARTBEAT_STALE_S + 1),
+    "chassis.lagging": replace(chassis("n2", nb_cfg=11), sb_cfg_age_s=LAG_GRACE_S),
+    "chassis.daemon_dead": chassis("n2", dead_daemons=("ovs-vswitchd",), heartbeat_age_s=HEARTBEAT_STALE_S + 1),
+    "chassis.disconnected": chassis("n2", connected=None),
+    "chassis.undeclared": chassis("n2", declared=True),
+    "bfd.down": with_bfd(g1_g2=None),
+    "bfd.unknown": with_bfd(g1_g2=None),
+    "router.no_gateway": healthy(routers=(router(active=None),)),
+    "router.unknown": healthy(routers=(router(active=""),)),
+    "router.moved": healthy(routers=(router(gateways=(("g1", 5),)),)),
+    "router.last_gateway": healthy(routers=(router(gateways=(("g1", 5),)),)),
+    "router.drained_standby": healthy(
+        drained=frozenset({"g2"}), routers=(router(gateways=(("g1", 100), ("g3", 99), ("g2", 1))),)
+    ),
+    "gateway.bad": healthy(fitness=(HELD_GATEWAY,)),
+    "gateway.held_down": healthy(fitness=(BAD_GATEWAY,)),
+    "gateway.needs_central": healthy(autonomy=(Autonomy(name="g1", works_alone=None),)),
+    "gateway.on_copy": healthy(autonomy=(Autonomy(name="g1", works_alone=True, path="members"),)),
+    "gateway.apart": healthy(apart=frozenset()),
+    "certificate.unusable": certificate(300, trouble="no central host answers"),
+    "certificate.ended": certificate(0.1),
+    "certificate.ending": certificate(61),
+    "certificate.other_host": replace(certificate(300, host="CN of ovs-pki"), manual_tls_dir="/etc/ovenbird/tls"),
+    "foreign_router.disputed": healthy(problems=(Problem("Router/r1", "its name is taken"),)),
+    "problem": healthy(),
+}
+
+
+def test_cluster_without_faults_is_healthy():
+    assert evaluate_health(healthy()).reasons == ()
+    assert evaluate_health(healthy()).verdict is HealthStatus.HEALTHY
+
+
+@pytest.mark.parametrize("rule", TRIGGERS)
+def test_rule_triggers(rule):
+    snapshot, verdict = TRIGGERS[rule]
+    found = [reason for reason in evaluate_health(snapshot).reasons if reason.rule == rule]
+    assert [reason.verdict for reason in found] == [verdict] * len(found) != []
+    assert evaluate_health(snapshot).verdict is verdict
+
+
+@pytest.mark.parametrize("rule", NEAR_MISSES)
+def test_rule_does_not_trigger_on_a_near_miss(rule):
+    assert rule not in {reason.rule for reason in evaluate_health(NEAR_MISSES[rule]).reasons}
+
+
+def test_every_rule_is_documented_and_has_an_example_and_a_near_miss():
+    root = Path(__file__).parents[3]
+    documented = set(re.findall(r"^\| `([a-z_.]+)` \|", (root / "docs/reference/health.md").read_text(), re.MULTILINE))
+    package = root / "src/ovenbird/plan/health"
+    sources = {path.stem: path.read_text() for path in (package / "assessment.py", *package.glob("rules/*.py"))}
+    rules = {name: set(re.findall(r'"([a-z_]+\.[a-z_]+)"', text)) for name, text in sources.items()}
+    assert set().union(*rules.values(), TRIGGERS) - documented == set()
+    here = rules["assessment"] | rules["databases"] | rules["hosts"] | rules["gateways"]
+    assert here - {"gateway.not_learnt"} <= set(TRIGGERS) == set(NEAR_MISSES)
+
+
+def test_upstream_network_is_not_blamed_for_announcements_that_the_bridge_rejects():
+    def rules(**switch):
+        unlearned = (
+            UnlearnedAddress(gateway="g1", address="172.16.0.1", mac="02:00:00:00:00:01", next_hop="172.16.0.254"),
+        )
+        return {one.rule for one in evaluate_health(replace(reporting(switch=switch), unlearned=unlearned)).reasons}
+
+    assert rules(**{"OpenFlow version": Finding(State.BAD)}) ^ rules() == {"host.switch_setting", "gateway.not_learnt"}
+
+
+def test_unused_next_hop_may_stay_unknown():
+    assert "gateway.unknown" not in {one.rule for one in evaluate_health(unanswered(60, "next hop of other")).reasons}
+
+
+def test_stuck_chassis_is_detected_during_continuous_changes():
+    stuck = replace(chassis("n2", nb_cfg=3), sb_cfg_age_s=1.0, sb_cfg_due=4)
+    assert [(one.rule, one.subject) for one in evaluate_health(stuck).reasons] == [("chassis.lagging", "n2")]
+    assert evaluate_health(replace(stuck, sb_cfg_due=3)).reasons == ()
+
+
+def no_quorum(*states, former=0):
+    """Return the DOWN reason for an NB without quorum whose declared members are in these states."""
+    view = database(states=states)
+    view = replace(view, listed=(*view.members, *[FORMER] * former))
+    [reason] = [one for one in evaluate_health(healthy(databases=(view,))).reasons if one.verdict is HealthStatus.DOWN]
+    return reason
+
+
+def test_quorum_hint_names_only_the_hosts_that_are_down():
+    assert no_quorum(D, U, D, former=1).hint.startswith("bring back c2: quorum needs 3 of 4 members, 2 running")
+    assert no_quorum(D, A, A).hint == "bring back one of these hosts: c2, c3"
+    assert no_quorum(D, U, U).hint == (
+        "bring back one of these hosts: c2, c3; if only c1 is partitioned, check the status on another central host"
+    )
+    assert "cannot reach each other" in no_quorum(D, D, U).hint
+    assert no_quorum(D, A, D, former=3).hint.endswith(
+        "too few of the others can return: run `ovenbird db recover` on c1"
+    )
+
+
+def test_former_member_is_reported_with_the_command_that_removes_it():
+    [reason] = evaluate_health(listed(FORMER)).reasons
+    assert "nb has 4 members, so quorum needs 3" in reason.message
+    assert f"`ovenbird host remove {FORMER.sid}`" in reason.hint
+
+
+def test_router_without_candidates_in_sb_points_to_the_gateway_list():
+    [reason] = [
+        one
+        for one in evaluate_health(healthy(routers=(router(active="", gateways=()),))).reasons
+        if one.subject == "r1"
+    ]
+    assert reason.hint == "SB lists no gateway for this router: run `ovenbird gateway list`"
+
+
+def test_one_router_without_gateway_is_degraded_and_all_is_down():
+    one = evaluate_health(healthy(routers=(router(), router("r2", active=""))))
+    both = evaluate_health(healthy(routers=(router(active=""), router("r2", active=""))))
+    assert (one.verdict, both.verdict) == (HealthStatus.DEGRADED, HealthStatus.DOWN)
+
+
+def test_router_on_a_failed_gateway_has_no_gateway_until_failover():
+    before = with_bfd(**DEAD_G1)
+    after = replace(before, routers=(router(active="g2"),))
+    assert "router.no_gateway" in {reason.rule for reason in evaluate_health(before).reasons}
+    rules = {reason.rule for reason in evaluate_health(after).reasons}
+    assert "router.no_gateway" not in rules
+    assert {"router.moved", "router.last_gateway", "bfd.down"} <= rules
+
+
+@pytest.mark.parametrize("rule", ["router.drained_standby", "router.last_gateway"])
+def test_managed_foreign_router_without_a_standby_is_reported_like_a_declared_one(rule):
+    declared = TRIGGERS[rule][0]
+    foreign = replace(declared, routers=(), managed_routers=(router(mode="foreign"),))
+    assert rule in {reason.rule for reason in evaluate_health(foreign).reasons}
+    assert evaluate_health(foreign) == evaluate_health(declared)
+
+
+def test_managed_foreign_router_needs_only_one_standby_that_is_not_drained():
+    managed = router(mode="foreign", gateways=(("g1", 3), ("g2", 2), ("n1", 1)))
+    snapshot = healthy(routers=(), managed_routers=(managed,), drained=frozenset({"g2"}))
+    assert evaluate_health(snapshot).reasons == ()
+    (reason,) = evaluate_health(replace(snapshot, drained=frozenset({"g2", "n1"}))).reasons
+    assert (reason.rule, reason.subject) == ("router.drained_standby", "r1")
+
+
+def test_peers_bfd_state_overrides_a_gateways_own_report():
+    snapshot = with_bfd(g2_g1=False, n1_g1=False)
+    assert is_gateway_up(snapshot, "g1") is False
+    assert is_gateway_up(with_bfd(g2_g1=False), "g1") is True
+    assert is_gateway_up(with_bfd(g2_g1=None, n1_g1=None), "g1") is True
+    assert is_gateway_up(replace(snapshot, bfd=()), "g1") is True
+    assert is_gateway_up(replace(chassis("g1", heartbeat_age_s=None), bfd=()), "g1") is None
+
+
+def test_unresponsive_agent_does_not_make_its_gateway_down():
+    snapshot = chassis("g1", heartbeat_age_s=3600.0)
+    assert {reason.rule for reason in evaluate_health(snapshot).reasons} == {"chassis.agent_silent"}
+
+
+def test_stale_bfd_state_is_unknown():
+    old = healthy(bfd=tuple(replace(b, age_s=HEARTBEAT_STALE_S + 1, up=False) for b in healthy().bfd))
+    assert {reason.rule for reason in evaluate_health(old).reasons} == {"bfd.unknown"}
+
+
+def test_groups_of_one_need_no_bfd_and_others_need_each_pair_once():
+    assert sessions_needed((router(gateways=(("g1", 5),)),)) == []
+    assert sessions_needed((router(), router("r2"))) == [("g1", "g2"), ("g1", "n1"), ("g2", "n1")]
+
+
+def test_cluster_without_routers_needs_neither_gateways_nor_bfd():
+    assert evaluate_health(healthy(routers=(), bfd=())).verdict is HealthStatus.HEALTHY
+
+
+def test_reasons_come_worst_first():
+    snapshot = replace(nb(D, A, A), problems=(Problem("Router/r1", "x"),))
+    severities = [reason.verdict for reason in evaluate_health(snapshot).reasons]
+    assert severities == sorted(severities, key=[HealthStatus.DOWN, HealthStatus.DEGRADED].index)
+    assert set(severities) == {HealthStatus.DOWN, HealthStatus.DEGRADED}
+
+
+members = st.sampled_from([L, F, U])
+known_or_not = st.sampled_from([True, None])
+
+
+@st.composite
+def partly_unknown(draw):
+    """Draw a healthy snapshot in which any query may have failed."""
+    seen = healthy()
+    views = tuple(
+        replace(view, members=tuple(replace(m, state=draw(st.sampled_from([m.state, U]))) for m in view.members))
+        for view in seen.databases
+    )
+    return replace(
+        seen,
+        databases=draw(st.sampled_from([views, ()])),
+        northds=tuple(replace(n, state=draw(st.sampled_from([n.state, NOT_ASKED]))) for n in seen.northds),
+        controller=replace(
+            seen.controller,
+            holder=draw(st.sampled_from(["c2", None])),
+            nb_epoch=draw(st.sampled_from([7, None])),
+            nb_revision=draw(st.sampled_from([4, None])),
+            confirmed_age_s=draw(st.sampled_from([1.0, None])),
+        ),
+        sb_cfg=draw(st.sampled_from([12, None])),
+        sb_cfg_age_s=draw(st.sampled_from([60.0, None])),
+        chassis=tuple(
+            replace(
+                c,
+                registered=draw(known_or_not),
+                nb_cfg=draw(st.sampled_from([12, None])),
+                heartbeat_age_s=draw(st.sampled_from([2.0, 500.0, None])),
+            )
+            for c in seen.chassis
+        ),
+        bfd=tuple(replace(b, up=draw(known_or_not)) for b in seen.bfd),
+        routers=draw(st.sampled_from([seen.routers, None, (router(active=None),)])),
+    )
+
+
+@given(partly_unknown())
+def test_unknown_alone_is_never_down(snapshot):
+    assert evaluate_health(snapshot).verdict is not HealthStatus.DOWN
+
+
+@given(partly_unknown())
+def test_unknown_is_never_healthy(snapshot):
+    asked = (
+        all(m.state is not U for view in snapshot.databases for m in view.members)
+        and all(n.state is not NOT_ASKED for n in snapshot.northds)
+        and snapshot.controller.holder is not None
+        and snapshot.controller.nb_epoch is not None
+        and all(c.registered is not None and c.heartbeat_age_s == 2.0 for c in snapshot.chassis)
+        and snapshot.routers == healthy().routers
+    )
+    if not asked:
+        assert evaluate_health(snapshot).verdict is not HealthStatus.HEALTHY
+
+
+def test_failed_gateway_check_is_reported_with_its_evidence():
+    found = evaluate_health(healthy(fitness=(BAD_GATEWAY,)))
+    assert [(one.rule, one.subject) for one in found.reasons] == [("gateway.bad", "g1")]
+    assert "eth1 has no carrier" in found.reasons[0].message
+    unjudged = replace(BAD_GATEWAY, bad=(), unfit=None)
+    assert evaluate_health(healthy(fitness=(unjudged,))).verdict is HealthStatus.HEALTHY
+
+
+def test_gateway_is_unhealthy_only_for_routers_of_that_physical_network():
+    seen = healthy(fitness=(GatewayHealthView(name="g1", physnet="ext", bad=("uplink: dead",), unfit=None),))
+    assert why_unhealthy(seen, router(physnet="ext"), "g1") == "uplink: dead"
+    assert why_unhealthy(seen, router(physnet="other"), "g1") == ""
+    assert why_unhealthy(seen, router(physnet="ext"), "g2") == ""
+    needs_other = replace(router(physnet="ext"), lacking={"g2": "next hop of public: silent"})
+    assert (why_unhealthy(seen, needs_other, "g1"), why_unhealthy(seen, needs_other, "g2")) == (
+        "",
+        "next hop of public: silent",
+    )

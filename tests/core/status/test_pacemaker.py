@@ -1,0 +1,54 @@
+"""The status reports Pacemaker faults that would prevent a failover, before a host fails."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from ovenbird.plan.pacemaker.report import PacemakerReport
+from ovenbird.plan.status.observation import DatabaseView, Member, MemberState, Snapshot
+from ovenbird.plan.status.rules.active_backup import pacemaker_rules
+
+FINE = PacemakerReport(
+    has_quorum=True, online=("h1", "h2"), offline=(), unclean=(), standby=(), promoted=("h1",), address_at="h1",
+    is_fencing=False, failed_fencing="", in_maintenance=False, failures=(),
+)  # fmt: skip
+
+
+def rules(report: PacemakerReport | None, *, answers: bool) -> list[str]:
+    seen = Snapshot(cluster="pair", observer="h1", at_s=0, pacemaker=report, pacemaker_answers=answers)
+    return [reason.rule for reason in pacemaker_rules(seen)]
+
+
+@pytest.mark.parametrize(
+    ("report", "expected"),
+    [
+        (FINE, []),
+        (None, ["pacemaker.silent"]),
+        (replace(FINE, missing_votes=1), ["pacemaker.no_witness"]),
+        (replace(FINE, missing_votes=1, online=("h1",), offline=("h2",)), []),
+        (replace(FINE, in_maintenance=True, standby=("h2",)), ["pacemaker.maintenance", "pacemaker.standby"]),
+        (replace(FINE, failed_fencing="h2 at noon: no route", offline=("h2",)), ["pacemaker.fence_failed"]),
+        (replace(FINE, failed_fencing="h2 at noon: no route"), []),  # h2 is online again
+        (replace(FINE, is_fencing=True, idle_fences=("fence-h2",)), ["pacemaker.no_fence"]),
+        (
+            replace(FINE, is_fencing=True, idle_fences=("fence-h1",), offline=("h2",)),
+            [],
+        ),  # the device would run on the offline host
+    ],
+)
+def test_each_failover_blocker_is_reported(report: PacemakerReport | None, expected: list[str]) -> None:
+    assert rules(report, answers=report is not None) == expected
+
+
+def test_raft_cluster_has_no_pacemaker_reasons() -> None:
+    assert rules(None, answers=True) == []
+
+
+@pytest.mark.parametrize(("state", "is_named"), [(MemberState.FOLLOWER, True), (MemberState.UNKNOWN, False)])
+def test_host_offline_in_pacemaker_is_reported_unless_it_is_down(state: MemberState, is_named: bool) -> None:
+    nb = DatabaseView(name="nb", members=(Member(host="h2", remote="tcp:192.0.2.2:6641", state=state),))
+    report = replace(FINE, online=("h1",), offline=("h2",))
+    seen = Snapshot(cluster="pair", observer="h1", at_s=0, pacemaker=report, databases=(nb,))
+    assert [reason.rule for reason in pacemaker_rules(seen)] == ["pacemaker.offline"] * is_named

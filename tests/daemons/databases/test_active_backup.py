@@ -1,0 +1,372 @@
+"""Active-backup databases on two hosts. The tests call the OCF agent directly instead of running Pacemaker."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import signal
+import subprocess
+from pathlib import Path
+
+import pytest
+from tests.daemons.hosts.test_upgrade_ovn import older
+from tests.waiting import eventually
+
+from ovenbird.agent.status.repairs import RepairCollector
+from ovenbird.central.active_backup.promotion import FORMER_KEPT, Promotion
+from ovenbird.central.active_backup.tier import ActiveBackupTier
+from ovenbird.model.cluster import Cluster, Database, Host, Role
+from ovenbird.model.layout import Layout
+from ovenbird.ovsdb import Client, OvsdbError, Transaction
+from ovenbird.plan.pacemaker.promotion import ReplicaStatus
+from ovenbird.process.command import CommandFailed, run
+from ovenbird.process.daemons import daemon
+from ovenbird.process.daemons.schemas import SCHEMAS, packaged_schema
+
+pytestmark = pytest.mark.daemons
+
+AGENT = Path(__file__).parents[3] / "packaging/ocf-databases"
+STARTED, NOT_RUNNING, PROMOTED = 0, 7, 8
+
+
+class Attributes:
+    """A stand-in for Pacemaker's node attributes, through which online hosts see each other's state."""
+
+    def __init__(self) -> None:
+        self.there: dict[str, ReplicaStatus] = {}
+        self.scores: dict[str, int | None] = {}
+        self.taken_over: dict[str, str] = {}
+        self.revisions: dict[str, tuple[int, int] | None] = {}
+
+    def peers(self, host: str) -> Peers:
+        return Peers(self, host)
+
+
+class Peers:
+    def __init__(self, room: Attributes, host: str) -> None:
+        self._room = room
+        self._host = host
+
+    async def standings(self) -> dict[str, ReplicaStatus]:
+        return dict(self._room.there)
+
+    async def taken_over(self, number: int) -> int | None:
+        begun = dict(words.split() for words in self._room.taken_over.values())
+        return int(begun[str(number)]) if str(number) in begun else None
+
+    async def publish_taken_over(self, words: str) -> None:
+        self._room.taken_over[self._host] = words
+
+    async def idle_revisions(self) -> dict[str, tuple[int, int]]:
+        return {host: pair for host, pair in self._room.revisions.items() if pair}
+
+    async def publish_idle_revision(self, pair: tuple[int, int] | None) -> None:
+        self._room.revisions[self._host] = pair
+
+    async def has_majority(self) -> bool:
+        return True
+
+    async def publish(self, standing: ReplicaStatus) -> None:
+        self._room.there[self._host] = standing
+
+    async def set_score(self, score: int | None) -> None:
+        self._room.scores[self._host] = score
+
+
+class Machine:
+    """One host: a directory and a loopback address."""
+
+    def __init__(self, cluster: Cluster, name: str, root: Path, room: Attributes) -> None:
+        self.name = name
+        self.layout = Layout(root / name)
+        self._cluster = cluster
+        self._room = room
+        self._parts: list[asyncio.Task[None]] = []
+
+    def boot(self) -> None:
+        host = self._cluster.host(self.name)
+        assert host is not None
+        self.tier = ActiveBackupTier(self._cluster, host, self.layout, self._room.peers(self.name), AGENT)
+        runs = [server.run() for server in self.tier.members.values()]
+        self._parts = [asyncio.create_task(run) for run in (*runs, self.tier.run_upkeep(), self.tier.run_northd())]
+
+    async def lose_power(self) -> None:
+        for part in self._parts:
+            part.cancel()
+        await asyncio.gather(*self._parts, return_exceptions=True)
+        for spec in (self.tier.northd.spec, *(server.spec for server in self.tier.members.values())):
+            await daemon.kill(spec)
+        await daemon.kill(self.tier.guard.spec)
+        table = "ovenbird_lease" + re.sub(r"\W", "_", str(self.layout.root))
+        await run("nft", "-f", "-", stdin=f"add table inet {table}\ndelete table inet {table}\n")
+        for mark in (self.layout.root / "run/ovenbird").glob("databases*"):
+            mark.unlink()
+        for attributes in (self._room.there, self._room.revisions, self._room.scores):
+            attributes.pop(self.name, None)
+
+    async def order(self, action: str) -> int:
+        """Run an action of the OCF agent, as Pacemaker would."""
+        variables = {"OCF_RESKEY_root": str(self.layout.root), "OCF_RESKEY_CRM_meta_on_node": self.name}
+        done = await asyncio.to_thread(
+            subprocess.run, [AGENT, action], env=os.environ | variables, timeout=60, capture_output=True, text=True
+        )
+        return done.returncode
+
+    def score(self) -> int | None:
+        for part in self._parts:
+            if part.done():
+                part.result()
+        return self._room.scores.get(self.name)
+
+    async def switches(self) -> int:
+        """Count the switches in this host's copy of NB."""
+        return await count(f"unix:{self.layout.database_run(Database.NB)}.sock")
+
+
+class FailsOnce(Peers):
+    """Simulates a Pacemaker that is down at the first query."""
+
+    asked = 0
+
+    async def standings(self) -> dict[str, ReplicaStatus]:
+        self.asked += 1
+        if self.asked == 1:
+            raise CommandFailed(("attrd_updater",), 102, "Connection refused")
+        return await super().standings()
+
+
+class Idle:
+    """A server that does not replicate."""
+
+    file = Path("none")
+    followed = 0
+
+    async def follow(self, number: int, host: str) -> None:
+        raise AssertionError((number, host))
+
+    async def replicates(self) -> bool:
+        return False
+
+
+async def count(remote: str) -> int:
+    async with Client("OVN_Northbound", [remote]) as client:
+        await client.wait_connected(timeout_s=10)
+        txn = Transaction()
+        txn.select("Logical_Switch", where=[], columns=["name"])
+        return len((await client.transact(txn)).rows(0))
+
+
+async def write(remote: str, name: str, *, within_s: float = 10) -> None:
+    async with Client("OVN_Northbound", [remote]) as client:
+        await client.wait_connected(timeout_s=within_s)
+        txn = Transaction()
+        txn.insert("Logical_Switch", {"name": name})
+        await client.transact(txn)
+
+
+@pytest.fixture
+async def hosts(tmp_path: Path):
+    net = f"127.9.{os.getpid() % 250}"
+    both = [Host(name=f"h{i}", address=f"{net}.{i}", roles=frozenset({Role.CENTRAL})) for i in (1, 2)]
+    cluster = Cluster(name="pair", hosts=tuple(both), databases="active-backup", address=f"{net}.100")
+    room = Attributes()
+    machines = [Machine(cluster, host.name, tmp_path, room) for host in both]
+    permission = machines[0].layout.bootstrap_flag
+    permission.parent.mkdir(parents=True)
+    permission.touch()
+    for machine in machines:
+        machine.layout.state_dir.mkdir(parents=True)
+        machine.boot()
+    yield machines
+    for machine in machines:
+        await machine.lose_power()
+
+
+async def test_standby_is_promoted_with_all_data_and_the_old_active_becomes_a_standby(hosts: list[Machine]) -> None:
+    first, second = hosts
+    active = f"tcp:{first._cluster.address}:{Database.NB.client_port}"
+    assert [await one.order("monitor") for one in hosts] == [NOT_RUNNING, NOT_RUNNING]
+    assert [await one.order("start") for one in hosts] == [0, 0]
+    assert [await one.order("monitor") for one in hosts] == [STARTED, STARTED]
+    await eventually(lambda: first.score() == 100, within_s=10)
+    assert second.score() is None
+
+    assert await first.order("promote") == 0
+    assert await first.order("monitor") == PROMOTED
+    await write(active, "one")
+    await eventually(lambda: second.score() == 50, within_s=20)
+    assert await second.switches() == 1
+    assert [await second.order(action) for action in ("stop", "start")] == [
+        0,
+        0,
+    ]  # as after a failure or a manual restart
+    await write(active, "meanwhile")
+
+    server = first.tier.members[Database.NB].spec
+    await daemon.kill(server)  # the agent restarts it before Pacemaker notices
+    assert await first.order("monitor") == PROMOTED
+    await write(active, "two")
+
+    async def has_both() -> bool:
+        return await second.switches() == 3
+
+    await eventually(has_both, within_s=20)
+    await first.lose_power()
+    assert await second.order("promote") == 0
+    await write(active, "three")
+    assert await count(active) == 4
+
+    first.boot()
+    assert await first.order("start") == 0
+    await eventually(lambda: first.score() == 50, within_s=20)
+    assert await first.switches() == 4
+    assert (first.layout.database_file(Database.NB).parent / "ovnnb_db.db.former-2").stat().st_mode & 0o777 == 0o600
+
+
+async def test_frozen_host_rejects_writes_until_it_is_promoted_again(hosts: list[Machine]) -> None:
+    first, _ = hosts
+    active = f"tcp:{first._cluster.address}:{Database.NB.client_port}"
+    assert await first.order("start") == 0
+    await eventually(lambda: first.score() == 100, within_s=10)
+    assert await first.order("promote") == 0
+    await eventually(first.tier.guard.up.is_set, within_s=10)
+    await write(active, "before")
+    guard = daemon.find(first.tier.guard.spec)
+    assert guard is not None
+    os.kill(guard.pid, signal.SIGSTOP)  # simulates a frozen host
+
+    async def is_refused() -> bool:
+        try:
+            await write(active, "during", within_s=1)
+        except (OvsdbError, TimeoutError):
+            return True
+        return False
+
+    await eventually(is_refused, within_s=10)
+    assert await first.order("monitor") == PROMOTED  # only the expired lease blocks the writes
+    os.kill(guard.pid, signal.SIGCONT)
+
+    async def follows() -> bool:
+        return await first.order("monitor") == STARTED
+
+    await eventually(follows, within_s=10)
+    assert await first.order("promote") == 0
+    await write(active, "after")
+
+
+@pytest.mark.long
+async def test_replica_keeps_replicating_after_a_schema_upgrade(
+    hosts: list[Machine], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    first, second = hosts
+    for host in hosts:
+        await host.lose_power()
+        host.layout.database_file(Database.NB).unlink(missing_ok=True)
+    with monkeypatch.context() as before:
+        before.setitem(SCHEMAS, Database.NB, older(Database.NB, tmp_path))
+        for host in hosts:
+            host.boot()
+            assert await host.order("start") == 0
+        await eventually(lambda: first.score() == 100, within_s=10)
+    assert await first.order("promote") == 0
+    await eventually(lambda: second.score() == 50, within_s=20)
+    active = f"tcp:{first._cluster.address}:{Database.NB.client_port}"
+    await write(active, "before")
+    async with Client(Database.NB.value, [active]) as controller:
+        await controller.wait_connected(timeout_s=10)
+        assert controller.schema.version == "5.0.0"
+        await eventually(lambda: not first.tier.northd_is_wanted, within_s=10)  # the schema is too old
+        await controller.call("convert", [Database.NB.value, packaged_schema(Database.NB)], timeout_s=10)
+    await write(active, "after")
+
+    async def has_both() -> bool:
+        return await second.switches() == 2
+
+    await eventually(has_both, within_s=20)
+    await eventually(lambda: second.score() == 50, within_s=20)
+    await eventually(first.tier.northd.up.is_set, within_s=20)
+
+
+@pytest.mark.long
+async def test_returning_host_reports_its_unreplicated_changes(
+    hosts: list[Machine], caplog: pytest.LogCaptureFixture
+) -> None:
+    first, second = hosts
+    for host in hosts:
+        assert await host.order("start") == 0
+    await eventually(lambda: first.score() == 100, within_s=10)
+    assert await first.order("promote") == 0
+    await declare(first, revision=1, name="known")
+    await eventually(lambda: second.score() == 50, within_s=20)
+    lag = second.tier.lag
+    await eventually(lambda: lag.behind_s == dict.fromkeys(Database, 0), within_s=10)
+    copy = second.tier.members[Database.OVENBIRD].spec
+    await daemon.appctl(copy, "ovsdb-server/set-active-ovsdb-server", "unix:/nobody")
+    await daemon.appctl(copy, "ovsdb-server/connect-active-ovsdb-server")  # stops replication
+    await declare(first, revision=2, name="lost")
+    await eventually(lambda: lag.behind_s[Database.OVENBIRD] >= 2, within_s=10)
+    await first.lose_power()
+    assert await second.order("promote") == 0
+    await eventually(lambda: not lag.behind_s, within_s=10)
+
+    first.boot()
+    repairs = RepairCollector()
+    with caplog.at_level("INFO"):
+        records = await eventually(lambda: [one for one in caplog.records if one.msg == FORMER_KEPT], within_s=20)
+    assert (records[0].changes_lost, records[0].objects) == (1, ["Network/lost"])
+    repairs.emit(records[0])
+    (event,) = repairs.latest()
+    assert event.is_loss
+    assert event.text.startswith("1 acknowledged change to Network/lost had not been replicated")
+
+
+@pytest.mark.long
+async def test_active_host_that_was_reverted_to_a_snapshot_does_not_resume(hosts: list[Machine]) -> None:
+    first, second = hosts
+    for host in hosts:
+        assert await host.order("start") == 0
+    await eventually(lambda: first.score() == 100, within_s=10)
+    assert await first.order("promote") == 0
+    await eventually(lambda: second.score() == 50, within_s=20)
+    await declare(first, revision=1, name="old")
+    file = first.layout.database_file(Database.OVENBIRD)
+    snapshot = file.read_bytes()
+    await declare(first, revision=2, name="newer")
+    await eventually(lambda: b'"newer"' in second.layout.database_file(Database.OVENBIRD).read_bytes(), within_s=10)
+    for host in (second, first):  # after a cold start, nothing but the revisions favors the standby
+        await host.lose_power()
+    file.write_bytes(snapshot)
+    for host in hosts:
+        host.boot()
+    await eventually(lambda: second.score() == 50, within_s=10)
+    await eventually(lambda: "h2 has newer data than h1" in first.layout.databases_held.read_text(), within_s=10)
+    await eventually(lambda: first.score() is None, within_s=10)
+
+
+async def declare(host: Machine, *, revision: int, name: str) -> None:
+    """Store an object as the API does."""
+    remote = f"tcp:{host._cluster.address}:{Database.OVENBIRD.client_port}"
+    async with Client("Ovenbird", [remote]) as client:
+        await client.wait_connected(timeout_s=10)
+        txn = Transaction()
+        txn.delete("Cluster", where=[])
+        txn.insert("Cluster", {"name": "pair", "revision": revision})
+        txn.insert("Object", {"kind": "Network", "name": name, "revision": revision})
+        txn.insert("Node", {"name": name, "heartbeat_s": 1})
+        await client.transact(txn)
+
+
+@pytest.mark.long
+async def test_state_is_published_again_when_pacemaker_returns(tmp_path: Path):
+    layout, room = Layout(tmp_path), Attributes()
+    for file in (layout.term_file, layout.databases_held):
+        file.parent.mkdir(parents=True, exist_ok=True)
+    peers = FailsOnce(room, "h1")
+    looking = asyncio.create_task(Promotion("h1", ("h1",), (Idle(),), layout, peers).run())
+    try:
+        await eventually(lambda: "h1" in room.scores, within_s=10)
+        assert peers.asked > 1
+        assert not looking.done()
+    finally:
+        looking.cancel()

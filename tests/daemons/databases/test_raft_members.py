@@ -1,0 +1,181 @@
+"""Raft membership after hosts lose their files: only members that are up or can return stay listed."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from tests.daemons.site import Site, cluster_of
+from tests.waiting import eventually
+
+from ovenbird.model.cluster import Database
+from ovenbird.model.manifests.cluster_file import render_cluster
+
+pytestmark = pytest.mark.daemons
+WHOLE_WITHIN_S = 20
+
+
+@pytest.fixture
+def site(tmp_path: Path) -> Iterator[Site]:
+    """Three central hosts, none of them started."""
+    made = Site(tmp_path, cluster_of(3))
+    yield made
+    made.power_cut()
+
+
+@pytest.fixture
+def sites() -> Iterator[list[Site]]:
+    """Collects the sites that a test creates, and stops them all."""
+    made: list[Site] = []
+    yield made
+    for each in made:
+        each.power_cut()
+
+
+@pytest.fixture
+def four(tmp_path: Path) -> Iterator[Site]:
+    """Four central hosts, none of them started."""
+    made = Site(tmp_path, cluster_of(4))
+    yield made
+    made.power_cut()
+
+
+def end(site: Site, name: str) -> None:
+    """Stop a host's agent and kill all its daemons."""
+    site.stop_agent(name)
+    # A PID file may belong to a daemon that has not been restarted yet.
+    subprocess.run(site.enter("kill", "-9", *map(str, site.pids(name).values())), check=False, timeout=5)
+
+
+def kick(site: Site, name: str, database: Database, sid: str) -> None:
+    """Remove a member, as `ovenbird host remove` does."""
+    control = f"{site.layout(name).database_run(database)}.ctl"
+    words = ["ovs-appctl", "-T", "5", "-t", control, "cluster/kick", database.value, sid]
+    subprocess.run(site.enter(*words), check=True, timeout=10, capture_output=True)
+
+
+def lose_disk(site: Site, name: str) -> None:
+    """Kill a host's daemons and delete its database files, as a disk replacement does."""
+    end(site, name)
+    for database in Database:
+        site.layout(name).database_file(database).unlink()
+
+
+async def test_a_host_that_lost_its_files_leaves_no_dead_member_behind(site: Site) -> None:
+    site.start()
+    await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
+    before = {database: await site.cids(database) for database in Database}
+    lose_disk(site, "c2")
+    site.start("c2")
+    await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
+    waited = [event for event in site.events("c2", "database.waiting") if "former member" in event["reason"]]
+    assert {event["database"] for event in waited} == {database.value for database in Database}, (
+        "the old member is removed first"
+    )
+
+    # Delete another host's files while its agent runs. If a dead member had been left, this would lose quorum.
+    for database in Database:
+        site.layout("c1").database_file(database).unlink()
+    for path in site.pids("c1"):
+        site.kill_daemon("c1", path)
+    await eventually(lambda: len(site.events("c1", "database.joining")) == len(Database), within_s=WHOLE_WITHIN_S)
+    await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
+    assert {database: await site.cids(database) for database in Database} == before
+
+    def removed() -> list[tuple[str, str]]:
+        events = [event for name in ("c1", "c2", "c3") for event in site.events(name, "database.member_removed")]
+        return sorted((event["database"], event["host"]) for event in events)
+
+    # Without host reports, a host may join while its former member is still listed. That member is removed afterwards.
+    each_once = sorted((database.value, name) for database in Database for name in ("c1", "c2"))
+    await eventually(lambda: removed() == each_once, within_s=WHOLE_WITHIN_S)
+
+
+@pytest.mark.long
+async def test_long_election_timer_does_not_prevent_rejoining(tmp_path: Path, sites: list[Site]) -> None:
+    site = Site(tmp_path, replace(cluster_of(3), election_timer_ms=64_000))  # as for a large database
+    sites.append(site)
+    site.start()
+    await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
+    lose_disk(site, "c2")
+    site.start("c2")
+    await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
+    removing = [event["why"] for name in ("c1", "c3") for event in site.events(name, "database.member_removing")]
+    assert removing == ["c2 has lost its database file"] * len(Database), (
+        "the old member must be removed before the join"
+    )
+
+
+async def members(site: Site, name: str) -> dict[Database, int]:
+    """Return the member count of each database according to this host."""
+    found = {database: await site.status(name, database) for database in Database}
+    return {database: len(status.members) for database, status in found.items() if status is not None}
+
+
+@pytest.mark.long
+async def test_host_removed_while_down_rejoins_and_archives_its_old_files(site: Site) -> None:
+    site.start()
+    await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
+    end(site, "c3")
+    old = {database: (await site.status("c1", database)) for database in Database}
+    for database, status in old.items():
+        assert status is not None
+        [away] = [one for one in status.members if one.address.startswith("tcp:127.8.0.3:")]
+        kick(site, "c1", database, away.sid)
+    site.start("c3")
+    await eventually(site.is_whole, within_s=40)
+    for database in Database:
+        file = site.layout("c3").database_file(database)
+        assert len(list(file.parent.glob(f"{file.name}.removed-*"))) == 1
+
+
+@pytest.mark.long
+async def test_dead_member_missing_from_all_cluster_files_is_removed_automatically(site: Site) -> None:
+    site.start()
+    await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
+    end(site, "c3")
+    for name in ("c1", "c2"):
+        site.stop_agent(name)
+        site.layout(name).cluster_file.write_text(render_cluster(cluster_of(2)))
+    site.start("c1", "c2")
+
+    async def are_two() -> bool:
+        return list((await members(site, "c1")).values()) == [2, 2, 2]
+
+    await eventually(are_two, within_s=30)
+
+
+@pytest.mark.long
+async def test_host_joins_while_another_is_unresponsive(four: Site) -> None:
+    async def count(wanted: int, *names: str) -> bool:
+        return [list((await members(four, name)).values()) for name in names] == [[wanted] * 3] * len(names)
+
+    first = ("c1", "c2", "c3")
+    four.start(*first)
+    await eventually(lambda: count(3, *first), within_s=WHOLE_WITHIN_S)
+    # Do not stop ovn-northd, because its agent would replace it.
+    servers = [str(pid) for path, pid in four.pids("c3").items() if path.endswith("db.pid")]
+    subprocess.run(four.enter("kill", "-STOP", *servers), check=True, timeout=10)
+    four.start("c4")
+    await eventually(lambda: count(4, "c1", "c2", "c4"), within_s=WHOLE_WITHIN_S)
+    subprocess.run(four.enter("kill", "-CONT", *servers), check=True, timeout=10)
+    await eventually(four.is_whole, within_s=WHOLE_WITHIN_S)
+
+
+@pytest.mark.long
+async def test_host_rejoins_although_the_member_list_is_unavailable_at_first(site: Site) -> None:
+    def waits() -> list[str]:
+        return [one["reason"] for one in site.events("c1", "database.waiting") if "former member" in one["reason"]]
+
+    site.start()
+    await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
+    servers = [str(site.pids(name)["run/ovenbird/db.pid"]) for name in ("c1", "c2", "c3")]
+    subprocess.run(site.enter("kill", "-STOP", *servers), check=True, timeout=10)
+    site.layout("c1").database_file(Database.NB).unlink()
+    site.kill_daemon("c1", "run/ovn/ovnnb_db.pid")
+    await eventually(waits, within_s=10)
+    subprocess.run(site.enter("kill", "-CONT", *servers), check=True, timeout=10)
+    await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)

@@ -1,0 +1,42 @@
+"""A gateway's announcer reads its addresses from a real SB server."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+from tests.ovsdb.servers import OvsdbServer
+from tests.waiting import eventually
+
+from ovenbird.host.chassis.southbound_rows import SouthboundRows
+from ovenbird.host.gateways.admission_flows import AdmissionFlows
+from ovenbird.host.gateways.announcer import Announcer
+from ovenbird.model.cluster import Cluster, Host, Role
+from ovenbird.model.layout import Layout
+from ovenbird.ovsdb import Client
+
+HOST = Host(name="g1", address="10.0.0.1", roles=frozenset({Role.GATEWAY}))
+
+
+async def test_sb_counts_as_read_if_it_was_lost_before_the_switch_was_ready(tmp_path, monkeypatch):
+    """If no row has changed meanwhile, the return of SB wakes no reader."""
+    monkeypatch.setattr(AdmissionFlows, "is_connected", True)
+    async with (
+        OvsdbServer(schema=Path("/usr/share/ovn/ovn-sb.ovsschema")) as server,
+        Client(server.database, [server.unix]) as client,
+    ):
+        rows = SouthboundRows(Cluster(name="test", hosts=(HOST,)), client)
+        announcer = Announcer(HOST, None, Layout(tmp_path), rows, bool, bool, None, None)
+        tasks = [asyncio.create_task(rows.run())]
+        try:
+            replica = await anext(rows.changes())
+            await server.stop()
+            await eventually(lambda: not replica.synced, within_s=5)
+            assert announcer.unknown_reason == "the agent has not read SB yet"
+            tasks.append(asyncio.create_task(announcer._watch_addresses()))
+            await server.start()
+            await eventually(lambda: replica.synced and announcer.unknown_reason == "", within_s=3)
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)

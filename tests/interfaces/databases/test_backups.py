@@ -1,0 +1,181 @@
+"""Backups of real databases: verification and restore."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import json
+import os
+import stat
+import subprocess
+from contextlib import nullcontext
+from pathlib import Path
+
+import pytest
+from tests.interfaces.central import Central, central, describe
+from tests.interfaces.command import ovenbird
+from tests.waiting import eventually_sync
+
+from ovenbird.central.backups.backups import Backups, verify
+from ovenbird.central.backups.transfer import export
+from ovenbird.cli.databases.backup import make_first_backup
+from ovenbird.client.client import Client
+from ovenbird.model.errors import Refused
+from ovenbird.model.records.marks import UUID_MARK
+
+NETWORKS = """
+kind: Network
+name: blue
+spec: {cidr: 10.1.0.0/24}
+---
+kind: Port
+name: web
+spec: {network: blue}
+---
+kind: Port
+name: db
+spec: {network: blue}
+"""
+
+
+@pytest.fixture(scope="module")
+def tier(tmp_path_factory):
+    with Central(tmp_path_factory.mktemp("tier"), describe(1)) as running:
+        running.start_api()
+        eventually_sync(lambda: Client([running.socket()]).get("/v1/status")["databases"], within_s=20)
+        yield running
+
+
+def declared(tier: Central) -> dict[str, dict]:
+    """Return the declared objects with their addresses, by name."""
+    objects = Client([tier.socket()]).get("/v1/objects")["objects"]
+    return {one["name"]: {"spec": one["spec"], "assigned": one["assigned"]} for one in objects}
+
+
+@pytest.mark.parametrize("number", [errno.EINVAL, errno.EIO])
+def test_backup_and_export_need_no_fsync_of_a_directory_but_report_its_io_error(
+    tier: Central, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int
+) -> None:
+    """Some network file systems refuse it with EINVAL."""
+    fsync, layout = os.fsync, tier.layout("c1")
+
+    def fsync_of_files(descriptor: int) -> None:
+        if stat.S_ISDIR(os.fstat(descriptor).st_mode):
+            raise OSError(number, os.strerror(number))
+        fsync(descriptor)
+
+    monkeypatch.setattr(os, "fsync", fsync_of_files)
+    with nullcontext() if number == errno.EINVAL else pytest.raises(OSError, match="Input/output"):
+        assert all(file.exists() for file in asyncio.run(export(layout, tmp_path / "ovn")).values())
+        file, about = asyncio.run(Backups("test", "c1", layout).make(tmp_path / "new/b.tar.gz"))
+        assert asyncio.run(verify(file)) == about
+
+
+def test_restore_brings_back_deleted_and_changed_objects_with_their_addresses(tier: Central, tmp_path: Path) -> None:
+    def run(*words: str, given: str = ""):
+        done = ovenbird(*words, server=tier.socket(), given=given)
+        assert done.status == 0, done.err
+        return done
+
+    run("apply", "-f", "-", given=NETWORKS)
+    run("port", "attach", "web", "--node", "n1")
+    before = declared(tier)
+    file, about = asyncio.run(Backups("test", "c1", tier.layout("c1")).make(tmp_path / "b.tar.gz"))
+    assert about.rows["ovenbird"] == 3
+    assert "3 declared objects" in run("backup", "verify", str(file)).out
+
+    run("port", "detach", "web")
+    run("delete", "port/web", "port/db")
+    run("apply", "-f", "-", given="{kind: Port, name: new, spec: {network: blue}}")  # gets one of the freed addresses
+    taken = declared(tier)["new"]["assigned"]["address"]
+    lost = [name for name, one in before.items() if one["assigned"].get("address") == taken]
+    refused = ovenbird("backup", "restore", str(file), server=tier.socket())
+    assert (refused.status, lost != []) == (2, True), refused
+    assert taken in refused.err
+    run("delete", "port/new")
+    run("apply", "-f", "-", given="{kind: Port, name: new, spec: {network: blue, address: 10.1.0.99}}")
+
+    assert "create" in run("backup", "restore", str(file), "--dry-run").out
+    assert set(declared(tier)) == {"blue", "new"}
+    run("backup", "restore", str(file))
+    assert declared(tier) == {**before, "new": declared(tier)["new"]}
+    attached = Client([tier.socket()]).get("/v1/attachments")["attachments"]
+    assert [(one["port"], one["node"]) for one in attached] == [("web", "n1")]
+
+
+def test_a_dry_run_warns_of_attachments_that_cannot_be_restored(tier: Central) -> None:
+    port = {"kind": "Port", "name": "orphan", "spec": '{"network": "lost"}', "assigned": "{}", "revision": 1}
+    network = {**port, "kind": "Network", "name": "lost", "spec": '{"cidr": "10.7.0.0/24"}'}
+    attachment = {"port": "orphan", "node": "n9", "spec": '{"type": "namespace"}', "status": ""}
+    body = {"rows": {"Object": [network, port], "Attachment": [attachment]}}
+    api = Client([tier.socket()])
+    for dry_run in (True, False):
+        (warning,) = api.post("/v1/restore", {**body, "dry_run": dry_run})["warnings"]
+        assert (warning["name"], "n9 is not a host" in warning["message"]) == ("orphan", True)
+        assert ("orphan" in declared(tier)) is not dry_run
+    assert ovenbird("delete", "port/orphan", "network/lost", server=tier.socket()).status == 0
+
+
+def test_backup_of_another_cluster_with_the_same_name_needs_confirmation(tier: Central, tmp_path: Path) -> None:
+    file, about = asyncio.run(Backups("test", "c1", tier.layout("c1")).make(tmp_path / "b.tar.gz"))
+    assert about.cluster_uuid == Client([tier.socket()]).get("/v1/status")["cluster_uuid"] != ""
+    words = ("backup", "restore", str(file), "-o", "json")
+    with central(tmp_path / "other") as other:
+        api = Client([other.socket()])
+        api.post("/v1/apply", {"documents": [{"text": "{kind: Network, name: own, spec: {cidr: 10.9.0.0/24}}"}]})
+        for options in ((), ("--dry-run",)):
+            refused = ovenbird(*words, *options, server=other.socket())
+            assert (refused.status, refused.json["error"]["code"]) == (3, "other_cluster"), refused
+        assert set(declared(other)) == {"own"}
+        confirmed = ovenbird(*words, "--from-other-cluster", server=other.socket())
+        assert set(declared(other)) == {"own", *declared(tier)}
+
+        # A cluster without networks may be the successor, and needs the backup again when surviving hosts have joined.
+        api.post("/v1/rollback", {"revision": confirmed.json["rollback_to"] - 1, "force": True})
+        for _ in range(2):
+            assert ovenbird(*words, server=other.socket()).status == 0
+        assert declared(other) == declared(tier)
+
+
+def test_backup_without_a_uuid_is_checked_by_name(tier: Central, tmp_path: Path) -> None:
+    file, _ = asyncio.run(Backups("test", "c1", tier.layout("c1")).make(tmp_path / "b.tar.gz"))
+    subprocess.run(["tar", "-xf", file, "-C", tmp_path], check=True)
+    about = json.loads((tmp_path / "about.json").read_text())
+    assert set(about) == {"cluster", "host", "made_s", "revision", "rows", "format"}, "older versions reject more"
+    forget = {"op": "mutate", "table": "Cluster", "where": [], "mutations": [["marks", "delete", ["set", [UUID_MARK]]]]}
+    subprocess.run(["ovsdb-tool", "transact", tmp_path / "ovenbird.db", json.dumps(["Ovenbird", forget])], check=True)
+    for name, status in (("test", 0), ("other", 3)):
+        (tmp_path / "about.json").write_text(json.dumps({**about, "cluster": name}))
+        subprocess.run(["tar", "-czf", file, "about.json", "nb.db", "sb.db", "ovenbird.db"], cwd=tmp_path, check=True)
+        assert asyncio.run(verify(file)).cluster_uuid == ""
+        done = ovenbird("backup", "restore", str(file), server=tier.socket())
+        assert (done.status, "no cluster UUID" in done.err) == (status, status == 0), done
+
+
+def test_a_new_cluster_gets_one_backup(tier: Central) -> None:
+    for _ in range(2):
+        make_first_backup(tier.cluster, "c1", tier.layout("c1"))
+    (file,) = Backups("test", "c1", tier.layout("c1")).times().values()
+    assert asyncio.run(verify(file)).cluster == "test"
+
+
+def test_damaged_backup_is_refused(tier: Central, tmp_path: Path) -> None:
+    file, _ = asyncio.run(Backups("test", "c1", tier.layout("c1")).make(tmp_path / "b.tar.gz"))
+    whole = file.read_bytes()
+    for name, content in {"short": whole[: len(whole) // 2], "other": b"hello", "empty": b""}.items():
+        (tmp_path / name).write_bytes(content)
+        for verb in ("verify", "restore"):
+            done = ovenbird("backup", verb, str(tmp_path / name), server=tier.socket())
+            assert (done.status, "not a valid backup" in done.err) == (2, True), done
+    missing = ovenbird("backup", "verify", str(tmp_path / "none"))
+    assert "does not exist" in missing.err
+
+
+def test_full_disk_leaves_no_partial_backup(tier: Central, tmp_path: Path) -> None:
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64k", "tmpfs", str(tmp_path)], check=True)
+    try:
+        with pytest.raises(Refused, match="MB free"):
+            asyncio.run(Backups("test", "c1", tier.layout("c1")).make(tmp_path / "b.tar.gz"))
+        assert list(tmp_path.iterdir()) == []
+    finally:
+        subprocess.run(["umount", str(tmp_path)], check=True)

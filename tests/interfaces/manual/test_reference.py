@@ -1,0 +1,13 @@
+"""The command reference matches the commands' help."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from ovenbird.cli.reference import page
+
+PAGE = Path(__file__).parents[3] / "docs/reference/cli.md"
+
+
+def test_reference_is_up_to_date():
+    assert PAGE.read_text() == page(), "run scripts/reference-cli"

@@ -1,0 +1,72 @@
+"""`ovenbird upgrade host` takes one host at a time out of service, and returns it after its reboot."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from tests.lab.cluster.site import FULL, GATEWAYS, Site
+from tests.waiting import eventually_sync
+
+from ovenbird.model.errors import Refused
+from ovenbird.model.records.marks import UPGRADE_MARK
+
+pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
+
+
+def has_rebooted(site: Site) -> None:
+    """Simulate a reboot by changing the stored boot ID, because all lab nodes share their kernel's."""
+    (mark,) = (row["value"] for row in site.ovenbird_rows("Record", "key", "value") if row["key"] == UPGRADE_MARK)
+    set_mark(site, UPGRADE_MARK, json.dumps({**json.loads(mark), "boot_id": "an earlier one"}))
+
+
+def set_mark(site: Site, key: str, value: str) -> None:
+    """Write a mark as an older version does."""
+    steps = [["marks", "delete", ["set", [key]]], ["marks", "insert", ["map", [[key, value]]]]]
+    change = {"op": "mutate", "table": "Cluster", "where": [], "mutations": steps}
+    words = ["ovsdb-client", "--timeout=5", "transact", "unix:/run/ovenbird/db.sock", json.dumps(["Ovenbird", change])]
+    site.central().run(words, timeout_s=10).checked(subject="transact")
+
+
+def drained(site: Site) -> list[str]:
+    return [one["name"] for one in site.api.get("/v1/gateways")["gateways"] if one["drained"]]
+
+
+@pytest.mark.ci
+def test_gateway_is_drained_and_returns_to_service_after_its_reboot(breakable: Site) -> None:
+    site, name = breakable, breakable.active("r1")
+    other = next(gateway for gateway in GATEWAYS if gateway != name)
+    ready = site.cli("upgrade", "host", name)
+    assert (ready.status, f"next on {name}: upgrade its packages" in ready.out) == (0, True), ready
+    assert drained(site) == [name]
+    eventually_sync(lambda: site.active("r1") == other, within_s=10)
+    refused = site.cli("upgrade", "host", other)
+    assert (refused.status, f"upgrade of {name}" in refused.err) == (Refused.exit_status, True), refused
+
+    has_rebooted(site)
+    back = site.cli("upgrade", "host", name)
+    assert (back.status, "back in service" in back.out) == (0, True), back
+    assert drained(site) == []
+    assert "back in service" in site.cli("upgrade", "host", name).out, "the upgrade must not start again"
+
+
+def test_aborted_upgrade_leaves_a_previously_drained_gateway_drained(breakable: Site) -> None:
+    site, standby = breakable, breakable.standby("r1")
+    assert site.cli("gateway", "drain", standby).status == 0
+    try:
+        assert site.cli("upgrade", "host", standby, "--again").status == 0
+        assert site.cli("upgrade", "host", standby, "--abort").status == 0
+        assert drained(site) == [standby]
+    finally:
+        assert site.cli("gateway", "undrain", standby).status == 0
+
+
+def test_upgrade_that_an_older_version_began_is_finished(breakable: Site) -> None:
+    site, standby = breakable, breakable.standby("r1")
+    assert site.cli("gateway", "drain", standby).status == 0
+    begun = {"host": standby, "boot_id": "an earlier one", "since_s": 1, "was_drained": False, "ended_s": 0}
+    set_mark(site, UPGRADE_MARK, json.dumps(begun))
+    eventually_sync(lambda: drained(site) == [], within_s=20)
+    assert site.cli("operation", "wait").status == 0
+    newest = site.api.get("/v1/operations")["operations"][0]
+    assert (newest["kind"], newest["host"], newest["state"]) == ("upgrade", standby, "done")

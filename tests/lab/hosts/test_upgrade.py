@@ -1,0 +1,124 @@
+"""A cluster that stores all marks in `Cluster.marks` is upgraded host by host, and one host is downgraded again."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import signal
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+from tests.daemons.hosts.test_upgrade import source_of
+from tests.lab.access.test_clients import certify, writes
+from tests.lab.hosts.test_join import asked, ovenbird
+from tests.lab.labs import Topology
+from tests.waiting import eventually_sync
+
+from ovenbird_lab.lab import node as lab_node
+from ovenbird_lab.lab.lab import Lab
+from ovenbird_lab.lab.node import Node, start_agent
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(900), pytest.mark.destructive]
+
+SCHEMA_1_8 = "bae94796"
+NODES = """
+nodes:
+  - {name: c1, roles: [central]}
+  - {name: c2, roles: [central]}
+  - {name: c3, roles: [central]}
+  - {name: n1, roles: [compute]}
+  - {name: n2, roles: [compute]}
+  - {name: n3, roles: [compute]}
+"""
+FLAGS = {":access", ":uuid", ":shared-hosts"}
+wait = partial(eventually_sync, within_s=60, every_s=0.5)
+
+
+def select(node: Node, table: str) -> list[dict[str, Any]]:
+    query = json.dumps(["Ovenbird", {"op": "select", "table": table, "where": []}])
+    done = node.run(["ovsdb-client", "--timeout=5", "query", "unix:/run/ovenbird/db.sock", query])
+    assert done.ok, done.stderr
+    return json.loads(done.stdout)[0].get("rows", [])
+
+
+def in_map(node: Node) -> dict[str, str]:
+    (row,) = select(node, "Cluster")
+    return {key: text for key, text in row["marks"][1] if key not in FLAGS}
+
+
+def in_rows(node: Node) -> dict[str, str]:
+    return {row["key"]: row["value"] for row in select(node, "Record")}
+
+
+def lasting(marks: dict[str, str]) -> dict[str, str]:
+    return {key: text for key, text in marks.items() if key.startswith((":join:c", ":join:n1", ":left:n3", ":client:"))}
+
+
+def install(node: Node, code: Path | None) -> None:
+    """Restart a host's agent with an older version, or with this one."""
+    agent = node.daemon("agent")
+    agent.signal(signal.SIGTERM)
+    assert agent.wait_gone(timeout_s=30)
+    start_agent(node, variables={"PYTHONPATH": str(code)} if code else None)
+
+
+def declare_everywhere(lab: Lab, when: str) -> None:
+    for name in ("c1", "c2", "c3"):
+        text = f"{{kind: Network, name: {name}-{when}, spec: {{cidr: 192.168.1.0/24}}}}"
+        apply = partial(lab.node(name).run, ["ovenbird", "apply", "-f", "-"], stdin=text, timeout_s=120)
+        wait(lambda apply=apply: apply().ok)
+
+
+def remove(central: Node, host: Node) -> None:
+    """Remove a host, and wait until it has noticed."""
+    wait(lambda: ovenbird(central, "host", "remove", host.name).ok)
+    wait(lambda: "ovn-controller" not in host.pids())
+
+
+@pytest.mark.topology(Topology.of(NODES, agents=False))
+def test_rolling_upgrade_moves_the_marks_and_every_version_finds_its_own(lab: Lab, tmp_path: Path) -> None:
+    old = Path("/run") / source_of(SCHEMA_1_8, tmp_path).name
+    for node in lab.nodes.values():
+        shutil.copytree(tmp_path / old.name, node.path(str(old)))
+    c1, c2, c3, n1, n2, n3 = lab.nodes.values()
+    environment = {**lab_node.environment(), "PYTHONPATH": str(old)}
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(lab_node, "environment", lambda: environment)
+        lab.start_cluster()
+        assert asked(c1, "upgrade", "status")["schemas"]["ovenbird"] == "1.8.0"
+        remote = certify(c1, n1, "add", "cms", "--from", n1.address)
+        wait(lambda: ovenbird(c1, "cert", "renew", "n1").ok)
+        remove(c1, n3)
+    wait(lambda: any(json.loads(text)["signatures"] for key, text in in_map(c1).items() if key.startswith(":left:")))
+    before, operations = lasting(in_map(c1)), asked(c1, "operation", "list")["operations"]
+    assert (len(before), in_rows(c1)) == (6, {})
+
+    install(n1, None)  # a newer agent with older central hosts
+    wait(lambda: ovenbird(c1, "cert", "renew", "n1").ok)
+    for central in (c1, c2, c3):
+        assert in_rows(c1) == {}, "an older central host still reads the map"
+        install(central, None)
+        declare_everywhere(lab, f"after-{central.name}")
+    wait(lambda: set(in_map(c1)) == {":removed"})  # which n2 reads
+    assert lasting(in_rows(c1)) == before
+    assert [each["id"] for each in asked(c2, "operation", "list")["operations"]] == [each["id"] for each in operations]
+
+    for host in ("n1", "n2"):
+        wait(lambda host=host: ovenbird(c1, "cert", "renew", host).ok)
+    remove(c1, n2)
+    wait(lambda: in_map(c1) == {})
+    for central in (c1, c2, c3):  # the copy from which its port filter is built
+        assert "cms" in central.path("/var/lib/ovenbird/clients.json").read_text()
+    assert writes(n1, remote, "upgraded")
+
+    install(c3, old)
+    wait(lambda: lasting(in_map(c1)) == before and in_rows(c1) == {})
+    declare_everywhere(lab, "downgraded")
+    assert [each["name"] for each in asked(c3, "client", "list")["clients"]] == ["cms"]
+    install(c3, None)
+    wait(lambda: in_map(c1) == {} and lasting(in_rows(c1)) == before)
+    wait(lambda: ovenbird(c1, "status").ok)
+    remove(c1, n1)
+    assert in_map(c1) == {}

@@ -1,0 +1,59 @@
+"""The very first packet after `port attach --wait` arrives, as scripts/demo requires."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from tests.lab.cluster.site import Site, ping
+from tests.lab.labs import GATEWAY_PAIR, Topology
+from tests.waiting import eventually_sync
+
+from ovenbird_lab.lab.lab import Lab
+
+pytestmark = [pytest.mark.lab, pytest.mark.topology(GATEWAY_PAIR)]
+
+QUICKSTART = Path(__file__).parents[3] / "examples/quickstart.yaml"
+VM1, VM3, UPSTREAM, FLOATING = "192.168.1.11", "192.168.2.13", "172.16.0.254", "172.16.0.101"
+
+
+def quickstart(lab: Lab) -> Site:
+    site = Site(lab)
+    assert site.cli("apply", "-f", str(QUICKSTART), "--wait").status == 0
+    assert site.cli("port", "attach", "vm1", "--node", "n1", "--wait").status == 0
+    assert site.cli("port", "attach", "vm2", "vm3", "--node", "n2", "--static", "--wait").status == 0
+    return site
+
+
+@pytest.fixture(scope="module")
+def site(shared_lab: Lab) -> Site:
+    return quickstart(shared_lab)
+
+
+@pytest.mark.topology(Topology.sized(central=1, gateways=1, computes=2))  # no packet has passed its tunnels
+def test_no_first_ping_is_lost(lab: Lab) -> None:
+    site = quickstart(lab)
+    vm1, vm2 = site.lab.node("n1").workload("vm1"), site.lab.node("n2").workload("vm2")
+    paths = ((vm2, VM1), (vm1, VM3), (vm2, UPSTREAM), (vm1, UPSTREAM), (site.outside, FLOATING))
+    assert [ping(place, target) for place, target in paths] == [True] * len(paths)
+
+
+def test_tunnel_next_hop_is_resolved_again_after_a_neighbor_flush(site: Site) -> None:
+    n1, n2 = site.lab.node("n1"), site.lab.node("n2")
+    if "netdev" not in {row["datapath_type"] for row in site.vswitch("n1", "Bridge", "datapath_type")}:
+        pytest.skip("the kernel queues packets while it resolves")
+    n1.run(["ovs-appctl", "tnl/neigh/flush"]).checked()
+    eventually_sync(lambda: n2.address in n1.run(["ovs-appctl", "tnl/neigh/show"]).stdout.split(), within_s=5)
+
+
+@pytest.mark.parametrize(("paused", "status", "message"), [("n1", 75, "not_attached"), ("n2", 0, "lagging: n2")])
+def test_wait_names_the_chassis_without_flows(site: Site, paused: str, status: int, message: str) -> None:
+    port = f"late-{paused}"
+    declared = f"{{kind: Port, name: {port}, spec: {{network: blue}}}}"
+    assert site.cli("apply", "-f", "-", "--wait", given=declared).status == 0
+    site.controller(paused, "debug/pause")
+    try:
+        done = site.cli("port", "attach", port, "--node", "n1", "--static", "--wait", "--timeout", "5", "-o", "json")
+    finally:
+        site.controller(paused, "debug/resume")
+    assert (done.status, message in done.out + done.err) == (status, True), done
