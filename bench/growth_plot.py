@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from ovenbird_lab.drill.report.markup import Markup, join, tag
+from ovenbird_lab.drill.report.svg import Markup, join, tag
 
 WIDTH, HEIGHT, LEFT, RIGHT, TOP, BOTTOM = 720, 360, 60, 170, 24, 48
 LINES = {

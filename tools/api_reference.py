@@ -19,7 +19,7 @@ from ovenbird.api.http.calls import Call
 from ovenbird.api.http.replies import DryRun, Force
 from ovenbird.api.monitoring.monitors import Monitors
 from ovenbird.api.openapi import openapi_document
-from ovenbird.api.operations.operations_schemas import Wait
+from ovenbird.api.operations.operations import Wait
 from ovenbird.api.status.status import StatusReporter
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Cluster, Host, Role

@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 from typing import Any
 
-from ovenbird.plan.northbound.index import NbIndex
 from ovenbird.plan.northbound.view import (
     CHILD_SETS,
     LISTS,
@@ -19,6 +18,7 @@ from ovenbird.plan.northbound.view import (
     STRONG,
     TABLES,
     WATCHED_COLUMNS,
+    NbIndex,
 )
 from ovenbird.plan.objects.rows import Delete, Insert, Mutate, Plan, Update
 

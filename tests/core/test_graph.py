@@ -5,8 +5,7 @@ from __future__ import annotations
 from typing import Any
 from xml.etree import ElementTree
 
-from ovenbird.cli.objects.graph import MAX_PORTS, Edge, build_graph, dot, mermaid
-from ovenbird.cli.objects.graph_svg import svg
+from ovenbird.cli.objects.graph import MAX_PORTS, Edge, build_graph, dot, mermaid, svg
 
 
 def declared(kind: str, name: str, address: str = "", **spec: Any) -> dict[str, Any]:

@@ -7,7 +7,7 @@ import pwd
 import socket
 from pathlib import Path
 
-from ovenbird.api.http.local_users import User, peer_user
+from ovenbird.api.http.connections import User, peer_user
 
 
 def test_peer_user_and_login_user_are_identified(tmp_path: Path) -> None:

@@ -11,8 +11,7 @@ from tests.waiting import eventually
 
 from ovenbird.controller.reconcile.steps import add_steps
 from ovenbird.ovsdb import Client, Replica, Transaction
-from ovenbird.plan.northbound.index import NbIndex
-from ovenbird.plan.northbound.view import WATCHED_COLUMNS
+from ovenbird.plan.northbound.view import WATCHED_COLUMNS, NbIndex
 from ovenbird.plan.objects.rows import Plan
 
 SCHEMAS = Path("/usr/share/ovn")

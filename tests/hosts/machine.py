@@ -14,7 +14,7 @@ from pathlib import Path
 from tests.hosts.wires import UNDERLAY, Wires
 from tests.waiting import eventually_sync
 
-from ovenbird_lab.lab.command import Completed, run
+from ovenbird_lab.lab.process import Completed, run
 
 BOOT_S = 180.0
 _ENVIRONMENT = ("PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root", "LC_ALL=C.UTF-8")

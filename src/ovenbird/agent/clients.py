@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ovenbird.model.cluster import Cluster, Database, Host
-from ovenbird.model.reports.heartbeat_locks import LARGE_CLUSTER
+from ovenbird.model.reports.heartbeat import LARGE_CLUSTER
 from ovenbird.ovsdb import Backoff, Client
 from ovenbird.process.system.keys import tls_of
 

@@ -31,8 +31,7 @@ from ovenbird.model.manifests.cluster_file import ClusterFile, parse_cluster, re
 from ovenbird.model.manifests.declared_cluster import cluster_from_objects
 from ovenbird.model.objects.kinds import KINDS, Key, Spec
 from ovenbird.model.records.marks import REMOVED_MARK, SHARED_HOSTS_MARK, all_marks
-from ovenbird.model.records.membership import Standing
-from ovenbird.model.records.removed_hosts import removal_time_s
+from ovenbird.model.records.membership import Standing, removal_time_s
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import Client, DeadlineExceeded, Replica, Transaction
 from ovenbird.ovsdb.transaction import Condition
@@ -42,7 +41,7 @@ from ovenbird.pki.key_files import write_secret
 from ovenbird.pki.membership import installation_of
 from ovenbird.plan.objects.rows import row_uuid
 from ovenbird.process.system.cluster_uuid import read_cluster_uuid
-from ovenbird.process.tasks_process import first_of
+from ovenbird.process.tasks import first_of
 
 CONFIG_CHANGED = "description.changed"
 CONFIG_INVALID = "description.odd"

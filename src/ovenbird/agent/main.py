@@ -32,15 +32,15 @@ from ovenbird.central.raft.tier import CentralTier
 from ovenbird.central.retiring import database_files, retirement_tasks
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound import Southbound
-from ovenbird.host.chassis.vlan_bridges import move_vlans
+from ovenbird.host.chassis.vlans import move_vlans
 from ovenbird.host.tunnels.next_hops import keep_tunnel_neighbors
 from ovenbird.model.cluster import Cluster, Database, Host, Role, Timers
 from ovenbird.model.errors import Refused
 from ovenbird.model.layout import Layout
 from ovenbird.model.records.membership import Standing
 from ovenbird.ovsdb import Client
+from ovenbird.process.agent_state import withheld
 from ovenbird.process.daemons import cpu_priority
-from ovenbird.process.withheld import withheld
 
 if TYPE_CHECKING:
     from ovenbird.agent.access.certificates import CertificateRenewer
@@ -293,7 +293,7 @@ class Agent:
         from ovenbird.agent.status.facts import gather_facts
         from ovenbird.agent.status.repairs import repairs
         from ovenbird.agent.status.reporter import REPORTER, Reporter
-        from ovenbird.agent.tasks.health_tasks import health_section
+        from ovenbird.agent.tasks.chassis import health_section
         from ovenbird.agent.tasks.requests import ClusterRequests
         from ovenbird.host.workloads.declared_port import ObjectWatch
         from ovenbird.host.workloads.requests import MarkWatch
@@ -362,9 +362,7 @@ class Agent:
         """Add the tasks for this chassis' workloads, tunnels and conntrack table."""
         if self.chassis is None:
             return []
-        from ovenbird.agent.tasks.chassis import workload_section
-        from ovenbird.agent.tasks.conntrack_tasks import follow_changes
-        from ovenbird.agent.tasks.tunnel_tasks import tunnel_section
+        from ovenbird.agent.tasks.chassis import follow_changes, tunnel_section, workload_section
         from ovenbird.host.chassis.neighbors import learn_neighbors
 
         self._add("conntrack", partial(follow_changes, self._sb_client, self._layout, self.chassis))
@@ -463,7 +461,7 @@ class Agent:
 
 def _import_slow_modules(*, central: bool, encrypted: bool) -> None:
     names = ["ovenbird.agent.status.facts", "ovenbird.agent.status.reporter", "ovenbird.host.chassis.neighbors"]
-    names += [f"ovenbird.agent.tasks.{each}" for each in ("chassis", "tunnel_tasks", "health_tasks", "conntrack_tasks")]
+    names.append("ovenbird.agent.tasks.chassis")
     if encrypted:
         names.append("ovenbird.agent.access.certificates")
     if central:

@@ -1,11 +1,20 @@
-"""The agent's log format: one JSON object per line on standard error, with the event name and its fields."""
+"""The agent as a process: its log format, its event loop, and systemd's watchdog."""
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import json
 import logging
+import math
+import os
+import random
+import socket
 import sys
+from collections.abc import Callable, Coroutine, Mapping
+from contextvars import Context
 from datetime import UTC, datetime
+from typing import Any, TypeVar
 
 _STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 
@@ -35,3 +44,54 @@ def start_logging(node: str, *, verbose: bool = False) -> None:
     root.handlers[:] = [handler]
     root.setLevel(logging.WARNING)
     logging.getLogger("ovenbird").setLevel(logging.DEBUG if verbose else logging.INFO)
+
+
+LONG_S, TICK_S, EARLY_S = 1.0, 0.5, 0.05
+"""A delay of at least `LONG_S` ends at a tick. It may end `EARLY_S` early, so that a periodic task keeps its period."""
+
+
+class CoalescingLoop(asyncio.SelectorEventLoop):
+    """For compute hosts, on which no failover waits for a long timer. `asyncio.timeout` stays exact."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._phase_s = random.uniform(0, TICK_S)  # hosts must not send their requests in step
+
+    def call_later(
+        self, delay: float, callback: Callable[..., object], *args: object, context: Context | None = None
+    ) -> asyncio.TimerHandle:
+        """Schedule a callback, as `asyncio.sleep` does."""
+        when_s = self.time() + delay
+        if delay >= LONG_S:
+            when_s = self._phase_s + TICK_S * math.ceil((when_s - EARLY_S - self._phase_s) / TICK_S)
+        return self.call_at(when_s, callback, *args, context=context)
+
+
+# Sends systemd watchdog keep-alives (sd_notify(3)), so that systemd restarts an agent whose event loop hangs.
+#
+# The daemons keep running during such a restart. Without systemd, nothing is sent.
+
+T = TypeVar("T")
+
+
+async def run_with_watchdog(work: Coroutine[Any, Any, T], environ: Mapping[str, str] = os.environ) -> T:
+    """Run a coroutine and send watchdog keep-alives until it finishes."""
+    keepalives = asyncio.create_task(_send_keepalives(environ), name="alive")
+    try:
+        return await work
+    finally:
+        keepalives.cancel()
+        await asyncio.gather(keepalives, return_exceptions=True)
+
+
+async def _send_keepalives(environ: Mapping[str, str]) -> None:
+    address, limit_us = environ.get("NOTIFY_SOCKET", ""), int(environ.get("WATCHDOG_USEC") or 0)
+    if not address or not limit_us or environ.get("WATCHDOG_PID", str(os.getpid())) != str(os.getpid()):
+        return
+    name = f"\0{address[1:]}" if address.startswith("@") else address  # abstract socket
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC) as systemd:
+        systemd.setblocking(False)
+        while True:
+            with contextlib.suppress(OSError):  # the next keep-alive is sent well before the watchdog expires
+                systemd.sendto(b"WATCHDOG=1", name)
+            await asyncio.sleep(limit_us / 1e6 / 4)

@@ -27,15 +27,13 @@ from ovenbird.api.diagnosis.schemas import Audit, FailureImpact, Findings
 from ovenbird.api.diagnosis.security_group_counters import CALL_S as COUNTS_S
 from ovenbird.api.diagnosis.security_group_counters import RuleCounts
 from ovenbird.api.diagnosis.trace import CALL_S, Tracer
-from ovenbird.api.documents import ManifestSchema, OpenApiDocument
 from ovenbird.api.gateways.render import foreign_routers, gateways_json, moves_json
 from ovenbird.api.gateways.schemas import Drain, Drained, GatewayHistory, Gateways, HistoryFilter, Move, Moves, Undrain
 from ovenbird.api.hosts.backup_hosts import restore_hosts_calls
 from ovenbird.api.hosts.bundle_logs import log_calls
 from ovenbird.api.hosts.drain import switch_off_json
-from ovenbird.api.hosts.hosts import host_routes, leave
+from ovenbird.api.hosts.hosts import host_routes, leave, loss_json
 from ovenbird.api.hosts.join import join_calls
-from ovenbird.api.hosts.loss import loss_json
 from ovenbird.api.hosts.upgrade import upgrade_calls
 from ovenbird.api.http.boundary import JsonResponse, on_http_exception
 from ovenbird.api.http.calls import Call, Permission
@@ -57,8 +55,12 @@ from ovenbird.api.objects.objects import (
 from ovenbird.api.objects.reverting import restore, state_from_rows
 from ovenbird.api.objects.schemas import (
     Apply,
+    Attach,
+    Attachment,
+    Attachments,
     Delete,
     ForeignObject,
+    Guests,
     ObjectDetails,
     ObjectFilter,
     Objects,
@@ -68,8 +70,7 @@ from ovenbird.api.objects.schemas import (
     Wait,
 )
 from ovenbird.api.objects.workloads import attachments_json, guests_json, stored_attachment, where_bound
-from ovenbird.api.objects.workloads_schemas import Attach, Attachment, Attachments, Guests
-from ovenbird.api.openapi import openapi_document
+from ovenbird.api.openapi import ManifestSchema, OpenApiDocument, openapi_document
 from ovenbird.api.operations.operations import operation_calls
 from ovenbird.api.operations.pause import pause_calls, refuse_paused, refuse_waiting
 from ovenbird.api.status.events import EventCalls, event_calls

@@ -14,14 +14,40 @@ from typing import Any
 from pydantic import TypeAdapter
 from pydantic.json_schema import CoreModeRef, CoreRef, DefsRef, GenerateJsonSchema, JsonSchemaMode, JsonSchemaValue
 from pydantic_core.core_schema import DataclassSchema, TypedDictSchema
+from typing_extensions import TypedDict
 
 from ovenbird import __version__
-from ovenbird.api.documents import OpenApiDocument
 from ovenbird.api.http.calls import Call, Permission
 from ovenbird.model import errors
 from ovenbird.model.records.membership import Removal
-from ovenbird.model.replies import Failure, HealthCheck
+from ovenbird.model.replies import Failure, HealthCheck, Reply
 from ovenbird.plan.status import observation
+
+# The API's descriptions of itself.
+
+_Keywords = TypedDict("_Keywords", {"$schema": str, "$defs": dict[str, Any], "oneOf": list[Any]})
+
+
+class ManifestSchema(Reply, _Keywords):
+    """A JSON Schema (draft 2020-12) with one alternative per kind."""
+
+    title: str
+    description: str
+    type: str
+    required: list[str]
+    properties: dict[str, Any]
+    discriminator: dict[str, str]
+
+
+class OpenApiDocument(Reply):
+    """An OpenAPI 3.1 document."""
+
+    openapi: str
+    info: dict[str, str]
+    components: dict[str, Any]
+    security: list[Any]
+    paths: dict[str, Any]
+
 
 _PARAMETER = re.compile(r"{(\w+)}")
 _REQUEST: JsonSchemaMode = "validation"

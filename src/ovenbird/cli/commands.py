@@ -20,7 +20,7 @@ class Entry(NamedTuple):
 SECTIONS: dict[str, dict[str, Entry]] = {
     "Networks and workloads": {
         "apply": Entry("ovenbird.cli.objects.apply:apply", "Create or update the objects in manifest files."),
-        "plan": Entry("ovenbird.cli.objects.plan:plan", "Show what apply would change."),
+        "plan": Entry("ovenbird.cli.objects.apply:plan", "Show what apply would change."),
         "get": Entry("ovenbird.cli.objects.get:get", "List declared objects."),
         "describe": Entry("ovenbird.cli.objects.describe:describe", "Show the details and status of objects."),
         "delete": Entry("ovenbird.cli.objects.delete:delete", "Delete declared objects."),
@@ -81,7 +81,7 @@ SECTIONS: dict[str, dict[str, Entry]] = {
     },
     "Help and tools": {
         "docs": Entry("ovenbird.cli.manual:docs", "Print a page of the manual, or list the pages."),
-        "example": Entry("ovenbird.cli.example:example", "Print an example file, or list the examples."),
+        "example": Entry("ovenbird.cli.manual:example", "Print an example file, or list the examples."),
         "schema": Entry("ovenbird.cli.objects.schema:schema", "Print the JSON Schema of manifests."),
         "completion": Entry("ovenbird.cli.completion:completion", "Print the completion script for bash, zsh or fish."),
         "version": Entry("ovenbird.cli.version:version", "Print the version."),

@@ -20,8 +20,7 @@ from click.core import ParameterSource
 from ovenbird import __version__
 from ovenbird.cli.commands import INTERNAL, SECTIONS, Entry
 from ovenbird.cli.shell.completion import complete_contexts, complete_labs
-from ovenbird.cli.shell.groups import AliasGroup, check_global_options
-from ovenbird.cli.shell.help_text import use_full_summaries
+from ovenbird.cli.shell.groups import AliasGroup, check_global_options, use_full_summaries
 from ovenbird.cli.shell.options import WORD
 from ovenbird.cli.shell.output import report_bug, report_error
 from ovenbird.cli.shell.servers import Servers

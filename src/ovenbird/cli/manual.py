@@ -1,4 +1,4 @@
-"""`ovenbird docs`: prints the manual, which is part of every installation."""
+"""`ovenbird docs` and `ovenbird example`: print the manual and the example files of this installation."""
 
 from __future__ import annotations
 
@@ -8,18 +8,21 @@ from pathlib import Path
 
 import click
 
+from ovenbird.cli.shell.completion import quietly
 from ovenbird.cli.shell.options import WORD
-from ovenbird.cli.shell.tables import wrapped_table
+from ovenbird.cli.shell.output import wrapped_table
 from ovenbird.model.errors import UserError
 
-PACKAGED = Path(__file__).parents[1] / "docs"
-CHECKOUT = Path(__file__).parents[3] / "docs"
+# `ovenbird docs`: prints the manual, which is part of every installation.
+
+PACKAGED_DOCS = Path(__file__).parents[1] / "docs"
+CHECKOUT_DOCS = Path(__file__).parents[3] / "docs"
 _HEADING_OR_CODE = re.compile(r"^```(?s:.*?)^```|^(#+) (.+)$", re.MULTILINE)
 
 
 def pages() -> dict[str, Path]:
     """Return the pages by their path below docs/, without the suffix."""
-    folder = PACKAGED if PACKAGED.is_dir() else CHECKOUT
+    folder = PACKAGED_DOCS if PACKAGED_DOCS.is_dir() else CHECKOUT_DOCS
     found = [*sorted(folder.glob("*.md")), *sorted(folder.glob("*/*.md"))]
     return {str(path.relative_to(folder).with_suffix("")): path for path in found}
 
@@ -74,3 +77,42 @@ def docs(page: str | None) -> None:
         return
     titles = {name: path.read_text(encoding="utf-8").partition("\n")[0].lstrip("# ") for name, path in pages().items()}
     click.echo(wrapped_table(["page", "title"], [[name, title] for name, title in titles.items()]))
+
+
+# `ovenbird example`: prints the example files that are installed with Ovenbird.
+
+PACKAGED_EXAMPLES = Path(__file__).parents[1] / "examples"
+CHECKOUT_EXAMPLES = Path(__file__).parents[3] / "examples"
+"""Location in a source checkout; the wheel contains a copy."""
+
+
+def examples() -> dict[str, Path]:
+    """Return the examples by name."""
+    folder = PACKAGED_EXAMPLES if PACKAGED_EXAMPLES.is_dir() else CHECKOUT_EXAMPLES
+    return {path.stem: path for path in sorted(folder.glob("*.yaml"))}
+
+
+@click.command(epilog="Example: ovenbird example quickstart > networks.yaml")
+@click.argument("name", required=False, type=WORD, shell_complete=quietly(lambda _ctx, _incomplete: examples()))
+def example(name: str | None) -> None:
+    """Print an example file, or list the examples."""
+    found = examples()
+    if name is None:
+        click.echo(wrapped_table(["name", "description"], [[each, _summary(path)] for each, path in found.items()]))
+        return
+    path = found.get(name.removesuffix(".yaml"))
+    if path is None:
+        raise UserError(
+            f'example "{name}" does not exist', code="not_found", hint=f"available examples: {', '.join(found)}"
+        )
+    click.echo(path.read_text(encoding="utf-8"), nl=False)
+
+
+def _summary(path: Path) -> str:
+    """Return the first sentence of a file's leading comment."""
+    comment = []
+    for line in path.read_text(encoding="utf-8").splitlines():
+        if not line.startswith("#"):
+            break
+        comment.append(line.lstrip("# "))
+    return " ".join(comment).partition(". ")[0].rstrip(".:")

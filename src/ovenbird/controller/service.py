@@ -17,25 +17,22 @@ from ovenbird.controller.election.heartbeat import PulseWatch, send_heartbeats
 from ovenbird.controller.election.leadership import Leadership
 from ovenbird.controller.events import Events
 from ovenbird.controller.gateways.estimates import GatewayEstimates
+from ovenbird.controller.gateways.foreign_ports import delete_stale_preferences
 from ovenbird.controller.gateways.health import GatewayHealth
 from ovenbird.controller.gateways.history import GatewayHistory
 from ovenbird.controller.gateways.neighbors import MacBindingUpdater
-from ovenbird.controller.gateways.stale_preferences import delete_stale_preferences
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.controller.hosts.heartbeat_locks import HeartbeatLocks
 from ovenbird.controller.ovn.nb_watch import NbWatch
 from ovenbird.controller.ovn.sb_watch import SbWatch
-from ovenbird.controller.reconcile.chassis_hostnames import keep_chassis_hostnames
-from ovenbird.controller.reconcile.holders import Holders
-from ovenbird.controller.reconcile.hosts import RemovedHostCleanup
-from ovenbird.controller.reconcile.load_balancers import DeadTargets
+from ovenbird.controller.reconcile.hosts import RemovedHostCleanup, delete_used_join_tokens, keep_chassis_hostnames
+from ovenbird.controller.reconcile.load_balancers import DeadTargets, Holders
 from ovenbird.controller.reconcile.membership import Installations
 from ovenbird.controller.reconcile.migration import Arrivals
 from ovenbird.controller.reconcile.realisation import Realisation
 from ovenbird.controller.reconcile.reconcile import AUDIT_EVERY_S, Reconciler
 from ovenbird.controller.reconcile.state_events import StateEvents
 from ovenbird.controller.reconcile.upgrade import Upgrade
-from ovenbird.controller.reconcile.used_join_tokens import delete_used_join_tokens
 from ovenbird.controller.records.active_report import problems_in, read_active_report, report_of
 from ovenbird.controller.records.requests import keep_shared_hosts
 from ovenbird.controller.store.problems import ObjectProblem

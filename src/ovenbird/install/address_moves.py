@@ -5,8 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from ovenbird.model.bridge_names import UNDERLAY_BRIDGE
-from ovenbird.model.cluster import Host
+from ovenbird.model.cluster import UNDERLAY_BRIDGE, Host
 from ovenbird.model.errors import Down, Problem
 from ovenbird.process.command import run
 from ovenbird.process.system.links import find_obstacles, has_addresses, read_state

@@ -8,10 +8,9 @@ from __future__ import annotations
 from dataclasses import replace
 
 from ovenbird.model.cluster import KEY_FILES, Cluster, Host
-from ovenbird.model.errors import Refused
+from ovenbird.model.errors import Refused, preflight_error
 from ovenbird.model.layout import Layout
 from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
-from ovenbird.model.preflight import preflight_error
 from ovenbird.pki.ca import new_key, request
 from ovenbird.pki.certificate_renewal import create_first_keys, install_certificate
 from ovenbird.pki.join_client import JoinClient, clock_problem
@@ -19,7 +18,7 @@ from ovenbird.pki.key_files import write_secret
 from ovenbird.pki.tokens import Token
 from ovenbird.plan.operations.encryption import TlsMigration, is_same_config
 from ovenbird.process.atomic_file import rename, write_atomically
-from ovenbird.process.system.local_secrets import restrict_old_files
+from ovenbird.process.system.keys import restrict_old_files
 
 
 def uses_cluster_file(layout: Layout) -> bool:

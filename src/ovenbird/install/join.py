@@ -16,10 +16,9 @@ from ovenbird.install.address_moves import is_userspace
 from ovenbird.install.encryption import uses_cluster_file
 from ovenbird.install.this_host import ThisHost, host_problems
 from ovenbird.model.cluster import KEY_FILES, Access, Cluster, Role
-from ovenbird.model.errors import Problem, Refused, UserError
+from ovenbird.model.errors import Problem, Refused, UserError, preflight_error
 from ovenbird.model.layout import Layout
 from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
-from ovenbird.model.preflight import preflight_error
 from ovenbird.model.records.identity import as_uuid
 from ovenbird.pki.ca import CertificateAuthority, new_key, request
 from ovenbird.pki.certificate_renewal import create_first_keys

@@ -7,6 +7,7 @@ same files under another prefix, and runs the same maintainer scripts in dpkg's 
 from __future__ import annotations
 
 import os
+import platform
 import pwd
 import re
 import shutil
@@ -18,12 +19,34 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from ovenbird.install import programs
-from ovenbird.install.distribution import installs_packages
-from ovenbird.model.errors import Problem, Refused, Unavailable
-from ovenbird.model.preflight import preflight_error
+from ovenbird.install.programs import is_installed
+from ovenbird.model.errors import Problem, Refused, Unavailable, preflight_error
 from ovenbird.model.problems import first_few
 from ovenbird.process.atomic_file import EXECUTABLE, PUBLIC, write_atomically
 from ovenbird.process.daemons.unit import unit_of
+
+# Detects whether Ovenbird is tested on this distribution and may install packages on it.
+
+DEBIAN_RELEASES = ("12", "13")
+
+
+def os_release() -> Mapping[str, str]:
+    """Return os-release(5); empty if the system has none."""
+    try:
+        return platform.freedesktop_os_release()
+    except OSError:
+        return {}
+
+
+def is_tested(release: Mapping[str, str]) -> bool:
+    """Whether Ovenbird is tested on this release."""
+    return release.get("ID") == "debian" and release.get("VERSION_ID") in DEBIAN_RELEASES
+
+
+def installs_packages() -> bool:
+    """Whether `init` and `join` install missing packages. On other systems, package names and versions are unknown."""
+    return is_tested(os_release()) and is_installed("apt-get") and is_installed("dpkg-query")
+
 
 PACKAGED = Path(__file__).parents[1] / "packaging"
 CHECKOUT = Path(__file__).parents[3] / "packaging"

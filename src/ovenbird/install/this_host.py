@@ -18,8 +18,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ovenbird.install import programs
-from ovenbird.model.bridge_names import provider_bridge
-from ovenbird.model.cluster import JOIN_PORT, Database, Host, Role
+from ovenbird.model.cluster import JOIN_PORT, Database, Host, Role, provider_bridge
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.input.explain import did_you_mean, name_hint
 from ovenbird.model.layout import Layout

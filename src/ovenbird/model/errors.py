@@ -163,3 +163,12 @@ def _problem(data: dict[str, Any]) -> Problem:
 def _texts(data: dict[str, Any], *keys: str) -> dict[str, str]:
     """Return these values as strings that can be printed: JSON can encode lone surrogates."""
     return {key: str(data.get(key, "")).encode(errors="backslashreplace").decode() for key in keys}
+
+
+# The error of a failed preflight check.
+
+
+def preflight_error(problems: list[Problem]) -> UserError:
+    """Return one error that lists every problem found on a host."""
+    count = f"{len(problems)} problems" if len(problems) > 1 else "1 problem"
+    return UserError(f"preflight checks found {count}; nothing was changed", code="unfit_host", problems=problems)

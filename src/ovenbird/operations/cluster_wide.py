@@ -7,7 +7,7 @@ from abc import abstractmethod
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.records.operations import Kind, Operation
 from ovenbird.model.replies import Progress
-from ovenbird.operations.procedure import Procedure
+from ovenbird.operations.runner import Procedure
 from ovenbird.plan.operations.progress import Advanced, Step, Waiting
 
 ANNOUNCED = "announced"

@@ -7,7 +7,7 @@ from ovenbird.controller.store.proposals import Guard
 from ovenbird.model.records.operations import Activity
 from ovenbird.operations.records import Records
 from ovenbird.plan.objects.change import Admission
-from ovenbird.plan.operations.host_changes import changes_centrals
+from ovenbird.plan.operations.conflicts import changes_centrals
 
 
 def without_conflicts(service: ControllerService, guard: Guard | None, activity: Activity | None = None) -> Guard:

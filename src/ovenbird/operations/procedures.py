@@ -15,8 +15,7 @@ from ovenbird.operations.databases.worker import Worker
 from ovenbird.operations.hosts.removal import HostRemoval
 from ovenbird.operations.hosts.replacement import HostReplacement
 from ovenbird.operations.hosts.upgrade import HostUpgrade
-from ovenbird.operations.procedure import Procedure
-from ovenbird.operations.runner import Runner
+from ovenbird.operations.runner import Procedure, Runner
 
 PROCEDURES: dict[Kind, type[Procedure]] = {
     Kind.UPGRADE: HostUpgrade,

@@ -24,10 +24,16 @@ from ovenbird.model.replies import Error, OperationInfo
 from ovenbird.model.reports.heartbeat import is_reporting, is_silent
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.admission.hosts import HOST_KINDS
-from ovenbird.plan.operations.conflicts import conflict_error, conflicting, superseded
-from ovenbird.plan.operations.host_changes import overtaking_change
-from ovenbird.plan.operations.preflight import Readiness, Requirements, preflight_problems
-from ovenbird.plan.operations.progress import STUCK_S, Finished, after_step, stuck_reason
+from ovenbird.plan.operations.conflicts import conflict_error, conflicting, overtaking_change, superseded
+from ovenbird.plan.operations.progress import (
+    STUCK_S,
+    Finished,
+    Readiness,
+    Requirements,
+    after_step,
+    preflight_problems,
+    stuck_reason,
+)
 
 READY_S = 4.0
 POLL_S = 1.0

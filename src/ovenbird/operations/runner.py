@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
@@ -18,11 +19,49 @@ from ovenbird.controller.store.event_log import Requester, current_requester
 from ovenbird.model.errors import OvenbirdError, Refused, UserError
 from ovenbird.model.layout import Layout
 from ovenbird.model.records.operations import Activity, Kind, Operation, State
-from ovenbird.operations.procedure import Procedure
 from ovenbird.operations.records import Records
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.operations.progress import Advanced, Failed, Finished, Step, Waiting, after_step
 from ovenbird.process.waiting import wait_event
+
+_log = logging.getLogger(__name__)
+
+# The interface between the runner and each kind of operation.
+
+
+class Procedure(ABC):
+    """The steps of one kind of operation. Instances keep no state: the agent may restart at any await."""
+
+    def __init__(self, service: ControllerService, layout: Layout) -> None:
+        self.service = service
+        self.layout = layout
+        self.records = Records(service)
+
+    @abstractmethod
+    async def step(self, operation: Operation) -> Step:
+        """Run the next step, which follows from the record and the state of the cluster. It must be safe to repeat.
+
+        `Refused` and `UserError` end the operation as failed. After any other error, the step is retried.
+        """
+
+    def check_abort(self, operation: Operation) -> None:  # noqa: B027 - most operations can always be aborted
+        """Raise Refused if the operation is past the point at which it can be aborted safely."""
+
+    async def abort_step(self, operation: Operation) -> Step:
+        """Run the next step that returns the cluster to normal service after an abort."""
+        return Finished("")
+
+    def can_take_over(self, operation: Operation) -> bool:
+        """Whether this host can continue an operation whose executor is down or has been removed."""
+        return True
+
+    def unrecorded(self) -> Operation | None:
+        """Return the request for an operation that an older version has begun without a record, if there is one.
+
+        Only the host that is to run it may return it.
+        """
+        return None
+
 
 OPERATION_STEP = "operation.step"
 OPERATION_TAKEN_OVER = "operation.taken_over"
@@ -30,8 +69,6 @@ IDLE_S = 2.0
 RETRY_S = 0.5
 TAKEOVER_GRACE_S = 6.0
 """More than one heartbeat interval: after an outage of the database, every host's last heartbeat is old."""
-
-_log = logging.getLogger(__name__)
 
 
 class Runner:

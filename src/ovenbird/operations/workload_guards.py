@@ -7,17 +7,21 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from ovenbird.controller.service import ControllerService
-from ovenbird.controller.store.attached import is_machine
-from ovenbird.controller.store.proposals import Guard
+from ovenbird.controller.store.proposals import Guard, is_machine
 from ovenbird.model.errors import Problem, Refused
 from ovenbird.model.objects.kinds import Port
 from ovenbird.model.reports.heartbeat import is_reporting
 from ovenbird.plan.objects.change import Admission
 from ovenbird.plan.workloads.disruptions import disruptions_of
 from ovenbird.plan.workloads.guard import Disruptions, attach_refusal, change_refusal
-from ovenbird.plan.workloads.guest_settings import Outdated, guest_warnings, outdated_settings
 from ovenbird.plan.workloads.inventory import WorkloadInventory
-from ovenbird.plan.workloads.warnings import newly_tracked, tracking_warnings
+from ovenbird.plan.workloads.warnings import (
+    Outdated,
+    guest_warnings,
+    newly_tracked,
+    outdated_settings,
+    tracking_warnings,
+)
 from ovenbird.process.waiting import async_attempts
 
 T = TypeVar("T")

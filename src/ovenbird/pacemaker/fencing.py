@@ -10,8 +10,7 @@ import shutil
 from collections.abc import Iterator
 
 from ovenbird.install.system_setup import install
-from ovenbird.model.errors import Down, Problem, Refused
-from ovenbird.model.preflight import preflight_error
+from ovenbird.model.errors import Down, Problem, Refused, preflight_error
 from ovenbird.pacemaker.cib import put_fence, remove_fence
 from ovenbird.pacemaker.host import is_externally_managed
 from ovenbird.plan.pacemaker.fencing import IPMI, Fence, packages_of

@@ -16,10 +16,9 @@ from pathlib import Path
 from typing import Any
 
 from ovenbird.model.cluster import KEY_FILES, Cluster, Host
-from ovenbird.model.errors import OvenbirdError, Refused, UserError
+from ovenbird.model.errors import OvenbirdError, Refused, UserError, preflight_error
 from ovenbird.model.layout import Layout
 from ovenbird.model.manifests.cluster_file import parse_cluster
-from ovenbird.model.preflight import preflight_error
 from ovenbird.model.reports.facts import CertificateReport
 from ovenbird.ovsdb.remotes import load_pair
 from ovenbird.pki.ca import (

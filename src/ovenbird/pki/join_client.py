@@ -15,8 +15,7 @@ from typing import Any
 
 from ovenbird.model.cluster import JOIN_PORT
 from ovenbird.model.errors import OvenbirdError, Problem, Unavailable, UserError, from_json
-from ovenbird.pki.pinning import pinned_certificates
-from ovenbird.pki.tokens import Token
+from ovenbird.pki.tokens import Token, pinned_certificates
 from ovenbird.process.waiting import retry
 
 MAX_CLOCK_SKEW_S = 60.0

@@ -1,7 +1,4 @@
-"""Join tokens: the host's name, the central hosts' addresses, the CA fingerprint and a secret.
-
-A token is a single word, so that it survives terminals, chat clients and shells. It must never contain a private key.
-"""
+"""Join tokens and login tokens, and the CA certificates that they vouch for."""
 
 from __future__ import annotations
 
@@ -10,7 +7,9 @@ import hashlib
 import json
 import re
 import secrets
+import ssl
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from enum import StrEnum
 from ipaddress import ip_address
@@ -21,6 +20,10 @@ from pydantic import TypeAdapter
 from ovenbird.model.cluster import Role
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.names import NAME_PATTERN
+
+# Join tokens: the host's name, the central hosts' addresses, the CA fingerprint and a secret.
+#
+# A token is a single word, so that it survives terminals, chat clients and shells. It must never contain a private key.
 
 _JOIN_PREFIX = "ovb1-"
 """Identifies the format; a new format needs a new prefix."""
@@ -165,3 +168,53 @@ def new_secret() -> str:
 def hash_secret(secret: str) -> str:
     """Return the hash that the cluster stores in place of a secret."""
     return hashlib.sha256(secret.encode(errors="replace")).hexdigest()
+
+
+# Login tokens: the central hosts' addresses, the CA fingerprints and a user's secret.
+#
+# They are encoded like join tokens (`ovenbird.pki.tokens`), but with another prefix, so the two cannot be confused.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LoginToken:
+    """One user's token for one cluster."""
+
+    cluster: str
+    name: str
+    """The user's name."""
+    doors: tuple[str, ...]
+    """Addresses of the central hosts."""
+    authorities: tuple[str, ...]
+    """The `fingerprint` of each CA certificate that the cluster trusts; there are two during a rotation."""
+    secret: str = field(repr=False)
+
+    def text(self) -> str:
+        """Return the encoded token."""
+        return encode_token(LOGIN_PREFIX, asdict(self))
+
+
+def read_login(text: str) -> LoginToken:
+    """Decode a login token. Raises UserError if it is invalid or truncated."""
+    hint = "copy the complete token that `ovenbird access add` printed"
+    token = decode_token(LOGIN_PREFIX, text, LoginToken, hint)
+    header = token.name + token.secret  # they are sent in an HTTP header
+    if not (header.isascii() and header.isprintable() and all(map(is_address, token.doors))):
+        raise damaged_token_error(hint)
+    return token
+
+
+_CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----")
+
+
+def pinned_certificates(text: str, fingerprints: Collection[str]) -> str:
+    """Return the certificates in a PEM text that have one of these fingerprints, or "".
+
+    They are encoded again, because OpenSSL trusts every certificate that it finds in a text.
+    """
+    found = ""
+    for block in _CERTIFICATE.findall(text):
+        with suppress(ValueError):
+            der = ssl.PEM_cert_to_DER_cert(block)
+            if hashlib.sha256(der).hexdigest() in fingerprints:
+                found += ssl.DER_cert_to_PEM_cert(der)
+    return found

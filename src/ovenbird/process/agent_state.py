@@ -1,12 +1,15 @@
-"""Whether automatic repairs are suspended because the cluster is paused. There is one instance per agent process.
-
-The pause expires by the local clock, even if the databases are unreachable.
-"""
+"""State that all tasks of an agent share: the pause of repairs, and the daemons that it withholds."""
 
 from __future__ import annotations
 
 import asyncio
 import time
+
+from ovenbird.model.reports.facts import Withheld
+
+# Whether automatic repairs are suspended because the cluster is paused. There is one instance per agent process.
+#
+# The pause expires by the local clock, even if the databases are unreachable.
 
 POLL_S = 0.5
 
@@ -32,3 +35,10 @@ class RepairPause:
 
 
 repair_pause = RepairPause()
+
+# The daemons that this agent has stopped or does not start, with its reasons. There is one instance per process.
+#
+# The host report has them. The API reads them directly too, because a host without its databases cannot report.
+
+withheld: dict[str, Withheld] = {}
+"""By the daemon's name."""

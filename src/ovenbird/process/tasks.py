@@ -1,20 +1,74 @@
-"""Supervises the tasks of the agent and the controller, and reports those that keep failing or are stuck.
-
-There is one `task_health` per process. A task wraps the steps that must finish in `step`. A step that takes too long is
-only reported, not cancelled.
-"""
+"""The agent's tasks: running work apart from its caller, and tracking those that fail or are stuck."""
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
+from itertools import islice
+from typing import TypeVar
 
 from ovenbird.model.reports.facts import TaskReport
-from ovenbird.process.tasks_process import in_own_task
+
+# Runs work in a separate task, so that the caller can continue after it fails, and divides long work into batches.
+#
+# In Debian 12's Python (3.11.2), a failed `TaskGroup` leaves its task marked as cancelled. The next `asyncio.timeout`
+# in that task raises `CancelledError` instead of `TimeoutError`, and the task exits silently.
+
+T = TypeVar("T")
+
+
+async def in_own_task(work: Awaitable[None]) -> None:
+    """Await the work in a disposable task. Its errors propagate out, and cancellation propagates in."""
+    await asyncio.ensure_future(work)
+
+
+async def run_together(*loops: Callable[[], Coroutine[None, None, None]]) -> None:
+    """Run the loops until all finish or one fails. Raises `ExceptionGroup`, as a `TaskGroup` does."""
+
+    async def grouped() -> None:
+        async with asyncio.TaskGroup() as group:
+            for loop in loops:
+                group.create_task(loop())
+
+    await in_own_task(grouped())
+
+
+async def first_of(*works: Awaitable[object]) -> None:
+    """Wait until one of them ends, cancel the others, and raise its error if it has one."""
+    running = [asyncio.ensure_future(work) for work in works]
+    try:
+        ended, _ = await asyncio.wait(running, return_when=asyncio.FIRST_COMPLETED)
+        for each in ended:
+            each.result()
+    finally:
+        for each in running:
+            each.cancel()
+        await asyncio.wait(running)
+
+
+async def batches(items: Iterable[T], size: int) -> AsyncIterator[list[T]]:
+    """Yield lists of at most `size` items, and let other tasks run after each full one."""
+    remaining = iter(items)
+    while batch := list(islice(remaining, size)):
+        yield batch
+        if len(batch) == size:
+            await asyncio.sleep(0)
+
+
+async def run_steps(steps: Iterable[None]) -> None:
+    """Run a generator whose steps take a few microseconds each."""
+    async for _ in batches(steps, 1000):
+        pass
+
+
+# Supervises the tasks of the agent and the controller, and reports those that keep failing or are stuck.
+#
+# There is one `task_health` per process. A task wraps the steps that must finish in `step`. A step that takes too long
+# is only reported, not cancelled.
 
 STEP_S = 20.0
 """A step that takes longer is stuck. With the reporter's delay, the status shows it within 30 s."""

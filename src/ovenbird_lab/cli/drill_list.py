@@ -8,8 +8,7 @@ import click
 
 from ovenbird.cli.shell.completion import complete_drills
 from ovenbird.cli.shell.options import WORD
-from ovenbird.cli.shell.output import emit, output_option
-from ovenbird.cli.shell.tables import wrapped_table
+from ovenbird.cli.shell.output import emit, output_option, wrapped_table
 
 
 @click.command("list", epilog="Example: ovenbird drill list -o json")

@@ -67,7 +67,7 @@ def soak(
     the first round in which a check fails, and leaves its schedule, a timeline, the logs and a support bundle.
     """
     from ovenbird.model.input.text import decoded
-    from ovenbird_lab.drill.soak import generate, schedule
+    from ovenbird_lab.drill.soak import schedule
     from ovenbird_lab.drill.soak.run import SCHEDULE, Soak
 
     if replay is not None:
@@ -78,7 +78,7 @@ def soak(
     else:
         seed = secrets.randbelow(10**6) if seed is None else seed
         shape = shape or SHAPES[seed % len(SHAPES)]
-        rounds, seconds = generate.rounds(shape, seed), 60 * (minutes or DEFAULT_MINUTES)
+        rounds, seconds = schedule.rounds(shape, seed), 60 * (minutes or DEFAULT_MINUTES)
     require_root()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # remove the lab, as after Ctrl-C
     title = f"soak-{shape}-{'replay' if replay else seed}"

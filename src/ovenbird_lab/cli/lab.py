@@ -13,10 +13,9 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ovenbird.cli.shell.completion import complete_labs
-from ovenbird.cli.shell.help_text import example_list
+from ovenbird.cli.shell.groups import example_list
 from ovenbird.cli.shell.options import WORD
-from ovenbird.cli.shell.output import emit, output_option, say, table
-from ovenbird.cli.shell.tables import wrapped_table
+from ovenbird.cli.shell.output import emit, output_option, say, table, wrapped_table
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.input.text import decoded
 from ovenbird.process.daemons.pidfd import require_pidfd

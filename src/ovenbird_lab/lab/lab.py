@@ -17,7 +17,7 @@ from pathlib import Path
 
 from ovenbird.model.cluster import Role
 from ovenbird.model.errors import Degraded, Refused, Timeout, UserError
-from ovenbird_lab.lab import boot, files, joining, outside, pacemaker, partition, upstream, wiring
+from ovenbird_lab.lab import boot, joining, outside, pacemaker, partition, upstream, wiring
 from ovenbird_lab.lab import node as nodes
 from ovenbird_lab.lab.node import Node
 from ovenbird_lab.lab.process import Process, boot_id
@@ -182,7 +182,7 @@ class Lab:
                 for node in running:
                     self._kill(node)
         if self.spec.encrypted and not self.spec.declared:
-            files.issue_certificates({name: node.directory for name, node in self.nodes.items()}, self.spec)
+            boot.issue_certificates({name: node.directory for name, node in self.nodes.items()}, self.spec)
         self._boot([node for node in everyone if not node.is_up], progress)
         if self.file.require().agents:
             self._start_agents(progress)
@@ -261,13 +261,13 @@ class Lab:
                 changed.whole.discard(node.name)
 
         if node.name != FABRIC:
-            files.write(node.directory, node.name, self.current)
+            boot.write(node.directory, node.name, self.current)
         first_central = self.spec.cluster().centrals[0].name
         if node.name == first_central and not (state.bootstrapped or self.spec.declared):
             # Record this first: a crash in between then leaves a cluster that waits, not one that is created twice.
             with self.file.change() as changed:
                 changed.bootstrapped = True
-            files.permit_bootstrap(node.directory)
+            boot.permit_bootstrap(node.directory)
         if node.spec is not None and Role.CENTRAL in node.spec.roles:
             boot.make_volume(node.directory)
             if self.spec.is_active_backup:

@@ -17,9 +17,8 @@ from typing import Any, NoReturn
 
 from ovenbird.model.errors import Down, Refused, Timeout, UserError
 from ovenbird.process.waiting import attempts
-from ovenbird_lab.lab import command, process
-from ovenbird_lab.lab.command import Completed
-from ovenbird_lab.lab.process import Process
+from ovenbird_lab.lab import process
+from ovenbird_lab.lab.process import Completed, Process
 from ovenbird_lab.lab.state import StateFile
 from ovenbird_lab.lab.topology import NodeSpec
 
@@ -113,7 +112,7 @@ class Node:
 
     def run(self, argv: Sequence[str], *, timeout_s: float = 30.0, stdin: str = "") -> Completed:
         """Run a command in the node. Raises `Timeout` after killing the command, or `Refused` if the node is off."""
-        return command.run(self.enter(argv), timeout_s=timeout_s, stdin=stdin, environment=environment())
+        return process.run(self.enter(argv), timeout_s=timeout_s, stdin=stdin, environment=environment())
 
     def popen(self, argv: Sequence[str], **options: Any) -> subprocess.Popen[Any]:
         """Start a command in the node, with `options` as for `subprocess.Popen`.

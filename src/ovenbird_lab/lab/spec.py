@@ -13,8 +13,7 @@ from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.input.explain import did_you_mean
 from ovenbird.model.input.yaml import Located, load
 from ovenbird.model.manifests.documents import bad_input
-from ovenbird_lab.lab.name import LAB_NAME
-from ovenbird_lab.lab.topology import ACTIVE_BACKUP, RAFT, RESERVED, LabSpec, NodeSpec, OutsideAddress
+from ovenbird_lab.lab.topology import ACTIVE_BACKUP, LAB_NAME, RAFT, RESERVED, LabSpec, NodeSpec, OutsideAddress
 
 NODE_NAME = re.compile(r"[a-z]([a-z0-9-]{0,10}[a-z0-9])?")
 """At most 12 characters, because a switch port is named prefix + node name, and interface names are limited to 15."""

@@ -20,8 +20,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from ovenbird.model.errors import Refused, UserError
-from ovenbird_lab.lab.name import LAB_NAME
 from ovenbird_lab.lab.process import Process, boot_id
+from ovenbird_lab.lab.topology import LAB_NAME
 
 if TYPE_CHECKING:
     from ovenbird_lab.lab.topology import LabSpec

@@ -7,6 +7,7 @@ system.
 from __future__ import annotations
 
 import ipaddress
+import re
 from dataclasses import dataclass, field
 
 from ovenbird.model.cluster import Access, Bfd, Bgp, Cluster, GatewayTimes, Host, Neighbor, Role, Timers
@@ -175,3 +176,8 @@ def _bgp(link: RoutedLink | None) -> Bgp | None:
         return None
     neighbor = Neighbor(address=link.neighbor, asn=OUTSIDE_ASN)
     return Bgp(asn=GATEWAY_ASN, physnets=(ROUTED_PHYSNET,), neighbors=(neighbor,))
+
+
+# The syntax of a lab's name, which is also the name of its directory.
+
+LAB_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?")

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from ovenbird.model.errors import OvenbirdError
-from ovenbird_lab.lab import command
+from ovenbird_lab.lab import process
 from ovenbird_lab.lab.process import Process
 from ovenbird_lab.lab.topology import OUTSIDE, ROUTED_INTERFACE, RoutedLink
 
@@ -63,9 +63,9 @@ def routed_link_switch(link: RoutedLink) -> str:
     return f"s-{link.node}"
 
 
-def in_network_of(init: Process, argv: Sequence[str], *, stdin: str = "") -> command.Completed:
+def in_network_of(init: Process, argv: Sequence[str], *, stdin: str = "") -> process.Completed:
     """Run a host command in a node's network namespace, without entering its other namespaces."""
-    return command.run(["nsenter", "-t", str(init.pid), "-n", *argv], timeout_s=_TIMEOUT_S, stdin=stdin)
+    return process.run(["nsenter", "-t", str(init.pid), "-n", *argv], timeout_s=_TIMEOUT_S, stdin=stdin)
 
 
 def build_switches(fabric: Process, links: Iterable[RoutedLink], *, joined: bool = False) -> None:

@@ -6,8 +6,7 @@ from typing import Any
 
 import pytest
 
-from ovenbird.plan.chassis.link_obstacles import move_obstacles
-from ovenbird.plan.chassis.links import KernelState
+from ovenbird.plan.chassis.links import KernelState, move_obstacles
 
 ETH0 = {"link_type": "ether", "flags": ["UP"]}
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from ovenbird.model.addresses import parse_mac
-from ovenbird.model.bridge_names import interface_name, provider_bridge
-from ovenbird.model.cluster import Cluster, Host, Role
+from ovenbird.model.cluster import Cluster, Host, Role, interface_name, provider_bridge
 from ovenbird.plan.chassis.switch import (
     AddBridge,
     AddPort,

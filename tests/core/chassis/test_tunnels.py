@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ovenbird.host.wire.tunnel_probe import reply_in, request
-from ovenbird.model.reports.tunnel_facts import TunnelFault
+from ovenbird.model.reports.sections import TunnelFault
 from ovenbird.plan.chassis import tunnels
 
 

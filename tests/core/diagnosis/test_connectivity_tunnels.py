@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ovenbird.plan.diagnosis.tunnels import crossings, find_failing_tunnel
+from ovenbird.plan.diagnosis.connectivity import crossings, find_failing_tunnel
 
 
 def test_a_path_crosses_a_tunnel_where_its_host_changes_except_on_an_external_network() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from tests.core.admission.test_admission import BASE, applied
 
-from ovenbird.plan.diagnosis.fragments import fragment_findings
+from ovenbird.plan.diagnosis.datapath_limits import fragment_findings
 from ovenbird.plan.diagnosis.topology import Severity
 
 DUAL = '{kind: Network, name: dual, spec: {cidr: 10.6.0.0/24, cidr6: "fd00:6::/64", router: r1}}'

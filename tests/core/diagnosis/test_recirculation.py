@@ -7,7 +7,7 @@ from tests.core.samples import BLUE, FIP1, PUBLIC, R1, VM1, declared
 
 from ovenbird.model.objects.kinds import Router
 from ovenbird.plan.capabilities import BASELINE, NB_SCHEMAS, Capabilities
-from ovenbird.plan.diagnosis.recirculation import recirculation_findings
+from ovenbird.plan.diagnosis.datapath_limits import recirculation_findings
 from ovenbird.plan.objects.inventory import Inventory
 
 

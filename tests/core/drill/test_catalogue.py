@@ -3,8 +3,7 @@
 import pytest
 
 from ovenbird.model.errors import UserError
-from ovenbird_lab.drill.catalogue.all import BY_NAME, DRILLS, select_drills
-from ovenbird_lab.drill.catalogue.pacemaker import PACEMAKER
+from ovenbird_lab.drill.catalogue.all import BY_NAME, DRILLS, PACEMAKER, select_drills
 from ovenbird_lab.drill.catalogue.script import Drill
 from ovenbird_lab.drill.run import fault
 from ovenbird_lab.drill.run.targets import ACTIVE_GATEWAY_OF, IT, SEVERAL, SINGLE, TARGET_SUFFIX

@@ -16,7 +16,7 @@ from ovenbird.model.manifests.documents import parse_documents
 from ovenbird_lab.drill.judge.invariants import check
 from ovenbird_lab.drill.load.many_routers import SAMPLED, sampled
 from ovenbird_lab.drill.load.writer import document, mac_of, number_of, outcome_of
-from ovenbird_lab.drill.record.commits import commits
+from ovenbird_lab.drill.record.databases import commits
 from ovenbird_lab.drill.record.outage import Record
 from ovenbird_lab.drill.record.record import EPOCH_CHANGED, Write, load, save
 from ovenbird_lab.drill.run import runner

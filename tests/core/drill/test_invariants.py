@@ -10,7 +10,6 @@ import pytest
 
 from ovenbird_lab.drill.catalogue.all import BY_NAME
 from ovenbird_lab.drill.judge.invariants import ALWAYS, HEALTHY_MEANS_TRAFFIC, INVARIANTS, RULES, check, unproven
-from ovenbird_lab.drill.record.forbidden import split_forbidden
 from ovenbird_lab.drill.record.outage import Record
 from ovenbird_lab.drill.record.record import (
     ARP_ANSWERED,
@@ -26,6 +25,7 @@ from ovenbird_lab.drill.record.record import (
     Window,
     Write,
 )
+from ovenbird_lab.drill.record.streams import split_forbidden
 
 MS = 1_000_000
 END_MS = 20_000

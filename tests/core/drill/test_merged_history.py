@@ -1,6 +1,6 @@
 """Merging observations of several members: a lagging member adds no false change, and a lost one hides none."""
 
-from ovenbird_lab.drill.record.merged_history import MergedHistory
+from ovenbird_lab.drill.record.databases import MergedHistory
 
 
 def test_states_from_a_lagging_member_are_not_new() -> None:

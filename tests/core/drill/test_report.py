@@ -15,7 +15,7 @@ from ovenbird_lab.drill.record import record as records
 from ovenbird_lab.drill.record.integrity import inconsistencies
 from ovenbird_lab.drill.record.outage import NS_PER_MS
 from ovenbird_lab.drill.report import report, runs
-from ovenbird_lab.drill.report.log_excerpt import capped, during
+from ovenbird_lab.drill.report.report import capped, during
 
 
 @pytest.fixture(scope="module")

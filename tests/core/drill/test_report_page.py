@@ -23,8 +23,8 @@ from tests.core.run_records import (
 
 from ovenbird_lab.drill.catalogue.script import Drill
 from ovenbird_lab.drill.judge.judge import judge
-from ovenbird_lab.drill.report.downsample import columns
 from ovenbird_lab.drill.report.plot import views
+from ovenbird_lab.drill.report.plot_lanes import columns
 from ovenbird_lab.drill.report.report_html import page
 from ovenbird_lab.drill.report.timeline import lanes
 from ovenbird_lab.drill.results.judged import judged

@@ -6,7 +6,7 @@ import pytest
 
 from ovenbird_lab.drill.soak.checks import Change, ReportedLoss, Sample, Undo, Watch, check_changes, check_limits
 from ovenbird_lab.drill.soak.paths import Damage, Impact, Path
-from ovenbird_lab.drill.soak.suggestions import Suggestion, suggestions
+from ovenbird_lab.drill.soak.repair import Suggestion, suggestions
 
 SNAT = Path(hosts=frozenset({"n1"}), gateway=True)
 EAST_WEST = Path(hosts=frozenset({"n1", "n2"}))

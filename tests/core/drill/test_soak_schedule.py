@@ -8,11 +8,9 @@ import pytest
 from ovenbird.model.errors import UserError
 from ovenbird_lab.cli import drill_soak
 from ovenbird_lab.drill.soak.actions import ACTIONS
-from ovenbird_lab.drill.soak.faults import FAULTS
-from ovenbird_lab.drill.soak.generate import claims, rounds
-from ovenbird_lab.drill.soak.schedule import Schedule, Step, parse, render
+from ovenbird_lab.drill.soak.schedule import Schedule, Step, claims, parse, render, rounds
 from ovenbird_lab.drill.soak.shapes import SHAPES
-from ovenbird_lab.drill.soak.steps import COMMANDS
+from ovenbird_lab.drill.soak.steps import COMMANDS, FAULTS
 
 PAGE = Path(__file__).parents[3] / "docs/how-to/soak-test.md"
 

@@ -6,7 +6,7 @@ import struct
 from ipaddress import IPv6Address
 from itertools import pairwise
 
-from ovenbird.host.wire.announcement import frame
+from ovenbird.host.wire.icmpv6 import frame
 from ovenbird.host.wire.openflow import Change, flow_changes
 from ovenbird.plan.gateway_host.announcing import (
     OFFSETS_S,

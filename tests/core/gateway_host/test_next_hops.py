@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import struct
 
-from ovenbird.host.wire.announcement import next_hop_request
 from ovenbird.host.wire.arp_probe import Target, reply
+from ovenbird.host.wire.icmpv6 import next_hop_request
 from ovenbird.model.lenient_json import to_json
 from ovenbird.model.reports.facts import AnnouncementsReport
 from ovenbird.plan.gateway_host.announcing import LATE_OFFSETS_S, OFFSETS_S, Announcement, Schedule

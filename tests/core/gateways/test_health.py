@@ -19,7 +19,7 @@ from ovenbird.plan.gateways.health import (
     is_waiting,
     unhealthy_gateways,
 )
-from ovenbird.plan.gateways.probing import FAST_PROBES_AFTER_FAILURE, NORMAL_INTERVAL_S, SLOW_INTERVAL_S, ProbeState
+from ovenbird.plan.gateways.hysteresis import FAST_PROBES_AFTER_FAILURE, NORMAL_INTERVAL_S, SLOW_INTERVAL_S, ProbeState
 
 OK, BAD, UNKNOWN = Finding(State.OK), Finding(State.BAD, "evidence"), Finding(State.UNKNOWN)
 HOP = "next hop of public"

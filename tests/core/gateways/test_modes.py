@@ -13,7 +13,7 @@ from ovenbird.model.errors import UserError
 from ovenbird.model.manifests.documents import parse_documents
 from ovenbird.model.objects.kinds import Declared, Route, Router, RouterGateways
 from ovenbird.plan.admission.admit import AdmissionContext, admit
-from ovenbird.plan.gateways.dead_peers import BfdEndpoint, dead_peers
+from ovenbird.plan.gateways.bfd import BfdEndpoint, dead_peers
 from ovenbird.plan.gateways.failback import Cause, FailbackState, Gateways, RouterState, as_groups, decide, merge_group
 from ovenbird.plan.gateways.moves import rebalancing, single_move
 from ovenbird.plan.gateways.placement import RouterNeed, schedule

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from ovenbird.cli.hosts.agent import agent
 from ovenbird.cli.hosts.join import init
 from ovenbird.install import programs, system_setup
-from ovenbird.install.distribution import is_tested
+from ovenbird.install.system_setup import is_tested
 from ovenbird.model.errors import UserError
 from ovenbird_lab.cli.lab import lab
 

@@ -11,8 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ovenbird.model.errors import Problem, UserError
-from ovenbird.model.manifests.documents import parse_documents
-from ovenbird.model.manifests.rendering import render_documents
+from ovenbird.model.manifests.documents import parse_documents, render_documents
 from ovenbird.model.manifests.schema import json_schema
 from ovenbird.model.objects.kinds import (
     ExternalNetwork,

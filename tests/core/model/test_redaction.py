@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from ovenbird.model.layout import Layout
 from ovenbird.model.redaction import HIDDEN, MIN_SECRET_LENGTH, redacted, secrets_in
-from ovenbird.process.system.local_secrets import local_secrets
+from ovenbird.process.system.keys import local_secrets
 
 KEY = "-----BEGIN EC PRIVATE KEY-----\nMHcCAQEEIB\nAwEHoUQD\n-----END EC PRIVATE KEY-----"
 

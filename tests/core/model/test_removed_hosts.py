@@ -1,5 +1,5 @@
 from ovenbird.model.records.marks import REMOVED_MARK
-from ovenbird.model.records.removed_hosts import REMOVAL_GRACE_S, RETENTION_S, blocked_addresses, with_removed
+from ovenbird.model.records.membership import REMOVAL_GRACE_S, RETENTION_S, blocked_addresses, with_removed
 
 
 def test_removed_host_is_blocked_after_the_grace_period():

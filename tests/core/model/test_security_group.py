@@ -7,8 +7,7 @@ import pytest
 import yaml
 from tests.core.model.test_documents import problems_of
 
-from ovenbird.model.manifests.documents import parse_documents
-from ovenbird.model.manifests.rendering import render_documents, spec_to_json
+from ovenbird.model.manifests.documents import parse_documents, render_documents, spec_to_json
 from ovenbird.model.manifests.schema import json_schema
 from ovenbird.model.objects.kinds import Spec
 

@@ -10,8 +10,7 @@ from tests.core.model.test_documents import VALIDATOR, problems_of
 
 from ovenbird.model.input.yaml import load
 from ovenbird.model.manifests.cluster_file import parse_cluster
-from ovenbird.model.manifests.documents import Document, parse_documents
-from ovenbird.model.manifests.rendering import spec_to_json
+from ovenbird.model.manifests.documents import Document, parse_documents, spec_to_json
 from ovenbird.model.objects.kinds import KINDS
 
 RULE = "SecurityGroup {in: [{%s}]}"

@@ -26,9 +26,9 @@ from ovenbird.model.objects.kinds import Declared, Key, Route, Router, RouterExt
 from ovenbird.plan.gateway_host.announcing import Announcement, Binding, announcements
 from ovenbird.plan.northbound.compile import compile_object
 from ovenbird.plan.northbound.dirty import dirty
+from ovenbird.plan.objects.gateway_ports import TRANSIT6
 from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.objects.rows import ANNOUNCED6, NbRow
-from ovenbird.plan.objects.transit import TRANSIT6
 
 PUBLIC6, BLUE6 = "2001:db8::/64", "fd00:1::/64"
 

@@ -10,7 +10,7 @@ from tests.core.admission.test_admission import BASE, applied, ask, refused, the
 from tests.core.nb_memory import NbMemory
 from tests.core.samples import CONTEXT
 
-from ovenbird.controller.reconcile.holders import Holders
+from ovenbird.controller.reconcile.load_balancers import Holders
 from ovenbird.model.manifests.documents import Document
 from ovenbird.model.objects.kinds import Key
 from ovenbird.plan.admission.admit import admit

@@ -8,8 +8,7 @@ from tests.core.nb_memory import NbMemory
 from tests.core.samples import CONTEXT, PUBLIC, SAMPLE
 
 from ovenbird.plan.northbound.compile import compile_object
-from ovenbird.plan.northbound.diff import audit, diff
-from ovenbird.plan.northbound.map_keys import DEFAULTS, IDS, OWNED_KEYS, PREFIX, merged
+from ovenbird.plan.northbound.diff import DEFAULTS, IDS, OWNED_KEYS, PREFIX, audit, diff, merged
 from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.objects.rows import NbRow, Plan, Update
 

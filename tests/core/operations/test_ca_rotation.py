@@ -26,7 +26,7 @@ from ovenbird.plan.operations.ca_rotation import (
     rotation_of,
 )
 from ovenbird.plan.operations.progress import Advanced, Finished, Waiting
-from ovenbird.plan.status.rules.unfinished import unfinished_warnings
+from ovenbird.plan.status.rules.operations import unfinished_warnings
 
 HOSTS = ("c1", "c2", "n1")
 ROTATION = Rotation(old="old", new="new")

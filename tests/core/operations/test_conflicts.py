@@ -23,14 +23,16 @@ from ovenbird.model.records.operations import (
     with_operation,
 )
 from ovenbird.plan.operations.conflicts import conflicting, superseded
-from ovenbird.plan.operations.preflight import Readiness, Requirements, preflight_problems
 from ovenbird.plan.operations.progress import (
     STUCK_S,
     Advanced,
     Failed,
     Finished,
+    Readiness,
+    Requirements,
     Waiting,
     after_step,
+    preflight_problems,
     stuck_reason,
 )
 

@@ -10,8 +10,7 @@ import pytest
 from ovenbird.model.cluster import Database
 from ovenbird.model.objects.kinds import Cluster, Host
 from ovenbird.model.records.operations import Activity, Kind, Operation, State
-from ovenbird.plan.operations.conflicts import conflicting
-from ovenbird.plan.operations.host_changes import changes_centrals, join_conflict, undrain_conflict
+from ovenbird.plan.operations.conflicts import changes_centrals, conflicting, join_conflict, undrain_conflict
 from ovenbird.plan.operations.removal import DELETED, REMOVED, STARTED
 from ovenbird.plan.operations.replacement import MACHINE_SETTINGS, after_rejoin, inherit, inherited, not_inherited
 from ovenbird.plan.raft.quorum import Liveness, Voter

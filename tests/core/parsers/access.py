@@ -19,10 +19,8 @@ from ovenbird.model.records.membership import Answer, Removal, Standing
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.pki.ca import fingerprint, pem_blocks
 from ovenbird.pki.join_client import read_response
-from ovenbird.pki.login_token import read_login
 from ovenbird.pki.membership import is_signed
-from ovenbird.pki.pinning import pinned_certificates
-from ovenbird.pki.tokens import read_token
+from ovenbird.pki.tokens import pinned_certificates, read_login, read_token
 
 COMMON = {"cluster": "blue", "doors": ["192.0.2.1", "2001:db8::1"]}
 JOIN = lines({**COMMON, "host": "h2", "authority": "ab", "secret": "host.compute.s3cret"})

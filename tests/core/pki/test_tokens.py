@@ -8,8 +8,7 @@ import json
 import pytest
 
 from ovenbird.model.errors import UserError
-from ovenbird.pki.login_token import LoginToken, read_login
-from ovenbird.pki.tokens import Token, read_token
+from ovenbird.pki.tokens import LoginToken, Token, read_login, read_token
 
 JOIN = Token(cluster="blue", host="h2", doors=("10.0.0.1",), authority="ab", secret="s3cret")
 LOGIN = LoginToken(cluster="blue", name="anna", doors=("10.0.0.1", "10.0.0.2"), authorities=("ab",), secret="s3cret")

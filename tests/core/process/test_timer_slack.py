@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ovenbird.agent.timer_slack import EARLY_S, TICK_S, CoalescingLoop
+from ovenbird.agent.runtime import EARLY_S, TICK_S, CoalescingLoop
 
 
 class ManualLoop(CoalescingLoop):

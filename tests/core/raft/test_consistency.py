@@ -8,7 +8,7 @@ import pytest
 
 from ovenbird.model.reports.facts import MEMBER, MemberReport
 from ovenbird.model.reports.raft_status import Member, RaftStatus
-from ovenbird.plan.raft.consistency import may_rejoin
+from ovenbird.plan.raft.peer_reports import may_rejoin
 
 GOOD = MemberReport(status=MEMBER, role="follower", cid="c", is_consistent=True)
 LEADS = replace(GOOD, role="leader")

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from ovenbird.model.cluster import Database
 from ovenbird.model.reports.raft_status import Member, RaftStatus
-from ovenbird.plan.backups.nb_settings import restored_settings
+from ovenbird.plan.backups.nb_restore import restored_settings
 from ovenbird.plan.election.leadership import Timers
 from ovenbird.plan.raft.election_timer import (
     MAX_TIMER_MS,

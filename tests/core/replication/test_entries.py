@@ -13,8 +13,7 @@ from ovenbird.plan.diagnosis.replication import replication_findings
 from ovenbird.plan.gateway_host.announcing import Ingress
 from ovenbird.plan.gateways.rebalance import Move
 from ovenbird.plan.replication.entries import NOTHING, RouterPort, Selection, parse_line
-from ovenbird.plan.replication.replicas import Audit, Replicas
-from ovenbird.plan.replication.sharded_dict import ShardedDict
+from ovenbird.plan.replication.replicas import Audit, Replicas, ShardedDict
 
 ZONES = {"uuid_dnat": 7, "uuid_snat": 9, "vm1": 3}
 OPEN = ",protoinfo=(state=ESTABLISHED)"

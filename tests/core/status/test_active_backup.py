@@ -9,7 +9,7 @@ from tests.core.status.test_health import F, L, database, healthy
 from tests.core.status.test_metrics import read
 
 from ovenbird.plan.status.assessment import evaluate_health
-from ovenbird.plan.status.rules.replicas import MAX_LAG_S
+from ovenbird.plan.status.rules.active_backup import MAX_LAG_S
 
 
 @pytest.mark.parametrize(("late_s", "rules"), [(0, []), (MAX_LAG_S // 2, []), (MAX_LAG_S, ["database.copy_late"])])

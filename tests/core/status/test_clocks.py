@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ovenbird.plan.status.rules.clocks import clock_warnings
+from ovenbird.plan.status.rules.hosts import clock_warnings
 
 
 def test_host_with_skewed_clock_is_named() -> None:

@@ -8,15 +8,14 @@ import pytest
 from tests.core.samples import SAMPLE
 from tests.core.status.test_health import BAD_GATEWAY, HELD_GATEWAY, F, L, U, bfd, chassis, healthy, nb, router
 
-from ovenbird.api.monitoring.web_ui_tables import MAX_ROWS, tables
+from ovenbird.api.monitoring.web_ui import MAX_ROWS, tables
 from ovenbird.model.objects.kinds import FloatingIP
 from ovenbird.model.reports.facts import HostFacts, TaskReport
 from ovenbird.model.reports.load_balancers import Listener, ServiceMonitor, TargetView
 from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.status.assessment import Health, evaluate_health
 from ovenbird.plan.status.conditions import BAD, HEALTHY, UNKNOWN, WARNING, Conditions
-from ovenbird.plan.status.load_balancer_view import LoadBalancerView
-from ovenbird.plan.status.observation import Contact, Controller, Reach, Report, Snapshot
+from ovenbird.plan.status.observation import Contact, Controller, LoadBalancerView, Reach, Report, Snapshot
 from ovenbird.plan.status.reason import HealthStatus, degraded
 from ovenbird.plan.status.rules.load_balancers import load_balancer_health
 from ovenbird.plan.status.rules.tunnels import tunnel_down

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ovenbird.plan.status.rules.flapping import flapping_warnings
+from ovenbird.plan.status.rules.gateways import flapping_warnings
 
 NOW_S = 1_700_000_000.0
 

@@ -8,7 +8,7 @@ import pytest
 from tests.core.status.test_health import bfd, healthy
 
 from ovenbird.model.reports.facts import HostFacts
-from ovenbird.model.reports.tunnel_facts import TunnelFault, TunnelsReport
+from ovenbird.model.reports.sections import TunnelFault, TunnelsReport
 from ovenbird.plan.status.observation import Report, Snapshot
 from ovenbird.plan.status.rules.tunnels import tunnel_rules
 

@@ -6,8 +6,7 @@ import struct
 
 import pytest
 
-from ovenbird.host.wire.echo import dns_query, request
-from ovenbird.host.wire.echo_listener import arrival_filters, reply_filters
+from ovenbird.host.wire.echo import arrival_filters, dns_query, reply_filters, request
 from ovenbird.host.wire.ip_packet import ETHERNET, checksum, frame
 from ovenbird.model.reports.connectivity import CLOSED, OPEN, Echo
 

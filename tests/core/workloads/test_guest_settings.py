@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 from tests.core.workloads.test_inventory import admitted, declared, running
 
-from ovenbird.plan.workloads.guest_settings import guest_warnings, outdated_settings
 from ovenbird.plan.workloads.inventory import Kind
+from ovenbird.plan.workloads.warnings import guest_warnings, outdated_settings
 
 ROUTED, ONE, TWO = "cidr: 192.168.1.0/24, router: r1", 'cidr6: "fd00:1::/64"', 'cidr6: "fd00:2::/64"'
 

@@ -11,7 +11,7 @@ from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.manifests.declared_cluster import objects_from_cluster
 from ovenbird.model.manifests.documents import parse_documents
 from ovenbird.model.objects.kinds import Declared
-from ovenbird.model.reports.workload_facts import WorkloadsReport
+from ovenbird.model.reports.sections import WorkloadsReport
 from ovenbird.plan.admission.admit import admit
 from ovenbird.plan.objects.change import Admission
 from ovenbird.plan.objects.inventory import Inventory

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ovenbird.plan.chassis.unbound_guests import Guest, update_guests
+from ovenbird.plan.chassis.guests import Guest, update_guests
 
 
 def unstable(*observations: tuple[float, dict[str, str]]) -> set[str]:

@@ -23,12 +23,10 @@ from tests.waiting import eventually_sync
 
 from ovenbird.cli.hosts.adoption import Adopter, finish_adoption
 from ovenbird.host.adoption import existing_ovn, take_over
-from ovenbird.host.chassis.startup_gate import StartupGate
-from ovenbird.host.chassis.tunnel_block import FlowBlock
+from ovenbird.host.chassis.startup_gate import FlowBlock, StartupGate
 from ovenbird.host.switch import daemons
 from ovenbird.host.switch.database import DATABASE, TABLES, transaction_of, view_of
-from ovenbird.host.wire.bridge_flows import ANY_OPENFLOW
-from ovenbird.host.wire.openflow import Connection
+from ovenbird.host.wire.openflow import ANY_OPENFLOW, Connection
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.layout import Layout

@@ -15,8 +15,8 @@ from tests.daemons.hosts.test_upgrade_schema import schema_1_7
 from tests.waiting import eventually
 
 from ovenbird.api.objects.history import History
-from ovenbird.api.objects.history_schemas import OneRevision, Rollback
 from ovenbird.api.objects.reverting import restore
+from ovenbird.api.objects.schemas import OneRevision, Rollback
 from ovenbird.controller.hosts.removal import delete_host
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store import batches, history

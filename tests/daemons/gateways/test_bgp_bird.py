@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from tests.waiting import eventually_sync
 
-from ovenbird.host.bgp.bird_socket import CONFIGURE, PROTOCOLS, send_command
+from ovenbird.host.bgp.bird import CONFIGURE, PROTOCOLS, send_command
 from ovenbird.model.errors import Refused, Unavailable
 
 CONFIGURATION = """

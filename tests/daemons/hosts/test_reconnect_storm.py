@@ -24,7 +24,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.records.marks import HEARTBEAT_LOCKS_MARK
 from ovenbird.model.records.membership import Answer, Standing
 from ovenbird.model.reports.facts import HostFacts
-from ovenbird.model.reports.heartbeat_locks import HELD, lock_name
+from ovenbird.model.reports.heartbeat import HELD, lock_name
 from ovenbird.ovsdb import Client, Transaction
 
 HOSTS = tuple(Host(name=f"n{each}", address=f"198.18.0.{each}", roles=frozenset({Role.COMPUTE})) for each in range(200))

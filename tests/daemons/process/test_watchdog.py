@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from ovenbird.agent.watchdog import run_with_watchdog
+from ovenbird.agent.runtime import run_with_watchdog
 
 
 async def test_watchdog_is_notified_only_while_the_event_loop_runs(tmp_path) -> None:

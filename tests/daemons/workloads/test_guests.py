@@ -20,7 +20,7 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, Transaction
 from ovenbird.process.command import run
-from ovenbird.process.tasks_process import first_of
+from ovenbird.process.tasks import first_of
 
 pytestmark = pytest.mark.daemons
 

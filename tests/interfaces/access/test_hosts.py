@@ -29,8 +29,7 @@ from ovenbird.pki.ca import join_id_of, new_key, request
 from ovenbird.pki.certificate_renewal import fetch_membership, inspect_certificate, renew, renew_with_token
 from ovenbird.pki.join_client import JoinClient
 from ovenbird.pki.key_files import CA_KEY, write_host
-from ovenbird.pki.login_token import read_login
-from ovenbird.pki.tokens import Token, hash_secret, new_secret, read_token
+from ovenbird.pki.tokens import Token, hash_secret, new_secret, read_login, read_token
 from ovenbird.process.atomic_file import write_atomically
 
 

@@ -39,7 +39,7 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import JOIN_PORT, KEY_FILES
 from ovenbird.pki.ca import CertificateAuthority
 from ovenbird.pki.key_files import write_host
-from ovenbird.pki.login_token import read_login
+from ovenbird.pki.tokens import read_login
 
 NETWORK = "kind: Network\nname: blue\nspec: {cidr: 192.168.1.0/24}\n"
 UNUSED = f"127.{random.randint(1, 250)}.{random.randint(1, 250)}.9"

@@ -15,13 +15,12 @@ import pytest
 from tests.interfaces.central import Central
 from tests.interfaces.command import ovenbird
 
-from ovenbird.agent.tasks.log_sender import packed_logs
+from ovenbird.agent.tasks.requests import packed_logs
 from ovenbird.cli.diagnosis.bundle_contents import LOG_BYTES
 from ovenbird.model.layout import Layout
 from ovenbird.model.manifests.cluster_file import render_cluster
 from ovenbird.model.records.bundle import MAX_PACKED_CHARS, MAX_UNPACKED_BYTES, unpack
-from ovenbird.pki.login_token import LoginToken
-from ovenbird.pki.tokens import Token
+from ovenbird.pki.tokens import LoginToken, Token
 
 PASSWORD = 'it\'s "so" sécret'
 MONITOR = "5f0c1e77b2ab4a3d"

@@ -17,7 +17,7 @@ from tests.interfaces.central import Central
 from tests.interfaces.http.test_api import NETWORK, ask, files, names
 
 from ovenbird.api.http import boundary
-from ovenbird.api.http.validation import MAX_PROBLEMS, validated
+from ovenbird.api.http.calls import MAX_PROBLEMS, validated
 from ovenbird.client.client import Client
 from ovenbird.model.errors import UserError
 

@@ -27,7 +27,7 @@ from ovenbird.client.client import Client
 from ovenbird.model.cluster import JOIN_PORT, Database
 from ovenbird.model.records.losses import Loss
 from ovenbird.pki.ca import new_key, request
-from ovenbird.pki.login_token import read_login
+from ovenbird.pki.tokens import read_login
 
 DECLARED = """
 {kind: ExternalNetwork, name: public, spec: {physnet: ext, cidr: 172.16.0.0/24, pool: [172.16.0.100-172.16.0.199]}}

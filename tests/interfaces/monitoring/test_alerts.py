@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 import yaml
 
-from ovenbird.cli.example import examples
 from ovenbird.cli.main import LazyGroup
+from ovenbird.cli.manual import examples
 
 RULES = examples()["alerts"]
 DOCS = RULES.parents[1] / "docs"

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from ovenbird.cli.example import examples
+from ovenbird.cli.manual import examples
 
 TYPES = ("@grafana/schema@13.2.3", "typescript@7.1.2")
 HOW = ("--noEmit", "--strict", "--skipLibCheck", "--moduleResolution", "bundler", "--module", "esnext")

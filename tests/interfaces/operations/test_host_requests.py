@@ -23,7 +23,7 @@ from ovenbird.model.records.marks import LOGS_MARK, TABLES_SCHEMA
 from ovenbird.model.records.requests import read_request
 from ovenbird.model.reports.facts import HostFacts, read_facts
 from ovenbird.ovsdb import Client, Replica
-from ovenbird.process.tasks_process import first_of
+from ovenbird.process.tasks import first_of
 
 WITHIN_S = 20
 

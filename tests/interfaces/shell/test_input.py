@@ -12,7 +12,7 @@ from tests.interfaces.central import Central
 from tests.interfaces.command import PROGRAM, ovenbird
 
 from ovenbird.api.http.boundary import MAX_BODY_BYTES
-from ovenbird.cli.example import examples
+from ovenbird.cli.manual import examples
 from ovenbird.client.client import MAX_REQUEST_BYTES, Client
 from ovenbird.model.errors import UserError
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from tests.interfaces.joining import joinable, refusal
 
 from ovenbird.model.reports.facts import HostFacts
-from ovenbird.model.reports.tunnel_facts import TunnelsReport
+from ovenbird.model.reports.sections import TunnelsReport
 
 
 def test_reported_underlay_interface_cannot_be_attached(tmp_path: Path) -> None:

@@ -17,7 +17,7 @@ from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.reports.raft_status import RaftStatus
 from ovenbird_lab.lab.faults import Kill, Partition, Stop
 from ovenbird_lab.lab.faults.database_file import raft_status
-from ovenbird_lab.lab.faults.disk_full import DiskFull
+from ovenbird_lab.lab.faults.resources import DiskFull
 from ovenbird_lab.lab.lab import Lab
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]

@@ -26,8 +26,8 @@ from ovenbird.model.errors import UserError
 from ovenbird.plan.status.realised import DEAD_AFTER_S
 from ovenbird_lab.drill.load.load import Load, Stream
 from ovenbird_lab.drill.record.outage import largest
-from ovenbird_lab.lab.command import Completed
 from ovenbird_lab.lab.faults import Kill, Stop
+from ovenbird_lab.lab.process import Completed
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 HEALTHY, DEGRADED, DOWN, UNAVAILABLE, NOT_DONE = 0, 4, 5, 69, 75

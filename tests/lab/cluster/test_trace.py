@@ -12,8 +12,8 @@ from tests.lab.cluster.site import ADDRESS, DISTRIBUTED, FLOATING, OUTSIDE, R1, 
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import Down, UserError
-from ovenbird_lab.lab.command import Completed
 from ovenbird_lab.lab.faults import PowerOff
+from ovenbird_lab.lab.process import Completed
 
 pytestmark = pytest.mark.lab
 

@@ -9,7 +9,7 @@ import pytest
 from tests.interfaces.command import ovenbird
 from tests.lab.cluster.site import CENTRALS, FULL, Site
 
-from ovenbird_lab.lab.command import Completed
+from ovenbird_lab.lab.process import Completed
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 

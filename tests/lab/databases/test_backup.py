@@ -24,8 +24,8 @@ from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird_lab.drill.run.fault import make_fault
 from ovenbird_lab.lab.faults import heal
-from ovenbird_lab.lab.faults.disk_replaced import DiskReplaced
-from ovenbird_lab.lab.faults.restored import BACKUP_FILE, Restore
+from ovenbird_lab.lab.faults.databases import BACKUP_FILE, Restore
+from ovenbird_lab.lab.faults.hosts import DiskReplaced
 from ovenbird_lab.lab.lab import Lab
 
 pytestmark = [pytest.mark.lab, pytest.mark.destructive]

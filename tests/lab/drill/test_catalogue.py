@@ -11,10 +11,9 @@ import pytest
 from tests.lab.labs import Topology
 from tests.lab.verdicts import require_pass
 
-from ovenbird_lab.drill.catalogue.all import DRILLS
+from ovenbird_lab.drill.catalogue.all import DRILLS, PACEMAKER
 from ovenbird_lab.drill.catalogue.gateways import GATEWAYS
 from ovenbird_lab.drill.catalogue.members import MEMBERS
-from ovenbird_lab.drill.catalogue.pacemaker import PACEMAKER
 from ovenbird_lab.drill.catalogue.script import Drill, Needs
 from ovenbird_lab.drill.judge.judge import Outcome, judge
 from ovenbird_lab.drill.report.report import folder_name, lab_logs, write_report

@@ -26,7 +26,7 @@ from ovenbird_lab.lab.faults import active, heal
 from ovenbird_lab.lab.faults.relay import relay
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.node import Node
-from ovenbird_lab.lab.probe import socket_of
+from ovenbird_lab.lab.partition import socket_of
 from ovenbird_lab.lab.process import Process
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(BARE)]

@@ -14,12 +14,12 @@ from tests.lab.labs import DEFAULT, await_healthy
 from tests.waiting import eventually, eventually_sync
 
 from ovenbird.client.client import Client
-from ovenbird_lab.drill.catalogue.defaults import PEER_LOST
+from ovenbird_lab.drill.catalogue.script import PEER_LOST
 from ovenbird_lab.drill.judge.invariants import ALWAYS, check, unproven
 from ovenbird_lab.drill.load import testbed as testbeds
 from ovenbird_lab.drill.load.load import Load
 from ovenbird_lab.drill.load.testbed import Testbed
-from ovenbird_lab.drill.record.commits import commits
+from ovenbird_lab.drill.record.databases import commits
 from ovenbird_lab.drill.record.record import (
     ARP_ANSWERED,
     DAEMON_CHANGED,
@@ -32,7 +32,7 @@ from ovenbird_lab.drill.record.record import (
 )
 from ovenbird_lab.drill.run import switch_queues
 from ovenbird_lab.drill.run.final import collect_final, residue
-from ovenbird_lab.drill.watch import queue_drops
+from ovenbird_lab.drill.watch import machine
 from ovenbird_lab.drill.watch.observers import Observers
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node
@@ -180,7 +180,7 @@ def test_observers_record_a_leader_failure_and_a_gateway_failure(setup: Setup) -
 
 def queues(node: Node) -> list[int]:
     """Return the receive queue size of each packet socket of a node's switch, in bytes as the kernel counts them."""
-    return [int(size) for size in re.findall(r"skmem:\(r\d+,rb(\d+)", node.run(queue_drops.COMMAND).stdout)]
+    return [int(size) for size in re.findall(r"skmem:\(r\d+,rb(\d+)", node.run(machine.COMMAND).stdout)]
 
 
 def test_switch_queues_are_enlarged(setup: Setup) -> None:

@@ -16,10 +16,10 @@ from tests.lab.hosts.test_join import OVENBIRD, asked, enter, ovenbird, token
 from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
-from ovenbird_lab.lab.command import Completed
 from ovenbird_lab.lab.faults import LinkDown, PowerOff
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import start_agent
+from ovenbird_lab.lab.process import Completed
 
 pytestmark = [
     pytest.mark.lab,

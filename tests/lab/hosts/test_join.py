@@ -18,9 +18,9 @@ from ovenbird.agent.main import AGENT_STARTED
 from ovenbird.client.client import Client
 from ovenbird.pki.ca import CertificateAuthority, new_key, request
 from ovenbird.pki.key_files import write_host
-from ovenbird_lab.lab.command import Completed
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, restart_agent, start_agent
+from ovenbird_lab.lab.process import Completed
 from ovenbird_lab.lab.readiness import get_status
 
 HOSTS = Topology.sized(central=3, gateways=1, computes=0, agents=False)

@@ -14,8 +14,7 @@ from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
 from ovenbird.model.cluster import Database
-from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S, is_reporting, is_silent
-from ovenbird.model.reports.heartbeat_locks import LARGE_CLUSTER
+from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S, LARGE_CLUSTER, is_reporting, is_silent
 from ovenbird_lab.drill.run.lab_api import LabApi
 from ovenbird_lab.lab.faults import Stop
 from ovenbird_lab.lab.lab import Lab

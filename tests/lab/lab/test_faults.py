@@ -19,7 +19,7 @@ from ovenbird_lab.lab.faults import Fault, Kill, LinkDown, NoEffect, Partition, 
 from ovenbird_lab.lab.faults.still import StandStill
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node
-from ovenbird_lab.lab.probe import socket_of
+from ovenbird_lab.lab.partition import socket_of
 from ovenbird_lab.lab.process import Process
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(BARE)]

@@ -22,7 +22,7 @@ from ovenbird.plan.objects.rows import row_uuid
 from ovenbird.process.atomic_file import rename, write_atomically
 from ovenbird.process.system.cluster_uuid import read_cluster_uuid
 from ovenbird.process.system.keys import tls_of
-from ovenbird.process.tasks_process import first_of
+from ovenbird.process.tasks import first_of
 
 HOST_LEFT = "host.left"
 CA_KEY_DELETED = "authority.key_given_up"

@@ -15,8 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from ovenbird.agent.hosts.removal import stop_forwarding
-from ovenbird.agent.identity import find_host, has_address, is_local, node_name
-from ovenbird.agent.lock import agent_lock, is_agent_running
+from ovenbird.agent.identity import agent_lock, find_host, has_address, is_agent_running, is_local, node_name
 from ovenbird.central.raft.firewall import open_ports
 from ovenbird.central.retiring import abandon_databases, database_files
 from ovenbird.host.chassis.withdrawal import revert_pending_moves

@@ -30,14 +30,14 @@ from ovenbird.model.reports.facts import (
     PackagesReport,
     parse_northd,
 )
-from ovenbird.model.reports.heartbeat_locks import WATCHED
+from ovenbird.model.reports.heartbeat import WATCHED
 from ovenbird.model.reports.sections import CpuPressureReport
 from ovenbird.ovsdb import OvsdbError
+from ovenbird.process.agent_state import withheld
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec, Running
 from ovenbird.process.daemons.schemas import packaged_version
 from ovenbird.process.system.packages import are_half_upgraded
-from ovenbird.process.withheld import withheld
 
 if TYPE_CHECKING:
     from ovenbird.host.bgp.bird import Bird

@@ -19,8 +19,7 @@ from types import MappingProxyType
 from ovenbird.model.cluster import Host
 from ovenbird.model.records.marks import HEARTBEAT_LOCKS_MARK
 from ovenbird.model.reports.facts import NO_FACTS, HostFacts
-from ovenbird.model.reports.heartbeat import HEARTBEAT_S, HEARTBEAT_STALE_S
-from ovenbird.model.reports.heartbeat_locks import HELD, REPLY_S, lock_name
+from ovenbird.model.reports.heartbeat import HEARTBEAT_S, HEARTBEAT_STALE_S, HELD, REPLY_S, lock_name
 from ovenbird.ovsdb import Client, OvsdbError, Transaction, TransactionError
 from ovenbird.plan.objects.rows import row_uuid
 from ovenbird.process.tasks import task_health

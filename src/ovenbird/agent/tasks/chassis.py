@@ -1,24 +1,40 @@
-"""Creates the tasks that manage a chassis' workloads."""
+"""Creates the tasks of every chassis: workloads, tunnels, conntrack and the agent's own health."""
 
 from __future__ import annotations
 
+import asyncio
+import logging
+import time
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
 from ovenbird.agent.sections import Section
 from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.chassis.checks import SwitchChecks
 from ovenbird.host.chassis.vlans import VlanChecks
+from ovenbird.host.conntrack.nat_sweep import NatSweep
+from ovenbird.host.conntrack.security_group_sweep import AclSweep
+from ovenbird.host.conntrack.table import Conntrack
+from ovenbird.host.switch.link import possible_uplinks, watch_links
+from ovenbird.host.switch.uplinks import in_other_bridges
+from ovenbird.host.tunnels.checks import TunnelProbes
 from ovenbird.host.workloads.attachments import Attachments
 from ovenbird.host.workloads.bridged_redirect import restore_bridged_redirects
 from ovenbird.host.workloads.declared_port import ObjectWatch
-from ovenbird.host.workloads.deleted_devices import release_deleted_devices
 from ovenbird.host.workloads.guests import GuestBinder
 from ovenbird.host.workloads.migration import MigrationCopier
 from ovenbird.host.workloads.next_hops import WorkloadHops
-from ovenbird.host.workloads.unbound_guests import UnboundGuests
+from ovenbird.host.workloads.unbound_guests import UnboundGuests, release_deleted_devices
+from ovenbird.host.workloads.upstream import UpstreamProber
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import HostFacts
 from ovenbird.ovsdb import Client
+from ovenbird.plan.chassis.evidence import Grace, missing_evidence
+from ovenbird.plan.status.reason import UNKNOWN_GRACE_S
+from ovenbird.process.tasks import task_health
+
+_log = logging.getLogger(__name__)
 
 
 def workload_section(
@@ -57,3 +73,68 @@ def workload_section(
         )
 
     return Section(tasks, add_facts)
+
+
+def tunnel_section(cluster: Cluster, host: Host, layout: Layout, chassis: Chassis) -> Section:
+    """Return the tasks and their report."""
+    probes = TunnelProbes(host, chassis, layout, cluster.underlay_mtu)
+    return Section({"tunnel-probes": probes.run}, lambda facts: replace(facts, tunnels=probes.report()))
+
+
+async def follow_changes(southbound: Client, layout: Layout, chassis: Chassis) -> None:
+    """Run until cancelled."""
+    await chassis.settled.wait()
+    conntrack = Conntrack(chassis, layout)
+    async with asyncio.TaskGroup() as group:
+        group.create_task(AclSweep(chassis, conntrack, southbound).run())
+        group.create_task(NatSweep(conntrack, southbound).run())
+
+
+CLUSTER_FILE_IGNORED = "cluster_file.ignored"
+
+
+def health_section(
+    host: Host, layout: Layout, chassis: Chassis | None, objects: ObjectWatch, news: asyncio.Event
+) -> Section:
+    """Return the tasks and their report. This section must come last, because it evaluates the others."""
+    # Report a new interface at once, before the script that created it refers to it in an `apply`.
+    tasks: dict[str, Callable[[], Awaitable[None]]] = {"links": lambda: watch_links(news)}
+    checks, upstream, grace = None, None, Grace(UNKNOWN_GRACE_S)
+    if chassis is not None:
+        checks = SwitchChecks(host, chassis, layout)
+        tasks |= {"switch-checks": checks.run, "switch-drops": checks.drops.run}
+        if host.uplinks and Role.GATEWAY not in host.roles:
+            upstream = UpstreamProber(host, chassis, objects)
+            tasks["upstream"] = upstream.run
+
+    stray_file = _StrayClusterFile(layout)
+
+    def add_facts(facts: HostFacts) -> HostFacts:
+        taken = {*chassis.workloads().values(), *in_other_bridges(chassis.replica)} if chassis is not None else ()
+        facts = replace(
+            facts,
+            switch=checks.report() if checks is not None else {},
+            upstream=upstream.report if upstream is not None else {},
+            interfaces=possible_uplinks(taken),
+            ignores_cluster_file=stray_file.exists(),
+        )
+        unknown = grace.overdue(missing_evidence(host, facts), time.monotonic())
+        return replace(facts, tasks=task_health.report(), unknown=unknown)
+
+    return Section(tasks, add_facts)
+
+
+class _StrayClusterFile:
+    """A static cluster file on a host whose configuration is declared. It is logged when it appears."""
+
+    def __init__(self, layout: Layout) -> None:
+        self._layout = layout
+        self._existed = False
+
+    def exists(self) -> bool:
+        exists = self._layout.cluster_file.exists() and self._layout.cached_cluster_file.exists()
+        if exists and not self._existed:
+            hint = "remove the file, and change Host and Cluster objects with `ovenbird apply`"
+            _log.warning(CLUSTER_FILE_IGNORED, extra={"file": str(self._layout.cluster_file), "hint": hint})
+        self._existed = exists
+        return exists

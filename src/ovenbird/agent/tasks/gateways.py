@@ -12,31 +12,53 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from ovenbird.agent.sections import Section
-from ovenbird.agent.tasks.address_tasks import address_section
+from ovenbird.agent.tasks.address_conflicts import AddressSurvey
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound import Southbound
 from ovenbird.host.chassis.southbound_rows import SouthboundRows
 from ovenbird.host.conntrack.table import Conntrack
+from ovenbird.host.gateways.address_conflicts import AddressProbing
 from ovenbird.host.gateways.announcer import Announcer
 from ovenbird.host.gateways.bridge_rules import BridgeRules
 from ovenbird.host.gateways.health import GatewayHealthChecks
-from ovenbird.host.gateways.isolation import IsolationGuard
+from ovenbird.host.gateways.isolation import IsolationGuard, StaleFlows
 from ovenbird.host.gateways.neighbors import NeighborSharing
 from ovenbird.host.gateways.next_hops import NextHopConfirmation
 from ovenbird.host.gateways.pair import PeerWatch, run_responder
 from ovenbird.host.gateways.planned_move import MovePause
 from ovenbird.host.gateways.recompute import Recompute
-from ovenbird.host.gateways.stale_flows import StaleFlows
-from ovenbird.host.replication.receiver import Receiver
+from ovenbird.host.replication.installer import Receiver
 from ovenbird.host.replication.sender import Sender
 from ovenbird.host.replication.table import PortTable
 from ovenbird.host.workloads.requests import MarkWatch
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.layout import Layout
+from ovenbird.model.records.marks import ADDRESSES_MARK
 from ovenbird.process.system.keys import tls_of
 
 if TYPE_CHECKING:
     from ovenbird.host.bgp.bird import Bird
+
+# Creates the tasks that check a gateway's external addresses.
+
+
+def address_section(
+    host: Host, chassis: Chassis, marks: MarkWatch, announcer: Announcer, may_probe: Callable[[], bool]
+) -> Section:
+    """Return the tasks that probe external addresses, with their report. Routed networks have no link to probe."""
+    if not host.uplinks:
+        return Section({}, lambda facts: facts)
+    probing = AddressProbing(host, announcer, may_probe, chassis.news)
+    survey = AddressSurvey(host, chassis.news)
+
+    async def run_surveys() -> None:
+        async for values in marks.changes():
+            await survey.handle(values.get(ADDRESSES_MARK, ""))
+
+    return Section(
+        {"address-probes": probing.run, "address-surveys": run_surveys},
+        lambda facts: replace(facts, addresses=replace(probing.report(), survey=survey.report)),
+    )
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,12 +6,12 @@ import hashlib
 import re
 import time
 from pathlib import Path
+from typing import Annotated
 
 from starlette.requests import Request
 
-from ovenbird.api.access.access import Context, Grant, Granted, TrustedCertificates, User, Users
 from ovenbird.api.http.calls import Call, Permission
-from ovenbird.api.http.replies import Empty
+from ovenbird.api.http.replies import Body, Empty
 from ovenbird.controller.records import users
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.event_log import current_requester
@@ -21,9 +21,57 @@ from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.input.explain import did_you_mean, name_hint
 from ovenbird.model.names import NAME_PATTERN
 from ovenbird.model.records.users import Role
+from ovenbird.model.replies import Reply, one_of
 from ovenbird.pki.ca import fingerprint, pem_blocks
-from ovenbird.pki.login_token import LoginToken
-from ovenbird.pki.tokens import hash_secret, new_secret
+from ovenbird.pki.tokens import LoginToken, hash_secret, new_secret
+
+# Users.
+
+
+class Grant(Body):
+    """The user to grant access to."""
+
+    name: str
+    role: Annotated[str, one_of(role.value for role in Role)]
+    valid_s: int = 90 * 24 * 3600
+
+
+class User(Reply):
+    """A user with remote access."""
+
+    name: str
+    role: str
+    created_s: int
+    expires_s: int
+
+
+class Users(Reply):
+    """The users with remote access."""
+
+    access: list[User]
+
+
+class Granted(User):
+    """A user, and the token for `ovenbird login`."""
+
+    token: str
+
+
+class TrustedCertificates(Reply):
+    """The cluster's CA certificates, in PEM format."""
+
+    trusted: str
+
+
+class Context(User, TrustedCertificates):
+    """What a remote user's client needs to reach the cluster."""
+
+    cluster: str
+    doors: list[str]
+    """The addresses of the central hosts."""
+    mark: str
+    """Responses carry it in the header Ovenbird-Context. When it changes, fetch the context again."""
+
 
 READ_S = 10.0
 READY_S = 4.0

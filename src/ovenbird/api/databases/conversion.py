@@ -9,13 +9,14 @@ from __future__ import annotations
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
+from typing import Annotated, Literal
 
+from pydantic import Field
 from starlette.requests import Request
 
-from ovenbird.api.databases.conversion_schemas import Convert, Encrypt
 from ovenbird.api.http.calls import Call, Permission
-from ovenbird.api.operations.operations import respond
-from ovenbird.api.operations.operations_schemas import OneOperation
+from ovenbird.api.http.replies import Body, DryRun
+from ovenbird.api.operations.operations import OneOperation, respond
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.layout import Layout
 from ovenbird.model.records.operations import Kind, Operation
@@ -23,6 +24,33 @@ from ovenbird.model.replies import Progress
 from ovenbird.operations.access.encryption import EnableTls
 from ovenbird.operations.databases.conversion import ConvertDatabases
 from ovenbird.operations.records import READY_S, Records
+
+# The migration to TLS, and the conversion between Raft and active-backup.
+
+Poll = Annotated[
+    bool,
+    Field(description="If true, respond with the progress so far. If false, respond with the operation."),
+]
+
+
+class Encrypt(Body):
+    """How to migrate to TLS."""
+
+    dry_run: DryRun = False
+    wait: Poll = True
+
+
+class Convert(Body):
+    """The database model to convert to."""
+
+    databases: Literal["raft", "active-backup"]
+    address: str = ""
+    """The virtual IP of active-backup databases."""
+    accepted_risk: Literal["", "two-actives"] = ""
+    """`two-actives` accepts the risk of split brain."""
+    dry_run: DryRun = False
+    wait: Poll = True
+
 
 JUST_ENDED_S = 5.0
 """A repeated request within this time gets the outcome. Otherwise it would start an aborted operation again."""

@@ -4,13 +4,21 @@ from __future__ import annotations
 
 from starlette.requests import Request
 
-from ovenbird.api.databases.losses_schemas import Losses
 from ovenbird.api.http.calls import Call, Permission
 from ovenbird.api.operations.pause import READ_S, READY_S
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.marks import drop_mark
 from ovenbird.model.errors import UserError
 from ovenbird.model.records.losses import Loss, read_losses
+from ovenbird.model.replies import Reply
+
+# Lost changes.
+
+
+class Losses(Reply):
+    """The losses that have not been acknowledged, oldest first."""
+
+    losses: list[Loss]
 
 
 def loss_calls(service: ControllerService) -> list[Call]:

@@ -2,16 +2,39 @@
 
 from __future__ import annotations
 
+from typing import Annotated
+
+from pydantic import Field
 from starlette.requests import Request
 
-from ovenbird.api.databases.maintenance_schemas import MoveLeader, Restart
 from ovenbird.api.http.calls import Call, Permission
-from ovenbird.api.operations.operations import respond
-from ovenbird.api.operations.operations_schemas import OneOperation
+from ovenbird.api.http.replies import Body, DryRun
+from ovenbird.api.operations.operations import OneOperation, Wait, respond
 from ovenbird.controller.service import ControllerService
+from ovenbird.model.cluster import Database
 from ovenbird.model.layout import Layout
-from ovenbird.model.replies import Maintained
+from ovenbird.model.replies import Maintained, one_of
 from ovenbird.operations.databases.maintenance import Maintenance
+
+# Restart of database servers and transfer of leadership.
+
+
+class Restart(Body):
+    """The central host whose database servers and ovn-northd to restart."""
+
+    host: str
+    dry_run: DryRun = False
+    wait: Wait = True
+
+
+class MoveLeader(Body):
+    """The host that gives up leadership of these databases; of all databases if the list is empty."""
+
+    host: str
+    databases: list[Annotated[str, one_of(each.short for each in Database)]] = Field(default_factory=list)
+    """If empty, all databases."""
+    dry_run: DryRun = False
+    wait: Wait = True
 
 
 def maintenance_routes(service: ControllerService, layout: Layout) -> list[Call]:

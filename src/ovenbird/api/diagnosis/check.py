@@ -23,11 +23,13 @@ from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.admission.review.concerns import Site
 from ovenbird.plan.admission.review.rules import stored_concerns
 from ovenbird.plan.chassis.switch import Datapath
-from ovenbird.plan.diagnosis.datapath_limits import flood_findings
+from ovenbird.plan.diagnosis.datapath_limits import (
+    flood_findings,
+    fragment_findings,
+    path_mtu_findings,
+    recirculation_findings,
+)
 from ovenbird.plan.diagnosis.foreign_routers import foreign_router_findings
-from ovenbird.plan.diagnosis.fragments import fragment_findings
-from ovenbird.plan.diagnosis.path_mtu import path_mtu_findings
-from ovenbird.plan.diagnosis.recirculation import recirculation_findings
 from ovenbird.plan.diagnosis.replication import replication_findings
 from ovenbird.plan.diagnosis.topology import (
     ChassisView,

@@ -16,8 +16,8 @@ from starlette.requests import Request
 from ovenbird.api.diagnosis import schemas
 from ovenbird.api.diagnosis.schemas import Probe, ProbeResult, ProbeResults, ProbeState, Trace
 from ovenbird.api.diagnosis.trace import Tracer, reason_json
+from ovenbird.api.objects.schemas import Workload
 from ovenbird.api.objects.workloads import attachments_json
-from ovenbird.api.objects.workloads_schemas import Workload
 from ovenbird.api.operations.host_requests import RequestKind, request_from_hosts
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import OvenbirdError, Refused, UserError
@@ -25,8 +25,16 @@ from ovenbird.model.objects.kinds import Key
 from ovenbird.model.records.marks import ECHOES_MARK
 from ovenbird.model.reports.connectivity import CLOSED, OPEN, Echo, EchoBatchRequest, EchoReport
 from ovenbird.model.reports.heartbeat import is_reporting
-from ovenbird.plan.diagnosis.connectivity import DEFAULT_PING_BYTES, Ping, ping_to, pings_of, sample_ports
-from ovenbird.plan.diagnosis.tunnels import Crossing, crossings, find_failing_tunnel
+from ovenbird.plan.diagnosis.connectivity import (
+    DEFAULT_PING_BYTES,
+    Crossing,
+    Ping,
+    crossings,
+    find_failing_tunnel,
+    ping_to,
+    pings_of,
+    sample_ports,
+)
 from ovenbird.plan.objects.mtu import CompileContext
 from ovenbird.plan.trace.endpoints import Endpoint, resolve_target
 from ovenbird.plan.trace.flow import DropReason, Protocol

@@ -22,10 +22,10 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.event_log import current_requester
 from ovenbird.model.errors import Unavailable, UserError
 from ovenbird.model.objects.kinds import Key, SecurityGroup
-from ovenbird.model.records.flow_counts import FlowCountReport, FlowCountRequest
 from ovenbird.model.records.marks import FLOW_COUNTS_MARK
+from ovenbird.model.records.requests import FlowCountReport, FlowCountRequest
 from ovenbird.ovsdb import OvsdbError, Transaction
-from ovenbird.plan.northbound.hairpin import hairpin_rules_by_acl
+from ovenbird.plan.northbound.load_balancers import hairpin_rules_by_acl
 from ovenbird.plan.northbound.security_groups import rules_by_acl
 from ovenbird.plan.trace.rules import describe_rules
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 
 from ovenbird.api.gateways.schemas import ForeignRouters, Gateways, Moves
-from ovenbird.controller.gateways.latest import active_since
 from ovenbird.controller.gateways.operations import GatewayOverview, MovePlan
+from ovenbird.controller.gateways.view import active_since
 from ovenbird.model.replies import RouterMove
 from ovenbird.plan.gateways.rebalance import Move
 from ovenbird.plan.workloads.inventory import WorkloadInventory

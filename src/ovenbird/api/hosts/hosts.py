@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from starlette.requests import Request
 
+from ovenbird.api.diagnosis.schemas import FailureImpact
 from ovenbird.api.hosts.schemas import Invite, RemoveHost, ReplaceHost
 from ovenbird.api.http.calls import Call, Permission
-from ovenbird.api.operations.operations import respond, result_of
-from ovenbird.api.operations.operations_schemas import OneOperation
-from ovenbird.central.databases.voters import probe_voters
+from ovenbird.api.operations.operations import OneOperation, respond, result_of
+from ovenbird.api.status.status import StatusReporter
+from ovenbird.central.databases.probes import probe_voters
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Role
 from ovenbird.model.errors import UserError
@@ -18,9 +19,10 @@ from ovenbird.operations.databases.active_backup import replica_status
 from ovenbird.operations.hosts.join import create_join_token
 from ovenbird.operations.hosts.removal import HostRemoval, is_deleted
 from ovenbird.operations.hosts.replacement import HostReplacement
-from ovenbird.operations.records import Records
+from ovenbird.operations.records import Records, unknown_host
 from ovenbird.pki.tokens import Purpose, Scope
 from ovenbird.plan.raft.quorum import Voter, count_up, majority
+from ovenbird.plan.status.failure_impact import consequences
 
 READ_S = 10.0
 START_S = 60.0
@@ -102,3 +104,15 @@ def _membership_json(voters: tuple[Voter, ...]) -> DatabaseMembers:
             for voter in voters
         ],
     }
+
+
+# Reports the impact that a host's failure would have now, based on the same snapshot as `status`.
+
+
+async def loss_json(service: ControllerService, reporter: StatusReporter, host: str) -> FailureImpact:
+    """Return the response to `GET /v1/hosts/{name}/loss`."""
+    names = [one.name for one in service.cluster.hosts]
+    if host not in names:
+        raise unknown_host(host, names)
+    snapshot, _ = await reporter.cached_status()
+    return {"host": host, "consequences": list(consequences(snapshot, host))}

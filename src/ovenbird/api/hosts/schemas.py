@@ -5,7 +5,7 @@ from typing import Annotated
 from pydantic import Field
 
 from ovenbird.api.http.replies import Body, DryRun, Force
-from ovenbird.api.operations.operations_schemas import Wait
+from ovenbird.api.operations.operations import Wait
 from ovenbird.model.cluster import Role
 from ovenbird.model.replies import one_of
 

@@ -4,16 +4,38 @@ from __future__ import annotations
 
 from starlette.requests import Request
 
-from ovenbird.api.hosts.upgrade_schemas import UpgradeAborted, UpgradeHost
 from ovenbird.api.http.calls import Call, Permission
-from ovenbird.api.operations.operations import respond
-from ovenbird.api.operations.operations_schemas import OneOperation
+from ovenbird.api.http.replies import Body, DryRun
+from ovenbird.api.operations.operations import OneOperation, Wait, respond
 from ovenbird.api.operations.pause import refuse_paused
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.layout import Layout
-from ovenbird.model.replies import UpgradePlan, UpgradeStage
+from ovenbird.model.replies import Reply, UpgradePlan, UpgradeStage
 from ovenbird.operations.hosts.upgrade import HostUpgrade, is_prepared
 from ovenbird.operations.procedures import runner_of
+
+# Rolling upgrades.
+
+
+class UpgradeHost(Body):
+    """The host to upgrade."""
+
+    host: str
+    again: bool = False
+    """Start a new upgrade even if one finished within the last hour."""
+    force: bool = False
+    """Allow an untested OVN release."""
+    dry_run: DryRun = False
+    wait: Wait = True
+
+
+class UpgradeAborted(Reply):
+    """Whether the host was being upgraded."""
+
+    host: str
+    called_off: bool
+    """False if the host was not being upgraded."""
+
 
 READ_S = 10.0
 ABORT_S = 50.0

@@ -5,20 +5,111 @@ On a central host's Unix socket, anyone who can open the socket may call every e
 
 from __future__ import annotations
 
+import asyncio
 import inspect
-from collections.abc import Awaitable, Callable
+import re
+from collections import Counter
+from collections.abc import Awaitable, Callable, Collection
 from dataclasses import is_dataclass
 from enum import Enum
 from types import UnionType
 from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
 
+from pydantic import BaseModel, ValidationError
+from pydantic_core import ErrorDetails
 from starlette.requests import Request
 from starlette.routing import Route
 from typing_extensions import is_typeddict
 
-from ovenbird.api.http.boundary import DRY_RUN, Handler, JsonResponse, Result, endpoint
+from ovenbird.api.http.boundary import (
+    BAD_REQUEST,
+    DRY_RUN,
+    LARGE_BODY_BYTES,
+    Handler,
+    JsonResponse,
+    Result,
+    endpoint,
+    parse_json,
+    read_body,
+)
 from ovenbird.api.http.replies import Body, Query
-from ovenbird.api.http.validation import validated
+from ovenbird.model.errors import Problem, UserError
+from ovenbird.model.input.explain import did_you_mean, explain_one, field_text, fields_at
+
+# Validates a request against its models, and reports all problems in one error.
+
+MAX_PROBLEMS = 50
+MAX_TEXT = 200
+"""Limit for a key or message, which may quote the request."""
+MAX_UNUSED_BODY_BYTES = 64 * 1024
+
+
+async def validated(request: Request, body: type[Body] | None, query: type[Query] | None) -> dict[str, Any]:
+    """Return a handler's arguments `body` and `query`, if it has them. Raises UserError `bad_request`."""
+    raw: bytes | bytearray = b""
+    if body is not None or request.method not in ("GET", "HEAD"):  # a DELETE must not ignore {"dry_run": true}
+        raw = await read_body(request, body.max_bytes if body else MAX_UNUSED_BODY_BYTES)
+    if len(raw) > LARGE_BODY_BYTES:
+        return await asyncio.to_thread(_validate, request, raw, body, query)
+    return _validate(request, raw, body, query)
+
+
+def _validate(
+    request: Request, raw: bytes | bytearray, body: type[Body] | None, query: type[Query] | None
+) -> dict[str, Any]:
+    parts: dict[str, tuple[type[BaseModel], dict[str, Any]]] = {}
+    problems: list[Problem] = []
+    if body is not None or raw:
+        parts["body"] = body or Body, parse_json(raw)
+    # Browsers, load balancers and monitoring systems add their own parameters to the paths outside /v1.
+    if query is not None or (request.query_params and request.url.path.startswith("/v1/")):
+        known, given = fields_at(query or Query, ()), request.query_params.multi_items()
+        parts["query"] = query or Query, {key: value for key, value in given if value or key not in known}
+        repeated = [key for key, count in Counter(key for key, _ in given).items() if count > 1 and key in known]
+        problems += [Problem(message=f"query parameter {key!r} is given more than once") for key in repeated]
+    arguments, count = {}, len(problems)
+    for part, (model, data) in parts.items():
+        try:
+            arguments[part] = model.model_validate(data)
+        except ValidationError as error:
+            count += error.error_count()
+            problems += [_problem(each, model, body) for each in error.errors(include_url=False)[:MAX_PROBLEMS]]
+    if problems:
+        raise UserError(
+            f"the request to {request.method} {request.url.path} is not valid; nothing was changed",
+            code=BAD_REQUEST,
+            evidence=f"{count} problems, of which the first {MAX_PROBLEMS} are listed" if count > MAX_PROBLEMS else "",
+            hint="see `ovenbird docs api`; if the client is newer than this host, upgrade the host first",
+            problems=problems[:MAX_PROBLEMS],
+        )
+    return {part: arguments[part] for part, model in (("body", body), ("query", query)) if model is not None}
+
+
+def _problem(error: ErrorDetails, model: type[BaseModel], body: type[Body] | None) -> Problem:
+    path, is_query = error["loc"], issubclass(model, Query)
+    if error["type"] != "extra_forbidden":
+        _, message, _ = explain_one(error, model)  # its hints are about YAML
+        return Problem(message=(f"query parameter {message}" if is_query and path else message)[:MAX_TEXT])
+    in_body = fields_at(body, ()) if body is not None and (is_query or len(path) > 1) else ()
+    return Problem(
+        message=f"unknown {'query parameter' if is_query else 'key'} {field_text(path)}"[:MAX_TEXT],
+        hint=_unknown_key_hint(str(path[-1])[:MAX_TEXT], fields_at(model, path[:-1]), in_body),
+    )
+
+
+def _unknown_key_hint(key: str, known: Collection[str], in_body: Collection[str]) -> str:
+    """Return the hint for a key that is not in `known`. `in_body` are the top-level keys, if the key is elsewhere."""
+    if same := next((each for each in known if _letters(each) == _letters(key)), ""):
+        return f"did you mean {same!r}?"
+    if same := next((each for each in in_body if _letters(each) == _letters(key)), ""):
+        return f"{same!r} belongs at the top level of the JSON body"
+    if _letters(key) == "dryrun":
+        return "this endpoint has no dry run"
+    return did_you_mean(key, known) or "this endpoint takes none"
+
+
+def _letters(key: str) -> str:
+    return re.sub(r"[-_ .]", "", key).lower()
 
 
 class Permission(Enum):

@@ -7,8 +7,13 @@ to import: load it in a thread.
 from __future__ import annotations
 
 import asyncio
+import pwd
+import socket
 import ssl
+import struct
 from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 from starlette.requests import Request
@@ -16,10 +21,51 @@ from starlette.types import Receive, Scope, Send
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from ovenbird.api.http.boundary import drain_body, error_response
-from ovenbird.api.http.local_users import peer_user
 from ovenbird.client.event_stream import PATH as STREAM
 from ovenbird.model.errors import Unavailable
 from ovenbird.pki.ca import DATABASE_CLIENT_UNIT
+
+# Identifies the local user at the other end of a Unix socket from the kernel's peer credentials.
+
+_CREDENTIALS = struct.Struct("3i")
+"""struct ucred: pid, uid and gid (see unix(7))."""
+_UNSET_LOGINUID = 2**32 - 1
+"""The value of /proc/PID/loginuid for a process that was not started from a login (see proc(5))."""
+
+
+@dataclass(frozen=True, slots=True)
+class User:
+    """The peer of a Unix socket."""
+
+    process: int
+    number: int
+
+    def name(self, proc: Path = Path("/proc")) -> str:
+        """Return the user's name, with the login user if sudo(8) was used. NSS may block: call this in a thread."""
+        own = _user_name(self.number)
+        try:
+            login = int((proc / str(self.process) / "loginuid").read_text("ascii"))
+        except (OSError, ValueError):  # the process has exited, or the kernel does not record logins
+            login = _UNSET_LOGINUID
+        return own if login in (_UNSET_LOGINUID, self.number) else f"{_user_name(login)} as {own}"
+
+
+def peer_user(connection: socket.socket | None) -> User | None:
+    """Return the peer's user; None if this is not a Unix socket."""
+    if connection is None or connection.family != socket.AF_UNIX:
+        return None
+    process, number, _ = _CREDENTIALS.unpack(
+        connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+    )
+    return User(process, number)
+
+
+def _user_name(number: int) -> str:
+    try:
+        return pwd.getpwuid(number).pw_name
+    except KeyError:
+        return f"user {number}"
+
 
 MAX_CONNECTIONS = 250
 """Maximum number of concurrent connections. `ovenbird wait` holds one for as long as it waits."""

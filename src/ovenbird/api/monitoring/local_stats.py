@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from ovenbird.central.backups.backups import Backups
-from ovenbird.central.databases.disk_space import free_bytes
+from ovenbird.central.databases.disks import free_bytes
 from ovenbird.model.cluster import KEY_FILES, Cluster, Database
 from ovenbird.model.layout import Layout
 from ovenbird.pki.ca import read_certificate

@@ -17,14 +17,105 @@ from typing import Annotated
 from starlette.requests import Request
 from starlette.responses import Response
 
-from ovenbird.api.http.boundary import METRICS_TYPE
+from ovenbird.api.http.boundary import METRICS_TYPE, NOT_FOUND, JsonResponse, health_response
 from ovenbird.api.http.calls import Call, Permission
-from ovenbird.api.monitoring.health import HealthChecks, health_routes
 from ovenbird.api.operations.pause import cluster_pause
 from ovenbird.api.status.status import StatusReporter
+from ovenbird.central.databases.probes import probe_member
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.records import GatewayChangeRecord
-from ovenbird.plan.status.rules.flapping import FAILURE_CAUSES
+from ovenbird.model.cluster import Database
+from ovenbird.model.errors import UserError
+from ovenbird.model.replies import HealthCheck
+from ovenbird.model.reports.facts import NorthdState
+from ovenbird.plan.objects.gateway_ports import router_of
+from ovenbird.plan.status.conditions import Conditions
+from ovenbird.plan.status.observation import MemberState
+from ovenbird.plan.status.reason import because
+from ovenbird.plan.status.rules.gateways import FAILURE_CAUSES
+
+# Health check endpoints for load balancers and scripts: 200 or 503, with the reason in the body.
+#
+# Checks about this host query its own daemons and finish within a second, because a load balancer would not wait for
+# the full snapshot that `status` takes.
+
+HEALTH_READ_S = 5.0
+
+
+class HealthChecks:
+    """The handlers of the health check endpoints."""
+
+    def __init__(self, service: ControllerService, reporter: StatusReporter) -> None:
+        self._service = service
+        self._reporter = reporter
+
+    async def live(self, _request: Request) -> JsonResponse[HealthCheck]:
+        """Report that the agent is responding.
+
+        Every health check responds with status 200 or 503: see `ovenbird docs monitoring#health-check-endpoints`.
+        """
+        return health_response(True, f"the agent on {self._service.node} is responding")
+
+    async def ready(self, _request: Request) -> JsonResponse[HealthCheck]:
+        """Report whether this host can serve reads and writes."""
+        service = self._service
+        reached = {"ovenbird": service.store.synced, "nb": service.nb.synced, "sb": service.sb.synced}
+        lost = [name for name, is_reached in reached.items() if not is_reached]
+        reason = (
+            f"{service.node} is not connected to {', '.join(lost)}"
+            if lost
+            else f"{service.node} is connected to all databases"
+        )
+        return health_response(not lost, reason)
+
+    async def leader(self, request: Request) -> JsonResponse[HealthCheck]:
+        """Report whether this host's member is the leader of a database."""
+        database = next(one for one in Database if one.short == request.url.path.split("/")[2])
+        host = self._service.cluster.host(self._service.node)
+        assert host is not None
+        member = await probe_member(self._service.cluster, database, host)
+        reason = f"the {database.short} member on {host.name} is {member.state.value}{because(member.why)}"
+        return health_response(member.state is MemberState.LEADER, reason)
+
+    async def northd(self, _request: Request) -> JsonResponse[HealthCheck]:
+        """Report whether this host's ovn-northd is active."""
+        seen = await self._reporter.local_northd()
+        return health_response(
+            seen.state is NorthdState.ACTIVE, f"ovn-northd on {seen.host} is {seen.state.value}{because(seen.why)}"
+        )
+
+    async def gateway(self, request: Request) -> JsonResponse[HealthCheck]:
+        """Report whether all gateway ports of a router, or the one named, are active on a working gateway."""
+        name = request.path_params["router"]
+        snapshot, health = await self._reporter.cached_status()
+        if snapshot.routers is None:
+            return health_response(False, f"the active gateway of {name} is unknown{because(snapshot.routers_why)}")
+        ports = [one for one in snapshot.routers if name in (one.name, router_of(one.name))]
+        if not ports:
+            hint = "`ovenbird gateway list` shows the routers that have a gateway port"
+            raise UserError(
+                f"there is no router {name} with a gateway port", code=NOT_FOUND, subject=f"Router/{name}", hint=hint
+            )
+        conditions = Conditions(snapshot, health)
+        wrong = [why for port in ports if (why := conditions.why_not_forwarding(port))]
+        active = ", ".join(f"{port.name} is active on {port.active}" for port in ports)
+        return health_response(not wrong, "; ".join(wrong) or active)
+
+
+def health_routes(checks: HealthChecks) -> list[Call]:
+    """Return the routes. Each also supports HEAD."""
+    handlers = {
+        "live": checks.live,
+        "ready": checks.ready,
+        **{f"{database.short}/leader": checks.leader for database in Database},
+        "northd/active": checks.northd,
+        "gateway/{router}": checks.gateway,
+    }
+    return [
+        Call(f"/health/{path}", handler, Permission.MONITOR, timeout_s=HEALTH_READ_S)
+        for path, handler in handlers.items()
+    ]
+
 
 READ_S = 9.0
 """The default scrape timeout of Prometheus is 10 s."""

@@ -7,11 +7,12 @@ hosts is passed as data, never as markup. Concurrent viewers share one snapshot.
 from __future__ import annotations
 
 import asyncio
+import heapq
 import secrets
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from importlib.resources import files
-from typing import Annotated, TypeVar
+from typing import Annotated, NamedTuple, TypeVar
 
 from starlette.requests import Request
 from starlette.responses import Response
@@ -19,21 +20,159 @@ from starlette.responses import Response
 from ovenbird.api.http.boundary import JsonResponse, json_text
 from ovenbird.api.http.calls import Call, Permission
 from ovenbird.api.monitoring.monitors import Monitors
-from ovenbird.api.monitoring.web_ui_schemas import Page, PageHost, PageHosts, PageItem, PageRouter, PageRouters
-from ovenbird.api.monitoring.web_ui_tables import tables
-from ovenbird.api.status.events import EventCalls, event_json
+from ovenbird.api.status.events import Event, EventCalls, event_json
+from ovenbird.api.status.schemas import StatusSummary
 from ovenbird.client.remote import CUT_OFF_HEADER
-from ovenbird.controller.gateways.latest import active_since, latest_changes
+from ovenbird.controller.gateways.view import active_since, latest_changes
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Host, Role
+from ovenbird.model.objects.kinds import FloatingIP
 from ovenbird.model.problems import first_few
-from ovenbird.model.replies import ActiveSince, GatewayChange
+from ovenbird.model.replies import ActiveSince, GatewayChange, Reply
 from ovenbird.model.reports.facts import NorthdState
 from ovenbird.model.reports.heartbeat import is_silent
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.reachability import router_between
 from ovenbird.plan.status.assessment import Health, active_controller, gateway_liveness, why_unhealthy
 from ovenbird.plan.status.conditions import WORST_FIRST, Condition, Conditions
-from ovenbird.plan.status.diagram import draw
+from ovenbird.plan.status.diagram import Diagram, draw
 from ovenbird.plan.status.observation import RouterView, Snapshot
+from ovenbird.plan.status.rules.load_balancers import load_balancer_health
+
+# The web UI.
+
+
+class PageItem(Reply):
+    """Something that the web UI shows with its state."""
+
+    name: str
+    state: str
+    note: str
+
+
+class PageHost(PageItem):
+    """A host."""
+
+    address: str
+    roles: list[str]
+    silent_s: int | None
+    databases: dict[str, str]
+    does: list[str]
+
+
+class PageHosts(Reply):
+    """The hosts, unhealthy ones first."""
+
+    count: int
+    shown: list[PageHost]
+
+
+class PageRow(PageItem):
+    """A row of a table."""
+
+    where: str
+
+
+class PageTable(Reply):
+    """A table, worst rows first."""
+
+    title: str
+    command: str
+    count: int
+    shown: list[PageRow]
+
+
+class PageGateway(PageItem):
+    """A gateway of a router."""
+
+    alive: bool | None
+    drained: bool
+    unfit: str
+
+
+class PageRouter(PageItem, ActiveSince):
+    """A router's gateway port."""
+
+    mode: str
+    verdict: str
+    active: str | None
+    gateways: list[PageGateway]
+    changes: list[GatewayChange]
+
+
+class PageRouters(Reply):
+    """The routers, unhealthy ones first."""
+
+    are_known: bool
+    count: int
+    shown: list[PageRouter]
+
+
+class Page(StatusSummary):
+    """The data of the web UI. Its format may change in any version."""
+
+    traffic: str
+    hosts: PageHosts
+    picture: Diagram
+    tables: list[PageTable]
+    routers: PageRouters
+    events: list[Event]
+
+
+# The web UI's tables of workloads, floating IPs, load balancers and foreign gateway ports, worst rows first.
+
+MAX_ROWS = 50
+
+
+class _Row(NamedTuple):
+    name: str
+    where: str
+    condition: Condition
+
+
+def tables(conditions: Conditions, view: InventoryView) -> list[PageTable]:
+    """Return the tables that have rows."""
+    running = conditions.snapshot.running
+    workloads = (
+        _Row(one.port, f"{one.kind.value} on {one.host}", conditions.workload(one)) for one in running.workloads()
+    )
+    balancers = (
+        _Row(one.view.name, first_few([each.socket for each in one.view.listeners]), conditions.load_balancer(one))
+        for one in load_balancer_health(conditions.snapshot)
+    )
+    ports = (
+        _Row(one.router or one.port, f"on {one.host}" if one.host else "", conditions.gateway_port(one))
+        for one in running.gateway_ports
+    )
+    found = (
+        _table("Workloads", "ovenbird port list", workloads),
+        _table("Floating IPs", "ovenbird get floatingip", _floating_ips(conditions, view)),
+        _table("Load balancers", "ovenbird get loadbalancer", balancers),
+        _table("Routers of other systems", "ovenbird gateway list", ports),
+    )
+    return [table for table in found if table["count"]]
+
+
+def _floating_ips(conditions: Conditions, view: InventoryView) -> Iterator[_Row]:
+    for name, declared in view.of_kind("FloatingIP").items():
+        if isinstance(spec := declared.spec, FloatingIP):
+            router = router_between(spec.network, spec.port, view) or ""
+            yield _Row(name, f"{declared.assigned.address} → {spec.port}", conditions.floating_ip(name, spec, router))
+
+
+def _table(title: str, command: str, rows: Iterable[_Row]) -> PageTable:
+    found = list(rows)
+    shown = heapq.nsmallest(MAX_ROWS, found, key=lambda row: (WORST_FIRST.index(row.condition.state), row.name))
+    return {
+        "title": title,
+        "command": command,
+        "count": len(found),
+        "shown": [
+            {"name": row.name, "where": row.where, "state": row.condition.state, "note": row.condition.note}
+            for row in shown
+        ],
+    }
+
 
 READ_S = 10.0
 CACHE_S = 1.0

@@ -11,10 +11,9 @@ from starlette.requests import Request
 from ovenbird.api.http.boundary import NOT_FOUND
 from ovenbird.api.http.calls import Call, Permission
 from ovenbird.api.objects import schemas
-from ovenbird.api.objects.history_schemas import OneRevision, RevisionChanges, Rollback, RolledBack
 from ovenbird.api.objects.objects import change_json, outcome_json
 from ovenbird.api.objects.reverting import revert
-from ovenbird.api.objects.schemas import Outcome
+from ovenbird.api.objects.schemas import OneRevision, Outcome, RevisionChanges, Rollback, RolledBack
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store import history
 from ovenbird.controller.store.proposals import ApplyOutcome

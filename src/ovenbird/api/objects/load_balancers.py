@@ -11,7 +11,7 @@ from ovenbird.model.objects.kinds import Declared, Key, LoadBalancer
 from ovenbird.model.reports.load_balancers import ServiceMonitor, TargetView
 from ovenbird.plan.northbound.load_balancers import router_and_listeners
 from ovenbird.plan.objects.inventory import InventoryView
-from ovenbird.plan.status.load_balancer_view import LoadBalancerView
+from ovenbird.plan.status.observation import LoadBalancerView
 
 Monitors = Mapping[tuple[str, str, int, str], ServiceMonitor]
 """Keyed by port, address, port number and protocol."""

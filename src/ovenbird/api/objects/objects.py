@@ -24,8 +24,8 @@ from ovenbird.api.objects.schemas import (
     RevisionProgress,
 )
 from ovenbird.api.objects.workloads import port_json
-from ovenbird.controller.gateways.latest import active_since, latest_changes
 from ovenbird.controller.gateways.scheduler import placement_in_nb
+from ovenbird.controller.gateways.view import active_since, latest_changes
 from ovenbird.controller.reconcile.realisation import WaitReport
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.event_log import current_requester
@@ -33,8 +33,7 @@ from ovenbird.controller.store.proposals import ApplyOutcome
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.input.explain import MAX_SUGGESTION_CANDIDATES
 from ovenbird.model.manifests.declared_cluster import objects_from_cluster
-from ovenbird.model.manifests.documents import Document, bad_input, parse_documents
-from ovenbird.model.manifests.rendering import spec_to_json
+from ovenbird.model.manifests.documents import Document, bad_input, parse_documents, spec_to_json
 from ovenbird.model.objects.kinds import Declared, Key
 from ovenbird.model.redaction import without_passwords
 from ovenbird.model.reports.replication import PortReplication

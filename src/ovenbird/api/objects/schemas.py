@@ -1,20 +1,98 @@
-"""Declared objects."""
+"""Requests and replies of declared objects, their history and their workloads."""
 
 from __future__ import annotations
 
-from typing import Annotated, Any, NotRequired, Self
+from typing import Annotated, Any, Literal, NotRequired, Self
 
 from pydantic import Field, SkipValidation, field_validator, model_validator
 
 from ovenbird.api.gateways.schemas import GatewayPort
 from ovenbird.api.http.replies import Body, DryRun, Force, Query
-from ovenbird.api.objects.workloads_schemas import FloatingAddresses, Placement
 from ovenbird.controller.store.problems import ObjectProblem
 from ovenbird.model.errors import Problem
 from ovenbird.model.objects.kinds import KINDS
 from ovenbird.model.replies import Reply, one_of
 from ovenbird.plan.objects.change import Action
 from ovenbird.plan.status.realised import Realised
+from ovenbird.plan.workloads.inventory import Fault, State
+
+
+class AttachmentSpec(Body):
+    """How a workload is connected."""
+
+    type: Literal["namespace", "interface"] = "namespace"
+    interface: str = ""
+    address: Literal["dhcp", "static"] = "dhcp"
+
+
+class Attach(Body):
+    """The port to attach, and its host."""
+
+    port: str
+    node: str
+    spec: AttachmentSpec = Field(default_factory=AttachmentSpec)
+    force: Force = False
+
+
+class Connection(Reply, total=False):
+    """How a workload is connected, as it was requested. `guest` and `foreign` were plugged in by other systems."""
+
+    type: Literal["namespace", "interface", "guest", "foreign"]
+    interface: str
+    address: Literal["dhcp", "static"]
+
+
+class WorkloadStatus(Reply, total=False):
+    """The state of a workload; empty until its host reports it."""
+
+    state: State
+    address: str
+    detail: str
+    fault: Fault
+
+
+class Placement(Reply):
+    """A workload's host, connection and state."""
+
+    node: str
+    spec: Connection
+    status: WorkloadStatus
+    """Empty until the host reports it."""
+
+
+class FloatingAddresses(Reply):
+    """A floating IP."""
+
+    name: str
+    addresses: list[str]
+
+
+class Attachment(Placement):
+    """A port on a host."""
+
+    port: str
+
+
+class Workload(Attachment):
+    """A port on a host, with its network and addresses if it is declared."""
+
+    network: NotRequired[str]
+    """Only a declared port has this key, `addresses` and `floating_ips`."""
+    addresses: NotRequired[list[str]]
+    floating_ips: NotRequired[list[FloatingAddresses]]
+
+
+class Attachments(Reply):
+    """The ports that Ovenbird has attached."""
+
+    attachments: list[Workload]
+
+
+class Guests(Reply):
+    """The workloads that other systems have plugged in."""
+
+    guests: list[Workload]
+
 
 _EXAMPLE = "kind: Network\nname: blue\nspec: {cidr: 192.168.1.0/24}\n"
 Kind = Annotated[str, one_of(KINDS)]
@@ -281,3 +359,35 @@ class RevisionProgress(Reply):
     state: Realised
     detail: str
     chassis: list[ChassisProgress]
+
+
+Revision = Annotated[int, Field(ge=0, lt=2**63)]
+
+
+class Rollback(Body):
+    """The revision to return to."""
+
+    revision: Revision
+    """The state at this revision is restored; all later revisions are undone."""
+    dry_run: DryRun = False
+    force: Force = False
+
+
+class RolledBack(Outcome):
+    """The changes that a rollback made, or that its dry run would make."""
+
+    from_revision: int
+    """The latest revision that is undone."""
+
+
+class RevisionChanges(Reply):
+    """The changes that a revision made. The fields of a deleted object have their last values."""
+
+    revision: int
+    changes: list[Change]
+
+
+class OneRevision(Query):
+    """The revision to show."""
+
+    revision: Revision

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from typing import cast
 
-from ovenbird.api.objects import workloads_schemas
-from ovenbird.api.objects.schemas import KindDetails
-from ovenbird.api.objects.workloads_schemas import Attachment, FloatingAddresses, WorkloadStatus
+from ovenbird.api.objects import schemas
+from ovenbird.api.objects.schemas import Attachment, FloatingAddresses, KindDetails, WorkloadStatus
 from ovenbird.controller.service import ControllerService
-from ovenbird.controller.store.attached import pending_settings
+from ovenbird.controller.store.proposals import pending_settings
 from ovenbird.controller.store.records import AttachmentRecord
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.objects.kinds import FloatingIP, Key, Network, Port
@@ -21,7 +20,7 @@ from ovenbird.plan.workloads.inventory import Fault, Kind, State, Workload, Work
 READ_S = 2.0
 
 
-def attachments_json(service: ControllerService) -> list[workloads_schemas.Workload]:
+def attachments_json(service: ControllerService) -> list[schemas.Workload]:
     """Return every attachment."""
     running = service.running.now()
     return [attachment_json(service, each, running) for each in service.store.attachments()]
@@ -29,7 +28,7 @@ def attachments_json(service: ControllerService) -> list[workloads_schemas.Workl
 
 def attachment_json(
     service: ControllerService, each: AttachmentRecord, running: WorkloadInventory | None = None
-) -> workloads_schemas.Workload:
+) -> schemas.Workload:
     """Return an attachment together with the addresses of its port.
 
     The agent's status refers to the declaration at the time of its report. If the declaration has changed since, the
@@ -59,7 +58,7 @@ def stored_attachment(record: AttachmentRecord) -> Attachment:
     return cast("Attachment", record.to_json())
 
 
-def _with_addresses(attachment: Attachment, inventory: InventoryView) -> workloads_schemas.Workload:
+def _with_addresses(attachment: Attachment, inventory: InventoryView) -> schemas.Workload:
     """Add a port's network, addresses and floating IPs, if the port is declared."""
     port = inventory.get(Key("Port", attachment["port"]))
     if port is None or not isinstance(port.spec, Port):
@@ -72,7 +71,7 @@ def _with_addresses(attachment: Attachment, inventory: InventoryView) -> workloa
     }
 
 
-def guests_json(service: ControllerService) -> list[workloads_schemas.Workload]:
+def guests_json(service: ControllerService) -> list[schemas.Workload]:
     """Return the workloads that other systems plugged in, in the form of attachments. Raises Unavailable."""
     running = service.running.now()
     if running.unreadable:

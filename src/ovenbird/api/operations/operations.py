@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar, cast
+from typing import Annotated, TypeVar, cast
 
+from pydantic import Field
 from starlette.requests import Request
 
 from ovenbird.api.http.calls import Call, Permission
-from ovenbird.api.operations.operations_schemas import Abort, OneOperation, OperationList
+from ovenbird.api.http.replies import Body
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.event_log import current_requester
 from ovenbird.model.errors import Refused
@@ -17,6 +18,30 @@ from ovenbird.model.records.operations import Kind, Operation
 from ovenbird.model.replies import OperationInfo, Reply
 from ovenbird.operations.procedures import runner_of
 from ovenbird.operations.records import Records
+
+# Multi-step operations.
+
+Wait = Annotated[bool, Field(description="If false, respond at once with the operation that was started or joined.")]
+
+
+class Abort(Body):
+    """How to abort an operation."""
+
+    force: bool = False
+    """End the record at once and undo nothing."""
+
+
+class OneOperation(Reply):
+    """One operation."""
+
+    operation: OperationInfo
+
+
+class OperationList(Reply):
+    """The open and the most recent operations, newest first."""
+
+    operations: list[OperationInfo]
+
 
 READY_S = 4.0
 READ_S = 10.0

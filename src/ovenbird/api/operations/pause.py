@@ -3,18 +3,46 @@
 from __future__ import annotations
 
 import time
+from dataclasses import dataclass
+from typing import Annotated
 
 from starlette.requests import Request
 
 from ovenbird.api.http.calls import Call, Permission
-from ovenbird.api.operations.pause_schemas import Paused, Resumed, StartPause
+from ovenbird.api.http.replies import Body
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.event_log import current_requester
 from ovenbird.controller.store.marks import drop_mark, put_mark
 from ovenbird.model.errors import Degraded, Refused, UserError
 from ovenbird.model.records.marks import PAUSE_MARK
 from ovenbird.model.records.pause import Pause, current_pause
+from ovenbird.model.replies import Reply, published
 from ovenbird.plan.objects.gateway_ports import router_of
+
+# Maintenance mode.
+
+
+class StartPause(Body):
+    """The reason for the pause, and its duration."""
+
+    reason: str
+    for_s: Annotated[int, published(minimum=1, maximum=24 * 3600)] = 30 * 60
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Paused(Pause):
+    """The pause that has started."""
+
+    without_failover: list[str]
+    """The routers that cannot fail over during the pause."""
+
+
+class Resumed(Reply):
+    """The pause that has ended; null if the cluster was not paused."""
+
+    ended: Pause | None
+    """Null if the cluster was not paused."""
+
 
 READ_S = 10.0
 READY_S = 4.0

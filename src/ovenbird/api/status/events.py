@@ -15,13 +15,14 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import asdict
 from typing import Annotated
 
+from pydantic import Field
 from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 
 from ovenbird.api.access.users import check_schema_supported
 from ovenbird.api.http.boundary import BAD_REQUEST, DRY_RUN, REFUSED, Endpoint
 from ovenbird.api.http.calls import Call, Permission
-from ovenbird.api.status.events_schemas import Event, EventFilter, Events, StreamStart
+from ovenbird.api.http.replies import Query
 from ovenbird.client.event_stream import MAX_DELAY_MS
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store import event_log
@@ -29,7 +30,50 @@ from ovenbird.controller.store.records import EventRecord
 from ovenbird.controller.store.state import StateChange
 from ovenbird.controller.store.writer import Proposal
 from ovenbird.model.errors import OvenbirdError, Refused, UserError
+from ovenbird.model.replies import Reply
 from ovenbird.ovsdb import Transaction
+
+# Events.
+
+UnixMs = Annotated[int, Field(ge=0, description="Unix time in milliseconds.")]
+
+
+class EventFilter(Query):
+    """The events to list."""
+
+    since_ms: UnixMs = 0
+
+
+class StreamStart(Query):
+    """Where the stream starts; by default, with the next event."""
+
+    since_ms: UnixMs | None = None
+    after: str = ""
+    """An event id. The header Last-Event-ID overrides it."""
+
+
+class Event(Reply):
+    """An entry of the event log."""
+
+    id: str
+    at_ms: int
+    host: str
+    kind: str
+    subject: str
+    text: str
+    by: str
+    """The user, or "" if it happened automatically."""
+    address: str
+    """The user's IP address, or "" for a local user of `host`."""
+    revision: int
+    """0 if the desired state did not change."""
+
+
+class Events(Reply):
+    """Events, newest first."""
+
+    events: list[Event]
+
 
 STREAM_TYPE = "text/event-stream"
 READ_S = 10.0

@@ -14,7 +14,7 @@ from collections import deque
 
 from ovenbird.controller.ovn.nb_watch import NbChange
 from ovenbird.controller.service import ControllerService
-from ovenbird.model.reports.heartbeat_locks import LARGE_CLUSTER
+from ovenbird.model.reports.heartbeat import LARGE_CLUSTER
 
 SETTLE_S = 3.0
 """Changes within this interval share one increment."""

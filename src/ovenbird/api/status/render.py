@@ -19,7 +19,7 @@ from ovenbird.api.status.schemas import (
     Status,
     StatusSummary,
 )
-from ovenbird.controller.gateways.latest import active_since
+from ovenbird.controller.gateways.view import active_since
 from ovenbird.controller.store.records import GatewayChangeRecord
 from ovenbird.model.reports.facts import NorthdState
 from ovenbird.model.reports.heartbeat import is_reporting

@@ -32,8 +32,8 @@ from ovenbird.central.databases.probes import (
 )
 from ovenbird.controller.events import DRIFT_REPAIRED
 from ovenbird.controller.gateways.health import gateway_measurements
-from ovenbird.controller.gateways.latest import latest_changes
 from ovenbird.controller.gateways.partition import partitions_in_nb
+from ovenbird.controller.gateways.view import latest_changes
 from ovenbird.controller.hosts.joins import installation_uuids
 from ovenbird.controller.ovn.nb_watch import NbChange
 from ovenbird.controller.service import ControllerService
@@ -56,7 +56,7 @@ from ovenbird.plan.diagnosis.replication import replication_warnings
 from ovenbird.plan.gateways.bfd import bfd_timers, warnings
 from ovenbird.plan.gateways.foreign_states import MODE as FOREIGN
 from ovenbird.plan.objects.gateway_ports import GatewayPort, gateway_ports_of
-from ovenbird.plan.raft.log_size import log_warnings
+from ovenbird.plan.raft.peer_reports import log_warnings
 from ovenbird.plan.status.assessment import Health, evaluate_health
 from ovenbird.plan.status.clients import client_warnings
 from ovenbird.plan.status.events import LEADER_CHANGED
@@ -78,16 +78,15 @@ from ovenbird.plan.status.observation import (
     Snapshot,
     UnlearnedAddress,
 )
-from ovenbird.plan.status.rules.address_owners import address_owners
-from ovenbird.plan.status.rules.clocks import clock_warnings
-from ovenbird.plan.status.rules.flapping import FAILURE_CAUSES, flapping_warnings
+from ovenbird.plan.status.rules.address_conflicts import address_owners
 from ovenbird.plan.status.rules.floating_ips import cut_off_floating_ips
-from ovenbird.plan.status.rules.hosts import cluster_file_warnings
+from ovenbird.plan.status.rules.gateways import FAILURE_CAUSES, flapping_warnings
+from ovenbird.plan.status.rules.hosts import clock_warnings, cluster_file_warnings
 from ovenbird.plan.status.rules.load_balancers import target_warnings
-from ovenbird.plan.status.rules.unfinished import unfinished_warnings
+from ovenbird.plan.status.rules.operations import unfinished_warnings
 from ovenbird.plan.status.rules.workloads import workload_warnings
+from ovenbird.process.agent_state import withheld
 from ovenbird.process.system.cpu_time import Lateness
-from ovenbird.process.withheld import withheld
 
 MAX_DRIFT_SHOWN = 5
 CACHE_S = 1.0

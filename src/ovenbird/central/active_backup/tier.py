@@ -9,12 +9,13 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from contextlib import suppress
+import time
+from collections.abc import Mapping
+from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from pathlib import Path
 
 from ovenbird.central.active_backup.promotion import PeerAttributes, Promotion
-from ovenbird.central.active_backup.replication_lag import ReplicationLag
 from ovenbird.central.clients import connections_remote, set_connection
 from ovenbird.central.databases.disks import Disks
 from ovenbird.central.databases.northd import northd_spec, older_schema
@@ -30,7 +31,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.records.clients import DatabaseClient, probe_ms
 from ovenbird.model.reports.facts import MEMBER, MemberReport
 from ovenbird.model.reports.raft_status import RaftStatus
-from ovenbird.ovsdb import OvsdbError
+from ovenbird.ovsdb import Client, OvsdbError, Transaction
 from ovenbird.plan.pacemaker.promotion import Term, read_term
 from ovenbird.process.atomic_file import move_into_place, write_atomically
 from ovenbird.process.command import run
@@ -38,8 +39,76 @@ from ovenbird.process.daemons import cpu_priority, daemon
 from ovenbird.process.daemons.daemon import DaemonSpec
 from ovenbird.process.daemons.schemas import SCHEMAS
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
-from ovenbird.process.system.keys import tls_options
+from ovenbird.process.system.keys import tls_of, tls_options
 from ovenbird.process.waiting import wait_event
+
+_log = logging.getLogger(__name__)
+
+# Measures the replication lag of this host's active-backup replicas.
+#
+# Every second it reads a monotonic counter in the active database and times how long the replica takes to reach it. The
+# lag is rounded down to a power of two in seconds, because every change of a host report is a database write.
+
+EVERY_S = 1.0
+LAG_POLL_S = 0.05
+ANSWER_S = 2.0
+_COUNTERS = {
+    Database.NB: ("NB_Global", "nb_cfg"),
+    Database.SB: ("SB_Global", "nb_cfg"),
+    Database.OVENBIRD: ("Node", "heartbeat_s"),
+}
+"""Table and column of a counter that never decreases. The values of several rows are summed."""
+
+
+class ReplicationLag:
+    """Measures the lag on one host. Call `run`."""
+
+    def __init__(self, cluster: Cluster, layout: Layout) -> None:
+        self._cluster = cluster
+        self._layout = layout
+        self.behind_s: Mapping[Database, int] = {}
+        """Lag by database. Empty on the active host."""
+
+    async def run(self) -> None:
+        """Measure all databases while another host is active, until cancelled."""
+        while True:
+            if self._layout.databases_active.exists():
+                self.behind_s = {}
+                await asyncio.sleep(EVERY_S)
+                continue
+            async with asyncio.TaskGroup() as group:
+                for database in Database:
+                    group.create_task(self._follow(database))
+
+    async def _follow(self, database: Database) -> None:
+        here = f"unix:{self._layout.database_run(database)}.sock"
+        async with AsyncExitStack() as both:
+            there = Client(database.value, self._cluster.remotes(database), tls=tls_of(self._cluster))
+            active, replica = [await both.enter_async_context(each) for each in (there, Client(database.value, [here]))]
+            while not self._layout.databases_active.exists():
+                with suppress(OvsdbError):
+                    await self._measure(database, active, replica)
+                await asyncio.sleep(EVERY_S)
+
+    async def _measure(self, database: Database, active: Client, replica: Client) -> None:
+        wanted, began_s = await _read_counter(database, active), time.monotonic()
+        while await _read_counter(database, replica) < wanted:
+            if self._layout.databases_active.exists():
+                return
+            self._record(database, time.monotonic() - began_s)
+            await asyncio.sleep(LAG_POLL_S)
+        self._record(database, time.monotonic() - began_s)
+
+    def _record(self, database: Database, seconds: float) -> None:
+        self.behind_s = {**self.behind_s, database: 1 << int(seconds).bit_length() - 1 if seconds >= 1 else 0}
+
+
+async def _read_counter(database: Database, client: Client) -> int:
+    table, column = _COUNTERS[database]
+    txn = Transaction()
+    txn.select(table, where=(), columns=[column])
+    return sum(int(row[column]) for row in (await client.transact(txn, timeout_s=ANSWER_S)).rows(0))
+
 
 NOT_IN_SYNC = "not in sync"
 SCHEMA_TAKEN = "database.schema_taken"
@@ -49,8 +118,6 @@ PROBE_MS = 5000
 POLL_S = 0.2
 IDLE_POLL_S = 1.0
 CLIENTS_POLL_S = 5.0
-
-_log = logging.getLogger(__name__)
 
 
 def placeholder_remote(layout: Layout) -> str:

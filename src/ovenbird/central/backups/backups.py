@@ -36,7 +36,7 @@ from ovenbird.plan.backups.sb_seed import SEEDED_COLUMNS
 from ovenbird.process.archive import MIB, BadArchive, Member, members
 from ovenbird.process.atomic_file import make_directory, move_into_place
 from ovenbird.process.command import CommandFailed, run
-from ovenbird.process.daemons.snapshot import write_snapshot
+from ovenbird.process.daemons.schemas import write_snapshot
 
 BACKUP_MADE = "backup.made"
 BACKUP_FAILED = "backup.failed"

@@ -33,7 +33,7 @@ from ovenbird.plan.transfer.nb_import import Content, ImportPlan
 from ovenbird.process.archive import is_archive
 from ovenbird.process.atomic_file import make_directory, move_into_place
 from ovenbird.process.command import CommandFailed, run
-from ovenbird.process.daemons.snapshot import write_snapshot
+from ovenbird.process.daemons.schemas import write_snapshot
 from ovenbird.process.system.keys import tls_of
 
 TOOL_S = 300.0

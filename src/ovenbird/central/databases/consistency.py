@@ -1,6 +1,6 @@
 """Detects that this host's member is inconsistent, transfers leadership away and has the member replaced.
 
-A member is inconsistent if it has skipped a log entry (`plan.raft.consistency`). The finding is stored in a file,
+A member is inconsistent if it has skipped a log entry (`plan.raft.peer_reports`). The finding is stored in a file,
 because after compaction and a restart the server reports "ok" although the change is still missing.
 """
 
@@ -18,8 +18,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S
 from ovenbird.model.reports.raft_status import RaftStatus
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.raft.consistency import INCONSISTENT, may_rejoin
-from ovenbird.plan.raft.peer_reports import Reports
+from ovenbird.plan.raft.peer_reports import INCONSISTENT, Reports, may_rejoin
 from ovenbird.process.agent_state import repair_pause
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.daemons import daemon

@@ -28,7 +28,7 @@ from ovenbird.plan.raft.election_timer import MAX_HOLD_S, is_in_contact, is_wait
 from ovenbird.plan.raft.quorum import majority
 from ovenbird.process.agent_state import repair_pause
 from ovenbird.process.daemons import daemon
-from ovenbird.process.tasks_process import run_together
+from ovenbird.process.tasks import run_together
 
 CANDIDATE_RESTARTED = "database.candidate_restarted"
 POLL_S = 0.25

@@ -26,7 +26,7 @@ from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.model.records.clients import PORTS as CLIENT_PORTS
 from ovenbird.model.records.clients import DatabaseClient, clients_of
-from ovenbird.model.records.removed_hosts import blocked_addresses
+from ovenbird.model.records.membership import blocked_addresses
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.process.system.ruleset import ManagedTable, RulesetMonitor
 from ovenbird.process.waiting import wait_event

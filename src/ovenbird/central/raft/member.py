@@ -15,9 +15,8 @@ from pathlib import Path
 
 from ovenbird.central.databases.archives import archive_name
 from ovenbird.central.databases.consistency import ConsistencyWatch, Inconsistent, is_inconsistent
-from ovenbird.central.databases.disk_space import is_nearly_full, is_writable, no_room
+from ovenbird.central.databases.disks import Reserve, is_nearly_full, is_writable, no_room
 from ovenbird.central.databases.listening import Listening, listeners
-from ovenbird.central.databases.reserve import Reserve
 from ovenbird.central.databases.server import make_file, server_spec, standalone_copy
 from ovenbird.central.raft.bootstrap import probe_peer, read_file
 from ovenbird.central.raft.file_watch import Damaged, FileWatch
@@ -48,14 +47,13 @@ from ovenbird.plan.raft.bootstrap import (
 from ovenbird.plan.raft.election_timer import Contact, next_contact
 from ovenbird.plan.raft.peer_reports import NO_FILE, Reports, is_listed, member_report
 from ovenbird.plan.raft.quorum import fellow_members
-from ovenbird.process.agent_state import repair_pause
+from ovenbird.process.agent_state import repair_pause, withheld
 from ovenbird.process.atomic_file import rename
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.schemas import SCHEMAS
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
-from ovenbird.process.tasks_process import run_together
-from ovenbird.process.withheld import withheld
+from ovenbird.process.tasks import run_together
 
 DATABASE_CREATED = "database.created"
 DATABASE_JOINING = "database.joining"

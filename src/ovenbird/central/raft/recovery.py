@@ -16,15 +16,15 @@ from pathlib import Path
 
 from ovenbird.central.databases.consistency import is_inconsistent
 from ovenbird.central.raft.bootstrap import probe_peer
+from ovenbird.central.raft.lineage import write_scratch
 from ovenbird.central.raft.peer_reports import read_peer_reports, replaced_clusters
-from ovenbird.central.raft.resynchronization import write_scratch
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import MemberReport
 from ovenbird.ovsdb import Client, DeadlineExceeded, OvsdbError, Transaction, TransactionError, probe_server
 from ovenbird.plan.raft.bootstrap import PeerResponse
-from ovenbird.plan.raft.consistency import INCONSISTENT
+from ovenbird.plan.raft.peer_reports import INCONSISTENT
 from ovenbird.plan.raft.recovery import DatabaseCopies, MemberCopy
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.command import run

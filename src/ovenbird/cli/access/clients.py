@@ -8,13 +8,13 @@ import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
+from shlex import quote
 from typing import Any, TypeVar
 
 import click
 
-from ovenbird.cli.access.client_config import FILES, configuration
 from ovenbird.cli.shell.client_needs import say_needs
-from ovenbird.cli.shell.help_text import example_list
+from ovenbird.cli.shell.groups import example_list
 from ovenbird.cli.shell.options import WORD
 from ovenbird.cli.shell.output import emit, output_option, say, table
 from ovenbird.cli.shell.servers import Servers
@@ -22,6 +22,32 @@ from ovenbird.client.client import path_to
 from ovenbird.model.errors import UserError
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.waiting import attempts
+
+# The configuration of a client, ready to paste.
+
+FILES = ("ca.pem", "cert.pem", "key.pem")
+
+
+def configuration(client: Mapping[str, Any], directory: Path) -> str:
+    """Return the settings in the syntax of the client's system."""
+    ca, certificate, key = (str(directory / name) for name in FILES)
+    connections: Mapping[str, str] = client["connections"]
+    match client["system"]:
+        case "neutron":
+            lines = ["# for ml2_conf.ini", "[ovn]"]
+            for database, connection in connections.items():
+                settings = {"connection": connection, "private_key": key, "certificate": certificate, "ca_cert": ca}
+                lines += [f"ovn_{database}_{name} = {value.replace('$', '$$')}" for name, value in settings.items()]
+            return "\n".join([*lines, f"ovsdb_probe_interval = {1000 * client['probe_s']}"])
+        case "incus":
+            files = {"ca_cert": ca, "client_cert": certificate, "client_key": key}
+            words = [f'network.ovn.{name}="$(cat {quote(file)})"' for name, file in files.items()]
+            return " \\\n  ".join(
+                ["incus config set", f"network.ovn.northbound_connection={connections['nb']}", *words]
+            )
+    keys = f"-p {quote(key)} -c {quote(certificate)} -C {quote(ca)}"
+    return "\n".join(f"ovn-{database}ctl --db={remotes} {keys} show" for database, remotes in connections.items())
+
 
 DAY_S = 24 * 3600
 PORTS_OPEN_S, POLL_S = 30.0, 0.2

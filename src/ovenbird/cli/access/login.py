@@ -18,7 +18,7 @@ from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.names import NAME_PATTERN
 
 if TYPE_CHECKING:
-    from ovenbird.pki.login_token import LoginToken
+    from ovenbird.pki.tokens import LoginToken
 
 STDIN = "-"
 REQUEST_TIMEOUT_S = 10.0
@@ -45,7 +45,7 @@ def login(servers: Servers, token: str, name: str, output: str) -> None:
     The cluster becomes the current context. Commands use it unless you pass --server, --lab or --context, or run them
     on a central host.
     """
-    from ovenbird.pki.login_token import read_login
+    from ovenbird.pki.tokens import read_login
 
     if not token and sys.stdin.isatty():
         token = click.prompt("Token", hide_input=True, err=True)
@@ -69,7 +69,7 @@ def _fetch_context(login_token: LoginToken) -> contexts.Context:
     """Verify the cluster's CA against the token, then fetch the context from the cluster."""
     from ovenbird.client.client import Client
     from ovenbird.client.remote import RemoteServer
-    from ovenbird.pki.pinning import pinned_certificates
+    from ovenbird.pki.tokens import pinned_certificates
 
     unverified = Client([RemoteServer(address) for address in login_token.doors])
     answers = (str(one.get("trusted", "")) for one in unverified.get_each("/v1/trusted", timeout_s=REQUEST_TIMEOUT_S))

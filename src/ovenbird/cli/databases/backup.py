@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ovenbird.cli.shell.changes import as_lines, attachment_lines, say_undo, summary, warn
-from ovenbird.cli.shell.force import force_option
 from ovenbird.cli.shell.groups import check_global_options
+from ovenbird.cli.shell.options import force_option
 from ovenbird.cli.shell.output import emit, output_option, say, table, visible
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.process.waiting import retry

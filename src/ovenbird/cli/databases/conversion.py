@@ -6,6 +6,8 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
+import click
+
 from ovenbird.cli.shell.client_needs import say_client_needs
 from ovenbird.cli.shell.operations import POLL_S, START_TIMEOUT_S, await_result
 from ovenbird.cli.shell.output import say
@@ -43,3 +45,23 @@ def _post(client: Client, path: str, body: Mapping[str, Any]) -> dict[str, Any]:
             if body["dry_run"] or time.monotonic() - began_s > limit_s:
                 raise
             time.sleep(POLL_S)
+
+
+# The option `--accept-risk` of `ovenbird init` and `ovenbird db convert`.
+
+STORED = "two-actives"
+"""The name of the risk in the API and in the cluster configuration. The option accepts it too."""
+
+
+class _Risk(click.Choice):  # type: ignore[type-arg]  # generic only in newer versions of click
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        if value != STORED:
+            super().convert(value, param, ctx)
+        return STORED
+
+
+accept_risk_option = click.option(
+    "--accept-risk",
+    type=_Risk(["split-brain"]),
+    help="Allow active-backup on two hosts without a witness or fencing, where a partition can make both active.",
+)

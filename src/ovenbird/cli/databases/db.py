@@ -7,19 +7,16 @@ from typing import Any
 
 import click
 
-from ovenbird.cli.databases.accept_risk import accept_risk_option
-from ovenbird.cli.databases.conversion import run_conversion
+from ovenbird.cli.databases.conversion import accept_risk_option, run_conversion
 from ovenbird.cli.databases.exec import exec_
 from ovenbird.cli.databases.losses import acknowledge, lost
 from ovenbird.cli.databases.recovery import recover
 from ovenbird.cli.databases.transfer import export, import_
 from ovenbird.cli.shell.completion import complete_kind
-from ovenbird.cli.shell.groups import AliasGroup, check_global_options
-from ovenbird.cli.shell.help_text import example_list
-from ovenbird.cli.shell.labels import label
+from ovenbird.cli.shell.groups import AliasGroup, check_global_options, example_list
 from ovenbird.cli.shell.operations import run_operation
 from ovenbird.cli.shell.options import WORD
-from ovenbird.cli.shell.output import emit, output_option, table
+from ovenbird.cli.shell.output import emit, label, output_option, table
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.model.errors import UserError
 

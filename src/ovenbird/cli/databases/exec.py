@@ -8,7 +8,7 @@ from pathlib import Path
 
 import click
 
-from ovenbird.cli.shell.help_text import example_list
+from ovenbird.cli.shell.groups import example_list
 from ovenbird.cli.shell.servers import Servers, lab_central
 from ovenbird.model.errors import UserError
 

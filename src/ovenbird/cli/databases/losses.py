@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from ovenbird.cli.shell.help_text import example_list
+from ovenbird.cli.shell.groups import example_list
 from ovenbird.cli.shell.options import WORD
 from ovenbird.cli.shell.output import emit, output_option, table
 from ovenbird.cli.shell.servers import Servers

@@ -115,7 +115,7 @@ def _collect(layout: Layout, host: str, name: str, target: Path) -> dict[str, An
 def known_secrets(layout: Layout, parts: Iterable[CollectedPart]) -> Iterator[str]:
     """Yield the secrets known on this host, so that they can be redacted wherever they appear."""
     from ovenbird.model.redaction import secrets_in
-    from ovenbird.process.system.local_secrets import local_secrets
+    from ovenbird.process.system.keys import local_secrets
 
     for part in parts:
         if part.name.endswith(".json") and part.text:

@@ -10,12 +10,10 @@ import click
 
 from ovenbird.cli.diagnosis.connectivity import connectivity
 from ovenbird.cli.shell.completion import complete_hosts
-from ovenbird.cli.shell.help_text import example_list
-from ovenbird.cli.shell.labels import label
+from ovenbird.cli.shell.groups import example_list
 from ovenbird.cli.shell.options import WORD
-from ovenbird.cli.shell.output import emit, escape_response, output_option, say
+from ovenbird.cli.shell.output import emit, escape_response, label, output_option, say, wrapped_table
 from ovenbird.cli.shell.servers import Servers
-from ovenbird.cli.shell.tables import wrapped_table
 from ovenbird.client.client import path_to
 from ovenbird.model.errors import Degraded, Unavailable
 

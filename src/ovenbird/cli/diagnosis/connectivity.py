@@ -9,12 +9,11 @@ import click
 
 from ovenbird.cli.diagnosis.trace import L4_PORT, endpoint_name
 from ovenbird.cli.shell.completion import complete_attached
-from ovenbird.cli.shell.help_text import example_list
+from ovenbird.cli.shell.groups import example_list
 from ovenbird.cli.shell.kinds import port_name
 from ovenbird.cli.shell.options import WORD
-from ovenbird.cli.shell.output import emit, output_option, say
+from ovenbird.cli.shell.output import emit, output_option, say, wrapped_table
 from ovenbird.cli.shell.servers import Servers
-from ovenbird.cli.shell.tables import wrapped_table
 from ovenbird.client.client import path_to
 from ovenbird.model.errors import Degraded, Unavailable
 

@@ -8,12 +8,11 @@ from typing import Any
 import click
 
 from ovenbird.cli.shell.completion import complete_kind
-from ovenbird.cli.shell.help_text import example_list
+from ovenbird.cli.shell.groups import example_list
 from ovenbird.cli.shell.kinds import kind_of
 from ovenbird.cli.shell.options import WORD
-from ovenbird.cli.shell.output import emit, output_option, say
+from ovenbird.cli.shell.output import emit, output_option, say, wrapped_table
 from ovenbird.cli.shell.servers import Servers
-from ovenbird.cli.shell.tables import wrapped_table
 from ovenbird.client.client import path_to
 from ovenbird.model.errors import Degraded, Down, UserError
 

@@ -14,9 +14,8 @@ import click
 from ovenbird.cli.gateways.drain import settled_verdict, unsafe_error, verdict_lines
 from ovenbird.cli.shell.completion import complete_gateways, complete_kind
 from ovenbird.cli.shell.options import WORD
-from ovenbird.cli.shell.output import ago, emit, output_option, say, table
+from ovenbird.cli.shell.output import WIDE, ago, emit, output_option, say, table, wide_output_option, wrapped_table
 from ovenbird.cli.shell.servers import Servers
-from ovenbird.cli.shell.tables import WIDE, wide_output_option, wrapped_table
 from ovenbird.client.client import Client, path_to
 from ovenbird.model.errors import Timeout
 from ovenbird.process.waiting import attempts

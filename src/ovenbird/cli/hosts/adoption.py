@@ -13,9 +13,8 @@ from ovenbird.host.adoption import existing_ovn, take_over
 from ovenbird.install.address_moves import future_bridges, is_userspace
 from ovenbird.install.this_host import ThisHost
 from ovenbird.model.cluster import Cluster, Host, Role
-from ovenbird.model.errors import Problem, UserError
+from ovenbird.model.errors import Problem, UserError, preflight_error
 from ovenbird.model.layout import Layout
-from ovenbird.model.preflight import preflight_error
 from ovenbird.plan.adoption.inventory import Subject, writes
 from ovenbird.plan.adoption.settings import ExistingOvn, adoption_of, cluster_settings
 from ovenbird.plan.chassis.switch import Datapath

@@ -35,15 +35,12 @@ def agent(cluster_file: Path | None, node: str, root: Path, verbose: bool) -> No
 
     from ovenbird.agent.cluster_config import read_cluster_config
     from ovenbird.agent.hosts.removal import leave
-    from ovenbird.agent.identity import find_host, node_name
-    from ovenbird.agent.lock import agent_lock
+    from ovenbird.agent.identity import agent_lock, find_host, node_name
     from ovenbird.agent.main import Agent, ExitReason
-    from ovenbird.agent.runtime import start_logging
-    from ovenbird.agent.timer_slack import CoalescingLoop
-    from ovenbird.agent.watchdog import run_with_watchdog
+    from ovenbird.agent.runtime import CoalescingLoop, run_with_watchdog, start_logging
     from ovenbird.model.layout import Layout
     from ovenbird.process.daemons.pidfd import require_pidfd
-    from ovenbird.process.system.local_secrets import restrict_old_files
+    from ovenbird.process.system.keys import restrict_old_files
 
     require_pidfd()
     faulthandler.enable()  # prints a traceback when systemd's watchdog kills a hung agent

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from ovenbird.cli.access.ca_options import ca_options, read_ca_options
-from ovenbird.cli.databases.accept_risk import accept_risk_option
+from ovenbird.cli.access.certificates import ca_options, read_ca_options
+from ovenbird.cli.databases.conversion import accept_risk_option
 from ovenbird.cli.shell.options import WORD
 from ovenbird.cli.shell.output import emit, output_option, say
 from ovenbird.model.errors import Problem, Refused, UserError
@@ -372,7 +372,7 @@ def _detect_host(
     name: str, address: str, option: str, uplinks: dict[str, str], chassis: str, adopter: Adopter | None
 ) -> ThisHost:
     from ovenbird.install.this_host import detect_host
-    from ovenbird.model.preflight import preflight_error
+    from ovenbird.model.errors import preflight_error
 
     endpoint = adopter.found.address.partition(",")[0] if adopter is not None else ""
     host, problems = detect_host(name, address or endpoint, uplinks, option)

@@ -10,14 +10,13 @@ from typing import Any
 from ovenbird.cli.shell.output import say
 from ovenbird.install import programs
 from ovenbird.install.address_moves import move_problems
-from ovenbird.install.distribution import installs_packages, is_tested, os_release
 from ovenbird.install.firewall import check_host, check_witness
 from ovenbird.install.join import check_joinable, first_cluster
+from ovenbird.install.system_setup import installs_packages, is_tested, os_release
 from ovenbird.install.this_host import ThisHost
 from ovenbird.model.cluster import Cluster, Host, Role
-from ovenbird.model.errors import Problem, Unavailable, UserError
+from ovenbird.model.errors import Problem, Unavailable, UserError, preflight_error
 from ovenbird.model.layout import Layout
-from ovenbird.model.preflight import preflight_error
 from ovenbird.pacemaker.status import own_addresses
 from ovenbird.pki.join_client import JoinClient
 from ovenbird.pki.tokens import Token

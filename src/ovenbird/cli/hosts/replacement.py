@@ -1,4 +1,4 @@
-"""`ovenbird host replace`."""
+"""`ovenbird host replace`, and the output that it shares with `ovenbird host remove`."""
 
 from __future__ import annotations
 
@@ -7,14 +7,33 @@ from typing import Any
 
 import click
 
-from ovenbird.cli.hosts.removal import removed_text
 from ovenbird.cli.shell.client_needs import say_client_needs
 from ovenbird.cli.shell.completion import complete_kind
-from ovenbird.cli.shell.force import force_option
 from ovenbird.cli.shell.operations import START_TIMEOUT_S, await_result
-from ovenbird.cli.shell.options import WORD
+from ovenbird.cli.shell.options import WORD, force_option
 from ovenbird.cli.shell.output import emit, output_option, say
 from ovenbird.cli.shell.servers import Servers
+from ovenbird.model.problems import first_few
+
+# The output of a removal, shared by `ovenbird host remove` and `ovenbird host replace`.
+
+
+def removed_text(answer: Mapping[str, Any]) -> str:
+    """Return what was removed, with the quorum check of each step."""
+    done = "would leave" if answer["dry_run"] else "left"
+    lines = [
+        f"{one['database']}: member {one['sid']} of {one['host']} {done}: {one['arithmetic']}"
+        for one in answer["removed"]
+    ]
+    if left := answer.get("left"):
+        routers = f"; it was the active gateway for {', '.join(left['routers'])}" if left["routers"] else ""
+        lines.append(f"{left['host']} {'would leave' if answer['dry_run'] else 'has left'} the cluster{routers}")
+        if left.get("workloads"):
+            lines.append(f"{'would be ' if answer['dry_run'] else ''}disconnected: {first_few(left['workloads'])}")
+    return "\n".join(lines)
+
+
+# `ovenbird host replace`.
 
 
 @click.command(epilog="Example: ovenbird host replace c3 c4")

@@ -1,14 +1,16 @@
-"""`ovenbird apply`."""
+"""`ovenbird apply` and `ovenbird plan`."""
 
 from __future__ import annotations
 
 import click
 
 from ovenbird.cli.objects.manifests import FilesCommand, documents, files_option
-from ovenbird.cli.shell.changes import as_lines, say_undo, summary, warn
-from ovenbird.cli.shell.force import apply_force_option
+from ovenbird.cli.shell.changes import as_diff, as_lines, effective, say_undo, summary, warn, widenings
+from ovenbird.cli.shell.options import apply_force_option
 from ovenbird.cli.shell.output import emit, output_option, say
 from ovenbird.cli.shell.servers import Servers
+
+# `ovenbird apply`.
 
 APPLY_TIMEOUT_S = 120.0
 """Deadline for the change itself; 11,000 objects take a few seconds."""
@@ -57,3 +59,33 @@ def apply(
     say_undo(answer)
     realised = wait_for(client, answer["revision"], timeout_s)
     finish(ctx, {**answer, "realised": realised}, output, text, shortfall(realised, timeout_s))
+
+
+# `ovenbird plan`.
+
+
+@click.command(cls=FilesCommand, epilog="Example: ovenbird plan -f networks.yaml --exit-code")
+@files_option(required=True)
+@click.option("--exit-code", is_flag=True, help="Exit with 1 if there are changes, as diff does.")
+@apply_force_option
+@output_option
+@click.pass_context
+def plan(ctx: click.Context, files: tuple[str, ...], exit_code: bool, force: bool, output: str) -> None:
+    """Show what apply would change.
+
+    Compares the manifests with the cluster's desired state, field by field: + marks an object to create, and ~ an
+    object to update. Nothing is changed. Invalid input fails as it would with apply.
+    """
+    servers: Servers = ctx.obj
+    body = {"documents": documents(files), "dry_run": True, "force": force}
+    answer = servers.client().post("/v1/apply", body, timeout_s=APPLY_TIMEOUT_S)
+    changes = answer["changes"]
+    warn(answer, with_widenings=False)  # they are part of the plan
+
+    def render() -> str:
+        end = f"Plan: {summary(changes, planned=True)} (against revision {answer['revision']})."
+        return "\n".join(filter(None, (as_diff(changes), *widenings(answer), end)))
+
+    emit(answer, output, render)
+    if exit_code and effective(changes):
+        ctx.exit(1)

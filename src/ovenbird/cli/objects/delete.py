@@ -10,9 +10,9 @@ import click
 from ovenbird.cli.objects.apply import APPLY_TIMEOUT_S
 from ovenbird.cli.objects.manifests import FilesCommand, documents, files_option
 from ovenbird.cli.shell.changes import as_lines, say_undo, summary, warn
-from ovenbird.cli.shell.force import force_option
-from ovenbird.cli.shell.help_text import example_list
+from ovenbird.cli.shell.groups import example_list
 from ovenbird.cli.shell.kinds import named, objects_argument
+from ovenbird.cli.shell.options import force_option
 from ovenbird.cli.shell.output import emit, output_option, say
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.client.client import Client, path_to

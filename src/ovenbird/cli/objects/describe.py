@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from ovenbird.cli.shell.help_text import example_list
+from ovenbird.cli.shell.groups import example_list
 from ovenbird.cli.shell.kinds import named, objects_argument
 from ovenbird.cli.shell.output import emit, outline, output_option, scalar, with_empties
 from ovenbird.cli.shell.servers import Servers

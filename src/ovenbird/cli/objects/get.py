@@ -9,12 +9,11 @@ from typing import Any
 import click
 
 from ovenbird.cli.shell.completion import complete_kind
-from ovenbird.cli.shell.help_text import example_list
+from ovenbird.cli.shell.groups import example_list
 from ovenbird.cli.shell.kinds import ALIASES, named, objects_argument
 from ovenbird.cli.shell.options import WORD
-from ovenbird.cli.shell.output import emit, say, scalar, table, with_empties
+from ovenbird.cli.shell.output import WIDE, emit, say, scalar, table, wide_output_option, with_empties
 from ovenbird.cli.shell.servers import Servers
-from ovenbird.cli.shell.tables import WIDE, wide_output_option
 from ovenbird.client.client import Client, path_to
 from ovenbird.model.errors import Unavailable
 

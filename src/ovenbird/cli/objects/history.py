@@ -6,8 +6,8 @@ import click
 
 from ovenbird.cli.objects.apply import APPLY_TIMEOUT_S
 from ovenbird.cli.shell.changes import as_diff, as_lines, attachment_lines, say_undo, summary, warn
-from ovenbird.cli.shell.force import force_option
-from ovenbird.cli.shell.help_text import example_list
+from ovenbird.cli.shell.groups import example_list
+from ovenbird.cli.shell.options import force_option
 from ovenbird.cli.shell.output import emit, output_option, say
 from ovenbird.cli.shell.servers import Servers
 

@@ -1,4 +1,4 @@
-"""Client for this host's API, which is briefly unavailable when the agent restarts after a host change."""
+"""The API clients that commands use."""
 
 from __future__ import annotations
 
@@ -8,9 +8,20 @@ from collections.abc import Iterator
 from functools import cache
 from typing import Any
 
-from ovenbird.cli.shell.escaping_client import EscapingClient
+from ovenbird.cli.shell.output import escape_response
+from ovenbird.client.client import Client, Server
 from ovenbird.model.errors import Unavailable
 from ovenbird.process.waiting import attempts
+
+
+class EscapingClient(Client):
+    """A client whose responses are safe to print. With JSON or YAML output, they are left unchanged."""
+
+    def request_one(self, server: Server, method: str, path: str, body: Any, *, timeout_s: float) -> dict[str, Any]:
+        """Send a request to one server and escape the response."""
+        answer: dict[str, Any] = escape_response(super().request_one(server, method, path, body, timeout_s=timeout_s))
+        return answer
+
 
 LOCK_TIMEOUT_S = 5.0
 """Time from `systemctl start` until the agent holds its lock, on a busy host."""
@@ -30,7 +41,7 @@ def is_central_host() -> bool:
 @cache
 def is_expected() -> bool:
     """Whether an agent that serves the API is running or starting on this host."""
-    from ovenbird.agent.lock import is_agent_running
+    from ovenbird.agent.identity import is_agent_running
     from ovenbird.model.layout import Layout
 
     for _ in attempts(LOCK_TIMEOUT_S, POLL_S, strict=True):

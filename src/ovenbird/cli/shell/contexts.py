@@ -14,7 +14,7 @@ from http.client import HTTPConnection, HTTPException, HTTPResponse
 from pathlib import Path
 from typing import Any
 
-from ovenbird.cli.shell.escaping_client import EscapingClient
+from ovenbird.cli.shell.api_client import EscapingClient
 from ovenbird.cli.shell.output import say
 from ovenbird.client.client import Server
 from ovenbird.client.remote import CONTEXT_HEADER, RemoteServer

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import inspect
+
 import click
 
 from ovenbird.cli.commands import BUNDLE_COMMANDS, LOCAL_ONLY, NOT_FOR_LABS, OLD_NAMES
@@ -76,3 +78,19 @@ def _old_names(ctx: click.Context) -> dict[str, str]:
     """Return the old names within a group, each with the command's current full name."""
     prefix = _prefix(ctx)
     return {old.removeprefix(prefix): new for old, new in OLD_NAMES.items() if old.rpartition(" ")[0] == prefix.strip()}
+
+
+# Formatting of command help.
+
+
+def example_list(*commands: str) -> str:
+    """Return an epilog with one example per line, which click does not rewrap."""
+    return "\n  ".join(("\b\nExamples:", *commands))
+
+
+def use_full_summaries(command: click.Command) -> None:
+    """Make listings show the whole first paragraph of a command and its subcommands. By default, click truncates it."""
+    command.short_help = " ".join(inspect.cleandoc(command.help or "").partition("\n\n")[0].split())
+    if isinstance(command, click.Group):
+        for subcommand in command.commands.values():
+            use_full_summaries(subcommand)

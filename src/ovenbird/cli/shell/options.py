@@ -1,7 +1,4 @@
-"""A parameter type for names, which must be valid UTF-8 and not empty.
-
-An unset shell variable expands to an empty argument, which the code below would take to mean "all" or "the default".
-"""
+"""Options and parameter types that many commands share."""
 
 from __future__ import annotations
 
@@ -9,6 +6,10 @@ from typing import Any
 
 import click
 from click.core import ParameterSource
+
+# A parameter type for names, which must be valid UTF-8 and not empty.
+#
+# An unset shell variable expands to an empty argument, which the code below would take to mean "all" or "the default".
 
 UNSET = "it is empty; is a shell variable unset?"
 
@@ -32,3 +33,12 @@ class Word(click.ParamType):  # type: ignore[type-arg]  # generic only in newer 
 
 
 WORD = Word()
+
+# The option `--force` for commands that refuse to disconnect running workloads.
+
+force_option = click.option("--force", is_flag=True, help="Proceed even if running workloads would be disconnected.")
+apply_force_option = click.option(
+    "--force",
+    is_flag=True,
+    help="Proceed even if running workloads would be disconnected or an uplink does not exist yet.",
+)

@@ -42,8 +42,7 @@ class Servers:
             from ovenbird.cli.shell.contexts import ContextClient
 
             return ContextClient(context)
-        from ovenbird.cli.shell.api_client import LocalClient
-        from ovenbird.cli.shell.escaping_client import EscapingClient
+        from ovenbird.cli.shell.api_client import EscapingClient, LocalClient
 
         sockets = self.sockets()
         return LocalClient(sockets) if sockets == (LOCAL_SOCKET,) else EscapingClient(sockets)

@@ -11,10 +11,9 @@ from typing import Any
 import click
 
 from ovenbird.cli.shell.changes import as_diff
-from ovenbird.cli.shell.help_text import example_list
-from ovenbird.cli.shell.output import dumped, emit, output_option, say, visible
+from ovenbird.cli.shell.groups import example_list
+from ovenbird.cli.shell.output import dumped, emit, output_option, say, visible, wrapped_table
 from ovenbird.cli.shell.servers import Servers
-from ovenbird.cli.shell.tables import wrapped_table
 from ovenbird.model.errors import UserError
 
 HISTORY_TIMEOUT_S = 120.0

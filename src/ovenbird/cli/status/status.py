@@ -10,12 +10,10 @@ from typing import Any
 import click
 
 from ovenbird.cli.gateways.gateway import since
-from ovenbird.cli.shell.help_text import example_list
-from ovenbird.cli.shell.labels import label
+from ovenbird.cli.shell.groups import example_list
 from ovenbird.cli.shell.operations import detail_text
-from ovenbird.cli.shell.output import ago, emit, say, table
+from ovenbird.cli.shell.output import WIDE, ago, emit, label, say, table, wide_output_option, wrapped_table
 from ovenbird.cli.shell.servers import Servers
-from ovenbird.cli.shell.tables import WIDE, wide_output_option, wrapped_table
 from ovenbird.cli.status.pause import as_text as paused
 from ovenbird.model.errors import Degraded, Down, Unavailable
 from ovenbird.model.problems import first_few

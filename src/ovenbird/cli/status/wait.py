@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from ovenbird.cli.shell.help_text import example_list
+from ovenbird.cli.shell.groups import example_list
 from ovenbird.cli.shell.output import emit, output_option, table
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.cli.status.status import fetch_status

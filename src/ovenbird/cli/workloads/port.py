@@ -2,25 +2,97 @@
 
 from __future__ import annotations
 
+import os
+import shlex
 import time
+from collections.abc import Sequence
+from pathlib import Path
 from typing import Any
 
 import click
 
 from ovenbird.cli.shell.completion import complete_attached, complete_hosts, complete_kind
-from ovenbird.cli.shell.force import force_option
-from ovenbird.cli.shell.help_text import example_list
+from ovenbird.cli.shell.groups import example_list
 from ovenbird.cli.shell.kinds import port_name
-from ovenbird.cli.shell.options import WORD
-from ovenbird.cli.shell.output import emit, outline, output_option, say
+from ovenbird.cli.shell.options import WORD, force_option
+from ovenbird.cli.shell.output import WIDE, emit, outline, output_option, say, wide_output_option, wrapped_table
 from ovenbird.cli.shell.servers import Servers
-from ovenbird.cli.shell.tables import WIDE, wide_output_option, wrapped_table
+from ovenbird.cli.status.wait import wait_for
 from ovenbird.cli.status.workloads import guests, rows_of, workload_of, workloads
-from ovenbird.cli.workloads.namespace_exec import exec_in_namespace
-from ovenbird.cli.workloads.port_flows import wait_flows
 from ovenbird.client.client import Client, path_to
-from ovenbird.model.errors import Timeout, UserError
+from ovenbird.model.errors import Refused, Timeout, UserError
 from ovenbird.process.waiting import attempts
+
+# The last step of `port attach --wait`: a workload is reachable only once the other chassis have its flows.
+
+FLOWS_POLL_S = 0.1
+CHASSIS_TIMEOUT_S = 10.0
+"""How long to wait for the chassis. One that is down or unreachable must not fail every attachment."""
+
+
+def wait_flows(client: Client, ports: Sequence[str], node: str, timeout_s: float, *, deadline: float) -> None:
+    """Wait until SB binds the ports to the host, or raise `Timeout`. Then wait for the chassis; warn if any lag."""
+    for port in ports:
+        for _ in attempts(deadline - time.monotonic(), FLOWS_POLL_S):
+            # A server of an older version does not report the host.
+            if client.get(path_to("objects", "Port", port)).get("host", node) == node:
+                break
+        else:
+            raise Timeout(
+                f"Port/{port} is not up after {timeout_s:g} s",
+                code="not_attached",
+                evidence=f"its interface is on {node}, but SB does not show that ovn-controller has claimed it",
+                hint="see `ovenbird status`",
+            )
+    # nb_cfg is incremented after the claim, so a chassis that confirms it has seen the claim.
+    left_s = min(CHASSIS_TIMEOUT_S, max(0.0, deadline - time.monotonic()))
+    if (realised := wait_for(client, None, left_s))["state"] != "done":
+        say(f"warning: attached, but not reachable from every chassis yet: {realised['detail']}; see `ovenbird status`")
+
+
+# Executes a command in a workload's network namespace, on this host or on a node of the selected lab.
+
+NAMESPACES = Path("/run/netns")
+
+
+def exec_in_namespace(servers: Servers, port: str, command: list[str]) -> None:
+    """Replace this process with a command in a port's namespace. Raises an error if that is not possible."""
+    found = workload_of(servers.client(), port)
+    if found is None:
+        raise UserError(
+            f"Port/{port} is not attached",
+            code="not_found",
+            hint=f"attach it with `ovenbird port attach {shlex.quote(port)} --node HOST`",
+        )
+    node, spec = str(found["node"]), found["spec"]
+    if spec.get("type") != "namespace":
+        raise Refused(
+            f"Port/{port} is the interface {spec.get('interface')} on {node}, not a namespace",
+            code="no_namespace",
+            hint="use the console of the virtual machine or container behind that interface",
+        )
+    inside = ["ip", "netns", "exec", port, *command]
+    if lab := servers.target_lab():
+        from ovenbird_lab.lab.lab import Lab
+
+        Lab.open(lab).node(node).exec(inside)
+    if not _is_here(node, port):
+        raise Refused(
+            f"Port/{port} is on another host, {node}",
+            code="elsewhere",
+            hint=f"run this on that host: {shlex.join(inside)}",
+        )
+    if os.geteuid() != 0:
+        raise UserError("entering a namespace requires root", hint=f"sudo {shlex.join(inside)}")
+    os.execvp(inside[0], inside)
+
+
+def _is_here(node: str, port: str) -> bool:
+    from ovenbird.agent.identity import node_name
+    from ovenbird.model.layout import Layout
+
+    return node_name(Layout(Path("/"))) == node and (NAMESPACES / port).exists()
+
 
 POLL_S = 0.2
 

@@ -13,8 +13,7 @@ from collections.abc import Callable, Coroutine
 from dataclasses import replace
 from typing import Any
 
-from ovenbird.controller.election.views import NbView, PulseView, StoreView
-from ovenbird.controller.election.watchdog import Watchdog
+from ovenbird.controller.election.views import NbView, PulseView, StoreView, Watchdog
 from ovenbird.controller.events import (
     LEADERSHIP_CLAIM_FAILED,
     LEADERSHIP_LOST,
@@ -22,11 +21,12 @@ from ovenbird.controller.events import (
     LEADERSHIP_WON,
     Events,
 )
-from ovenbird.controller.store.committing import Trace, commit_traced
 from ovenbird.controller.store.fence import (
     FENCE_INDEX,
+    Trace,
     begin_fenced,
     claim_nb,
+    commit_traced,
     raise_epoch,
     stamp,
     write_probe_in_store,
@@ -51,7 +51,7 @@ from ovenbird.plan.election.leadership import (
     decide,
     next_candidacy_s,
 )
-from ovenbird.plan.raft.consistency import INCONSISTENT
+from ovenbird.plan.raft.peer_reports import INCONSISTENT
 from ovenbird.process.waiting import wait_event
 
 LOCK = "ovenbird_controller"

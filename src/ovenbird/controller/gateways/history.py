@@ -18,8 +18,7 @@ from ovenbird.controller.events import GATEWAY_CHANGE_UNTOLD, GATEWAY_CHANGED, E
 from ovenbird.controller.gateways.estimates import GatewayEstimates
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.controller.store import event_log
-from ovenbird.controller.store.committing import Trace, commit_traced
-from ovenbird.controller.store.fence import begin_in_store
+from ovenbird.controller.store.fence import Trace, begin_in_store, commit_traced
 from ovenbird.controller.store.records import EventRecord, GatewayChangeRecord, gateway_change_uuid
 from ovenbird.controller.store.store import Store
 from ovenbird.model.problems import first_few

@@ -12,9 +12,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from ovenbird.controller.gateways.latest import latest_changes
 from ovenbird.controller.gateways.scheduler import placement_in_nb
-from ovenbird.controller.gateways.view import GatewayView
+from ovenbird.controller.gateways.view import GatewayView, latest_changes
 from ovenbird.controller.ovn.nb_watch import NbWatch
 from ovenbird.controller.store.marks import require_same_operations
 from ovenbird.controller.store.records import GatewayChangeRecord, gateway_uuid, preferred_gateway_uuid
@@ -30,8 +29,7 @@ from ovenbird.plan.gateways.moves import PendingFailback, drain_moves, rebalanci
 from ovenbird.plan.gateways.readiness import Readiness
 from ovenbird.plan.gateways.rebalance import Move
 from ovenbird.plan.objects.rows import Placement
-from ovenbird.plan.operations.conflicts import conflict_error
-from ovenbird.plan.operations.host_changes import undrain_conflict
+from ovenbird.plan.operations.conflicts import conflict_error, undrain_conflict
 
 READY_TIMEOUT_S = 4.0
 MAX_SHOWN = 3

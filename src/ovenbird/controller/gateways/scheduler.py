@@ -43,7 +43,7 @@ from ovenbird.plan.gateways.partition import Pair, Partition, format_partitions,
 from ovenbird.plan.gateways.placement import RouterNeed, is_eligible, renumbered, schedule
 from ovenbird.plan.gateways.rebalance import Move
 from ovenbird.plan.northbound.dirty import dirty_by_placement
-from ovenbird.plan.northbound.index import NbIndex
+from ovenbird.plan.northbound.view import NbIndex
 from ovenbird.plan.objects.gateway_ports import (
     ACTIVE_ACTIVE,
     SHARED,

@@ -13,16 +13,16 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from ovenbird.controller.gateways.foreign_ports import ForeignPorts
 from ovenbird.controller.gateways.scheduler import router_states
 from ovenbird.controller.ovn.sb_watch import SbWatch
-from ovenbird.controller.store.records import NodeRecord
+from ovenbird.controller.store.records import GatewayChangeRecord, NodeRecord
 from ovenbird.controller.store.store import Store
 from ovenbird.model.cluster import Role
+from ovenbird.model.replies import ActiveSince
 from ovenbird.model.reports.facts import NO_FACTS, DaemonReport
 from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S, is_reporting, is_silent
 from ovenbird.model.reports.sections import CpuPressureReport
 from ovenbird.plan.backups.sb_seed import RESTORED_KEY
 from ovenbird.plan.gateways import partition
-from ovenbird.plan.gateways.bfd import bfd_timers
-from ovenbird.plan.gateways.dead_peers import BfdEndpoint, dead_peers
+from ovenbird.plan.gateways.bfd import BfdEndpoint, bfd_timers, dead_peers
 from ovenbird.plan.gateways.failback import Gateways, RouterState
 from ovenbird.plan.gateways.foreign_lists import ForeignPort
 from ovenbird.plan.gateways.foreign_states import gateway_physnets, router_state
@@ -288,3 +288,23 @@ def _incarnation(node: NodeRecord | None) -> str:
         return ""
     pids = [node.facts.daemons.get(name, DaemonReport()).pid for name in REQUIRED_DAEMONS]
     return f"{node.boot_id} {pids}"
+
+
+# When and why each router moved to its active gateway, according to the stored gateway history.
+
+
+def latest_changes(changes: Mapping[tuple[int, str], GatewayChangeRecord]) -> dict[str, GatewayChangeRecord]:
+    """Return the latest change of each gateway port."""
+    found: dict[str, GatewayChangeRecord] = {}
+    for change in changes.values():
+        if change.router not in found or found[change.router].at_ms < change.at_ms:
+            found[change.router] = change
+    return found
+
+
+def active_since(latest: Mapping[str, GatewayChangeRecord], port: str, active: str | None) -> ActiveSince:
+    """Return when (Unix ms) and why a gateway port moved to `active`; both are None if no longer recorded."""
+    last = latest.get(port)
+    if last is None or not active or last.after != active:
+        return {"since_ms": None, "cause": None}
+    return {"since_ms": last.at_ms, "cause": last.cause}

@@ -16,8 +16,7 @@ from ovenbird.controller.store.marks import drop_mark, put_mark
 from ovenbird.controller.store.store import Store
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.records.marks import HEARTBEAT_LOCKS_MARK
-from ovenbird.model.reports.heartbeat import is_silent
-from ovenbird.model.reports.heartbeat_locks import HELD, LARGE_CLUSTER, REPLY_S, WATCHED, lock_name
+from ovenbird.model.reports.heartbeat import HELD, LARGE_CLUSTER, REPLY_S, WATCHED, is_silent, lock_name
 from ovenbird.ovsdb import OvsdbError
 
 CHECK_INTERVAL_S = 1.0

@@ -21,8 +21,7 @@ from ovenbird.model.lenient_json import from_json, to_json
 from ovenbird.model.objects.kinds import Host
 from ovenbird.model.records.identity import as_uuid
 from ovenbird.model.records.marks import JOIN_MARK, LEFT_MARK
-from ovenbird.model.records.membership import Installation, Removal
-from ovenbird.model.records.removed_hosts import removal_time_s
+from ovenbird.model.records.membership import Installation, Removal, removal_time_s
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import Transaction
 from ovenbird.pki.ca import BACKDATE, join_id_of

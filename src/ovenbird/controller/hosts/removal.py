@@ -1,8 +1,4 @@
-"""Deletes a Host object and every record that refers to the host.
-
-The rest follows automatically: the host's agent stops its daemons, the leaders remove its database members, and the
-active controller deletes its rows (`ovenbird.controller.reconcile.hosts`).
-"""
+"""What the removal or replacement of a host deletes and keeps."""
 
 from __future__ import annotations
 
@@ -12,17 +8,22 @@ from ovenbird.controller.hosts import joins
 from ovenbird.controller.hosts.join_tokens import TABLE as TOKEN_TABLE
 from ovenbird.controller.store import history
 from ovenbird.controller.store.event_log import ChangeSummary
-from ovenbird.controller.store.marks import change_marks
+from ovenbird.controller.store.marks import change_marks, drop_mark, put_mark
 from ovenbird.controller.store.records import CLUSTER_UUID, gateway_uuid, object_uuid
 from ovenbird.controller.store.state import DeclaredState
 from ovenbird.controller.store.unpacking import unpack_first
 from ovenbird.controller.store.writer import Proposal
 from ovenbird.model.objects.kinds import Host, Key
-from ovenbird.model.records.marks import REMOVED_MARK, RENEWAL_MARK
-from ovenbird.model.records.removed_hosts import with_removed
+from ovenbird.model.records.marks import REMOVED_MARK, RENEWAL_MARK, REPLACED_MARK
+from ovenbird.model.records.membership import with_removed
 from ovenbird.ovsdb import Transaction
 from ovenbird.plan.objects.change import change_of
 from ovenbird.plan.objects.rows import row_uuid
+
+# Deletes a Host object and every record that refers to the host.
+#
+# The rest follows automatically: the host's agent stops its daemons, the leaders remove its database members, and the
+# active controller deletes its rows (`ovenbird.controller.reconcile.hosts`).
 
 
 def delete_host(state: DeclaredState, name: str, txn: Transaction) -> Proposal[None]:
@@ -47,3 +48,27 @@ def delete_host(state: DeclaredState, name: str, txn: Transaction) -> Proposal[N
         text=f"removed {name} from the cluster", subject=str(key), revision=revision, previous=previous
     )
     return Proposal(None, txn, lambda: state.inventory.get(key) is None, rows=4, summary=summary)
+
+
+# Keeps the settings of a host that is being replaced, for a successor that joins after the host has been removed.
+#
+# They can contain BGP passwords. So they are not in the operation's record, which the API shows to every user.
+
+
+def settings_of(state: DeclaredState, name: str) -> Host | None:
+    """Return a host's saved settings, or None if there are none that this version can read."""
+    try:
+        return Host.model_validate_json(state.marks.get(REPLACED_MARK + name, ""))
+    except ValueError:
+        return None
+
+
+def save(state: DeclaredState, name: str, settings: Host) -> Proposal[None]:
+    """Propose to save a host's settings."""
+    text = settings.model_dump_json(exclude_defaults=True)
+    return put_mark(state, REPLACED_MARK + name, text, f"saved the settings of {name} for its successor")
+
+
+def forget(state: DeclaredState, name: str) -> Proposal[None]:
+    """Propose to delete a host's saved settings."""
+    return drop_mark(state, REPLACED_MARK + name, f"deleted the saved settings of {name}")

@@ -19,8 +19,7 @@ from ovenbird.ovsdb import ChangeSet, Client, DeadlineExceeded, Replica
 from ovenbird.plan.capabilities import Capabilities
 from ovenbird.plan.election.leadership import CONTROL_TABLE, CONTROL_UUID, Control, read_control
 from ovenbird.plan.gateways.foreign_lists import TABLES as ROUTER_TABLES
-from ovenbird.plan.northbound.index import NbIndex
-from ovenbird.plan.northbound.view import WATCHED_COLUMNS
+from ovenbird.plan.northbound.view import WATCHED_COLUMNS, NbIndex
 from ovenbird.process.system.keys import tls_of
 
 GLOBAL_COLUMNS = ("nb_cfg", "sb_cfg", "hv_cfg", "nb_cfg_timestamp", "sb_cfg_timestamp", "options", "external_ids")

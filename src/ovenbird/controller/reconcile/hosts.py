@@ -1,20 +1,24 @@
-"""Deletes what removed hosts have left behind: first their chassis, then their host report.
-
-A running host cleans up after itself when it leaves. Only the active controller writes, and only for Ovenbird's own
-hosts: a chassis managed by other software has no host report, and was not inserted by a restore.
-"""
+"""Cleans up after hosts that have joined, changed their name or been removed."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 
 from ovenbird.controller.events import HOST_FORGOTTEN, Events
+from ovenbird.controller.hosts import join_tokens
 from ovenbird.controller.ovn.sb_watch import SbWatch
 from ovenbird.controller.store.store import Store
+from ovenbird.model.errors import Timeout, Unavailable
 from ovenbird.ovsdb import OvsdbError, Transaction
 from ovenbird.plan.backups.sb_seed import RESTORED_KEY
 from ovenbird.plan.objects.rows import row_uuid
+
+# Deletes what removed hosts have left behind: first their chassis, then their host report.
+#
+# A running host cleans up after itself when it leaves. Only the active controller writes, and only for Ovenbird's own
+# hosts: a chassis managed by other software has no host report, and was not inserted by a restore.
 
 CHECK_INTERVAL_S = 2.0
 GRACE_S = 15.0
@@ -73,3 +77,37 @@ class RemovedHostCleanup:
         except OvsdbError:
             return  # the next check retries
         self._events.emit(HOST_FORGOTTEN, host=host)
+
+
+# Writes a host's new `hostname` to its Chassis row.
+#
+# SB's RBAC does not let ovn-controller change that column, and every transaction that tries to is refused.
+
+HOSTNAMES_INTERVAL_S = 2.0
+
+
+async def keep_chassis_hostnames(store: Store, sb: SbWatch, *, is_leader: Callable[[], bool]) -> None:
+    """Check periodically until cancelled, while this process is the active controller."""
+    while True:
+        await asyncio.sleep(HOSTNAMES_INTERVAL_S)
+        rows = sb.chassis() if is_leader() and sb.synced else {}
+        wanted = [(host.name, host.hostname or host.name) for host in store.cluster.hosts]
+        stale = {rows[host].uuid: name for host, name in wanted if host in rows and rows[host]["hostname"] != name}
+        if stale:
+            txn = Transaction("ovenbird: the declared hostnames")
+            for uuid, hostname in stale.items():
+                txn.update("Chassis", {"hostname": hostname}, uuid=uuid)
+            with suppress(OvsdbError):  # the next check retries
+                await sb.client.transact(txn, timeout_s=WRITE_S)
+
+
+TOKENS_INTERVAL_S = 1.0
+
+
+async def delete_used_join_tokens(store: Store, is_leader: Callable[[], bool]) -> None:
+    """Delete used join tokens while this process is the active controller, until cancelled."""
+    while True:
+        await asyncio.sleep(TOKENS_INTERVAL_S)
+        if is_leader() and store.synced and join_tokens.finished(store.state):
+            with suppress(Timeout, Unavailable):  # the next round tries again
+                await store.write(lambda: join_tokens.delete(store.state, join_tokens.finished(store.state)))

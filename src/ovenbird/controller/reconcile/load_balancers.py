@@ -1,4 +1,4 @@
-"""Marks load balancer targets offline if no host can probe them because the port is unbound or its host is dead."""
+"""Keeps the health checks of load balancers true when a target's host dies or a virtual IP moves."""
 
 from __future__ import annotations
 
@@ -7,7 +7,10 @@ import contextlib
 from collections.abc import Callable, Mapping
 
 from ovenbird.controller.events import TARGETS_LOST, Events
+from ovenbird.controller.ovn.nb_watch import NbWatch
 from ovenbird.controller.ovn.sb_watch import SbWatch
+from ovenbird.controller.store.store import Store
+from ovenbird.model.objects.kinds import Key, Port
 from ovenbird.ovsdb import OvsdbError, Transaction
 
 CHECK_INTERVAL_S = 0.5
@@ -73,3 +76,33 @@ class DeadTargets:
         for host in sorted(set(lost.values())):
             ports = sorted({used[uuid] for uuid, there in lost.items() if there == host})
             self._events.emit(TARGETS_LOST, host=host, ports=ports, why=dead[host])
+
+
+class Holders:
+    """The holders that the reconciler compiles load balancers with."""
+
+    def __init__(self, store: Store, nb: NbWatch, sb: SbWatch) -> None:
+        self._store, self._nb, self._sb = store, nb, sb
+        self.announced: Mapping[str, str] = {}
+        """Virtual IP -> holder. It keeps its last value while SB cannot be read."""
+
+    def take_over(self) -> None:
+        """Start with the holders that the previous controller wrote to NB."""
+        inventory, found = self._store.inventory, {}
+        for row in self._nb.index.rows("Load_Balancer").values():
+            for address, mapping in row.columns.get("ip_port_mappings", {}).items() if row.owner else ():
+                probed = mapping.partition(":")[0]
+                port = inventory.spec(Port, probed)
+                with contextlib.suppress(ValueError):  # not an IPv4 address
+                    target = inventory.address_owner(Key("Network", port.network), address) if port else None
+                    if target and target.name != probed:
+                        found[target.name] = probed
+        self.announced = found
+
+    def follow(self) -> set[Key]:
+        """Read the holders from SB, and return the load balancers with a target that has moved."""
+        if not self._sb.synced:
+            return set()
+        before, self.announced = self.announced, self._sb.announced()
+        moved = (Key("Port", name) for name, _ in before.items() ^ self.announced.items())
+        return {user for port in moved for user in self._store.inventory.users(port) if user.kind == "LoadBalancer"}

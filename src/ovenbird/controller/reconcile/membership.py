@@ -18,8 +18,7 @@ from ovenbird.controller.store import event_log
 from ovenbird.controller.store.store import Store
 from ovenbird.model.cluster import Database
 from ovenbird.model.objects.kinds import Host
-from ovenbird.model.records.membership import Removal
-from ovenbird.model.records.removed_hosts import REMOVAL_GRACE_S
+from ovenbird.model.records.membership import REMOVAL_GRACE_S, Removal
 from ovenbird.ovsdb import OvsdbError, Transaction, probe_server
 from ovenbird.pki.key_files import read_cas
 from ovenbird.pki.membership import sign_removal

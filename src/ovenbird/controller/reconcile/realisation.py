@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 from ovenbird.controller.ovn.nb_watch import NbWatch
 from ovenbird.controller.ovn.sb_watch import SbWatch
-from ovenbird.controller.store.attached import is_machine, pending_settings
+from ovenbird.controller.store.proposals import is_machine, pending_settings
 from ovenbird.controller.store.store import Store
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Unavailable

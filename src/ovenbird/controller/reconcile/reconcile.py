@@ -18,19 +18,17 @@ from ovenbird.controller.events import DRIFT_REPAIRED, NB_COMMITTED, NB_UNREACHA
 from ovenbird.controller.gateways.foreign_scheduler import ForeignScheduler, add_edits
 from ovenbird.controller.gateways.health import GatewayHealth
 from ovenbird.controller.gateways.next_hops import BoundPorts
-from ovenbird.controller.gateways.partition import partitions_in_nb
-from ovenbird.controller.gateways.partition_watch import PartitionWatch
+from ovenbird.controller.gateways.partition import PartitionWatch, partitions_in_nb
 from ovenbird.controller.gateways.planned_move import PlannedMove
 from ovenbird.controller.gateways.replication import ConnectionCopy
 from ovenbird.controller.gateways.scheduler import GatewayScheduler, Observation
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.controller.ovn.nb_watch import NbChange, NbWatch
 from ovenbird.controller.reconcile.audit import differing, drift, whole_plan
-from ovenbird.controller.reconcile.holders import Holders
+from ovenbird.controller.reconcile.load_balancers import Holders
 from ovenbird.controller.reconcile.migration import Arrivals
-from ovenbird.controller.reconcile.nb_options import missing_options, write_options
 from ovenbird.controller.reconcile.realisation import Realisation
-from ovenbird.controller.reconcile.steps import add_steps
+from ovenbird.controller.reconcile.steps import add_steps, missing_options, write_options
 from ovenbird.controller.reconcile.worklist import Worklist, halves
 from ovenbird.controller.store.fence import is_transient
 from ovenbird.controller.store.problems import ObjectProblem, Problems
@@ -46,8 +44,7 @@ from ovenbird.plan.gateways.hysteresis import HoldDown
 from ovenbird.plan.gateways.partition import PairFault, parse_partitions
 from ovenbird.plan.northbound.bfd_watch import BFD_WATCH
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
-from ovenbird.plan.northbound.diff import diff
-from ovenbird.plan.northbound.map_keys import NEUTRON_RESETS
+from ovenbird.plan.northbound.diff import NEUTRON_RESETS, diff
 from ovenbird.plan.objects.rows import Plan
 from ovenbird.process.waiting import wait_event
 

@@ -21,8 +21,8 @@ from ovenbird.model.reports.facts import HostFacts
 from ovenbird.model.reports.heartbeat import REPORT_VALID_S, is_reporting
 from ovenbird.model.versions import is_older
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
-from ovenbird.plan.operations.ovn_releases import schema_upgrade_blockers
 from ovenbird.plan.operations.rbac import access_stage, later_stage, may_convert_schema, next_access_stage
+from ovenbird.plan.operations.upgrade import schema_upgrade_blockers
 from ovenbird.process.daemons.schemas import packaged_schema, packaged_version
 
 CHECK_INTERVAL_S = 2.0

@@ -14,7 +14,7 @@ from ovenbird.model.cluster import Role
 from ovenbird.model.errors import Timeout, Unavailable
 from ovenbird.model.objects.kinds import Host
 from ovenbird.model.records.marks import SHARED_HOSTS_MARK
-from ovenbird.model.reports.heartbeat_locks import LARGE_CLUSTER
+from ovenbird.model.reports.heartbeat import LARGE_CLUSTER
 from ovenbird.ovsdb import Transaction
 from ovenbird.process.waiting import wait_event
 

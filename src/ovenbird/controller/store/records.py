@@ -88,7 +88,7 @@ class AttachmentRecord:
     node: str
     spec: Mapping[str, Any] = field(default_factory=dict)
     status: Mapping[str, Any] = field(default_factory=dict)
-    """`settings` holds what the agent has applied to the workload. `controller.store.attached` compares them."""
+    """`settings` holds what the agent has applied to the workload. `controller.store.proposals` compares them."""
 
     def to_json(self) -> dict[str, Any]:
         """Return the API representation."""

@@ -34,7 +34,7 @@ from ovenbird.controller.store.records import (
 )
 from ovenbird.model.objects.kinds import Declared, Key
 from ovenbird.model.records.marks import UUID_MARK, reads_tables
-from ovenbird.model.reports.heartbeat_locks import HELD
+from ovenbird.model.reports.heartbeat import HELD
 from ovenbird.plan.objects.inventory import Inventory
 
 RowChange = tuple[str, Mapping[str, Any] | None, Mapping[str, Any] | None]

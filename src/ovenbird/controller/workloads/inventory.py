@@ -15,17 +15,114 @@ from typing import Self
 
 from ovenbird.controller.gateways.foreign_ports import ForeignPorts
 from ovenbird.controller.ovn.nb_watch import NbWatch
-from ovenbird.controller.ovn.sb_watch import SbWatch
+from ovenbird.controller.ovn.sb_watch import GATEWAY_BINDING_TYPES, SbWatch
 from ovenbird.controller.store.state import StateChange
 from ovenbird.controller.store.store import Store
-from ovenbird.controller.workloads import sb_ports
-from ovenbird.model.cluster import Host
+from ovenbird.model.cluster import ChassisNames, Host
 from ovenbird.model.reports.facts import NO_FACTS, HostFacts
-from ovenbird.ovsdb import Row
+from ovenbird.ovsdb import Client, Replica, Row
+from ovenbird.plan.conntrack.migration import is_activated_on
 from ovenbird.plan.objects.reachability import uplinks_needed
 from ovenbird.plan.objects.rows import OWNER
 from ovenbird.plan.workloads.host_workloads import NO_PHYSNETS, Binding, Evidence, workloads_on
 from ovenbird.plan.workloads.inventory import ExternalPort, GatewayPort, Workload, WorkloadInventory
+
+# Replicas of the SB port bindings, and the data that the workload inventory derives from them.
+
+BINDINGS = "Port_Binding"
+DATAPATHS = "Datapath_Binding"
+
+
+def bound_ports(client: Client) -> Replica:
+    """Return a replica of the ports that a chassis has claimed, so that unused ports cost no memory."""
+    columns = ("logical_port", "type", "chassis", "additional_chassis", "up", "datapath", "options")
+    claimed = [("chassis", "!=", None), ("additional_chassis", "!=", frozenset[str]())]
+    return Replica(client, {BINDINGS: columns}, where={BINDINGS: claimed})
+
+
+def router_ports(client: Client) -> Replica:
+    """Return a replica of the gateway ports and of the ports that connect them to physical networks."""
+    tables = {
+        BINDINGS: ("logical_port", "type", "chassis", "datapath", "options", "external_ids"),
+        DATAPATHS: ("external_ids",),
+    }
+    return Replica(
+        client, tables, where={BINDINGS: [("type", "==", one) for one in (*GATEWAY_BINDING_TYPES, "patch", "localnet")]}
+    )
+
+
+def by_chassis(bound: Replica) -> dict[str, list[Row]]:
+    """Return the workload rows by the UUID of each chassis that has claimed them."""
+    found = defaultdict[str, list[Row]](list)
+    for row in bound.table(BINDINGS).values():
+        if not row["type"]:
+            for chassis in (row["chassis"], *row["additional_chassis"]):
+                if chassis:
+                    found[chassis].append(row)
+    return found
+
+
+def external_ports(bound: Replica) -> list[Row]:
+    """Return the claimed ports that serve machines outside OVN, by name."""
+    rows = (row for row in bound.table(BINDINGS).values() if row["type"] in ("external", "l2gateway"))
+    return sorted(rows, key=lambda row: str(row["logical_port"]))
+
+
+def binding_of(row: Row, chassis: Row, physnets: Mapping[str, frozenset[str]]) -> Binding:
+    """Return a row's binding on one of its chassis. `physnets` is the result of `localnets`."""
+    needed = physnets.get(row["datapath"], NO_PHYSNETS)
+    if row["chassis"] == chassis.uuid:
+        return Binding(is_up=bool(row["up"]), physnets=needed)
+    options = row["options"]
+    is_activated = is_activated_on(chassis["name"], options)
+    is_blocked = "activation-strategy" in options and not is_activated
+    return Binding(is_blocked=is_blocked, has_main=bool(row["chassis"]), physnets=needed, is_activated=is_activated)
+
+
+def mapped_physnets(chassis: Row) -> frozenset[str]:
+    """Return the physical networks in a chassis' bridge mappings."""
+    mappings = chassis["other_config"].get("ovn-bridge-mappings", "")
+    return frozenset(each.partition(":")[0] for each in mappings.split(",") if each)
+
+
+def localnets(routers: Replica) -> dict[str, frozenset[str]]:
+    """Return the physical networks of each switch that has any, by its datapath's UUID."""
+    found: dict[str, frozenset[str]] = {}
+    for row in routers.table(BINDINGS).values():
+        if row["type"] == "localnet" and (name := row["options"].get("network_name")):
+            found[row["datapath"]] = found.get(row["datapath"], NO_PHYSNETS) | {name}
+    return found
+
+
+def foreign_gateway_ports(routers: Replica, chassis: Mapping[str, Row], names: ChassisNames) -> Iterator[GatewayPort]:
+    """Yield the gateway ports of routers that Ovenbird does not manage. `chassis` is keyed by UUID."""
+    rows, datapaths = routers.table(BINDINGS).values(), routers.table(DATAPATHS)
+    by_name, physnets = {row["logical_port"]: row for row in rows}, localnets(routers)
+    by_router = defaultdict[str, list[tuple[Row, str]]](list)
+    for row in rows:
+        if row["type"] in GATEWAY_BINDING_TYPES and row["datapath"] in datapaths and OWNER not in row["external_ids"]:
+            port = by_name.get(row["options"].get("distributed-port"), row)
+            peer = by_name.get(port["options"].get("peer"))
+            by_router[row["datapath"]].append((row, min(physnets.get(peer["datapath"], [""])) if peer else ""))
+    for uuid, ports in by_router.items():
+        ids = datapaths[uuid]["external_ids"]
+        if "logical-router" not in ids:
+            continue
+        # Every port of a gateway router is bound to its chassis. List the external ones, or any one port if there are
+        # none.
+        ports.sort(key=lambda each: str(each[0]["logical_port"]))
+        outward = [(row, physnet) for row, physnet in ports if physnet or row["type"] == "chassisredirect"]
+        for row, physnet in outward or ports[:1]:
+            there = chassis.get(row["chassis"] or "")
+            yield GatewayPort(
+                port=row["logical_port"],
+                router=ids.get("name2") or ids.get("name", ""),
+                host=names.host(there["name"]) if there else "",
+                physnet=physnet,
+                is_mapped=there is None or not physnet or physnet in mapped_physnets(there),
+                is_pinned=row["type"] != "chassisredirect",
+            )
+
 
 Needs = Mapping[str, frozenset[str]]
 REFRESH_INTERVAL_S = 1.0
@@ -40,7 +137,7 @@ class RunningView:
     def __init__(self, store: Store, nb: NbWatch, sb: SbWatch, *, away: Callable[[], Mapping[str, str]]) -> None:
         """`away` returns the hosts that are down, each with the evidence."""
         self._store, self._nb, self._sb, self._away = store, nb, sb, away
-        self._bound, self._routers = sb_ports.bound_ports(sb.client), sb_ports.router_ports(sb.client)
+        self._bound, self._routers = bound_ports(sb.client), router_ports(sb.client)
         self._life = AsyncExitStack()
         self._readable_s = time.monotonic()
         self._routers_key: object = None
@@ -158,7 +255,7 @@ class RunningView:
             self._readable_s = now_s
         if self._routers_key != (key := (self._routers.version, chassis)):
             self._routers_key = key
-            found = sb_ports.foreign_gateway_ports(self._routers, chassis, self._sb.names)
+            found = foreign_gateway_ports(self._routers, chassis, self._sb.names)
             self._gateway_ports = tuple(sorted(found, key=lambda each: (each.router, each.port)))
             self._gateway_physnets = {each.port: each.physnet for each in self._gateway_ports}
             self._unclaimed_since_s = {
@@ -166,22 +263,22 @@ class RunningView:
                 for each in self._gateway_ports
                 if not each.host
             }
-            if (physnets := sb_ports.localnets(self._routers)) != self._physnets:
+            if (physnets := localnets(self._routers)) != self._physnets:
                 self._physnets, self._bindings, self._bound_key = physnets, {}, None
 
     def _follow_bindings(self) -> None:
         if self._bound_key == (key := (self._bound.version, self._chassis_names())):
             return
         self._bound_key, before, self._bindings = key, self._bindings, {}
-        names, ports = key[1], self._bound.table(sb_ports.BINDINGS).values()
+        names, ports = key[1], self._bound.table(BINDINGS).values()
         self._bound_to = {row["logical_port"]: names[row["chassis"]] for row in ports if row["chassis"] in names}
-        claimed, self._external = sb_ports.by_chassis(self._bound), sb_ports.external_ports(self._bound)
+        claimed, self._external = by_chassis(self._bound), external_ports(self._bound)
         for name, chassis in self._sb.chassis().items():
             rows = claimed.get(chassis.uuid, [])
             if name in before and before[name][0] == rows:
                 self._bindings[name] = before[name]
             else:
-                bindings = {row["logical_port"]: sb_ports.binding_of(row, chassis, self._physnets) for row in rows}
+                bindings = {row["logical_port"]: binding_of(row, chassis, self._physnets) for row in rows}
                 self._bindings[name] = rows, bindings
 
     def _on_store(self, change: StateChange) -> None:
@@ -232,7 +329,7 @@ class RunningView:
                 host=declared.get(name) or Host(name=name, address="", roles=frozenset()),
                 bindings=self._bindings_of(name, is_down=name in down),
                 attachments=attached.get(name, {}),
-                mapped=sb_ports.mapped_physnets(chassis[name]) if name in chassis else frozenset(),
+                mapped=mapped_physnets(chassis[name]) if name in chassis else frozenset(),
                 is_down=name in down,
                 is_sb_readable=is_readable,
             )

@@ -17,7 +17,7 @@ from ovenbird.host.addresses.reachability import Responders, find_responders, un
 from ovenbird.host.addresses.rollback import CONFIRM_TIMEOUT_S, Rollback, script_of
 from ovenbird.host.switch.daemons import vswitchd
 from ovenbird.host.switch.link import NFT_TABLE, give_to_userspace, has_checksum_offload
-from ovenbird.model.bridge_names import UNDERLAY_BRIDGE
+from ovenbird.model.cluster import UNDERLAY_BRIDGE
 from ovenbird.model.errors import Down, OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError

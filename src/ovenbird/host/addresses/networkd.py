@@ -12,8 +12,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from fnmatch import fnmatchcase
 
-from ovenbird.model.bridge_names import INTEGRATION_BRIDGE, UNDERLAY_BRIDGE
-from ovenbird.model.cluster import Host
+from ovenbird.model.cluster import INTEGRATION_BRIDGE, UNDERLAY_BRIDGE, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.plan.chassis.switch import vlan_bridge

@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from ovenbird.host.switch.database import DATABASE
-from ovenbird.host.wire.bridge_flows import ANY_OPENFLOW
+from ovenbird.host.wire.openflow import ANY_OPENFLOW
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout
@@ -24,7 +24,7 @@ from ovenbird.process.atomic_file import move_into_place
 from ovenbird.process.command import run
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec
-from ovenbird.process.daemons.snapshot import write_snapshot
+from ovenbird.process.daemons.schemas import write_snapshot
 
 OVN_DATABASES = (Database.NB, Database.SB)
 UNITS = ("ovn-central", "ovn-ovsdb-server-nb", "ovn-ovsdb-server-sb", "ovn-northd", "ovn-host", "ovn-controller")

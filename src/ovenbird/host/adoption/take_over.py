@@ -17,7 +17,7 @@ from typing import Any
 from ovenbird.host.addresses import networkd
 from ovenbird.host.adoption import existing_ovn
 from ovenbird.host.adoption.existing_ovn import OVN_DATABASES
-from ovenbird.host.wire.bridge_flows import ANY_OPENFLOW
+from ovenbird.host.wire.openflow import ANY_OPENFLOW
 from ovenbird.model.cluster import Database
 from ovenbird.model.layout import Layout
 from ovenbird.plan.adoption.inventory import DIGEST_KEY, Subject, to_apply, to_restore, writes

@@ -14,8 +14,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from ovenbird.host.wire.bridge_flows import change_flows
-from ovenbird.model.bridge_names import provider_bridge
+from ovenbird.host.wire.openflow import change_flows
+from ovenbird.model.cluster import provider_bridge
 from ovenbird.model.layout import Layout
 from ovenbird.plan.bgp.routes import PROTOCOL, RULES_FROM, TABLE, AdvertisedRoute, RoutedNetwork, changes, rules
 from ovenbird.plan.chassis.switch import routed_mac

@@ -19,8 +19,7 @@ from typing import Any
 
 from ovenbird.host.bgp import links as routed_links
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.model.bridge_names import provider_bridge
-from ovenbird.model.cluster import Bgp
+from ovenbird.model.cluster import Bgp, provider_bridge
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.model.objects.kinds import KINDS, Assigned, Declared

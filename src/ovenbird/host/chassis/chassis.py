@@ -36,8 +36,7 @@ from ovenbird.host.switch.link import (
 )
 from ovenbird.host.switch.rebuilt import has_sb_global
 from ovenbird.host.switch.underlay import interfaces_with_address
-from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
-from ovenbird.model.cluster import Cluster, Database, Host, Role
+from ovenbird.model.cluster import INTEGRATION_BRIDGE, Cluster, Database, Host, Role
 from ovenbird.model.layout import Layout
 from ovenbird.model.lenient_json import NOT_KNOWN
 from ovenbird.model.reports.facts import BfdReport

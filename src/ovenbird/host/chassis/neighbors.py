@@ -10,10 +10,9 @@ import logging
 import time
 
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.wire.bridge_flows import change_flows
 from ovenbird.host.wire.neighbor_flows import BINDING_TABLE, LEASE_S, LOOKUP_TABLE, flows, is_known_layout
-from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
-from ovenbird.model.cluster import Host
+from ovenbird.host.wire.openflow import change_flows
+from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client

@@ -30,7 +30,7 @@ from ovenbird.process.atomic_file import move_into_place, rename, write_atomical
 from ovenbird.process.command import run
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec
-from ovenbird.process.daemons.snapshot import write_snapshot
+from ovenbird.process.daemons.schemas import write_snapshot
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
 from ovenbird.process.system.keys import tls_of, tls_options
 from ovenbird.process.waiting import wait_event

@@ -1,7 +1,7 @@
 """A read-only SB replica that all tasks of a gateway's agent share.
 
 It monitors the addresses to announce (`host/gateways/announcer.py`), HA chassis group membership and unclaimed ports
-(`host/gateways/recompute.py`), and other gateways' claims (`host/gateways/stale_flows.py`), but no logical flows. While
+(`host/gateways/recompute.py`), and other gateways' claims (`host/gateways/isolation.py`), but no logical flows. While
 SB is unreachable, it keeps the last known rows.
 """
 

@@ -3,7 +3,7 @@
 Open vSwitch brings up BFD on its tunnels automatically, so a restarted gateway would attract traffic before it has
 flows. There are two ways to keep BFD down. `flow-restore-wait` (ovs-vswitchd.conf.db(5), Open_vSwitch.other_config)
 stops ovs-vswitchd from processing any packet on any bridge. If the host's own traffic may pass through Open vSwitch,
-only the tunnels are blocked instead (`host.chassis.tunnel_block`). A boot never uses `flow-restore-wait`:
+only the tunnels are blocked instead (`host.chassis.startup_gate`). A boot never uses `flow-restore-wait`:
 `packaging/open-vswitch` disables BFD before ovs-vswitchd starts, and leaves a file that requests the tunnel block.
 
 A gateway is released in two steps: first the tunnels to the other gateways open, then all others. If it saw a compute
@@ -27,12 +27,12 @@ import re
 import time
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
+from dataclasses import dataclass
 
-from ovenbird.host.chassis.tunnel_block import FilterBlock, FlowBlock
 from ovenbird.host.switch.database import remote_address, remote_chassis, root_row
 from ovenbird.host.switch.pause import paused
-from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
-from ovenbird.model.cluster import Host, Role
+from ovenbird.host.wire.openflow import ANY_OPENFLOW
+from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host, Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, Replica, Transaction
@@ -40,7 +40,60 @@ from ovenbird.plan.chassis.switch import MAPPINGS
 from ovenbird.process.command import run
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec, Running
+from ovenbird.process.system.ruleset import ManagedTable
 from ovenbird.process.waiting import async_attempts
+
+_log = logging.getLogger(__name__)
+
+# Drops the packets of a host's Geneve tunnels, and no others. The block expires unless it is renewed.
+
+GENEVE_PORT = 6081
+LIFETIME_S = 10
+"""The block expires after this time, so the tunnels open even if the agent dies."""
+COOKIE = "0x6f76656e"
+TABLE = ("inet", "ovenbird_tunnels")
+
+
+@dataclass(frozen=True, slots=True)
+class FlowBlock:
+    """Blocks with OpenFlow on the bridge that has the host's address: the userspace datapath bypasses netfilter."""
+
+    bridge: str
+    """The bridge's management socket."""
+
+    async def block(self, but: Iterable[str] = ()) -> None:
+        """Block all tunnels except those to these addresses. Raises `OvenbirdError`."""
+        match = f"cookie={COOKIE},hard_timeout={LIFETIME_S},udp,tp_dst={GENEVE_PORT}"
+        flows = [f"{match},priority=65000,actions=drop"]
+        flows += [
+            f"{match},priority=65001,{field}={one},actions=NORMAL" for one in but for field in ("nw_src", "nw_dst")
+        ]
+        await run("ovs-ofctl", ANY_OPENFLOW, "add-flows", self.bridge, "-", stdin="\n".join(flows) + "\n", timeout_s=5)
+
+    async def open(self) -> None:
+        """Remove the block. Raises `OvenbirdError`."""
+        await run("ovs-ofctl", ANY_OPENFLOW, "del-flows", self.bridge, f"cookie={COOKIE}/-1", timeout_s=5)
+
+
+class FilterBlock:
+    """Blocks the kernel's tunnels with nftables. BFD needs both directions, so filtering input is enough."""
+
+    async def block(self, but: Iterable[str] = ()) -> None:
+        """Block all tunnels except those to these addresses. Raises `OvenbirdError`."""
+        lines = (
+            f"set ports {{ type inet_service; flags timeout; elements = {{ {GENEVE_PORT} timeout {LIFETIME_S}s }}; }}",
+            "chain input {",
+            "type filter hook input priority filter; policy accept;",
+            *(f"ip saddr {address} accept" for address in but),
+            "udp dport @ports drop",
+            "}\n",
+        )
+        await ManagedTable(*TABLE).ensure("\n".join(lines))
+
+    async def open(self) -> None:
+        """Remove the block. Raises `OvenbirdError`."""
+        await ManagedTable(*TABLE).drop()
+
 
 SWITCH_RELEASED = "switch.released"
 SWITCH_NOT_HELD = "switch.not_held"
@@ -59,8 +112,6 @@ GATEWAYS_FIRST_S = 2.5
 SERVING = "ovenbird-serving"
 """The external_ids key that identifies the released ovs-vswitchd, so that a restarted agent does not hold it again."""
 _FLOW_COUNT = re.compile(r"flow_count=(\d+)")
-
-_log = logging.getLogger(__name__)
 
 
 class StartupGate:

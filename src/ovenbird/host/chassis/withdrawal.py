@@ -10,8 +10,7 @@ from ovenbird.host.addresses.rollback import moves_dir
 from ovenbird.host.chassis.southbound import copy_spec, relay_spec
 from ovenbird.host.chassis.startup_gate import KEY as FLOW_RESTORE_WAIT
 from ovenbird.host.switch.daemons import ovn_controller
-from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
-from ovenbird.model.cluster import Cluster
+from ovenbird.model.cluster import INTEGRATION_BRIDGE, Cluster
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.process.command import run

@@ -22,7 +22,7 @@ from ovenbird.plan.conntrack.nat import (
     may_leave_stale,
     with_companions,
 )
-from ovenbird.process.tasks_process import batches
+from ovenbird.process.tasks import batches
 
 FLUSHED = "conntrack.flushed"
 TABLES = {"Logical_Flow": ("logical_datapath", "match", "actions"), "Datapath_Binding": ("external_ids",)}

@@ -11,7 +11,7 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.conntrack.kernel import KernelConntrack
 from ovenbird.host.conntrack.userspace import UserspaceConntrack
 from ovenbird.host.wire.openflow import Connection, Message
-from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
+from ovenbird.model.cluster import INTEGRATION_BRIDGE
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError

@@ -20,10 +20,9 @@ from ovenbird.host.chassis.southbound_rows import SouthboundRows
 from ovenbird.host.gateways.admission_flows import AdmissionFlows
 from ovenbird.host.gateways.bridge_rules import BridgeRules
 from ovenbird.host.gateways.next_hops import NextHopConfirmation
-from ovenbird.host.wire.announcement import frame
+from ovenbird.host.wire.icmpv6 import frame
 from ovenbird.host.wire.openflow import Connection
-from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
-from ovenbird.model.cluster import Host
+from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Row

@@ -21,7 +21,7 @@ import time
 from collections.abc import Collection, Iterable, Iterator
 
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.wire.bridge_flows import change_flows, try_flows
+from ovenbird.host.wire.openflow import change_flows, try_flows
 from ovenbird.model.cluster import Host
 from ovenbird.model.layout import Layout
 from ovenbird.plan.gateway_host.announcing import Announcement

@@ -18,7 +18,7 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.model.reports.sections import CpuPressureReport, Flap
 from ovenbird.plan.gateways.bfd import wait_class
 from ovenbird.process.daemons import daemon
-from ovenbird.process.system import steal_time
+from ovenbird.process.system import cpu_time
 
 SAMPLE_S, RELAXED_SAMPLE_S = 0.2, 1.0
 IDLE_WAIT_MS = 25.0
@@ -122,8 +122,8 @@ class CpuPressureMonitor:
     def _sample_steal_time(self, now_s: float) -> None:
         before = self._stolen_ms
         with suppress(OSError, ValueError):
-            self._stolen_ms = steal_time.stolen_ms()
-        self._steal_times.add(now_s, max(steal_time.steal_delta_ms(before, self._stolen_ms).values(), default=0.0))
+            self._stolen_ms = cpu_time.stolen_ms()
+        self._steal_times.add(now_s, max(cpu_time.steal_delta_ms(before, self._stolen_ms).values(), default=0.0))
 
     def _sample_flaps(self) -> None:
         replica = self._chassis.replica

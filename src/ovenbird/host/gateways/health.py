@@ -24,8 +24,8 @@ from ovenbird.model.reports.facts import Finding, GatewayHealthReport, State
 from ovenbird.ovsdb import Client, Replica
 from ovenbird.plan.gateway_host.next_hops import Upstream
 from ovenbird.plan.gateways.health import BRIDGE, NEXT_HOP, OVN_CONTROLLER, OVS_VSWITCHD, ROUTE, UPLINK
+from ovenbird.plan.gateways.hysteresis import NORMAL_INTERVAL_S
 from ovenbird.plan.gateways.next_hops import Hop, hops_to_probe
-from ovenbird.plan.gateways.probing import NORMAL_INTERVAL_S
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.hang_detector import HangDetector
 from ovenbird.process.tasks import task_health

@@ -18,8 +18,7 @@ from ovenbird.host.gateways.health import GatewayHealthChecks
 from ovenbird.host.tunnels.checks import tunnel_ports
 from ovenbird.host.wire.neighbor_flows import message
 from ovenbird.host.wire.openflow import Connection
-from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
-from ovenbird.model.cluster import Database
+from ovenbird.model.cluster import INTEGRATION_BRIDGE, Database
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Transaction

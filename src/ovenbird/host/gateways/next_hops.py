@@ -14,8 +14,8 @@ import time
 from collections.abc import Callable, Collection, Iterable, Sequence
 
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.wire.announcement import next_hop_request
 from ovenbird.host.wire.arp_probe import ArpSocket
+from ovenbird.host.wire.icmpv6 import next_hop_request
 from ovenbird.model.cluster import Host
 from ovenbird.model.lenient_json import to_json
 from ovenbird.model.reports.facts import AnnouncementsReport, ClaimReport

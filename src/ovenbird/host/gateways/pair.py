@@ -18,7 +18,7 @@ from ovenbird.host.gateways.announcer import Announcer
 from ovenbird.host.gateways.health import GatewayHealthChecks
 from ovenbird.host.gateways.isolation import bfd_sessions
 from ovenbird.host.wire.arp_probe import ArpSocket, Target
-from ovenbird.host.wire.bridge_flows import change_flows
+from ovenbird.host.wire.openflow import change_flows
 from ovenbird.model.addresses import derived_mac
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.errors import OvenbirdError

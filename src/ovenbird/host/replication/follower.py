@@ -21,7 +21,7 @@ from ovenbird.host.wire.conntrack_netlink import key_of, zone_of_key
 from ovenbird.plan.conntrack.entries import TCP, Entry, Phase
 from ovenbird.plan.replication.entries import NOTHING, Selection, audit_interval_s
 from ovenbird.plan.replication.replicas import Connections
-from ovenbird.process.tasks_process import batches
+from ovenbird.process.tasks import batches
 
 TICK_S = 0.1
 """The interval at which events are read, and the age of an entry at its first lookup."""

@@ -12,7 +12,7 @@ from ovenbird.model.cluster import REPLICATION_PORT
 from ovenbird.model.reports.replication import PortReplication
 from ovenbird.ovsdb.remotes import describe
 from ovenbird.plan.replication.replicas import Connections, Journal
-from ovenbird.process.tasks_process import batches
+from ovenbird.process.tasks import batches
 
 ROUND_S, ROUND_PER_ENTRY_S = 5.0, 0.002
 """The time that a standby may take for a round."""

@@ -14,8 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from ovenbird.host.switch.link import first_address
-from ovenbird.model.bridge_names import UNDERLAY_BRIDGE
-from ovenbird.model.cluster import Host
+from ovenbird.model.cluster import UNDERLAY_BRIDGE, Host
 from ovenbird.model.errors import Refused
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.system.links import read_links

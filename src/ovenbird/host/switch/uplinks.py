@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from ovenbird.host.switch.link import SYSFS
-from ovenbird.model.bridge_names import provider_bridge
-from ovenbird.model.cluster import Host
+from ovenbird.model.cluster import Host, provider_bridge
 from ovenbird.model.reports.facts import Finding, State
 from ovenbird.ovsdb import Replica
 from ovenbird.process.daemons.daemon import read_small_file

@@ -13,13 +13,12 @@ from pathlib import Path
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.switch.underlay import find_interface
-from ovenbird.host.wire.bridge_flows import change_flows
+from ovenbird.host.wire.openflow import change_flows
 from ovenbird.host.wire.tunnel_probe import ProbeConnection, flows
-from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
-from ovenbird.model.cluster import Host
+from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout
-from ovenbird.model.reports.tunnel_facts import TunnelFault, TunnelsReport
+from ovenbird.model.reports.sections import TunnelFault, TunnelsReport
 from ovenbird.plan.chassis import tunnels as plan
 from ovenbird.plan.chassis.tunnels import Tunnel
 from ovenbird.plan.status.reason import UNKNOWN_GRACE_S

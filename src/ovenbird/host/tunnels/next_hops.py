@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import re
 import socket
 import struct
 import time
@@ -17,11 +18,33 @@ from contextlib import closing, suppress
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.switch.database import remote_address
-from ovenbird.host.tunnels.marked_routes import copy_routes
 from ovenbird.host.wire.arp_probe import BROADCAST, ETH_P_ARP, ArpSocket
 from ovenbird.ovsdb import OvsdbError, UnixctlError
 from ovenbird.plan.chassis.switch import Datapath
+from ovenbird.plan.northbound.dns import PACKET_MARK
 from ovenbird.process.daemons import daemon
+
+# Lets DNS queries with a packet mark enter the tunnels of the userspace datapath.
+#
+# Before OVN 24.03, routers mark these queries (`plan.northbound.dns`). ovs-vswitchd routes a tunnel packet only by
+# routes that have exactly its mark (ovs-vswitchd(8), ovs/route/add), and those that it copies from the kernel have
+# none.
+
+_KERNEL_ROUTE = re.compile(r"^Cached: (\S+) dev (\S+)(?: GW (\S+))? SRC \S+$", re.MULTILINE)
+
+
+async def copy_routes(vswitchd: daemon.DaemonSpec, previous: str) -> str:
+    """Add a marked copy of each route, unless the table is still `previous`. Return the resulting table."""
+    table = await daemon.appctl(vswitchd, "ovs/route/show")
+    if table == previous:
+        return table
+    # Old copies are replaced but never deleted, because ovs/route/del also removes the bridge's tunnel endpoints.
+    for route in _KERNEL_ROUTE.findall(table):
+        with suppress(UnixctlError):  # the interface has lost its address
+            await daemon.appctl(vswitchd, "ovs/route/add", *filter(None, route), f"pkt_mark={PACKET_MARK}")
+    after = await daemon.appctl(vswitchd, "ovs/route/show")
+    return after if set(_KERNEL_ROUTE.findall(after)) == set(_KERNEL_ROUTE.findall(table)) else ""
+
 
 EVERY_S, REPLY_S = 1.0, 0.2
 RESOLVED_S = 10.0

@@ -18,21 +18,23 @@ import struct
 from collections.abc import Collection
 from dataclasses import dataclass
 
-from ovenbird.host.wire.frame_filter import (
+from ovenbird.host.wire.icmpv6 import ICMPV6, NEIGHBOR_ADVERTISEMENT, parse_advertisement, solicitation
+from ovenbird.host.wire.ip_packet import ETH_P_IPV6
+from ovenbird.host.wire.packet_socket import (
     ACCEPT,
     BYTE,
     DROP,
+    ETH_P_8021Q,
     HALF,
     IF,
     IF_BIT,
+    MIN_FRAME_BYTES,
     WORD,
     Instruction,
+    PacketSocket,
     attach_filter,
     only_if,
 )
-from ovenbird.host.wire.icmpv6 import ICMPV6, NEIGHBOR_ADVERTISEMENT, parse_advertisement, solicitation
-from ovenbird.host.wire.ip_packet import ETH_P_IPV6
-from ovenbird.host.wire.packet_socket import ETH_P_8021Q, MIN_FRAME_BYTES, PacketSocket
 from ovenbird.plan.gateway_host.address_conflicts import UNSPECIFIED
 
 ETH_P_ARP = 0x0806

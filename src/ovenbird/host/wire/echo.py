@@ -1,13 +1,27 @@
-"""Builds test frames: ICMP echo requests, TCP SYNs and UDP datagrams (RFC 792, RFC 4443, RFC 9293, RFC 768)."""
+"""Builds the test frames of `ovenbird check connectivity`, and receives them and their replies."""
 
 from __future__ import annotations
 
 import socket
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from ipaddress import ip_address
+from typing import Self
 
-from ovenbird.host.wire.ip_packet import IPV4, IPV6, checksum, frame, packed_addresses
-from ovenbird.model.reports.connectivity import Echo
+from ovenbird.host.wire.ip_packet import ETH_P_IP, ETH_P_IPV6, ETHERNET, IPV4, IPV6, checksum, frame, packed_addresses
+from ovenbird.host.wire.packet_socket import (
+    ACCEPT,
+    BYTE,
+    ETH_P_ALL,
+    HALF,
+    MAX_FRAMES,
+    Instruction,
+    attach_filter,
+    only_if,
+)
+from ovenbird.model.reports.connectivity import CLOSED, OPEN, Echo
+
+# Builds test frames: ICMP echo requests, TCP SYNs and UDP datagrams (RFC 792, RFC 4443, RFC 9293, RFC 768).
 
 _ICMP = struct.Struct("!BBHHH")
 _TCP = struct.Struct("!HHIIBBHHH")
@@ -68,3 +82,155 @@ def _with_checksum(make: Callable[[int], bytes], protocol: int, pseudo: bytes) -
     bare = make(0)
     head = pseudo + struct.pack("!II", len(bare), protocol) if pseudo else b""
     return make(checksum(head + bare) or 0xFFFF)
+
+
+# Receives the replies to the frames of `host.wire.echo`, and the test datagrams themselves.
+#
+# A listener is bound to the interface of the workload that is the apparent sender or the destination of a packet. The
+# workload's own TCP stack resets a connection that it did not open.
+
+_MAX_FRAME_BYTES = 65536
+_RST = 0x04
+_ECHO_REPLY, _ECHO_REPLY6 = 0, 129
+_PORT_UNREACHABLE, _PORT_UNREACHABLE6 = 0x0303, 0x0104
+"""ICMP type and code."""
+_UDP_HEAD = 8
+
+Received = tuple[int, int]
+"""The number of an echo, and either the size of the reply or the state of the port."""
+Reader = Callable[[bytes], Received | None]
+
+
+class EchoListener:
+    """Receives one kind of reply on one interface. Raises OSError if the interface does not exist."""
+
+    def __init__(self, interface: str, only: Sequence[Instruction], read: Reader) -> None:
+        self._read = read
+        self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, 0)
+        try:
+            attach_filter(self._socket, only)
+            self._socket.bind((interface, ETH_P_ALL))  # includes outgoing frames
+        except OSError:
+            self._socket.close()
+            raise
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._socket.close()
+
+    def received(self) -> Iterator[Received]:
+        """Yield the replies received since the last call."""
+        for _ in range(MAX_FRAMES):
+            try:
+                frame = self._socket.recv(_MAX_FRAME_BYTES)
+            except BlockingIOError:
+                return
+            if (found := self._read(frame)) is not None:
+                yield found
+
+
+def reply_filters(echoes: Sequence[Echo], identifier: int) -> Iterator[tuple[list[Instruction], Reader]]:
+    """Yield a filter and a reader for each kind of reply to a workload's echoes, which share this identifier."""
+    for is_ipv6 in sorted({":" in echo.target for echo in echoes}):
+        own = [echo for echo in echoes if (":" in echo.target) is is_ipv6]
+        at = ETHERNET + (IPV6 if is_ipv6 else IPV4)
+        targets = {echo.number: ip_address(echo.target).packed for echo in own}
+        if any(echo.tcp for echo in own):
+            only = [*_match_protocol(socket.IPPROTO_TCP, is_ipv6), *only_if(HALF, at + 2, identifier), ACCEPT]
+            yield only, _only_from_target(targets, at, _tcp_reader(at))
+        if any(echo.udp for echo in own):
+            numbers = {target: number for number, target in targets.items()}
+            yield (
+                [*_match_protocol(socket.IPPROTO_UDP, is_ipv6), *only_if(HALF, at + 2, identifier), ACCEPT],
+                _udp_reader(at, numbers),
+            )
+            yield _match_port_unreachable(at, identifier, is_ipv6=is_ipv6), _port_unreachable_reader(at, numbers)
+        if not all(echo.tcp or echo.udp for echo in own):
+            kind = only_if(BYTE, at, _ECHO_REPLY6 if is_ipv6 else _ECHO_REPLY)
+            only = [*_match_protocol(_icmp(is_ipv6), is_ipv6), *kind, *only_if(HALF, at + 4, identifier), ACCEPT]
+            yield only, _only_from_target(targets, at, _echo_reply_reader(at, is_ipv6=is_ipv6))
+
+
+def arrival_filters(echoes: Sequence[Echo], request_id: str) -> Iterator[tuple[list[Instruction], Reader]]:
+    """Yield a filter and a reader for each kind of test datagram that a workload should receive."""
+    numbers = {dns_query(request_id, echo.number): echo.number for echo in echoes}
+    for is_ipv6, port in sorted({(":" in echo.target, echo.udp) for echo in echoes}):
+        at = ETHERNET + (IPV6 if is_ipv6 else IPV4)
+
+        def read(frame: bytes, at: int = at) -> Received | None:
+            number = numbers.get(frame[at + _UDP_HEAD :])
+            return None if number is None else (number, OPEN)
+
+        yield [*_match_protocol(socket.IPPROTO_UDP, is_ipv6), *only_if(HALF, at + 2, port), ACCEPT], read
+
+
+def _match_protocol(protocol: int, is_ipv6: bool) -> list[Instruction]:
+    """Match packets of one protocol that have no IP options."""
+    if is_ipv6:
+        return [*only_if(HALF, 12, ETH_P_IPV6), *only_if(BYTE, 20, protocol)]
+    return [*only_if(HALF, 12, ETH_P_IP), *only_if(BYTE, 14, 0x45), *only_if(BYTE, 23, protocol)]
+
+
+def _icmp(is_ipv6: bool) -> int:
+    return socket.IPPROTO_ICMPV6 if is_ipv6 else socket.IPPROTO_ICMP
+
+
+def _match_port_unreachable(at: int, identifier: int, *, is_ipv6: bool) -> list[Instruction]:
+    """Match ICMP port unreachable errors that quote one of our datagrams."""
+    kind = only_if(HALF, at, _PORT_UNREACHABLE6 if is_ipv6 else _PORT_UNREACHABLE)
+    sender = at + _UDP_HEAD + (IPV6 if is_ipv6 else IPV4)
+    return [*_match_protocol(_icmp(is_ipv6), is_ipv6), *kind, *only_if(HALF, sender, identifier), ACCEPT]
+
+
+def _only_from_target(targets: Mapping[int, bytes], at: int, read: Callable[[bytes], Received]) -> Reader:
+    """Accept only replies from the target's address, as an application would."""
+
+    def checked(frame: bytes) -> Received | None:
+        received = read(frame)
+        target = targets.get(received[0])
+        return received if target and frame[at - 2 * len(target) : at - len(target)] == target else None
+
+    return checked
+
+
+def _echo_reply_reader(at: int, *, is_ipv6: bool) -> Callable[[bytes], Received]:
+    length = ETHERNET + (4 if is_ipv6 else 2)
+
+    def read(frame: bytes) -> Received:
+        size = int.from_bytes(frame[length : length + 2]) + (IPV6 if is_ipv6 else 0)
+        return int.from_bytes(frame[at + 6 : at + 8]), size
+
+    return read
+
+
+def _tcp_reader(at: int) -> Callable[[bytes], Received]:
+    def read(frame: bytes) -> Received:
+        confirmed, flags = int.from_bytes(frame[at + 8 : at + 12]), int.from_bytes(frame[at + 13 : at + 14])
+        return (confirmed - 1) & 0xFFFFFFFF, CLOSED if flags & _RST else OPEN
+
+    return read
+
+
+def _udp_reader(at: int, numbers: Mapping[bytes, int]) -> Reader:
+    """Identify a UDP reply by its source address."""
+    size = len(next(iter(numbers)))
+
+    def read(frame: bytes) -> Received | None:
+        number = numbers.get(frame[at - 2 * size : at - size])
+        return None if number is None else (number, OPEN)
+
+    return read
+
+
+def _port_unreachable_reader(at: int, numbers: Mapping[bytes, int]) -> Reader:
+    """Identify a port unreachable error by the destination of the quoted datagram."""
+    size = len(next(iter(numbers)))
+    quoted = at + _UDP_HEAD + (IPV6 if size > 4 else IPV4)
+
+    def read(frame: bytes) -> Received | None:
+        number = numbers.get(frame[quoted - size : quoted])
+        return None if number is None else (number, CLOSED)
+
+    return read

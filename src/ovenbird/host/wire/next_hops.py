@@ -1,6 +1,6 @@
 """Probes the next hops on one physical network a few times per second.
 
-Each next hop's interval depends only on its own state (`plan.gateways.probing`), and it has at most one probe
+Each next hop's interval depends only on its own state (`plan.gateways.hysteresis`), and it has at most one probe
 outstanding. A probe that a stalled ovs-vswitchd did not forward does not count as missed.
 """
 
@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 
 from ovenbird.host.wire.arp_probe import BROADCAST, ArpSocket, Target
 from ovenbird.model.reports.facts import Finding, State
-from ovenbird.plan.gateways.probing import FAILURE_THRESHOLD, FAST_INTERVAL_S, NORMAL_INTERVAL_S, ProbeState
+from ovenbird.plan.gateways.hysteresis import FAILURE_THRESHOLD, FAST_INTERVAL_S, NORMAL_INTERVAL_S, ProbeState
 
 EARLY_S = 0.005
 """A tick may send a probe this much before it is due."""

@@ -8,16 +8,21 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import logging
 import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from ovenbird.model.errors import Unavailable
+from ovenbird.model.errors import OvenbirdError, Unavailable
+from ovenbird.model.layout import Layout
 from ovenbird.plan.gateway_host.announcing import Ingress
+from ovenbird.process.command import run
+
+_log = logging.getLogger(__name__)
 
 VERSION = 1
 _HELLO, _ERROR, _ECHO_REQUEST, _ECHO_REPLY, VENDOR, PACKET_OUT = 0, 1, 2, 3, 4, 13
@@ -236,3 +241,29 @@ def _offers_version(hello: bytes) -> bool:
 
 def _framed(kind: int, number: int, body: bytes) -> bytes:
     return _HEADER.pack(VERSION, kind, _HEADER.size + len(body), number) + body
+
+
+# Changes a bridge's flows in batches with ovs-ofctl(8).
+#
+# Each caller has its own cookie and manages the lifetime of its flows. OVN's flows must never be touched. Ovenbird adds
+# only two kinds of flows to br-int: those of `tunnel_probe` and of `neighbor_flows`.
+
+TRY_TIMEOUT_S = 0.5
+ANY_OPENFLOW = "--protocols=" + ",".join(f"OpenFlow1{minor}" for minor in range(6))
+"""The option of ovs-ofctl for a bridge whose `protocols` the agent does not manage."""
+
+
+async def change_flows(layout: Layout, bridge: str, lines: Iterable[str], *, timeout_s: float) -> None:
+    """Apply flow changes in order, in the format of `ovs-ofctl add-flows`. Raises `OvenbirdError`."""
+    target = f"unix:{layout.ovs_run / bridge}.mgmt"
+    text = "".join(f"{line}\n" for line in lines)
+    await run("ovs-ofctl", "add-flows", target, "-", stdin=text, timeout_s=timeout_s)
+
+
+async def try_flows(layout: Layout, by_bridge: Mapping[str, Iterable[str]], failed: str) -> None:
+    """Change flows on several bridges for a planned move. Errors are logged as `failed` and do not stop the move."""
+    for bridge, lines in by_bridge.items():
+        try:
+            await change_flows(layout, bridge, sorted(lines), timeout_s=TRY_TIMEOUT_S)
+        except OvenbirdError as error:
+            _log.warning(failed, extra={"bridge": bridge, "error": str(error)})

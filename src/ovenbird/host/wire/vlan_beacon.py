@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import struct
 
-from ovenbird.host.wire.frame_filter import ACCEPT, HALF, WORD, only_if
-from ovenbird.host.wire.packet_socket import ETH_P_8021Q, MIN_FRAME_BYTES, PacketSocket
+from ovenbird.host.wire.packet_socket import ACCEPT, ETH_P_8021Q, HALF, MIN_FRAME_BYTES, WORD, PacketSocket, only_if
 
 ETHERTYPE = 0x88B5
 """Local Experimental EtherType 1 (IEEE 802)."""

@@ -23,8 +23,7 @@ from ovenbird.host.workloads.declared_port import DeclaredPorts, ObjectWatch
 from ovenbird.host.workloads.interface import host_usage, interface_exists, responds_to_arp
 from ovenbird.host.workloads.namespace import InterfaceState, Workload
 from ovenbird.host.workloads.record import Record
-from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
-from ovenbird.model.cluster import Cluster
+from ovenbird.model.cluster import INTEGRATION_BRIDGE, Cluster
 from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird.model.layout import Layout
 from ovenbird.model.names import NAME_PATTERN
@@ -32,8 +31,8 @@ from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import OvsdbError, Replica, Row, Transaction
 from ovenbird.ovsdb.signal import Signal
 from ovenbird.plan.chassis.attaching import why_not_interface
+from ovenbird.plan.chassis.guests import BIND_GRACE_S, MAX_REPORTED
 from ovenbird.plan.chassis.switch import Datapath
-from ovenbird.plan.chassis.unbound_guests import BIND_GRACE_S, MAX_REPORTED
 from ovenbird.plan.objects.port_settings import PortSettings
 from ovenbird.process.tasks import task_health
 from ovenbird.process.waiting import async_attempts, wait_event

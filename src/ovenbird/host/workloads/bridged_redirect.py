@@ -15,7 +15,7 @@ from ovenbird.host.conntrack.table import RETRY_S, UNAVAILABLE
 from ovenbird.host.switch.pause import recompute_after
 from ovenbird.ovsdb import Client, Transaction
 from ovenbird.process.daemons import daemon
-from ovenbird.process.tasks_process import first_of
+from ovenbird.process.tasks import first_of
 
 POLL_S = 0.2
 DELAYS_S = (0.3, 1.0, 3.0, 10.0, 30.0)

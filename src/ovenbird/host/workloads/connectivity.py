@@ -15,11 +15,10 @@ from pathlib import Path
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.tunnels.checks import check_tunnels
-from ovenbird.host.wire.echo import MIN_PING_BYTES, request
-from ovenbird.host.wire.echo_listener import EchoListener, arrival_filters, reply_filters
+from ovenbird.host.wire.echo import MIN_PING_BYTES, EchoListener, arrival_filters, reply_filters, request
 from ovenbird.host.wire.openflow import THROUGH_TABLES, Connection
 from ovenbird.host.workloads.requests import RequestHandler
-from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
+from ovenbird.model.cluster import INTEGRATION_BRIDGE
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.connectivity import Echo, EchoBatchRequest, EchoReport

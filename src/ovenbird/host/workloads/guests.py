@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
 from ovenbird.host.workloads.declared_port import ObjectReader, ObjectWatch
-from ovenbird.model.bridge_names import INTEGRATION_BRIDGE
+from ovenbird.model.cluster import INTEGRATION_BRIDGE
 from ovenbird.model.layout import Layout
 from ovenbird.model.objects.kinds import Key
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Row, Transaction

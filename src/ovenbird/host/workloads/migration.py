@@ -15,9 +15,11 @@ from contextlib import aclosing, closing, suppress
 from dataclasses import dataclass, field
 
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.conntrack.table import BATCH, UNAVAILABLE, Conntrack
+from ovenbird.host.conntrack.table import BATCH, COMMAND_S, UNAVAILABLE, Conntrack
+from ovenbird.host.switch.pause import recompute_after
+from ovenbird.host.wire.arp_probe import Target, request
+from ovenbird.host.wire.openflow import CONTROLLER, PACKET_OUT, packet_out
 from ovenbird.host.wire.replication_protocol import BROKEN, MAX_MESSAGE_BYTES, Channel, Result, Round, Update, connect
-from ovenbird.host.workloads.arrival import complete_arrival
 from ovenbird.model.cluster import MIGRATION_PORT, Host, Role
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.layout import Layout
@@ -27,13 +29,53 @@ from ovenbird.ovsdb import Client, OvsdbError, Replica, Transaction
 from ovenbird.ovsdb.remotes import describe
 from ovenbird.ovsdb.schema import ZERO_UUID
 from ovenbird.ovsdb.transaction import Condition
+from ovenbird.plan.chassis.switch import Datapath
 from ovenbird.plan.conntrack.entries import UDP, Entry
-from ovenbird.plan.conntrack.migration import ZONE, Migration, is_copied, migration_of
+from ovenbird.plan.conntrack.migration import ZONE, Migration, is_copied, migration_of, released_virtual_ips
 from ovenbird.plan.objects.rows import row_uuid
 from ovenbird.plan.replication.entries import line_of, parse_line
+from ovenbird.process.daemons import daemon
 from ovenbird.process.system.keys import tls_of
-from ovenbird.process.tasks_process import batches
+from ovenbird.process.tasks import batches
 from ovenbird.process.waiting import async_attempts
+
+_log = logging.getLogger(__name__)
+
+# Restores what OVN leaves out when this host becomes the main chassis of a migrated port (ADR 0042).
+
+CLAIM_S = 60.0
+DELAYS_S = (0.05, 2.0)
+"""The second is for an ovn-controller whose SB member is behind the agent's."""
+_PROBER = bytes.fromhex("026f76656e07")
+
+
+async def complete_arrival(port: str, chassis: Chassis, conntrack: Conntrack, southbound: Client) -> None:
+    """Wait until the port has only a main chassis, then restore its flows and its virtual IPs."""
+    tables, where = {"Port_Binding": ("chassis", "additional_chassis")}, [("logical_port", "==", port)]
+    with suppress(*UNAVAILABLE):
+        async with Replica(southbound, tables, where={"Port_Binding": where}) as own:
+            await own.wait_until(_is_claimed, timeout_s=CLAIM_S)
+        for delay_s in DELAYS_S:
+            # OVN 23.03.1 omits the flows that need a resident port if it claims the port during another transaction.
+            await recompute_after(chassis.controller_spec, delay_s)
+            await _probe_virtual_ips(port, chassis, conntrack, southbound)
+            if chassis.datapath is Datapath.NETDEV:  # in 3.1.0, a megaflow that overlaps another can keep its `drop`
+                await daemon.appctl(chassis.vswitchd_spec, "revalidator/purge", timeout_s=COMMAND_S)
+
+
+def _is_claimed(replica: Replica) -> bool:
+    return any(row["chassis"] and not row["additional_chassis"] for row in replica.table("Port_Binding").values())
+
+
+async def _probe_virtual_ips(port: str, chassis: Chassis, conntrack: Conntrack, southbound: Client) -> None:
+    """Ask the guest for the virtual IPs that its old host has released. OVN binds those that it answers for."""
+    txn = Transaction()
+    txn.select("Port_Binding", where=[("type", "==", "virtual")], columns=["options", "virtual_parent"])
+    addresses = released_virtual_ips((await southbound.transact(txn)).rows(0), port)
+    if number := chassis.port_number(chassis.workloads().get(port, "")):
+        frames = (request(Target(address), _PROBER) for address in addresses)
+        await conntrack.send([(PACKET_OUT, packet_out(CONTROLLER, frame, number)) for frame in frames])
+
 
 COPIED, NOT_COPIED = "migration.connections_copied", "migration.connections_not_copied"
 INTERVAL_S, REST_FACTOR = 0.5, 4
@@ -51,8 +93,6 @@ _TABLES = {
     "Chassis": ("name",),
     "Port_Binding": ("logical_port", "options", "additional_chassis", "requested_additional_chassis"),
 }
-
-_log = logging.getLogger(__name__)
 
 
 def _where(chassis: str, uuid: str = ZERO_UUID) -> dict[str, list[Condition]]:

@@ -15,7 +15,7 @@ from typing import Any
 
 from ovenbird.host.switch.link import give_to_userspace
 from ovenbird.host.workloads.interface import interface_exists, is_admin_up
-from ovenbird.model.bridge_names import interface_name
+from ovenbird.model.cluster import interface_name
 from ovenbird.model.errors import Refused
 from ovenbird.plan.chassis.switch import WantedPort
 from ovenbird.plan.objects.port_settings import PortSettings

@@ -20,8 +20,8 @@ from ovenbird.model.ipv6 import derived_address6
 from ovenbird.model.reports.facts import Finding, State
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import OvsdbError
+from ovenbird.plan.gateways.hysteresis import FAILURE_THRESHOLD, NORMAL_INTERVAL_S
 from ovenbird.plan.gateways.next_hops import shared_vias
-from ovenbird.plan.gateways.probing import FAILURE_THRESHOLD, NORMAL_INTERVAL_S
 from ovenbird.plan.objects.port_settings import PortSettings
 
 IDLE_S = 1.0

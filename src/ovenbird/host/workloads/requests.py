@@ -1,7 +1,4 @@
-"""Monitors the requests to this host, executes each (`model.records.requests`) once, and caches its result for the report.
-
-The result is discarded when the request is withdrawn.
-"""
+"""Executes the requests that a central host sends to this host."""
 
 from __future__ import annotations
 
@@ -11,10 +8,19 @@ from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator
 from typing import Generic, Protocol, TypeVar
 
-from ovenbird.model.cluster import Host
+from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.wire.openflow import Connection
+from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host
+from ovenbird.model.errors import OvenbirdError
+from ovenbird.model.layout import Layout
 from ovenbird.model.records.marks import agent_conditions, all_marks
-from ovenbird.model.records.requests import HostRequest, read_request
+from ovenbird.model.records.requests import FlowCountReport, FlowCountRequest, HostRequest, read_request
 from ovenbird.ovsdb import Client, Replica
+
+# Monitors the requests to this host, executes each (`model.records.requests`) once, and caches its result for the
+# report.
+#
+# The result is discarded when the request is withdrawn.
 
 TABLES = {"Cluster": ("marks",), "Record": ("key", "value"), "Request": ("key", "value")}
 
@@ -76,3 +82,29 @@ class RequestHandler(ABC, Generic[O, R]):
     @abstractmethod
     async def _execute(self, request: O) -> R | None:
         """Execute a request. Return None if it does not concern this host."""
+
+
+MAX_COOKIES = 10_000
+"""The maximum number of cookies in one request; any more are ignored."""
+
+
+class FlowCounter(RequestHandler[FlowCountRequest, FlowCountReport]):
+    """Handles flow counter requests on one host."""
+
+    def __init__(self, chassis: Chassis, layout: Layout) -> None:
+        super().__init__(FlowCountRequest, chassis.news)
+        self._bridge = layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt"
+
+    async def _execute(self, request: FlowCountRequest) -> FlowCountReport:
+        cookies = sorted({each for some in request.cookies.values() for each in some})[:MAX_COOKIES]
+        try:
+            async with Connection(self._bridge) as bridge:
+                found = dict(zip(cookies, await bridge.count(cookies), strict=True))
+        except (OvenbirdError, OSError, EOFError, TimeoutError) as error:
+            return FlowCountReport(id=request.id, trouble=str(error) or type(error).__name__)
+        counts = {
+            about: tuple(map(sum, zip(*(found.get(each, (0, 0)) for each in some), strict=True)))
+            for about, some in request.cookies.items()
+            if some
+        }
+        return FlowCountReport(id=request.id, counts={about: each for about, each in counts.items() if any(each)})

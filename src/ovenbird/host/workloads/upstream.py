@@ -19,8 +19,8 @@ from ovenbird.model.objects.kinds import Key
 from ovenbird.model.reports.facts import Finding
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import OvsdbError
+from ovenbird.plan.gateways.hysteresis import SLOW_INTERVAL_S
 from ovenbird.plan.gateways.next_hops import hops_to_probe
-from ovenbird.plan.gateways.probing import SLOW_INTERVAL_S
 from ovenbird.plan.objects.names import localnet_port
 
 PROBE_S = 5.0

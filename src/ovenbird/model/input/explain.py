@@ -14,9 +14,9 @@ from typing import Any
 from pydantic import BaseModel, ValidationError
 from pydantic_core import ErrorDetails
 
-from ovenbird.model.input.characters import lookalike_hint
 from ovenbird.model.input.field_hints import SYNONYMS, fits, mapping_hint, unit_hint, unknown_field_hint
 from ovenbird.model.input.spellings import fields_of
+from ovenbird.model.input.text import lookalike_hint
 from ovenbird.model.input.yaml import Path
 
 NAME_RULE = "a name has 1 to 63 characters (a-z, 0-9, '-' and '.') and starts and ends with a letter or digit"

@@ -14,8 +14,8 @@ from typing import Any
 from pydantic import BaseModel, ValidationError
 
 from ovenbird.model.input.bit_rates import parse_kbit
-from ovenbird.model.input.characters import lookalike_hint
 from ovenbird.model.input.spellings import fields_of, normalized
+from ovenbird.model.input.text import lookalike_hint
 
 SYNONYMS = {
     "subnet": ("cidr", "Network"),

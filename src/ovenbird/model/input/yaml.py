@@ -30,7 +30,7 @@ from yaml.events import (
 )
 
 from ovenbird.model.errors import Problem, UserError
-from ovenbird.model.input.characters import lookalike_hint
+from ovenbird.model.input.text import lookalike_hint
 
 MAX_CHARACTERS = 32 * 1024 * 1024
 MAX_DEPTH = 16

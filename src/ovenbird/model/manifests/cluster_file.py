@@ -13,17 +13,154 @@ from typing import Any
 
 from pydantic import ValidationError
 
-from ovenbird.model.cluster import Bfd, Cluster, GatewayTimes, Host, Role, Timers
+from ovenbird.model.cluster import (
+    INTEGRATION_BRIDGE,
+    SB_PROBE_MS,
+    Bfd,
+    Bgp,
+    Cluster,
+    GatewayTimes,
+    Host,
+    Neighbor,
+    Role,
+    Timers,
+    provider_bridge,
+)
 from ovenbird.model.errors import Problem
 from ovenbird.model.input.explain import did_you_mean, explain, name_hint
 from ovenbird.model.input.spellings import ignored_keys, normalized
 from ovenbird.model.input.yaml import Located, Path, load
 from ovenbird.model.input.yaml_text import yaml_text
-from ovenbird.model.manifests.cluster_bgp import bgp_from_fields, bgp_problems, cross_host_bgp_problems, render_bgp
-from ovenbird.model.manifests.cluster_chassis import bridge_problems, chassis_name_problems, ovn_settings
 from ovenbird.model.manifests.documents import bad_input
-from ovenbird.model.names import NAME_PATTERN
-from ovenbird.model.objects.cluster import ClusterFields, GatewayFields, HostFields
+from ovenbird.model.names import NAME_PATTERN, VLAN_SUFFIX
+from ovenbird.model.objects.cluster import BgpFields, ClusterFields, GatewayFields, HostFields
+
+# Rules for the host fields that name its chassis and its bridges.
+
+Found = tuple[str, Path, str]
+"""Message, place and hint."""
+
+
+def ovn_settings(host: Host) -> dict[str, Any]:
+    """Return the fields for OVN that are set, as they appear in a cluster file or a Host's spec."""
+    fields = {
+        "chassis": host.chassis,
+        "hostname": host.hostname,
+        "bridges": dict(host.bridges),
+        "bridge_mappings": dict(host.bridge_mappings),
+        "cms_options": list(host.cms_options),
+        "chassis_macs": dict(host.chassis_macs),
+        "monitor_all": host.monitor_all,
+        "wait_before_clear_ms": host.wait_before_clear_ms,
+    }
+    probe = {"sb_probe_ms": host.sb_probe_ms} if host.sb_probe_ms != SB_PROBE_MS else {}
+    return {name: value for name, value in fields.items() if value} | probe
+
+
+def bridge_problems(at: int, host: HostFields) -> Iterator[Found]:
+    """Check that every physical network of a host has a bridge of its own."""
+    routed = host.bgp.physnets if host.bgp is not None else ()
+    for physnet in sorted(host.bridges.keys() - host.uplinks.keys()):
+        hint = did_you_mean(physnet, host.uplinks) if host.uplinks else ""
+        hint = f"{hint} (a bridge that you manage yourself belongs in 'bridge_mappings')".strip()
+        yield f"host {host.name} has no uplink to {physnet}", ("hosts", at, "bridges", physnet), hint
+    for physnet in sorted(host.bridge_mappings.keys() & {*host.uplinks, *routed}):
+        message = f"Ovenbird already maps {physnet}, because host {host.name} is connected to it"
+        yield message, ("hosts", at, "bridge_mappings", physnet), "to name its bridge, use 'bridges'"
+    defaults = (*(host.uplinks.keys() - host.bridges.keys()), *routed)
+    users = {provider_bridge(physnet): f"the bridge of {physnet}" for physnet in defaults}
+    users |= {provider_bridge(physnet + VLAN_SUFFIX): f"the VLAN bridge of {physnet}" for physnet in host.uplinks}
+    users |= {interface: f"the uplink to {physnet}" for physnet, interface in host.uplinks.items()}
+    users[INTEGRATION_BRIDGE] = "OVN's integration bridge"
+    for field, bridges in (("bridges", host.bridges), ("bridge_mappings", host.bridge_mappings)):
+        for physnet, bridge in bridges.items():
+            if (user := users.setdefault(bridge, f"the bridge of {physnet}")) != f"the bridge of {physnet}":
+                hint = "each physical network needs a bridge of its own"
+                yield f"{bridge} is already {user}", ("hosts", at, field, physnet), hint
+
+
+def chassis_name_problems(hosts: Sequence[HostFields]) -> Iterator[Found]:
+    """Check that a chassis name or hostname identifies only one host. OVN accepts either in `requested-chassis`."""
+    owners = {host.name: host.name for host in hosts}
+    for at, host in enumerate(hosts):
+        for field, name in (("chassis", host.chassis), ("hostname", host.hostname)):
+            if name and (owner := owners.setdefault(name, host.name)) != host.name:
+                message = f"{name} is a name of both {owner} and {host.name}"
+                yield message, ("hosts", at, field), "names, chassis names and hostnames must be unique among the hosts"
+
+
+# The BGP section of `cluster.yaml`: conversion to and from its typed form, and rules that involve several fields.
+#
+# Problems are (message, path, hint) tuples, to which `cluster_file.py` adds line numbers. Single fields are validated
+# in `cluster_fields.py`.
+
+FieldProblem = tuple[str, Path, str]
+"""Message, path of the field, hint."""
+
+
+def bgp_from_fields(fields: BgpFields) -> Bgp:
+    """Convert validated fields to `Bgp`."""
+    return Bgp(
+        asn=fields.asn,
+        physnets=fields.physnets,
+        neighbors=tuple(Neighbor(**dict(each)) for each in fields.neighbors),
+        bfd=Bfd(**dict(fields.bfd)) if fields.bfd is not None else None,
+    )
+
+
+def render_bgp(bgp: Bgp) -> dict[str, Any]:
+    """Convert `Bgp` to the fields of a cluster file."""
+    return {
+        "asn": bgp.asn,
+        "physnets": list(bgp.physnets),
+        "neighbors": [{name: value for name, value in asdict(each).items() if value} for each in bgp.neighbors],
+        **({"bfd": asdict(bgp.bfd)} if bgp.bfd is not None else {}),
+    }
+
+
+def bgp_problems(at: int, host: HostFields) -> Iterator[FieldProblem]:
+    """Yield the problems in the BGP settings of the host at index `at` of the file."""
+    bgp, path = host.bgp, ("hosts", at, "bgp")
+    if bgp is None:
+        return
+    if Role.GATEWAY.value not in host.roles:
+        message = f"host {host.name} has 'bgp' but is not a gateway, so it has no routes to advertise"
+        yield message, path, "add the role gateway, or remove 'bgp'"
+    if not bgp.physnets:
+        yield f"'bgp' of {host.name} lists no physical network", (*path, "physnets"), "for example, physnets: [routed]"
+    if not bgp.neighbors:
+        hint = "for example, neighbors: [{address: 10.0.0.1, asn: 64600}]"
+        yield f"'bgp' of {host.name} has no neighbor to advertise routes to", (*path, "neighbors"), hint
+    for index, physnet in enumerate(bgp.physnets):
+        where: Path = (*path, "physnets", index)
+        if physnet in bgp.physnets[:index]:
+            yield f"physnet {physnet} is listed twice", where, "remove the duplicate"
+        if physnet in host.uplinks:
+            message = f"{host.name} lists {physnet} in both 'uplinks' and 'bgp'"
+            yield message, where, "use either an uplink (layer 2) or BGP (routed)"
+    yield from _neighbor_problems(path, host.name, host.address, [each.address for each in bgp.neighbors])
+
+
+def _neighbor_problems(path: Path, name: str, own: str, addresses: Sequence[str]) -> Iterator[FieldProblem]:
+    for index, address in enumerate(addresses):
+        where = (*path, "neighbors", index, "address")
+        if address == own:
+            yield f"neighbor {address} is {name} itself", where, "use the address of the upstream router"
+        if address in addresses[:index]:
+            yield f"neighbor {address} is listed twice", where, "remove the duplicate"
+
+
+def cross_host_bgp_problems(hosts: Sequence[HostFields]) -> Iterator[FieldProblem]:
+    """Yield a problem for each physical network that one host routes to and another has an uplink to."""
+    by_uplink = {physnet: host.name for host in reversed(hosts) for physnet in host.uplinks}
+    for at, host in enumerate(hosts):
+        for index, physnet in enumerate(host.bgp.physnets if host.bgp is not None else ()):
+            other = by_uplink.get(physnet, host.name)
+            if other != host.name:
+                message = f"{host.name} routes to {physnet}, but {other} has an uplink to it"
+                hint = "all hosts must reach a physical network the same way: by uplinks or by BGP"
+                yield message, ("hosts", at, "bgp", "physnets", index), hint
+
 
 _HOST_NAME = re.compile(NAME_PATTERN)
 _ROLES = tuple(role.value for role in Role)

@@ -7,10 +7,10 @@ of the file with its line. Rules that involve several objects are in `ovenbird.p
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import starmap
-from typing import Any
+from typing import Any, Protocol
 
 from pydantic import ValidationError
 
@@ -18,6 +18,7 @@ from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.input.explain import did_you_mean, explain, fields_at, name_hint
 from ovenbird.model.input.spellings import ignored_keys, normalized
 from ovenbird.model.input.yaml import Located, Path, load
+from ovenbird.model.input.yaml_text import yaml_documents
 from ovenbird.model.names import NAME_PATTERN
 from ovenbird.model.objects.kinds import KINDS, Declared, Key, Router, Spec
 from ovenbird.model.problems import collapse_similar, count_text
@@ -217,3 +218,32 @@ class _Reader:
 
     def _report(self, message: str, path: Path, hint: str = "") -> None:
         self.problems.append(self.problem(message, path, hint))
+
+
+# Renders declared objects as a manifest, so that the output of `get -o yaml` can be applied again.
+#
+# Values that admission assigned are never printed: an object that did not request an address must not start to.
+
+
+def spec_to_json(spec: Spec) -> dict[str, Any]:
+    """Return a spec as JSON values, omitting fields that have their default."""
+    return spec.model_dump(mode="json", exclude_defaults=True)
+
+
+class Named(Protocol):
+    """The attributes that documents and declared objects have in common."""
+
+    @property
+    def kind(self) -> str: ...  # noqa: D102
+    @property
+    def name(self) -> str: ...  # noqa: D102
+    @property
+    def spec(self) -> Spec: ...  # noqa: D102
+
+
+def render_documents(objects: Iterable[Named]) -> str:
+    """Return multi-document YAML that `parse_documents` parses into the same specs."""
+    documents: list[dict[str, Any]] = [
+        {"kind": each.kind, "name": each.name, "spec": spec_to_json(each.spec)} for each in objects
+    ]
+    return yaml_documents(documents, separated=len(documents) > 1)

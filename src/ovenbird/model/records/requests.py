@@ -6,7 +6,8 @@ A request exists only while a client waits for the results, which hosts return i
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from typing import TypeVar
 
 from ovenbird.model.lenient_json import from_json, to_json
@@ -31,3 +32,25 @@ class HostRequest:
 def read_request(kind: type[O], text: str) -> O | None:
     """Parse a stored request. Return None if the text is not a valid request."""
     return from_json(kind, read_object(text))
+
+
+# The request to read OpenFlow counters on all hosts, and its results, for `ovenbird describe security-group`.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FlowCountRequest(HostRequest):
+    """A request for the counters of several sets of flows."""
+
+    cookies: Mapping[str, tuple[int, ...]]
+    """Label -> cookies of the flows to sum up."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FlowCountReport:
+    """A host's results for the latest `FlowCountRequest`."""
+
+    id: str
+    counts: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
+    """Label -> packets and bytes. Labels without traffic are omitted."""
+    trouble: str = ""
+    """Why the counters could not be read."""

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from ovenbird.model.records.requests import HostRequest
-from ovenbird.model.reports.tunnel_facts import TunnelFault
+from ovenbird.model.reports.sections import TunnelFault
 
 CLOSED, OPEN = 1, 2
 """Results of a TCP probe. Agents that support only pings report a packet size instead, which is larger."""

@@ -15,13 +15,11 @@ from enum import Enum
 from ovenbird.model.cluster import Access, Database
 from ovenbird.model.lenient_json import NOT_KNOWN, from_json, to_json
 from ovenbird.model.records.bundle import LogReport
-from ovenbird.model.records.flow_counts import FlowCountReport
+from ovenbird.model.records.requests import FlowCountReport
 from ovenbird.model.reports.address_conflicts import AddressesReport
 from ovenbird.model.reports.connectivity import EchoReport
 from ovenbird.model.reports.replication import ReplicationReport
-from ovenbird.model.reports.sections import CpuPressureReport
-from ovenbird.model.reports.tunnel_facts import TunnelsReport
-from ovenbird.model.reports.workload_facts import WorkloadsReport
+from ovenbird.model.reports.sections import CpuPressureReport, TunnelsReport, WorkloadsReport
 from ovenbird.model.untrusted_json import read_object
 
 NORTHD = "ovn-northd"

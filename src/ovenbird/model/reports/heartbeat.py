@@ -5,6 +5,7 @@ An age of None is unknown: such a host is neither reporting nor silent.
 
 from __future__ import annotations
 
+import hashlib
 from typing import TypeGuard
 
 HEARTBEAT_S = 5.0
@@ -29,3 +30,18 @@ def is_reporting(age_s: float | None, within_s: float = HEARTBEAT_STALE_S) -> bo
 def is_silent(age_s: float | None) -> TypeGuard[float]:
     """Whether a host is known to have stopped sending heartbeats."""
     return age_s is not None and not is_reporting(age_s)
+
+
+# In a large cluster, a compute host shows that it is alive by holding an OVSDB lock, not by writing (ADR 0038).
+
+LARGE_CLUSTER = 20
+"""From this many hosts, compute hosts use locks and spread their reconnections."""
+REPLY_S = 60.0
+"""Time limit for a request that all these hosts make at once. To repeat it sooner would only lengthen the queue."""
+HELD, WATCHED = "held", "watched"
+"""The values of `HostFacts.heartbeat_locks` on a compute host and on a central host."""
+
+
+def lock_name(host: str) -> str:
+    """Return the name of a host's lock. OVSDB allows only identifiers, and host names may have '-' and '.'."""
+    return f"alive_{hashlib.sha256(host.encode()).hexdigest()[:16]}"

@@ -1,8 +1,9 @@
-"""An agent's report of CPU pressure on its host, and of the BFD flaps that coincided with it."""
+"""The sections of a host report about CPU pressure, tunnels and workloads."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,3 +31,48 @@ class CpuPressureReport:
     waited_ms: int = 0
     """The longest recent scheduling delay of ovs-vswitchd, rounded to a bucket (`plan.gateways.bfd`)."""
     flaps: tuple[Flap, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TunnelFault:
+    """A tunnel in use that does not return full-size probes."""
+
+    peer: str = ""
+    path_mtu: int = 0
+    """The largest outer IP packet that passes in both directions, rounded down to 10 bytes; 0 when none does."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TunnelsReport:
+    """The tunnels of one chassis."""
+
+    interface: str = ""
+    """The underlay interface; "" when the host's address is not on an Ethernet interface."""
+    interface_mtu: int = 0
+    """0 when not known."""
+    answers: bool = False
+    """Whether this host has returned probes for so long that a peer's loss cannot stem from a restart here."""
+    unmeasured: str = ""
+    """Why tunnels have not been probed for longer than the grace period."""
+    faults: tuple[TunnelFault, ...] = field(default_factory=tuple)
+    """Limited to a fixed number of faults."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WorkloadsReport:
+    """The workloads of one chassis. SB lists those that are bound, and `HostFacts.stray_guests` those that are not."""
+
+    plugged: int = 0
+    """The number of live interfaces in br-int that name a logical port."""
+    flapping: tuple[str, ...] = field(default_factory=tuple)
+    """Ports in `stray_guests` that keep losing their binding."""
+    once_bound: tuple[str, ...] = field(default_factory=tuple)
+    """Ports in `stray_guests` that have been bound at some time since the guest was plugged in."""
+    stopped: tuple[str, ...] = field(default_factory=tuple)
+    """Ports that are still bound to an interface whose device is gone."""
+    unattached: tuple[str, ...] = field(default_factory=tuple)
+    """Attachments that the agent has failed to set up for a long time, unless the cause is a stopped machine."""
+    kept: tuple[str, ...] = field(default_factory=tuple)
+    """Attachments that the agent keeps plugged in although the databases were recreated without them."""
+    not_copied: Mapping[str, str] = field(default_factory=dict)
+    """Port that migrates here, or recently did -> why its connections were not copied."""

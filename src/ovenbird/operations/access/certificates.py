@@ -14,7 +14,7 @@ from ovenbird.model.records.marks import OLD_RENEWALS_MARK, RENEWAL_MARK
 from ovenbird.model.reports.facts import CertificateReport
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.operations.records import Records, unknown_host
-from ovenbird.plan.operations.preflight import Requirements
+from ovenbird.plan.operations.progress import Requirements
 from ovenbird.plan.status.certificates import rejoin_hint, remaining_validity_s
 
 RENEWED_S = 30.0

@@ -78,7 +78,7 @@ def checked_access(sources: Sequence[str], databases: Sequence[str]) -> tuple[tu
     return tuple(dict.fromkeys(prefixes)), tuple(name for name in known if name in databases)
 
 
-class Clients:
+class ClientRegistry:
     """The operations on clients. The store must be ready."""
 
     def __init__(self, service: ControllerService) -> None:

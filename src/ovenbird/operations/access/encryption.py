@@ -49,8 +49,7 @@ from ovenbird.plan.operations.encryption import (
     next_step,
     tls_migration,
 )
-from ovenbird.plan.operations.preflight import Requirements
-from ovenbird.plan.operations.progress import Advanced, Failed, Finished, Step, Waiting
+from ovenbird.plan.operations.progress import Advanced, Failed, Finished, Requirements, Step, Waiting
 from ovenbird.plan.status.certificates import replace_ca_hint
 
 TOKEN_LIFETIME_S = 24 * 3600

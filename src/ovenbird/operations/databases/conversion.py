@@ -48,8 +48,7 @@ from ovenbird.plan.operations.conversion import (
     with_central_role,
     with_model,
 )
-from ovenbird.plan.operations.preflight import Requirements
-from ovenbird.plan.operations.progress import Advanced, Failed, Finished, Step, Waiting
+from ovenbird.plan.operations.progress import Advanced, Failed, Finished, Requirements, Step, Waiting
 from ovenbird.plan.pacemaker.site import prefix_length
 from ovenbird.plan.status.observation import MemberState
 

@@ -19,7 +19,7 @@ from ovenbird.controller.store import event_log, history
 from ovenbird.controller.store.state import DeclaredState
 from ovenbird.model.cluster import Database
 from ovenbird.model.lenient_json import from_json, to_json
-from ovenbird.model.manifests.rendering import render_documents
+from ovenbird.model.manifests.documents import render_documents
 from ovenbird.model.objects.kinds import Key
 from ovenbird.model.records.losses import LostChanges
 from ovenbird.plan.election.leadership import CONTROL_NAME

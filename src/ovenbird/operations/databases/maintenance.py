@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Any
 
-from ovenbird.central.databases.voters import MAINTENANCE_PROBE_S, check_membership_known, probe_voters
+from ovenbird.central.databases.probes import MAINTENANCE_PROBE_S, check_membership_known, probe_voters
 from ovenbird.controller.records.maintenance import (
     MaintenanceRequest,
     latest_request,
@@ -26,8 +26,8 @@ from ovenbird.model.records.operations import Activity, Kind, Operation
 from ovenbird.model.replies import Maintained
 from ovenbird.operations.databases.active_backup import switch_over
 from ovenbird.operations.databases.worker import STEP_S, check_pause, step_json
-from ovenbird.operations.procedure import Procedure
 from ovenbird.operations.records import unknown_host
+from ovenbird.operations.runner import Procedure
 from ovenbird.plan.operations.progress import Failed, Finished, Step, Waiting
 
 READY_S = 4.0

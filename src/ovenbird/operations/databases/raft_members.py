@@ -11,8 +11,13 @@ import logging
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
-from ovenbird.central.databases.probes import local_raft_statuses, probe_member
-from ovenbird.central.databases.voters import Voters, check_membership_known, probe_voters
+from ovenbird.central.databases.probes import (
+    Voters,
+    check_membership_known,
+    local_raft_statuses,
+    probe_member,
+    probe_voters,
+)
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.writer import Proposal
 from ovenbird.model.cluster import Database, Host, Role

@@ -12,7 +12,7 @@ import time
 from contextlib import suppress
 from dataclasses import replace
 
-from ovenbird.central.databases.voters import MAINTENANCE_PROBE_S, Voters, check_membership_known, probe_voters
+from ovenbird.central.databases.probes import MAINTENANCE_PROBE_S, Voters, check_membership_known, probe_voters
 from ovenbird.central.maintenance import DatabaseMaintenance
 from ovenbird.controller.records.maintenance import MaintenanceRequest, latest_request, propose_progress
 from ovenbird.controller.service import ControllerService

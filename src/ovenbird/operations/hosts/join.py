@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import time
 
-from ovenbird.controller.hosts import predecessors
+from ovenbird.controller.hosts import removal
 from ovenbird.controller.hosts.join_tokens import store_token
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.records import JoinTokenRecord
@@ -19,8 +19,7 @@ from ovenbird.model.replies import Invited
 from ovenbird.operations.declared_hosts import declared_cluster, signing_ca
 from ovenbird.pki.ca import fingerprint
 from ovenbird.pki.tokens import Scope, Token, hash_secret
-from ovenbird.plan.operations.conflicts import conflict_error
-from ovenbird.plan.operations.host_changes import join_conflict
+from ovenbird.plan.operations.conflicts import conflict_error, join_conflict
 from ovenbird.plan.operations.replacement import after_rejoin, inherit, replacement_by
 
 READY_S = 10.0
@@ -66,5 +65,5 @@ def admit_join(state: DeclaredState, name: str, requested: Host) -> Host:
         return after_rejoin(before, requested)
     if (replacement := replacement_by(name, operations)) is None:
         return requested
-    old = predecessors.settings_of(state, replacement.host)
+    old = removal.settings_of(state, replacement.host)
     return requested if old is None else inherit(old, requested)

@@ -10,7 +10,7 @@ import time
 from dataclasses import replace
 from functools import partial
 
-from ovenbird.central.databases.voters import probe_voters
+from ovenbird.central.databases.probes import probe_voters
 from ovenbird.controller.gateways.operations import GatewayOperations
 from ovenbird.controller.hosts.removal import delete_host
 from ovenbird.controller.service import ControllerService
@@ -25,10 +25,9 @@ from ovenbird.model.replies import Removed
 from ovenbird.operations.databases.active_backup import active_hosts
 from ovenbird.operations.declared_hosts import declared_cluster
 from ovenbird.operations.hosts.removal_checks import Leaving, RemovalChecks
-from ovenbird.operations.procedure import Procedure
 from ovenbird.operations.records import READY_S
-from ovenbird.plan.operations.preflight import Requirements
-from ovenbird.plan.operations.progress import Advanced, Finished, Step, Waiting, after_step
+from ovenbird.operations.runner import Procedure
+from ovenbird.plan.operations.progress import Advanced, Finished, Requirements, Step, Waiting, after_step
 from ovenbird.plan.operations.removal import DELETED, DRAINED, MEMBERS, REMOVED, STARTED, is_removing
 from ovenbird.plan.raft.removal import is_stale, is_voting, next_dead_member, removals_json, still_listed
 from ovenbird.process.waiting import async_attempts

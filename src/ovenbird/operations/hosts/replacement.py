@@ -9,8 +9,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import cast
 
-from ovenbird.central.databases.voters import probe_voters
-from ovenbird.controller.hosts import join_tokens, predecessors
+from ovenbird.central.databases.probes import probe_voters
+from ovenbird.controller.hosts import join_tokens, removal
 from ovenbird.controller.store.event_log import current_requester
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Refused
@@ -77,8 +77,8 @@ class HostReplacement(HostRemoval):
         """Run the next step of the removal, or wait for the successor."""
         old, state = operation.host, self.service.store.state
         if not is_deleted(operation) and (settings := self._spec(old)) is not None:
-            if predecessors.settings_of(state, old) != settings:
-                await self.service.store.write(lambda: predecessors.save(self.service.store.state, old, settings))
+            if removal.settings_of(state, old) != settings:
+                await self.service.store.write(lambda: removal.save(self.service.store.state, old, settings))
         elif not is_deleted(operation) and STARTED not in operation.checkpoint:
             return Advanced("", {STARTED: True}, {"old_lives": False})  # another command has removed it
         if is_removing(operation):
@@ -89,7 +89,7 @@ class HostReplacement(HostRemoval):
             return Advanced(step.text, {REMOVED: True}, {"old_removed": True}, activity=Activity.REMOVE_DOWN_HOST)
         if JOINED not in operation.checkpoint:
             return await self._await_successor(operation)
-        await self.service.store.write(lambda: predecessors.forget(self.service.store.state, old))
+        await self.service.store.write(lambda: removal.forget(self.service.store.state, old))
         return Finished(f"{operation.arguments['new']} has replaced {old}")
 
     async def undo(self, operation: Operation) -> None:
@@ -99,7 +99,7 @@ class HostReplacement(HostRemoval):
         if self._spec(new) is None and (token := store.state.join_tokens.get(new)) is not None:
             await store.write(lambda: join_tokens.delete(store.state, [token]))
         if self._spec(operation.host) is not None:
-            await store.write(lambda: predecessors.forget(store.state, operation.host))
+            await store.write(lambda: removal.forget(store.state, operation.host))
 
     def _spec(self, name: str) -> Host | None:
         return self.service.store.inventory.spec(Host, name)
@@ -107,7 +107,7 @@ class HostReplacement(HostRemoval):
     def _hosts(self, including: str) -> dict[str, Host]:
         """Return the settings of all hosts, and the saved ones of a host that a replacement has already removed."""
         cluster = declared_cluster(self.service) if self.service.cluster.declared else self.service.cluster
-        saved = predecessors.settings_of(self.service.store.state, including)
+        saved = removal.settings_of(self.service.store.state, including)
         hosts = {key.name: spec for key, spec in objects_from_cluster(cluster).items() if isinstance(spec, Host)}
         return hosts if saved is None else {including: saved, **hosts}
 
@@ -173,7 +173,7 @@ class HostReplacement(HostRemoval):
         check_successor(old, new, self._spec(new))
         if not await self._is_serving(new) or (joined := self._spec(new)) is None:
             return Waiting(f"waiting for {new} to become a member of all databases")
-        settings = predecessors.settings_of(self.service.store.state, old) or joined
+        settings = removal.settings_of(self.service.store.state, old) or joined
         # It has these settings already, unless it joined before the replacement began or through an older version.
         if (successor := inherit(settings, joined)) != joined:
             await self.service.store.apply([Document("Host", new, successor)])

@@ -22,8 +22,8 @@ from ovenbird.model.records.operations import Activity, Kind, Operation, State
 from ovenbird.model.records.upgrade import Upgrading, read_upgrading
 from ovenbird.model.replies import UpgradePlan, UpgradeStage
 from ovenbird.operations.databases.maintenance import cancel_maintenance, check_maintenance, maintenance_step
-from ovenbird.operations.procedure import Procedure
 from ovenbird.operations.records import unknown_host
+from ovenbird.operations.runner import Procedure
 from ovenbird.plan.operations.conflicts import conflict_error, conflicting
 from ovenbird.plan.operations.progress import Advanced, Failed, Finished, Step, Waiting
 from ovenbird.plan.operations.upgrade import (

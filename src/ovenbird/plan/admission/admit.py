@@ -31,11 +31,10 @@ from ovenbird.plan.admission.bgp import RoutedChecks, RoutedPhysnets
 from ovenbird.plan.admission.findings import FieldRef, Findings
 from ovenbird.plan.admission.gateways import GatewayChecks
 from ovenbird.plan.admission.hosts import deletion_problems
-from ovenbird.plan.admission.mistakes import check_empty_lists
+from ovenbird.plan.admission.mistakes import check_empty_lists, check_split_rules
 from ovenbird.plan.admission.objects import ObjectChecks
 from ovenbird.plan.admission.review.concerns import Site
 from ovenbird.plan.admission.review.rules import review
-from ovenbird.plan.admission.split_rules import check_split_rules
 from ovenbird.plan.admission.topology import TopologyChecks
 from ovenbird.plan.capabilities import BASELINE, Capabilities
 from ovenbird.plan.objects.change import Admission, Change, change_of
@@ -43,7 +42,7 @@ from ovenbird.plan.objects.gateway_ports import gateway_port_networks, is_pinned
 from ovenbird.plan.objects.index_terms import probe_sources
 from ovenbird.plan.objects.inventory import Draft, Inventory
 from ovenbird.plan.objects.load_balancers import balancers_to_reassign
-from ovenbird.plan.objects.widening import widenings
+from ovenbird.plan.objects.security_groups import widenings
 
 _SUGGESTIONS = 5
 """Number of missing objects for which a similar name is suggested. A long list of names is unlikely to be typos."""

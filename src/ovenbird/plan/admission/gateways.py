@@ -21,12 +21,18 @@ from ovenbird.model.objects.kinds import (
     RouterGateways,
 )
 from ovenbird.plan.admission.findings import FieldRef, Findings
-from ovenbird.plan.objects.gateway_ports import ACTIVE_ACTIVE, SHARED, SHARED_FIELDS, gateway_port_count, is_pinned
+from ovenbird.plan.objects.gateway_ports import (
+    ACTIVE_ACTIVE,
+    SHARED,
+    SHARED_FIELDS,
+    TRANSIT,
+    gateway_port_count,
+    is_pinned,
+)
 from ovenbird.plan.objects.index_terms import target_ports
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.mtu import is_bridged
 from ovenbird.plan.objects.reachability import router_between
-from ovenbird.plan.objects.transit import TRANSIT
 
 _MODE = ("gateways", "mode")
 _REDIRECT = ("gateways", "redirect")

@@ -21,13 +21,12 @@ from ovenbird.model.objects.kinds import (
 from ovenbird.plan.admission.findings import FieldRef, Findings
 from ovenbird.plan.capabilities import BASELINE, Capabilities
 from ovenbird.plan.northbound.gateway_router import ANYWHERE6
-from ovenbird.plan.northbound.multi_external import default_network
-from ovenbird.plan.objects.gateway_ports import gateway_ports_of, is_pinned
+from ovenbird.plan.northbound.reply_routes import default_network
+from ovenbird.plan.objects.gateway_ports import TRANSIT6, gateway_ports_of, is_pinned
 from ovenbird.plan.objects.index_terms import target_ports
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.ipv6 import gateway_port_address6
 from ovenbird.plan.objects.reachability import router_between
-from ovenbird.plan.objects.transit import TRANSIT6
 
 _EXAMPLE_MAC = "0a:12:34:56:78:9a"
 _SHOWN = 5

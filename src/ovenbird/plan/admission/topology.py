@@ -12,7 +12,7 @@ from ovenbird.model.addresses import Subnet, parse_address, parse_subnet
 from ovenbird.model.objects.kinds import ExternalNetwork, Key, Network, Router
 from ovenbird.plan.admission.findings import FieldRef, Findings
 from ovenbird.plan.admission.ipv6 import Ipv6Checks
-from ovenbird.plan.northbound.multi_external import default_network
+from ovenbird.plan.northbound.reply_routes import default_network
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.mtu import CompileContext, network_mtu
 

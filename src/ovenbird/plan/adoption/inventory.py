@@ -12,8 +12,7 @@ from dataclasses import dataclass
 from enum import Enum
 from functools import cached_property
 
-from ovenbird.model.bridge_names import INTEGRATION_BRIDGE, UNDERLAY_BRIDGE
-from ovenbird.model.cluster import Cluster, Host, Role
+from ovenbird.model.cluster import INTEGRATION_BRIDGE, UNDERLAY_BRIDGE, Cluster, Host, Role
 from ovenbird.model.errors import Problem
 from ovenbird.plan.adoption.ovsdb_settings import FLOWS, NAME, ROOT, Setting, Values
 from ovenbird.plan.chassis.switch import (

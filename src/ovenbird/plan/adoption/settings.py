@@ -9,8 +9,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from ovenbird.model.bridge_names import INTEGRATION_BRIDGE, provider_bridge
-from ovenbird.model.cluster import SB_PROBE_MS, Bfd, Cluster, Host, Role
+from ovenbird.model.cluster import INTEGRATION_BRIDGE, SB_PROBE_MS, Bfd, Cluster, Host, Role, provider_bridge
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.names import NAME_PATTERN

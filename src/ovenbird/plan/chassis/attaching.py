@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import re
 
-from ovenbird.model.bridge_names import INTEGRATION_BRIDGE, UNDERLAY_BRIDGE
-from ovenbird.model.cluster import Host
+from ovenbird.model.cluster import INTEGRATION_BRIDGE, UNDERLAY_BRIDGE, Host
 from ovenbird.plan.chassis.switch import vlan_bridge
 
 _INTERFACE = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.:@+-]{0,14}")

@@ -13,8 +13,7 @@ from enum import Enum
 from fnmatch import fnmatchcase
 
 from ovenbird.model.addresses import derived_mac
-from ovenbird.model.bridge_names import INTEGRATION_BRIDGE, UNDERLAY_BRIDGE, provider_bridge
-from ovenbird.model.cluster import Cluster, Host, Role
+from ovenbird.model.cluster import INTEGRATION_BRIDGE, UNDERLAY_BRIDGE, Cluster, Host, Role, provider_bridge
 from ovenbird.plan.chassis.controller_settings import controller_settings
 from ovenbird.plan.objects.names import vlan_physnet
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
-from ovenbird.model.reports.tunnel_facts import TunnelFault
+from ovenbird.model.reports.sections import TunnelFault
 
 ROUND_S = 1.0
 PEERS_PER_ROUND = 20

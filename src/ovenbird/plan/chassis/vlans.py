@@ -1,11 +1,11 @@
-"""The steps that move VLAN networks from a provider bridge to their own (`host.chassis.vlan_bridges`). Pure."""
+"""The steps that move VLAN networks from a provider bridge to their own (`host.chassis.vlans`). Pure."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from fnmatch import fnmatch
 
-from ovenbird.model.bridge_names import provider_bridge
+from ovenbird.model.cluster import provider_bridge
 from ovenbird.plan.chassis.switch import (
     MAPPINGS,
     MovePort,

@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from ipaddress import IPv6Address, IPv6Network
-from itertools import chain, zip_longest
+from itertools import chain, pairwise, zip_longest
 
 from ovenbird.model.ipv6 import is_link_local
 from ovenbird.model.objects.kinds import ExternalNetwork, FloatingIP, Key, Network, Port, Router
-from ovenbird.plan.northbound.multi_external import default_network
-from ovenbird.plan.northbound.reply_routes import target_address
+from ovenbird.plan.northbound.reply_routes import default_network, target_address
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.mtu import CompileContext, is_bridged, network_mtu
+from ovenbird.plan.status.reason import Reason
+from ovenbird.plan.status.rules.tunnels import tunnel_down, tunnel_too_small
 from ovenbird.plan.trace.endpoints import Endpoint
 from ovenbird.plan.trace.flow import DropReason, Flow, Protocol, flow_of
 
@@ -202,3 +203,38 @@ def _mtu_of(target: Endpoint, port: str, view: InventoryView, context: CompileCo
     router = view.spec(Router, network.router) if network else None
     external = view.spec(ExternalNetwork, default_network(router, view, ipv6=":" in target.address)) if router else None
     return external.mtu if external else DEFAULT_PING_BYTES
+
+
+# Determines which tunnels a failed ping crosses, and whether one of them explains the failure.
+
+Crossing = tuple[str, str]
+"""(source host, destination host)."""
+
+
+def crossings(hops: Iterable[tuple[str, str]]) -> list[Crossing]:
+    """Return the tunnels on a path of (object, host) hops. A hop from an external network uses no tunnel."""
+    return [
+        (host, onward)
+        for (name, host), (_, onward) in pairwise(hops)
+        if host and onward and host != onward and not name.startswith("ExternalNetwork/")
+    ]
+
+
+def find_failing_tunnel(
+    crossed: Iterable[Crossing], path_mtus: Mapping[Crossing, int], mtu: int, *, is_small: bool
+) -> DropReason | None:
+    """Return the first tunnel fault that explains a failed ping. `path_mtus` has 0 for tunnels that pass nothing.
+
+    A reduced MTU explains a ping only if its small packets were answered.
+    """
+    for host, peer in crossed:
+        path_mtu = path_mtus.get((host, peer))
+        if path_mtu == 0 and not is_small:
+            return _stop("tunnel_down", tunnel_down(host, [peer]))
+        if path_mtu and is_small:
+            return _stop("tunnel_mtu", tunnel_too_small(host, [peer], path_mtu, mtu))
+    return None
+
+
+def _stop(rule: str, reason: Reason) -> DropReason:
+    return DropReason(rule, reason.message, reason.hint)

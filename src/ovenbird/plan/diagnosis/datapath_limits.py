@@ -1,18 +1,22 @@
-"""Finds the floods that approach the 4,096 resubmits that Open vSwitch allows for one packet. Pure.
-
-A host runs the egress pipeline of a broadcast once for each of its ports in the network, and then the ingress pipeline
-of each router among them. Above the limit, it drops the packet for all of them.
-"""
+"""Finds the declared objects that meet a limit of Open vSwitch or of its userspace datapath. Pure."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from ovenbird.model.objects.kinds import Port, Router
-from ovenbird.plan.diagnosis.topology import Weakness, warning
-from ovenbird.plan.objects.gateway_ports import gateway_ports_of
+from ovenbird.model.objects.kinds import Declared, FloatingIP, LoadBalancer, Network, Port, Router, SecurityGroup
+from ovenbird.model.objects.security_groups import Rule
+from ovenbird.model.problems import first_few
+from ovenbird.plan.capabilities import Capabilities
+from ovenbird.plan.diagnosis.topology import Severity, Weakness, warning
+from ovenbird.plan.objects.gateway_ports import gateway_ports_of, is_pinned
 from ovenbird.plan.objects.inventory import InventoryView
+
+# Finds the floods that approach the 4,096 resubmits that Open vSwitch allows for one packet. Pure.
+#
+# A host runs the egress pipeline of a broadcast once for each of its ports in the network, and then the ingress
+# pipeline of each router among them. Above the limit, it drops the packet for all of them.
 
 MAX_WORKLOADS = 250
 """Of one network on one host."""
@@ -42,3 +46,108 @@ def flood_findings(view: InventoryView, places: Mapping[str, str]) -> Iterator[W
             )
             hint = f"divide the routers among external networks on different VLANs; {_DOCS}"
             yield warning("flood.routers", f"ExternalNetwork/{network}", message, hint)
+
+
+# Finds declared objects that drop fragmented UDP datagrams on hosts with the userspace datapath. Pure.
+#
+# The kernel reassembles a datagram for connection tracking and keeps it whole. The userspace datapath continues with
+# the fragments, in which OVN's flows see no ports and, for IPv6, no protocol after the first.
+#
+# An ACL that allows all later fragments is no remedy. Those of denied datagrams would fill the reassembly queue, and
+# when they expire, Open vSwitch up to 3.5.0 forwards them along with unrelated packets (lib/ipf.c).
+
+
+def fragment_findings(view: InventoryView, userspace_hosts: Sequence[str]) -> Iterator[Weakness]:
+    """Yield one finding for the whole cluster, since the cause is the same for all objects."""
+    if not userspace_hosts:
+        return
+    has_ipv6 = any(isinstance(each.spec, Network) and each.spec.cidr6 for each in view.of_kind("Network").values())
+    objects = (*view.of_kind("SecurityGroup").values(), *view.of_kind("LoadBalancer").values())
+    if affected := sorted(each.key for each in objects if _drops_fragments(each, has_ipv6=has_ipv6)):
+        yield Weakness(
+            severity=Severity.WARNING,
+            rule="datapath.fragments",
+            subject=first_few(sorted(userspace_hosts)),
+            message=f"with the userspace datapath, fragments of UDP datagrams larger than the MTU do not pass "
+            f"{first_few(affected)}",
+            hint="if workloads need such datagrams, use the kernel datapath, or a rule without 'ports' (for IPv6, "
+            "without 'protocol') and a floating IP; see `ovenbird docs limits#fragments`",
+        )
+
+
+def _drops_fragments(declared: Declared, *, has_ipv6: bool) -> bool:
+    match declared.spec:
+        case LoadBalancer(protocol="udp"):
+            return True
+        case SecurityGroup() as group:
+            rules = (rule for rule in (*group.inward, *group.outward) if rule.protocol == "udp")
+            return any(rule.ports or (has_ipv6 and _covers_ipv6(rule)) for rule in rules)
+    return False
+
+
+def _covers_ipv6(rule: Rule) -> bool:
+    return bool(rule.groups) or not rule.peers or any(":" in peer for peer in rule.peers)
+
+
+# Finds the objects that break IPv6 path MTU discovery on hosts with the userspace datapath. Pure.
+#
+# Open vSwitch 3.1 corrupts the packet in an ICMPv6 error that travels in the original direction of a connection with
+# NAT. That includes the empty NAT with which OVN tracks every connection of a network with security groups or load
+# balancers. A gateway router that sees only the replies of a connection takes them for its original direction, and
+# drops the error.
+
+
+def path_mtu_findings(view: InventoryView, userspace_hosts: Sequence[str]) -> Iterator[Weakness]:
+    """Yield one finding for the whole cluster, since the cause is the same for all objects."""
+    objects = (each for kind in ("FloatingIP", "LoadBalancer", "Network") for each in view.of_kind(kind).values())
+    if userspace_hosts and (affected := sorted(each.key for each in objects if _tracks_inbound_ipv6(each, view))):
+        message = (
+            f"with the userspace datapath, IPv6 transfers from {first_few(affected)} can stall for peers behind a path "
+            "with a smaller MTU"
+        )
+        hint = (
+            "use the kernel datapath, or set net.ipv4.tcp_mtu_probing=1 in the workloads; see "
+            "`ovenbird docs vlan-mtu#path-mtu-discovery`"
+        )
+        yield warning("datapath.path_mtu", first_few(sorted(userspace_hosts)), message, hint)
+
+
+def _tracks_inbound_ipv6(declared: Declared, view: InventoryView) -> bool:
+    match declared.spec:
+        case FloatingIP() | LoadBalancer() as spec:
+            return bool(spec.address6)
+        case Network(cidr6=str(), router=str(router)) as network:
+            has_groups = network.security_groups or view.grouped_ports(declared.key)
+            is_spread = (own := view.spec(Router, router)) is not None and own.gateways.mode == "active-active"
+            return bool(has_groups or view.load_balancers_of(router) or is_spread)
+    return False
+
+
+# Finds where internal NAT traffic can exceed the userspace datapath's limit on recirculations. Pure.
+#
+# Each conntrack lookup, ECMP hash and tunnel recirculates a packet, and the limit is compiled into Open vSwitch. Only
+# paths that leave a router and come back into the cluster on the same host are long enough.
+
+
+def recirculation_findings(
+    view: InventoryView,
+    capabilities: Capabilities,
+    userspace_gateways: Collection[str],
+    workload_hosts: Collection[str],
+) -> Iterator[Weakness]:
+    """Yield one finding for the whole cluster, since the cause is the same for all routers."""
+    routers = view.of_kind("Router").values()
+    pinned = sorted(each.key for each in routers if isinstance(each.spec, Router) and is_pinned(each.spec))
+    shared = sorted(host for host in userspace_gateways if host in workload_hosts)
+    cases = [f"passes the gateway routers of {first_few(pinned)}"] if pinned else []
+    if shared and capabilities.recirculates_nat_more_often:
+        cases.append(f"starts on {first_few(shared)}")
+    if userspace_gateways and cases and (view.of_kind("FloatingIP") or view.of_kind("LoadBalancer")):
+        yield Weakness(
+            severity=Severity.WARNING,
+            rule="datapath.recirculation",
+            subject=first_few(sorted(userspace_gateways)),
+            message="the userspace datapath can drop traffic from workloads to the cluster's own floating IPs and load "
+            f"balancers if it {' or '.join(cases)}",
+            hint="use the kernel datapath or internal addresses; see `ovenbird docs limits#userspace-datapath`",
+        )

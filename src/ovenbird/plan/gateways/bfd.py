@@ -1,17 +1,19 @@
-"""Adapts the BFD timers to CPU pressure, and attributes flaps to a busy host or to the network. Pure.
-
-A BFD packet that ovs-vswitchd sends or reads too late looks like a lost one. Each agent measures how long
-ovs-vswitchd's threads waited for a CPU within 200 ms. The policy's interval is raised, at most fourfold, until the
-detection time covers that wait, or twice the wait if a session flapped. A hypervisor's steal time counts only after a
-flap, because it may not have affected ovs-vswitchd. Timers that the operator set explicitly are never changed.
-"""
+"""BFD timers under CPU pressure, and the peers' vote on dead gateways. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 
 from ovenbird.model.cluster import Bfd, Cluster
 from ovenbird.model.reports.sections import CpuPressureReport, Flap
+
+# Adapts the BFD timers to CPU pressure, and attributes flaps to a busy host or to the network. Pure.
+#
+# A BFD packet that ovs-vswitchd sends or reads too late looks like a lost one. Each agent measures how long
+# ovs-vswitchd's threads waited for a CPU within 200 ms. The policy's interval is raised, at most fourfold, until the
+# detection time covers that wait, or twice the wait if a session flapped. A hypervisor's steal time counts only after a
+# flap, because it may not have affected ovs-vswitchd. Timers that the operator set explicitly are never changed.
 
 INTERVALS_MS = (50, 100, 200, 500)
 """The possible intervals. The search starts at the policy's own interval."""
@@ -87,3 +89,42 @@ def _why_late(host: str, flaps: Sequence[Flap]) -> str:
         )
     waited_ms = worst.waited_ms
     return f"ovs-vswitchd on {host} waited up to {waited_ms} ms for a CPU: the cause is a busy host, not the network"
+
+
+# Decides which gateways are dead by a majority vote of their BFD peers. Pure.
+#
+# This is needed for gateway routers, which OVN leaves on their chassis even if it is dead. A single peer may be
+# isolated, or too busy to process BFD packets, so a majority of the peers must see the session down. An unknown state
+# or a missing report never counts as a vote for down. Peers that are unreachable themselves, for example in the same
+# failed rack, do not vote.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BfdEndpoint:
+    """One end of a BFD session."""
+
+    host: str
+    peer: str
+    up: bool | None
+    has_heartbeat: bool
+    """Whether the agent of `host` has a recent heartbeat."""
+
+
+def dead_peers(endpoints: Iterable[BfdEndpoint]) -> frozenset[str]:
+    """Return the hosts that more than half of their BFD peers see down.
+
+    A peer does not vote if it is unreachable itself: no host sees it up, and either a host sees it down or it has no
+    heartbeat. A peer that sees no host up while others do is the isolated one, so its "down" does not count.
+    """
+    known = list(endpoints)
+    reporting = [endpoint for endpoint in known if endpoint.has_heartbeat]
+    up = {endpoint.peer for endpoint in reporting if endpoint.up}
+    down = {endpoint.peer for endpoint in reporting if endpoint.up is False}
+    lost = {endpoint.host for endpoint in known if endpoint.host in down or not endpoint.has_heartbeat} - up
+    seeing = {endpoint.host for endpoint in reporting if endpoint.up} - lost
+    votes: dict[str, list[bool]] = {}
+    for endpoint in known:
+        if endpoint.host not in lost:
+            says_down = endpoint.has_heartbeat and endpoint.up is False and (endpoint.host in seeing or not seeing)
+            votes.setdefault(endpoint.peer, []).append(says_down)
+    return frozenset(peer for peer, ballots in votes.items() if 2 * sum(ballots) > len(ballots))

@@ -20,7 +20,7 @@ from ovenbird.plan.gateways.hysteresis import HoldDown
 from ovenbird.plan.gateways.next_hops import watched_routes
 from ovenbird.plan.objects.gateway_ports import gateway_port_names, gateway_port_networks
 from ovenbird.plan.objects.inventory import InventoryView
-from ovenbird.plan.objects.port_security import next_hop_ports
+from ovenbird.plan.objects.port_settings import next_hop_ports
 
 HopKey = tuple[str, str]
 """(gateway port, next hop address)"""

@@ -64,7 +64,7 @@ class Gateways:
     seen_by: Mapping[str, frozenset[str]] = field(default_factory=dict)
     """Gateway -> the hosts whose BFD session with it is up."""
     dead: frozenset[str] = frozenset()
-    """Gateways that a majority of their BFD peers see down (`ovenbird.plan.gateways.dead_peers`)."""
+    """Gateways that a majority of their BFD peers see down (`ovenbird.plan.gateways.bfd`)."""
 
     lost: frozenset[str] = frozenset()
     """Gateways that have not been healthy for a long time.

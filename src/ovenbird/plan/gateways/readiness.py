@@ -33,7 +33,7 @@ class GatewayFacts:
     connected: bool | None = None
     """Whether its ovn-controller is connected to SB."""
     dead: bool = False
-    """Whether a majority of its BFD peers see it down (`ovenbird.plan.gateways.dead_peers`)."""
+    """Whether a majority of its BFD peers see it down (`ovenbird.plan.gateways.bfd`)."""
     bfd: tuple[bool | None, ...] = ()
     """Whether each of its BFD sessions is up. Having no sessions is acceptable, because it may be in no group."""
     incarnation: str = ""

@@ -36,10 +36,9 @@ from ovenbird.plan.northbound.bfd_watch import BFD_WATCH, foreign_watch_rows, wa
 from ovenbird.plan.northbound.dns import filter_membership, record_rows, responder_rows
 from ovenbird.plan.northbound.load_balancers import load_balancer_rows
 from ovenbird.plan.northbound.migration import arrival_policies
-from ovenbird.plan.northbound.multi_external import reroute_policy
 from ovenbird.plan.northbound.network import external_network_rows, network_rows, snat_row, uses_dhcpv6
 from ovenbird.plan.northbound.qos import qos_rows
-from ovenbird.plan.northbound.reply_routes import floating_ip_pin, target_address
+from ovenbird.plan.northbound.reply_routes import floating_ip_pin, reroute_policy, target_address
 from ovenbird.plan.northbound.router import router_rows
 from ovenbird.plan.northbound.security_groups import security_group_rows
 from ovenbird.plan.northbound.virtual_ips import held_addresses, virtual_columns
@@ -48,7 +47,7 @@ from ovenbird.plan.objects.gateway_ports import floating_ip_gateway_port, gatewa
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.ipv6 import port_address6
 from ovenbird.plan.objects.mtu import CompileContext
-from ovenbird.plan.objects.port_security import routed_prefixes
+from ovenbird.plan.objects.port_settings import routed_prefixes
 from ovenbird.plan.objects.reachability import floating_ip_of, router_between
 from ovenbird.plan.objects.rows import OWNER, NbRow, Parent, row_uuid
 from ovenbird.plan.objects.virtual_ips import peer_groups

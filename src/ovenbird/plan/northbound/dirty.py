@@ -26,7 +26,7 @@ from ovenbird.plan.objects.gateway_ports import gateway_port_count, is_pinned, r
 from ovenbird.plan.objects.index_terms import target_ports
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.mtu import is_bridged
-from ovenbird.plan.objects.port_security import next_hop_ports
+from ovenbird.plan.objects.port_settings import next_hop_ports
 from ovenbird.plan.objects.reachability import outgoing_router, router_between
 from ovenbird.plan.objects.rows import Placement
 from ovenbird.plan.objects.virtual_ips import balancers_in_group, balancers_of

@@ -30,20 +30,21 @@ from ovenbird.plan.gateways.neighbors import MAC_BINDING_AGE_S
 from ovenbird.plan.northbound.qos import qos_rows
 from ovenbird.plan.northbound.reply_routes import internal_traffic_policy
 from ovenbird.plan.objects import names
-from ovenbird.plan.objects.gateway_ports import GatewayPort, gateway_ports_of
-from ovenbird.plan.objects.inventory import InventoryView
-from ovenbird.plan.objects.ipv6 import announced_addresses6, gateway_port_address6
-from ovenbird.plan.objects.mtu import CompileContext, external_gateway_mtu
-from ovenbird.plan.objects.rows import ANNOUNCED6, OWNER, NbRow, Parent, row_uuid
-from ovenbird.plan.objects.transit import (
+from ovenbird.plan.objects.gateway_ports import (
     DISTRIBUTED_ADDRESS,
     DISTRIBUTED_ADDRESS6,
     TRANSIT_PREFIX,
     WATCH_ADDRESS,
+    GatewayPort,
+    gateway_ports_of,
     transit_address,
     transit_address6,
     watch_address,
 )
+from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.ipv6 import announced_addresses6, gateway_port_address6
+from ovenbird.plan.objects.mtu import CompileContext, external_gateway_mtu
+from ovenbird.plan.objects.rows import ANNOUNCED6, OWNER, NbRow, Parent, row_uuid
 
 ANYWHERE, ANYWHERE6 = "0.0.0.0/0", "::/0"
 SHARED_SWITCH_OPTIONS = {"always_learn_from_arp_request": "false", "dynamic_neigh_routers": "true"}

@@ -1,16 +1,10 @@
-"""Routing policies that make replies leave an active-active router through the gateway router that they arrived on.
-
-A floating IP is translated on one gateway router, which tracks its connections. A reply that ECMP sent through another
-one would leave with the wrong source address. OVN 23.03 supports symmetric replies only on gateway routers (ovn-nb(5),
-ecmp_symmetric_reply), so a policy on the distributed router sends the port's traffic to the gateway router that has its
-address. A higher-priority policy for each of the router's own networks exempts internal traffic.
-"""
+"""Routing policies that make replies leave through the gateway port that their connection entered by."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from ovenbird.model.objects.kinds import Declared, Key, LoadBalancer, Network, Port, Router
+from ovenbird.model.objects.kinds import Declared, ExternalNetwork, FloatingIP, Key, LoadBalancer, Network, Port, Router
 from ovenbird.plan.objects import names
 from ovenbird.plan.objects.gateway_ports import (
     GatewayPort,
@@ -18,13 +12,21 @@ from ovenbird.plan.objects.gateway_ports import (
     gateway_port_count,
     gateway_ports_of,
     is_pinned,
+    transit_address,
+    transit_address6,
 )
 from ovenbird.plan.objects.index_terms import target_ports
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.ipv6 import port_address6
 from ovenbird.plan.objects.reachability import router_between
 from ovenbird.plan.objects.rows import OWNER, NbRow, Parent, row_uuid
-from ovenbird.plan.objects.transit import transit_address, transit_address6
+
+# Routing policies that make replies leave an active-active router through the gateway router that they arrived on.
+#
+# A floating IP is translated on one gateway router, which tracks its connections. A reply that ECMP sent through
+# another one would leave with the wrong source address. OVN 23.03 supports symmetric replies only on gateway routers
+# (ovn-nb(5), ecmp_symmetric_reply), so a policy on the distributed router sends the port's traffic to the gateway
+# router that has its address. A higher-priority policy for each of the router's own networks exempts internal traffic.
 
 _INTERNAL_PRIORITY, _PIN_PRIORITY = 2000, 1000
 """Policy priorities. The higher one is evaluated first."""
@@ -106,4 +108,55 @@ def _policy(declared: Declared, router: str, identity: str, columns: dict[str, o
         {**columns, "external_ids": {OWNER: str(declared.key)}},
         declared.key,
         Parent("Logical_Router", names.logical_router(router), "policies"),
+    )
+
+
+# Routers with several external networks: which one has the default route, and how replies use the right one.
+#
+# A floating IP on an additional network is translated only at that network's gateway port. The workload's packets would
+# follow the default route to another gateway port, which does not know the connection. A routing policy therefore
+# reroutes packets that are headed for the default gateway port to the upstream router of the floating IP's network.
+# Other traffic is not affected.
+#
+# NAT rows do not set `gateway_port`, because ovn-northd finds the port by the subnet of the external address. Adding a
+# second gateway port therefore leaves the rows of the first unchanged.
+
+_REROUTE_PRIORITY = 1000
+"""Priority of the routing policy."""
+
+
+def default_network(spec: Router, inventory: InventoryView, *, ipv6: bool = False) -> str | None:
+    """Return the network of the default route: the router's first external network that has an upstream router."""
+    for gateway_port in spec.externals:
+        external = inventory.spec(ExternalNetwork, gateway_port.network)
+        if external is not None and (external.gateway6 if ipv6 else external.gateway):
+            return gateway_port.network
+    return None
+
+
+def reroute_policy(
+    declared: Declared, spec: FloatingIP, router: Declared, inside: str, inventory: InventoryView
+) -> Iterator[NbRow]:
+    """Yield the routing policy for a floating IP whose network does not have the default route.
+
+    `inside` is the address of its port.
+    """
+    external = inventory.spec(ExternalNetwork, spec.network)
+    if not isinstance(router.spec, Router) or not router.spec.further or external is None or not external.gateway:
+        return
+    default = default_network(router.spec, inventory)
+    if default is None or default == spec.network:
+        return
+    yield NbRow(
+        "Logical_Router_Policy",
+        row_uuid("Logical_Router_Policy", f"{declared.key}"),
+        {
+            "priority": _REROUTE_PRIORITY,
+            "match": f'ip4.src == {inside} && outport == "{names.router_port(router.name, default)}"',
+            "action": "reroute",
+            "nexthops": frozenset((external.gateway,)),
+            "external_ids": {OWNER: str(declared.key)},
+        },
+        declared.key,
+        Parent("Logical_Router", names.logical_router(router.name), "policies"),
     )

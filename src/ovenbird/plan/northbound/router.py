@@ -21,8 +21,8 @@ from ovenbird.plan.northbound.gateway_router import (
     snat_on,
     watch_rows,
 )
-from ovenbird.plan.northbound.multi_external import default_network
 from ovenbird.plan.northbound.qos import qos_rows
+from ovenbird.plan.northbound.reply_routes import default_network
 from ovenbird.plan.objects import names
 from ovenbird.plan.objects.gateway_ports import GatewayPort, gateway_ports_of, is_pinned
 from ovenbird.plan.objects.inventory import InventoryView

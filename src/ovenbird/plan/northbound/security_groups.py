@@ -12,8 +12,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from ovenbird.model.objects.kinds import Declared, Key, SecurityGroup
-from ovenbird.model.objects.protocols import protocol_number
-from ovenbird.model.objects.security_groups import ICMP_TYPES, Rule
+from ovenbird.model.objects.security_groups import ICMP_TYPES, Rule, protocol_number
 from ovenbird.plan.objects import names
 from ovenbird.plan.objects.rows import OWNER, NbRow, Parent, row_uuid
 

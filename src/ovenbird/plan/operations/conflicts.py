@@ -5,10 +5,13 @@ Everything conflicts unless it is listed here. `db recover` is local to one host
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 
 from ovenbird.model.errors import Refused
+from ovenbird.model.objects.kinds import Cluster, Host, Key, Spec
 from ovenbird.model.records.operations import Activity, Kind, Operation
+from ovenbird.plan.operations.removal import is_removing
+from ovenbird.plan.operations.replacement import is_central, replacement_by
 
 _COMPATIBLE = frozenset(
     frozenset(pair)
@@ -64,3 +67,51 @@ def conflict_error(running: Operation, *, code: str = "busy") -> Refused:
         evidence=f"operation {running.id}, started{by}" + (f"; {running.waiting}" if running.waiting else ""),
         hint=f"wait for it with `ovenbird operation wait {running.id}`, or run `ovenbird operation abort {running.id}`",
     )
+
+
+# Applies the conflict table to the commands that change hosts without a record: apply, join and undrain.
+
+DATABASE_SETTINGS = (
+    *("databases", "election_timer_ms", "tls", "unencrypted"),
+    *("address", "load_balancer", "witness", "accepted_risk"),
+)
+
+
+def changes_centrals(old: Spec, new: Spec) -> bool:
+    """Whether a change of an object affects the central hosts' roles or addresses, or the database settings."""
+    if isinstance(old, Host) and isinstance(new, Host):
+        return is_central(old) != is_central(new) or (is_central(old) and old.address != new.address)
+    return isinstance(old, Cluster) and any(getattr(old, name) != getattr(new, name) for name in DATABASE_SETTINGS)
+
+
+def overtaking_change(request: Operation, checked: Mapping[Key, Spec], now: Mapping[Key, Spec]) -> Key | None:
+    """Return a Host or Cluster object whose change since a request's preflight checks has invalidated them."""
+    for key in sorted({*checked, *now} if checked else ()):
+        old, new = checked.get(key), now.get(key)
+        if old is not None and new is not None:
+            is_changed = changes_centrals(old, new)
+        else:
+            is_changed = any(isinstance(each, Host) and is_central(each) for each in (old, new))
+        is_own = key == Key("Host", request.host)
+        if is_changed and (is_own or not are_compatible(request.activity, Activity.CHANGE_CENTRALS)):
+            return key
+    return None
+
+
+def join_conflict(name: str, before: Host | None, after: Host, operations: Sequence[Operation]) -> Operation | None:
+    """Return an operation that blocks a join. `before` is the Host object if the host joins again."""
+    if removal := next((each for each in operations if is_removing(each) and each.host == name), None):
+        return removal
+    if before is not None and is_central(before) == is_central(after):
+        return None  # another operation may be waiting for this host to return
+    awaiting = replacement_by(name, operations)
+    if awaiting is not None and is_removing(awaiting):
+        return awaiting  # a dead member and one that is still joining could cost the quorum
+    activity = Activity.CHANGE_CENTRALS if is_central(before) or is_central(after) else Activity.CHANGE_OTHER_HOST
+    return conflicting(activity, "", (each for each in operations if each is not awaiting))
+
+
+def undrain_conflict(name: str, operations: Iterable[Operation]) -> Operation | None:
+    """Return an operation that needs a gateway to stay drained."""
+    its = (each for each in operations if each.is_open and each.host == name)
+    return next((each for each in its if each.kind is Kind.UPGRADE or is_removing(each)), None)

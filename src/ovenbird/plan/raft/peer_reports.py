@@ -6,14 +6,35 @@ know which hosts should be central. These reports fill the gaps. A missing or st
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from ovenbird.model.cluster import Database
-from ovenbird.model.reports.facts import MemberReport, read_facts
+from ovenbird.model.layout import Layout
+from ovenbird.model.reports.facts import MEMBER, MemberReport, read_facts
 from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S
 from ovenbird.model.reports.raft_status import RaftStatus
-from ovenbird.plan.raft.log_size import LONG_LOG
 from ovenbird.plan.raft.quorum import majority
+
+# Warns about members whose Raft logs are not compacted, which increases memory use and startup time.
+
+LONG_LOG = 500_000
+"""Log entries, of at least 200 bytes each.
+
+A server compacts a file above 10 MB once it has doubled (ovsdb-server(1)).
+"""
+
+
+def log_warnings(reports: Mapping[str, Mapping[str, MemberReport]]) -> Iterator[str]:
+    """Yield a warning for each log that is too long. `reports` is keyed by host and database."""
+    for host, members in sorted(reports.items()):
+        for database in Database:
+            if members.get(database.short, MemberReport()).has_long_log:
+                command = f"ovs-appctl -t {Layout().database_run(database)}.ctl ovsdb-server/compact"
+                yield (
+                    f"the {database.short} log on {host} has more than {LONG_LOG:,} entries: run `{command}` on that "
+                    "host to compact it, or to see why compaction fails"
+                )
+
 
 NO_FILE = "without a file"
 """Status of a member whose host has no file for the database."""
@@ -113,3 +134,24 @@ def may_be_listed(
     if listed is not None:
         return listed
     return any(read_facts(facts).databases.get(database.short, MemberReport()).cid == cid for _, _, facts in rows)
+
+
+# Decides when a host may replace an inconsistent member, one that failed to apply a log entry. Pure.
+#
+# ovsdb-server calls this "inconsistent data". It skips the change and rejects all further writes, but still reports
+# itself as a healthy member, or as the leader.
+
+INCONSISTENT = "inconsistent data"
+"""The text that the server uses in its storage status and in write errors."""
+
+
+def may_rejoin(host: str, own: RaftStatus, reports: Reports) -> bool:
+    """Whether a host may replace its inconsistent member: a consistent majority must exist and include the leader.
+
+    Several such hosts take turns in name order, and none starts while another member is joining.
+    """
+    others = {name: one for name, one in reports.items() if name != host}
+    if any(one.status != MEMBER or (one.is_consistent is False and name < host) for name, one in others.items()):
+        return False
+    consistent = [one for one in others.values() if one.is_consistent and one.cid == own.cid]
+    return len(consistent) >= majority(len(own.members)) and any(one.is_leader for one in consistent)

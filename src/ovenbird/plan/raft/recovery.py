@@ -27,7 +27,7 @@ class MemberCopy:
     """The index of its last log entry."""
     sid: str = ""
     is_inconsistent: bool = False
-    """Whether it is known to be inconsistent (`ovenbird.plan.raft.consistency`)."""
+    """Whether it is known to be inconsistent (`ovenbird.plan.raft.peer_reports`)."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import combinations, product
 
 from ovenbird.model.reports.heartbeat import is_reporting
-from ovenbird.plan.gateways.dead_peers import BfdEndpoint, dead_peers
+from ovenbird.plan.gateways.bfd import BfdEndpoint, dead_peers
 from ovenbird.plan.status.observation import RouterView, Snapshot
 
 

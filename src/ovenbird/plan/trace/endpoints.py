@@ -17,7 +17,7 @@ from ovenbird.model.objects.kinds import Declared, ExternalNetwork, FloatingIP, 
 from ovenbird.plan.northbound.reply_routes import target_address
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.ipv6 import addresses6_of
-from ovenbird.plan.objects.port_security import next_hop_ports
+from ovenbird.plan.objects.port_settings import next_hop_ports
 
 SENDERS = ("Port", "FloatingIP")
 RECEIVERS = ("Port", "FloatingIP", "LoadBalancer", "Router")

@@ -21,7 +21,7 @@ from ovenbird.plan.objects.index_terms import target_ports
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.ipv6 import gateway_port_address6, port_address6
 from ovenbird.plan.objects.mtu import is_bridged
-from ovenbird.plan.objects.port_security import routed_prefixes
+from ovenbird.plan.objects.port_settings import routed_prefixes
 from ovenbird.plan.objects.reachability import router_between
 from ovenbird.plan.objects.route_snat import route_translation
 from ovenbird.plan.status.reason import Finding

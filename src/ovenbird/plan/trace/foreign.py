@@ -9,8 +9,7 @@ from ipaddress import ip_address, ip_interface
 from ovenbird.model.addresses import derived_mac
 from ovenbird.model.errors import UserError
 from ovenbird.model.problems import first_few
-from ovenbird.plan.northbound.index import NbIndex
-from ovenbird.plan.northbound.view import ActualRow
+from ovenbird.plan.northbound.view import ActualRow, NbIndex
 from ovenbird.plan.trace.flow import DropReason, Flow, Protocol
 from ovenbird.plan.trace.path import PacketPath
 

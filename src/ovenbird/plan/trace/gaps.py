@@ -20,8 +20,7 @@ from ovenbird.plan.objects.route_snat import route_translation, source_translati
 from ovenbird.plan.trace.drops import is_looping
 from ovenbird.plan.trace.endpoints import Endpoint, external_of, is_in, route_to
 from ovenbird.plan.trace.flow import Flow, bridged_floating_ip, flow_of
-from ovenbird.plan.trace.output import Step
-from ovenbird.plan.trace.translation import HAIRPIN, after, backends, balanced_to
+from ovenbird.plan.trace.output import HAIRPIN, Step, after, backends, balanced_to
 
 _NOT_SIMULATED = "not simulated by ovn-trace"
 

@@ -15,9 +15,8 @@ from ovenbird.plan.objects.gateway_ports import router_of
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.trace.drops import NOT_LEARNT, drop_reason, not_attached, not_balanced, routed_via, unresolved
 from ovenbird.plan.trace.flow import DropReason, Flow, routed_prefix
-from ovenbird.plan.trace.output import Step
+from ovenbird.plan.trace.output import Step, backends, packets, rewrites
 from ovenbird.plan.trace.rules import allowed_by
-from ovenbird.plan.trace.translation import backends, packets, rewrites
 
 _RESIDENT = re.compile(r'is_chassis_resident\("([^"]+)"\)')
 _OUTPUT = re.compile(r'/\* output to "([^"]*)", type "([^"]*)" \*/')

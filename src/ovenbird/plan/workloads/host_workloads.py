@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from ovenbird.model.cluster import Host
 from ovenbird.model.objects.kinds import Key, Port
-from ovenbird.model.reports.workload_facts import WorkloadsReport
+from ovenbird.model.reports.sections import WorkloadsReport
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.workloads.inventory import Fault, Kind, State, Workload
 

@@ -21,7 +21,8 @@ from signal import SIGKILL, SIGTERM
 from ovenbird.model.errors import OvenbirdError, Timeout
 from ovenbird.ovsdb import OvsdbError, unixctl
 from ovenbird.process.command import run
-from ovenbird.process.daemons import cpu_priority, open_files, unit
+from ovenbird.process.daemons import cpu_priority, unit
+from ovenbird.process.daemons import resources as open_files
 from ovenbird.process.waiting import async_attempts
 
 _MAX_READ_BYTES = 64 * 1024

@@ -1,4 +1,4 @@
-"""The database schemas that are installed on this host. A running database may still have an older one."""
+"""The installed database schemas, and snapshots of a running database."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from ovenbird.model.cluster import Database
+from ovenbird.process.command import run
 
 SCHEMAS = {
     Database.NB: Path("/usr/share/ovn/ovn-nb.ovsschema"),
@@ -37,3 +38,14 @@ def _read(file: Path, _changed_ns: int) -> dict[str, Any]:
         for column in table["columns"].values():
             column.pop("ephemeral", None)
     return found
+
+
+# Writes a snapshot of an ovsdb-server's database to a file, in standalone format.
+#
+# The caller must give the file its final name only after it is complete.
+
+
+async def write_snapshot(remote: str, database: str, file: Path, *, timeout_s: float) -> None:
+    """Write the snapshot, readable only by root. Raises `CommandFailed` or `Timeout`."""
+    script = f'umask 077; exec ovsdb-client --no-leader-only --timeout={timeout_s:.0f} backup "$0" "$1" > "$2"'
+    await run("sh", "-c", script, remote, database, str(file), timeout_s=timeout_s)

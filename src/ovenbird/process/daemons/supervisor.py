@@ -15,13 +15,12 @@ from contextlib import suppress
 
 from ovenbird.model.errors import OvenbirdError, Timeout
 from ovenbird.model.reports.facts import Withheld
-from ovenbird.process.agent_state import repair_pause
-from ovenbird.process.daemons import cpu_priority, daemon, open_files
+from ovenbird.process.agent_state import repair_pause, withheld
+from ovenbird.process.daemons import cpu_priority, daemon
+from ovenbird.process.daemons import resources as open_files
 from ovenbird.process.daemons.daemon import DaemonSpec, Running
-from ovenbird.process.tasks import MAX_TEXT_LENGTH
-from ovenbird.process.tasks_process import first_of
+from ovenbird.process.tasks import MAX_TEXT_LENGTH, first_of
 from ovenbird.process.waiting import async_attempts
-from ovenbird.process.withheld import withheld
 
 DAEMON_ADOPTED = "daemon.adopted"
 DAEMON_RENEWED = "daemon.renewed"

@@ -9,8 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from ovenbird.model.errors import Down, Problem
-from ovenbird.plan.chassis.link_obstacles import move_obstacles
-from ovenbird.plan.chassis.links import KernelState, addresses_of, config_of, configured_addresses
+from ovenbird.plan.chassis.links import KernelState, addresses_of, config_of, configured_addresses, move_obstacles
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.system.dhcp_lease import lease_problems
 

@@ -5,8 +5,20 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
-from ovenbird_lab.drill.catalogue.defaults import CONTROLLER, HA, PEER_LOST, VSWITCHD
-from ovenbird_lab.drill.catalogue.script import Detector, Drill, Each, Heal, Hold, Inject, Ready, once
+from ovenbird_lab.drill.catalogue.script import (
+    CONTROLLER,
+    HA,
+    PEER_LOST,
+    VSWITCHD,
+    Detector,
+    Drill,
+    Each,
+    Heal,
+    Hold,
+    Inject,
+    Ready,
+    once,
+)
 from ovenbird_lab.drill.judge.expect import Expect
 from ovenbird_lab.drill.judge.invariants import ALWAYS
 

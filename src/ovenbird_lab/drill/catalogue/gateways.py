@@ -4,8 +4,20 @@ from __future__ import annotations
 
 from functools import partial
 
-from ovenbird_lab.drill.catalogue.defaults import CONTROLLER, LOW_WRITE_RATE, PEER_LOST, VSWITCHD
-from ovenbird_lab.drill.catalogue.script import Detector, Drill, Heal, Hold, Inject, Needs, Return, once
+from ovenbird_lab.drill.catalogue.script import (
+    CONTROLLER,
+    LOW_WRITE_RATE,
+    PEER_LOST,
+    VSWITCHD,
+    Detector,
+    Drill,
+    Heal,
+    Hold,
+    Inject,
+    Needs,
+    Return,
+    once,
+)
 from ovenbird_lab.drill.judge.expect import Effect, Expect
 from ovenbird_lab.drill.load.sessions import BREAKING, UNAFFECTED
 

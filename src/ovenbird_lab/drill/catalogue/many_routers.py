@@ -4,8 +4,19 @@ from __future__ import annotations
 
 from functools import partial
 
-from ovenbird_lab.drill.catalogue.defaults import LOW_WRITE_RATE, PEER_LOST
-from ovenbird_lab.drill.catalogue.script import Count, Detector, Drill, Heal, Hold, Inject, Needs, Return, once
+from ovenbird_lab.drill.catalogue.script import (
+    LOW_WRITE_RATE,
+    PEER_LOST,
+    Count,
+    Detector,
+    Drill,
+    Heal,
+    Hold,
+    Inject,
+    Needs,
+    Return,
+    once,
+)
 from ovenbird_lab.drill.judge.expect import Effect, Expect
 from ovenbird_lab.drill.judge.invariants import ALWAYS
 

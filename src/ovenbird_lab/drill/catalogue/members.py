@@ -9,8 +9,19 @@ from __future__ import annotations
 from functools import partial
 
 from ovenbird_lab.drill.catalogue.control import CONTROL_PLANE, ELECTION_MS
-from ovenbird_lab.drill.catalogue.defaults import LOW_WRITE_RATE, PEER_LOST
-from ovenbird_lab.drill.catalogue.script import Detector, Drill, Each, Heal, Hold, Inject, Needs, Ready, once
+from ovenbird_lab.drill.catalogue.script import (
+    LOW_WRITE_RATE,
+    PEER_LOST,
+    Detector,
+    Drill,
+    Each,
+    Heal,
+    Hold,
+    Inject,
+    Needs,
+    Ready,
+    once,
+)
 from ovenbird_lab.drill.judge.expect import Expect
 from ovenbird_lab.drill.judge.invariants import BACKED_UP
 

@@ -186,3 +186,18 @@ def _total_hold_s(steps: Sequence[Step]) -> float:
 def once(kind: str, target: str, *, hold_s: float = 0.0, **params: Any) -> tuple[Step, ...]:
     """Return the usual script: inject, hold, heal."""
     return (Inject(kind, target, params), Hold(hold_s), Heal()) if hold_s else (Inject(kind, target, params),)
+
+
+# Constants shared by the drills: daemon names, the default lab size, and the expected errors about lost peers.
+#
+# Data only; see `ovenbird_lab.drill.catalogue.all`.
+
+VSWITCHD, CONTROLLER = "ovs-vswitchd", "ovn-controller"
+HA = Needs(centrals=3, gateways=2, computes=2)
+LOW_WRITE_RATE = 2.0
+"""Write and read rate of gateway drills, just enough to show that no write is lost.
+
+Each request costs about 25 ms of CPU time across all hosts of a lab, which competes with the failover.
+"""
+PEER_LOST = ("no response to inactivity probe",)
+"""The error that every daemon logs for a peer that is partitioned, frozen or powered off."""

@@ -13,11 +13,10 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
 
-from ovenbird_lab.drill.judge import workloads, writes
-from ovenbird_lab.drill.judge.writes import Violations
+from ovenbird_lab.drill.judge import workloads
+from ovenbird_lab.drill.judge.workloads import Violations
 from ovenbird_lab.drill.record.arp import overlaps
 from ovenbird_lab.drill.record.databases import evidence_check
-from ovenbird_lab.drill.record.east_west import between_workloads, lost_packets
 from ovenbird_lab.drill.record.outage import NS_PER_MS
 from ovenbird_lab.drill.record.record import (
     EPOCH_CHANGED,
@@ -29,6 +28,7 @@ from ovenbird_lab.drill.record.record import (
     Event,
     RunRecord,
 )
+from ovenbird_lab.drill.record.streams import between_workloads, lost_packets
 
 ARP_OVERLAP_MS = 3500.0
 """How long two gateways may answer ARP for the same address.
@@ -298,23 +298,23 @@ _ALL = (
     Invariant(
         name="no-lost-write",
         what="no acknowledged write is missing from the desired state or from NB",
-        check=writes.lost,
+        check=workloads.lost,
         has_evidence=_has_written,
     ),
     Invariant(
         name=BACKED_UP,
         what="no write that was acknowledged before the backup is lost",
-        check=writes.lost_from_backup,
+        check=workloads.lost_from_backup,
         has_evidence=_has_written,
         always=False,
     ),
     Invariant(
-        name="no-doubled-write", what="no write is applied twice", check=writes.duplicated, has_evidence=_has_objects
+        name="no-doubled-write", what="no write is applied twice", check=workloads.duplicated, has_evidence=_has_objects
     ),
     Invariant(
         name="no-invented-write",
         what="no write is present that was never sent or was refused",
-        check=writes.phantom,
+        check=workloads.phantom,
         has_evidence=_has_objects,
     ),
     Invariant(

@@ -14,10 +14,9 @@ from typing import Any
 from ovenbird_lab.drill.judge.expect import Expect, stream_limit_ms
 from ovenbird_lab.drill.judge.invariants import Violation, check
 from ovenbird_lab.drill.judge.validity import PACKETS, invalid_reasons, noise_ms, packet_streams, unobserved_nb_outage
-from ovenbird_lab.drill.record.flow_spread import flow_impact
 from ovenbird_lab.drill.record.outage import NS_PER_MS, SESSIONS, Record, largest, loss
 from ovenbird_lab.drill.record.record import RunRecord
-from ovenbird_lab.drill.record.streams import fault_over_ns, outage_gap, return_gap, write_gap
+from ovenbird_lab.drill.record.streams import fault_over_ns, flow_impact, outage_gap, return_gap, write_gap
 
 MEASUREMENTS = (
     "outage_ms",
@@ -72,7 +71,7 @@ class Measurements:
     calls: Mapping[str, Mapping[str, float]] = field(default_factory=dict)
     """Measurements for API reads and NB commits, in the same format."""
     spreading: Mapping[str, float] | None = None
-    """Impact of the fault on flows that are spread over gateways (`drill.record.flow_spread`)."""
+    """Impact of the fault on flows that are spread over gateways (`drill.record.streams`)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -2,7 +2,7 @@
 
 All objects are named `drill-mode...` and are removed with the testbed (`testbed.tear_down`). Each flow goes to a
 different address on the upstream host, because OVN spreads flows over the gateway ports by address.
-`drill.record.flow_spread` evaluates the result.
+`drill.record.streams` evaluates the result.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from ovenbird_lab.drill.load.testbed import (
     stream,
     wait_attached,
 )
-from ovenbird_lab.drill.record.flow_spread import SPREAD
+from ovenbird_lab.drill.record.streams import SPREAD
 from ovenbird_lab.lab.lab import Lab
 
 ROUTER, NETWORK, CIDR = "drill-mode", "drill-mode-net", "10.213.3.0/24"

@@ -1,15 +1,17 @@
-"""Finds the periods in which the observers could not see a database, and about which nothing is therefore known.
-
-Only periods in which the database may have been working count. While a majority of its members is off, it cannot be
-written, whether observed or not. Pure functions of the record; this module does not evaluate the run.
-"""
+"""What the observers of a run saw of the databases, and when they could not see them. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
+from typing import Generic, TypeVar
 
-from ovenbird_lab.drill.record.outage import NS_PER_MS, Gap
-from ovenbird_lab.drill.record.record import MEMBER_WATCHED, RunRecord
+from ovenbird_lab.drill.record.outage import NS_PER_MS, Gap, Record
+from ovenbird_lab.drill.record.record import EPOCH_CHANGED, MEMBER_WATCHED, Event, RunRecord, Write
+
+# Finds the periods in which the observers could not see a database, and about which nothing is therefore known.
+#
+# Only periods in which the database may have been working count. While a majority of its members is off, it cannot be
+# written, whether observed or not. Pure functions of the record; this module does not evaluate the run.
 
 MAX_UNOBSERVED_SHARE = 0.5
 """No conclusion is drawn about a period that was unobserved for more than this fraction."""
@@ -60,3 +62,82 @@ def evidence_check(kind: str, *databases: str) -> Callable[[RunRecord], bool]:
 def _is_unobserved(visibility: Iterable[str]) -> bool:
     known = list(visibility)
     return "seen" not in known and 2 * (len(known) - known.count("off")) > len(known)
+
+
+# Computes from a run record when each acknowledged write reached NB. Pure.
+#
+# An acknowledgement only means that the write is in the Ovenbird database, but the network follows NB. With each NB
+# transaction, the active controller stores the revision that NB now contains, and the observers record changes of that
+# row.
+
+NAME = "nb"
+
+
+def commits(writes: Sequence[Write], timeline: Iterable[Event]) -> Record:
+    """Return the acknowledged writes as a stream: sent to the API, and received when first observed in NB."""
+    seen = sorted((event.at_ns, int(event.data["revision"])) for event in timeline if event.kind == EPOCH_CHANGED)
+    acked = sorted((write for write in writes if write.revision is not None), key=lambda write: write.revision or 0)
+    received: list[tuple[int, int]] = []
+    waiting = iter(acked)
+    write = next(waiting, None)
+    for at_ns, revision in seen:
+        while write is not None and (write.revision or 0) <= revision:
+            received.append((write.number, max(at_ns, write.sent_ns)))
+            write = next(waiting, None)
+    spacing_ns = (writes[-1].sent_ns - writes[0].sent_ns) / (len(writes) - 1) if len(writes) > 1 else 0
+    return Record(
+        name=NAME,
+        interval_ms=spacing_ns / NS_PER_MS,
+        sent=[(write.number, write.sent_ns) for write in writes if write.revision is not None],
+        received=sorted(received, key=lambda pair: pair[1]),
+        kind="nb",
+    )
+
+
+# Merges the states observed on several members of a Raft database, any of which may lag, into one history.
+#
+# Every member shows a prefix of the same log, so a state is new only if it goes beyond the known history. A lagging
+# follower, or a partitioned member with an old state, must not look like a change back to that state. This module is
+# pure and must not read a clock.
+
+T = TypeVar("T")
+
+
+class MergedHistory(Generic[T]):
+    """The successive states of one value, in log order."""
+
+    def __init__(self, *, recurs: bool) -> None:
+        """`recurs` says whether the value can return to an earlier state."""
+        self.states: list[T] = []
+        self._recurs = recurs
+        self._seen: dict[str, int] = {}
+        """Connected member -> number of states that it has shown."""
+
+    def observe(self, member: str, state: T, *, first: bool = False) -> bool:
+        """Add a state observed on a member, and return whether it is new. `first` marks the first after connecting."""
+        seen = self._seen.get(member, 0)
+        if not first and seen and self.states[seen - 1] == state:
+            return False
+        known = self._find_after_connect(state) if first else self._find_next(state, seen)
+        if known is None:
+            self.states.append(state)
+        self._seen[member] = len(self.states) if known is None else known + 1
+        return known is None
+
+    def disconnected(self, member: str) -> None:
+        """Forget the position of a member that has disconnected."""
+        self._seen.pop(member, None)
+
+    def _find_next(self, state: T, seen: int) -> int | None:
+        """Return the index of a member's next state among the states that other members have already shown."""
+        return next((at for at in range(seen, len(self.states)) if self.states[at] == state), None)
+
+    def _find_after_connect(self, state: T) -> int | None:
+        """Return the index of the known state that a newly connected member is in.
+
+        If no connected member confirms the latest state, a recurring value may have returned to an earlier state. In
+        that case only the latest state counts as known.
+        """
+        confirmed = len(self.states) in self._seen.values()
+        oldest = len(self.states) - 1 if self._recurs and not confirmed else 0
+        return next((at for at in reversed(range(max(0, oldest), len(self.states))) if self.states[at] == state), None)

@@ -1,14 +1,16 @@
-"""The largest gaps of a run, which are its measurements: per stream, over all streams, and for writes.
-
-Pure functions of the record. This module does not evaluate the gaps.
-"""
+"""What the packet streams of a run show: the largest gaps, the affected flows and forbidden packets. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 
 from ovenbird_lab.drill.record.outage import NS_PER_MS, SESSIONS, Gap, Record, gaps, largest
-from ovenbird_lab.drill.record.record import RunRecord
+from ovenbird_lab.drill.record.record import FORBIDDEN_TRIED, Event, RunRecord
+
+# The largest gaps of a run, which are its measurements: per stream, over all streams, and for writes.
+#
+# Pure functions of the record. This module does not evaluate the gaps.
 
 
 def before_fault(stream: Record, record: RunRecord) -> list[Gap]:
@@ -49,3 +51,105 @@ def decisive_gaps(record: RunRecord, streams: Sequence[Record]) -> list[Gap]:
         [find(stream, record) for stream in side] for side in (datagrams, sessions) for find in (outage_gap, return_gap)
     ]
     return [max(side, key=lambda gap: gap.ms) for side in sides if side]
+
+
+# Determines which flows a fault affected when flows are spread over several gateways. Pure.
+#
+# The gateway of each flow is inferred: a flow with a gap longer than half the detection time must have used the failed
+# gateway, because nothing else causes such a long gap.
+
+SPREAD = "spread-"
+"""Name prefix of these streams."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FlowImpact:
+    """The impact of a fault on the flows."""
+
+    flows: int
+    affected: int
+    """Number of flows that were down until the failure was detected."""
+    spared_outage_ms: float
+    """Largest gap in the other flows."""
+
+    @property
+    def affected_share(self) -> float:
+        """Fraction of the flows that were affected."""
+        return self.affected / self.flows
+
+    def to_json(self) -> dict[str, float]:
+        """Return the impact in the format of `verdict.json`."""
+        return {
+            "flows": self.flows,
+            "felt": self.affected,
+            "felt_share": round(self.affected_share, 2),
+            "spared_outage_ms": round(self.spared_outage_ms, 1),
+        }
+
+    def failures(self, limit_ms: float) -> list[str]:
+        """Return the failure reasons, unless some flows were affected and the others stayed within the limit."""
+        if self.affected == 0:
+            return ["no flow used the failed gateway"]
+        if self.affected == self.flows:
+            return [f"all {self.flows} flows were affected, so they were not spread over the gateways"]
+        if self.spared_outage_ms > limit_ms:
+            waited = f"flows through other gateways had gaps of up to {self.spared_outage_ms:.0f} ms"
+            return [f"{waited}, the limit is {limit_ms:.0f} ms"]
+        return []
+
+
+def flow_impact(outages_ms: Mapping[str, float], detect_limit_ms: float) -> FlowImpact | None:
+    """Return the impact on the spread flows, given each stream's largest gap, or None if there are no such flows."""
+    gaps_ms = [gap_ms for name, gap_ms in outages_ms.items() if name.startswith(SPREAD)]
+    unaffected = [gap_ms for gap_ms in gaps_ms if gap_ms < detect_limit_ms / 2]
+    if not gaps_ms:
+        return None
+    return FlowImpact(
+        flows=len(gaps_ms), affected=len(gaps_ms) - len(unaffected), spared_outage_ms=max(unaffected, default=0.0)
+    )
+
+
+TAIL_NS = 1_000_000_000
+"""Packets sent in the last second of a run may still be in flight when the probes stop."""
+
+
+def between_workloads(record: RunRecord) -> list[Record]:
+    """Return the east-west streams."""
+    return [stream for stream in record.streams if stream.name.startswith("east-west")]
+
+
+def lost_packets(stream: Record, record: RunRecord) -> tuple[list[int], list[tuple[int, bool]]]:
+    """Return the send times of the lost packets, and (send time, delivered) for every packet in the load window."""
+    delivered = {seq for seq, _ in stream.received}
+    until_ns = record.meta.ended_ns - TAIL_NS
+    window = [(at, seq in delivered) for seq, at in stream.sent if record.meta.load_started_ns <= at < until_ns]
+    return [at for at, arrived in window if not arrived], window
+
+
+# Counts the packets that got through in streams that security groups deny. It does not evaluate the count.
+#
+# These streams have no outage to measure, so the record keeps one event per stream instead of all its packets.
+
+
+def split_forbidden(
+    records: Iterable[Record], forbidden: Collection[str], ended_ns: int
+) -> tuple[list[Record], list[Event]]:
+    """Return the records of the allowed streams, and one summary event for each denied stream."""
+    others, events = [], []
+    for record in records:
+        if record.name in forbidden:
+            events.append(_summary_event(record, ended_ns))
+        else:
+            others.append(record)
+    return others, events
+
+
+def _summary_event(record: Record, ended_ns: int) -> Event:
+    sent, passed = len(record.sent), len(record.received)
+    return Event(
+        at_ns=record.received[0][1] if passed else ended_ns,
+        kind=FORBIDDEN_TRIED,
+        subject=record.name,
+        what=f"{record.name}: security groups let {passed} of {sent} denied packets pass",
+        data={"sent": sent, "passed": passed},
+    )

@@ -1,10 +1,11 @@
-"""The traffic part of a plot: loss and latency of streams, write acknowledgements, and the largest gap of each."""
+"""The lanes of a run's plot: streams, writes and role holders."""
 
 from __future__ import annotations
 
 import itertools
 import math
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from statistics import median
 
 from markupsafe import Markup
@@ -13,10 +14,116 @@ from ovenbird_lab.drill.judge.validity import EFFECT_MS
 from ovenbird_lab.drill.record.outage import NS_PER_MS, Gap, Record
 from ovenbird_lab.drill.record.record import RunRecord
 from ovenbird_lab.drill.record.streams import outage_gap, return_gap, write_gap
-from ovenbird_lab.drill.report.downsample import Column, columns, counts
-from ovenbird_lab.drill.report.markup import number, tag
-from ovenbird_lab.drill.report.plot_timeline import MAX_MARKS, cross
-from ovenbird_lab.drill.report.svg import COLUMNS, LEFT, RIGHT, WIDTH, View
+from ovenbird_lab.drill.report.svg import CHARACTER, COLUMNS, LEFT, RIGHT, WIDTH, View, number, tag
+from ovenbird_lab.drill.report.timeline import Lane, Mark, Segment
+
+LANE_H = 19.0
+MAX_MARKS = 400
+
+
+def draw_lane(lane: Lane, view: View, top: float, colors: Mapping[str, str]) -> Markup:
+    """Return one lane, hatched where it has no segment. `colors` maps each node to a CSS class."""
+    hole = tag(
+        "rect", tag("title", lane.empty), x=LEFT, y=top, width=WIDTH - LEFT - RIGHT, height=LANE_H, class_="hole"
+    )
+    title = lane.title if len(lane.title) * CHARACTER < LEFT else f"{lane.title[:25]}…"
+    parts = [tag("text", tag("title", lane.title), title, x=8.0, y=top + 13.5, class_="name"), hole]
+    shown = [each for each in lane.segments if view.shows(each.start_ns, each.end_ns)]
+    return tag("g", parts, (_segment(each, view, top, colors) for each in shown))
+
+
+def _segment(segment: Segment, view: View, top: float, colors: Mapping[str, str]) -> Markup:
+    left, right = view.x(segment.start_ns), view.x(segment.end_ns)
+    full = f"{segment.label}, {view.seconds(segment.start_ns)} to {view.seconds(segment.end_ns)}"
+    kind = colors[segment.node.split(" + ")[0]] + (" clash" if segment.clash else "")
+    box = tag("rect", tag("title", full), x=left, y=top, width=max(1.5, right - left), height=LANE_H, class_=kind)
+    fits = int((right - left - 8) / CHARACTER)
+    if fits < 2:
+        return box
+    text = segment.label if len(segment.label) <= fits else f"{segment.label[: fits - 1]}…"
+    return tag("g", box, tag("text", text, x=left + 5, y=top + 13.5, class_="inside"))
+
+
+def draw_marks(found: Sequence[Mark], view: View, top: float) -> Markup:
+    """Return the row of logged errors, daemon exits and daemon starts, with a different shape for each kind."""
+    parts = [tag("text", "daemons, errors", x=8.0, y=top + 13.5, class_="name")]
+    middle = top + LANE_H / 2
+    for mark in [each for each in found if view.shows(each.at_ns, each.at_ns)][:MAX_MARKS]:
+        x = view.x(mark.at_ns)
+        title = tag("title", f"{view.seconds(mark.at_ns)}: {mark.what[:300]}")
+        if mark.kind == "error":
+            d = f"M{number(x - 5)} {number(middle + 5)}h10l-5 -10z"
+            parts.append(tag("path", title, d=d, class_="error"))
+        elif mark.kind == "gone":
+            parts.append(tag("path", title, d=cross(x, middle), class_="mark"))
+        else:
+            parts.append(tag("circle", title, cx=x, cy=middle, r=4.0, class_="started"))
+    return tag("g", parts)
+
+
+def cross(x: float, y: float) -> str:
+    """Return the SVG path of a cross."""
+    return f"M{number(x - 4)} {number(y - 4)}l8 8M{number(x - 4)} {number(y + 4)}l8 -8"
+
+
+# Downsamples the thousands of packets of a stream to the columns of a plot, keeping every maximum and every loss.
+#
+# A column contains the packets *sent* in its time slice. Nothing is averaged, so a single slow or lost packet among
+# hundreds stays visible. This module must not read a clock or a file.
+
+
+@dataclass(frozen=True, slots=True)
+class Column:
+    """Summary of the packets that were sent in one time slice."""
+
+    at: int
+    """Index of the column, from 0."""
+    sent: int
+    lost: int
+    min_ms: float | None
+    """Latency from sending to receiving, or None if all packets were lost."""
+    max_ms: float | None
+
+
+def columns(stream: Record, start_ns: int, end_ns: int, count: int) -> list[Column]:
+    """Return the columns in which packets were sent, in order. There are at most `count`."""
+    arrived: dict[int, int] = {}
+    for seq, at_ns in stream.received:
+        arrived.setdefault(seq, at_ns)  # for a duplicate, the first arrival counts
+    buckets: dict[int, list[float | None]] = {}
+    for seq, at_ns in stream.sent:
+        if start_ns <= at_ns < end_ns:
+            received_ns = arrived.get(seq)
+            latency_ms = None if received_ns is None else (received_ns - at_ns) / NS_PER_MS
+            buckets.setdefault(column_of(at_ns, start_ns, end_ns, count), []).append(latency_ms)
+    return [_column(at, buckets[at]) for at in sorted(buckets)]
+
+
+def counts(times_ns: Iterable[int], start_ns: int, end_ns: int, count: int) -> dict[int, int]:
+    """Return the number of timestamps in each column, omitting empty columns."""
+    found: dict[int, int] = {}
+    for at_ns in times_ns:
+        if start_ns <= at_ns < end_ns:
+            at = column_of(at_ns, start_ns, end_ns, count)
+            found[at] = found.get(at, 0) + 1
+    return dict(sorted(found.items()))
+
+
+def column_of(at_ns: int, start_ns: int, end_ns: int, count: int) -> int:
+    """Return the index of the column that contains a timestamp."""
+    return min(count - 1, (at_ns - start_ns) * count // max(1, end_ns - start_ns))
+
+
+def _column(at: int, latencies: Sequence[float | None]) -> Column:
+    known = [value for value in latencies if value is not None]
+    return Column(
+        at=at,
+        sent=len(latencies),
+        lost=len(latencies) - len(known),
+        min_ms=min(known, default=None),
+        max_ms=max(known, default=None),
+    )
+
 
 STREAM_H, WRITES_H = 52.0, 38.0
 GAP_LABEL_WIDTH = 110.0

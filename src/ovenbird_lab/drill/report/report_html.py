@@ -16,8 +16,8 @@ from markupsafe import Markup
 from ovenbird_lab.drill.judge.judge import Outcome
 from ovenbird_lab.drill.record.outage import NS_PER_MS, SESSIONS
 from ovenbird_lab.drill.record.record import RunRecord
-from ovenbird_lab.drill.report.markup import cleaned
 from ovenbird_lab.drill.report.plot import patterns, plot, view_streams, views
+from ovenbird_lab.drill.report.svg import cleaned
 from ovenbird_lab.drill.report.timeline import notable_events
 from ovenbird_lab.drill.results.judged import HELD, VIOLATED, Judged
 from ovenbird_lab.drill.watch.flow_recompute import describe_bursts

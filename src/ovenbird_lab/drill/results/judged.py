@@ -14,7 +14,7 @@ from ovenbird_lab.drill.catalogue.script import Drill
 from ovenbird_lab.drill.judge.expect import stream_limit_ms
 from ovenbird_lab.drill.judge.invariants import INVARIANTS, Violation, unproven
 from ovenbird_lab.drill.judge.judge import MEASUREMENTS, Measurements, Outcome, Verdict
-from ovenbird_lab.drill.record.commits import NAME as NB
+from ovenbird_lab.drill.record.databases import NAME as NB
 from ovenbird_lab.drill.record.integrity import inconsistencies
 from ovenbird_lab.drill.record.record import RunRecord
 

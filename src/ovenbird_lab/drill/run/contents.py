@@ -19,7 +19,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError, parse_remote
 from ovenbird.ovsdb.connection import Connection
 from ovenbird.process.waiting import async_attempts
-from ovenbird_lab.drill.watch.active_backup_member import member_status
+from ovenbird_lab.drill.watch.member_watch import member_status
 from ovenbird_lab.lab.node import Node
 
 QUERY_TIMEOUT_S = 10.0

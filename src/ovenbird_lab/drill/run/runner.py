@@ -25,17 +25,17 @@ from ovenbird_lab.drill.load.adaptive_rate import start_load
 from ovenbird_lab.drill.load.load import Load, Stream
 from ovenbird_lab.drill.load.many_routers import more_routers
 from ovenbird_lab.drill.load.testbed import Api
-from ovenbird_lab.drill.record.commits import commits
-from ovenbird_lab.drill.record.forbidden import split_forbidden
+from ovenbird_lab.drill.record.databases import commits
 from ovenbird_lab.drill.record.record import LOAD_STARTED, LOAD_STOPPED, Final, Meta, RunRecord
+from ovenbird_lab.drill.record.streams import split_forbidden
 from ovenbird_lab.drill.run.baseline import Baseline
 from ovenbird_lab.drill.run.final import collect_final
 from ovenbird_lab.drill.run.phases import Phases
 from ovenbird_lab.drill.run.script_run import Progress, ScriptRun
 from ovenbird_lab.drill.run.setup import Setup
 from ovenbird_lab.drill.run.switch_queues import enlarged_queues
+from ovenbird_lab.drill.watch.machine import queue_drops, since
 from ovenbird_lab.drill.watch.observers import Observers
-from ovenbird_lab.drill.watch.queue_drops import queue_drops, since
 from ovenbird_lab.drill.watch.status_watch import status_sampled
 from ovenbird_lab.lab import faults as lab_faults
 from ovenbird_lab.lab.lab import Lab

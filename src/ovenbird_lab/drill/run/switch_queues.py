@@ -3,7 +3,7 @@
 The kernel datapath has no such queues. A lab's switches read packets from sockets whose default queue
 (net.core.rmem_default, 208 KiB) overflows while a switch waits for a CPU. That default cannot be set per network
 namespace, and a drill must not change it for the whole machine. The sockets are therefore changed directly, through
-duplicates of their descriptors (pidfd_getfd(2)). `drill.watch.queue_drops` counts the remaining drops.
+duplicates of their descriptors (pidfd_getfd(2)). `drill.watch.machine` counts the remaining drops.
 """
 
 from __future__ import annotations

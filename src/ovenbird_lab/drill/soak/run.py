@@ -19,15 +19,13 @@ from ovenbird_lab.drill.soak import checks, guest
 from ovenbird_lab.drill.soak.actions import DISCARDS_DISK, FORGETS
 from ovenbird_lab.drill.soak.checks import ReportedLoss, Undo, Violation
 from ovenbird_lab.drill.soak.clients import Clients
-from ovenbird_lab.drill.soak.faults import FAULTS
-from ovenbird_lab.drill.soak.generate import MAX_CONCURRENT
 from ovenbird_lab.drill.soak.inspection import Inspection
 from ovenbird_lab.drill.soak.monitor import Monitor
 from ovenbird_lab.drill.soak.repair import Repair
-from ovenbird_lab.drill.soak.schedule import Round, Schedule, Step, render
+from ovenbird_lab.drill.soak.schedule import MAX_CONCURRENT, Round, Schedule, Step, render
 from ovenbird_lab.drill.soak.shapes import PAIR, SPARE, hosts_with, lab_spec
 from ovenbird_lab.drill.soak.site import Effect, Site
-from ovenbird_lab.drill.soak.steps import COMMANDS
+from ovenbird_lab.drill.soak.steps import COMMANDS, FAULTS
 from ovenbird_lab.drill.soak.terminal import Terminal
 from ovenbird_lab.drill.soak.timeline import Timeline
 from ovenbird_lab.lab.faults import snapshot

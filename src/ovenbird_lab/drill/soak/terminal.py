@@ -15,9 +15,9 @@ from ovenbird.model.layout import Layout
 from ovenbird_lab.drill.soak.checks import CRASH, Violation
 from ovenbird_lab.drill.soak.timeline import Timeline
 from ovenbird_lab.lab import joining
-from ovenbird_lab.lab.command import Completed
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import ovenbird_command, start_agent
+from ovenbird_lab.lab.process import Completed
 
 COMMAND_S = 45.0
 """The operator presses Ctrl-C after this time."""

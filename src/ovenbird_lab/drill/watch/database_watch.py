@@ -13,7 +13,7 @@ from typing import Any
 from ovenbird.model.cluster import Database, Role
 from ovenbird.model.layout import Layout
 from ovenbird.plan.election.leadership import CONTROL_NAME, EPOCH, HOLDER, REVISION
-from ovenbird_lab.drill.record.merged_history import MergedHistory
+from ovenbird_lab.drill.record.databases import MergedHistory
 from ovenbird_lab.drill.record.record import EPOCH_CHANGED, GATEWAY_CLAIMED, MEMBER_WATCHED, ROLE_CHANGED, Event
 from ovenbird_lab.drill.watch.member_watch import MemberEndpoint, MemberWatch
 from ovenbird_lab.lab.lab import Lab

@@ -1,17 +1,22 @@
-"""Records CPU steal time during a drill, which is time that the hypervisor withheld a CPU from this machine.
-
-This observer only reads.
-"""
+"""Records what the machine itself did to a drill: steal time, and drops from full receive queues."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import re
 import time
 from collections.abc import Callable, Mapping
 
-from ovenbird.process.system.steal_time import steal_delta_ms, stolen_ms
+from ovenbird.model.errors import OvenbirdError
+from ovenbird.process.system.cpu_time import steal_delta_ms, stolen_ms
 from ovenbird_lab.drill.record.outage import NS_PER_MS
 from ovenbird_lab.drill.record.record import CPU_STEAL, Event
+from ovenbird_lab.lab.lab import Lab
+
+# Records CPU steal time during a drill, which is time that the hypervisor withheld a CPU from this machine.
+#
+# This observer only reads.
 
 SAMPLE_S = 0.05
 MIN_REPORTED_MS = 20.0
@@ -42,3 +47,34 @@ async def watch(on_event: Callable[[Event], None]) -> None:
         for event in steal_events(steal_delta_ms(before, now), before_ns, now_ns):
             on_event(event)
         before, before_ns = now, now_ns
+
+
+# Counts packets that a lab's switches dropped from full receive queues, which the machine causes, not the fault.
+#
+# A lab's switches run in userspace and read packets from sockets with a small queue (208 KiB, about 90 full packets).
+# If a burst arrives while a switch waits for a CPU, for example from the control plane, the queue overflows and
+# workload packets are dropped. The kernel counts these drops per socket (ss(8), "d" in skmem). This module must not
+# change a socket.
+
+COMMAND = ("ss", "--packet", "--memory", "--numeric", "--no-header")
+COMMAND_TIMEOUT_S = 5.0
+_DROPPED = re.compile(r"skmem:\([^)]*,d(\d+)\)")
+
+
+def queue_drops(lab: Lab) -> dict[str, int]:
+    """Return the total number of packets dropped from full queues, for each running node."""
+    found = {}
+    for name, node in lab.nodes.items():
+        if node.spec is not None and node.spec.has_uplink:
+            with contextlib.suppress(OvenbirdError):
+                done = node.run(COMMAND, timeout_s=COMMAND_TIMEOUT_S)
+                found[name] = sum(map(int, _DROPPED.findall(done.stdout)))
+    return found
+
+
+def since(before: Mapping[str, int], after: Mapping[str, int]) -> dict[str, int]:
+    """Return the increase between two readings. The counter of a restarted switch starts from 0."""
+    grown = {
+        name: count - before.get(name, 0) if count >= before.get(name, 0) else count for name, count in after.items()
+    }
+    return {name: count for name, count in grown.items() if count}

@@ -12,21 +12,13 @@ from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.lab.faults.clock import ClockJump
 from ovenbird_lab.lab.faults.daemons import CrashLoop, Exit, Kill, Stop
 from ovenbird_lab.lab.faults.database_file import DatabaseDamage
-from ovenbird_lab.lab.faults.databases import MoveLeader
-from ovenbird_lab.lab.faults.delay import Delay
-from ovenbird_lab.lab.faults.disk_full import DiskFull
-from ovenbird_lab.lab.faults.disk_replaced import DiskReplaced
+from ovenbird_lab.lab.faults.databases import Backup, MoveLeader, Recover, Restore
 from ovenbird_lab.lab.faults.failpoint import RaftFailpoint
 from ovenbird_lab.lab.faults.fault import Fault, NoEffect, inject
-from ovenbird_lab.lab.faults.gateways import Drain
-from ovenbird_lab.lab.faults.hosts import CentralRole
-from ovenbird_lab.lab.faults.network import Loss, Partition, Rate
-from ovenbird_lab.lab.faults.new_address import NewAddress
-from ovenbird_lab.lab.faults.next_hop import NextHopCut
-from ovenbird_lab.lab.faults.rebalanced import Rebalance
-from ovenbird_lab.lab.faults.recovered import Recover
-from ovenbird_lab.lab.faults.resources import CpuLoad
-from ovenbird_lab.lab.faults.restored import Backup, Restore
+from ovenbird_lab.lab.faults.gateways import Drain, Rebalance
+from ovenbird_lab.lab.faults.hosts import CentralRole, DiskReplaced, NewAddress
+from ovenbird_lab.lab.faults.network import Delay, Loss, NextHopCut, Partition, Rate
+from ovenbird_lab.lab.faults.resources import CpuLoad, DiskFull
 from ovenbird_lab.lab.faults.still import StandStill
 from ovenbird_lab.lab.faults.wires import LinkDown, LinkFlap, PowerOff
 from ovenbird_lab.lab.lab import Lab

@@ -1,19 +1,33 @@
-"""Temporarily adds central hosts as an operator would: with `ovenbird apply`, or by editing every cluster file.
-
-This is not a failure. It is recorded as a fault so that healing the lab also removes the role.
-"""
+"""Faults that change a host: its central role, its address or its disk."""
 
 from __future__ import annotations
 
+import shutil
+from contextlib import suppress
 from dataclasses import dataclass, replace
+from ipaddress import ip_network
 from typing import ClassVar
 
 from ovenbird.client.client import Client
 from ovenbird.model.cluster import Cluster, Database, Role
-from ovenbird.model.errors import OvenbirdError
+from ovenbird.model.errors import OvenbirdError, Timeout
+from ovenbird.model.layout import Layout
 from ovenbird.process.waiting import retry
 from ovenbird_lab.lab.faults.fault import Fault
-from ovenbird_lab.lab.members import MEMBERS_S, POLL_S, apply_cluster_file, apply_hosts, await_members, online_members
+from ovenbird_lab.lab.faults.wires import PowerOff
+from ovenbird_lab.lab.members import (
+    MEMBERS_S,
+    POLL_S,
+    apply_cluster_file,
+    apply_hosts,
+    await_members,
+    central_members,
+    online_members,
+)
+
+# Temporarily adds central hosts as an operator would: with `ovenbird apply`, or by editing every cluster file.
+#
+# This is not a failure. It is recorded as a fault so that healing the lab also removes the role.
 
 
 @dataclass(kw_only=True)
@@ -93,3 +107,100 @@ class CentralRole(Fault):
                     raise
 
         retry(remove, OvenbirdError, MEMBERS_S, POLL_S)
+
+
+@dataclass(kw_only=True)
+class NewAddress(Fault):
+    """Power-cycle a central node with a new underlay address; healing restores the old one."""
+
+    kind: ClassVar[str] = "new-address"
+    stored: ClassVar[tuple[str, ...]] = ("node",)
+    node: str
+
+    def describe(self) -> str:
+        """Return a one-line description of the fault."""
+        return f"address change of {self.node}"
+
+    def available(self) -> str | None:
+        """Refuse unless the other central nodes keep quorum in the meantime."""
+        spec, state = self.lab.node(self.node).spec, self.lab.file.require()
+        if spec is None or spec.roles != {Role.CENTRAL}:
+            return "it applies only to nodes whose only role is central"
+        if self.lab.spec.is_active_backup or len(self.lab.spec.cluster().centrals) < 3:
+            return "it requires Raft databases on at least three nodes, so that the others keep quorum"
+        if state.faults:
+            return "another fault is active; run `ovenbird lab fault heal` first"
+        return None if self._free_address() else f"{self.lab.spec.underlay} has no free address"
+
+    def act(self) -> None:
+        """Change the address and wait until the node's members are online."""
+        self._move({self.node: self._free_address()})
+
+    def took_effect(self) -> bool:
+        """Return whether the address has changed and all configured members are online."""
+        return self.lab.current != self.lab.spec and self._all_members_up()
+
+    def undo(self) -> None:
+        """Restore the original address."""
+        self._move({})
+
+    def _move(self, moved: dict[str, str]) -> None:
+        self.lab.power_off(self.node)
+        with self.lab.file.change() as state:
+            state.moved = moved
+        if self.lab.spec.declared:
+            self.lab.power_on(self.node)
+            apply_hosts(self.lab, {self.node: {"address": self.lab.node(self.node).address}})
+        else:
+            apply_cluster_file(self.lab, self.lab.current.cluster(), self.lab.nodes.values())
+            self.lab.power_on(self.node)
+        await_members(self.lab, f"{self.node} did not rejoin the databases", self._all_members_up)
+
+    def _all_members_up(self) -> bool:
+        return online_members(self.lab) == [{host.name for host in self.lab.spec.cluster().centrals}] * len(Database)
+
+    def _free_address(self) -> str:
+        spec = self.lab.spec
+        taken = {node.address for node in spec.nodes} | {each.address.partition("/")[0] for each in spec.outside}
+        return next((str(each) for each in ip_network(spec.underlay).hosts() if str(each) not in taken), "")
+
+
+QUORUM_S = 15.0
+"""How long the other central nodes may take to elect leaders."""
+
+
+@dataclass(kw_only=True)
+class DiskReplaced(PowerOff):
+    """Power off a node and erase its data; healing reinstalls it (docs/troubleshooting/disaster-recovery.md).
+
+    With a cluster file, the node keeps that file and its keys, and needs no `join`.
+    """
+
+    kind: ClassVar[str] = "disk-replaced"
+
+    def describe(self) -> str:
+        """Return a one-line description of the fault."""
+        return f"power off and disk replacement of {self.node}"
+
+    def act(self) -> None:
+        """Kill the node's init, then erase the disk."""
+        super().act()
+        self.lab.replace_disk(self.node)
+        if self.lab.spec.declared:
+            shutil.rmtree(self.lab.node(self.node).disk(str(Layout().cluster_file.parent)), ignore_errors=True)
+
+    def undo(self) -> None:
+        """Boot the node and join it. Without a quorum, it stays a bare host until a restore or `ovenbird lab up`."""
+        super().undo()
+        if self.lab.spec.declared and self._has_quorum():
+            self.lab.join(self.node)
+
+    def _has_quorum(self) -> bool:
+        if not central_members(self.lab):
+            return False
+        if self.lab.spec.is_active_backup:  # the join waits for the promotion
+            return True
+        with suppress(Timeout):
+            await_members(self.lab, "no quorum", lambda: bool(online_members(self.lab)), timeout_s=QUORUM_S)
+            return True
+        return False

@@ -7,13 +7,20 @@ only load rules in a lab's fabric namespace.
 from __future__ import annotations
 
 import math
+import re
+import socket
+import threading
 from dataclasses import dataclass, field
 from typing import ClassVar
 
-from ovenbird.model.errors import UserError
-from ovenbird_lab.lab import partition, probe
+from ovenbird.model.errors import OvenbirdError, UserError
+from ovenbird_lab.lab import partition, wiring
+from ovenbird_lab.lab.faults import relay
 from ovenbird_lab.lab.faults.fault import Fault
-from ovenbird_lab.lab.partition import Cut, Direction, Plane
+from ovenbird_lab.lab.node import Node
+from ovenbird_lab.lab.partition import Cut, Direction, Plane, socket_of
+from ovenbird_lab.lab.topology import UNDERLAY_INTERFACE
+from ovenbird_lab.lab.wiring import OUTSIDE_SWITCH, VethPair
 
 _FULL_PACKET_BYTES = 1200
 
@@ -94,7 +101,7 @@ class Partition(Fault):
         sources, targets = (near, far) if direction == "out" else (far, near)
         for source in sources:
             addresses = [target.address for target in targets if target.spec]
-            probe.send(source.require_init(), addresses, self.plane, count=count, size=size)
+            partition.send(source.require_init(), addresses, self.plane, count=count, size=size)
 
 
 @dataclass(kw_only=True)
@@ -158,3 +165,148 @@ class Rate(Partition):
         """Send twice the allowed burst size."""
         enough = 2 * self.cut.burst_bytes // _FULL_PACKET_BYTES
         super()._provoke(direction, count=count * enough, size=_FULL_PACKET_BYTES)
+
+
+# Cuts the path between a node and the upstream host while all links stay up, like a failed intermediate switch.
+#
+# It is applied in the lab's external switch. This module must only load rules in a lab's fabric namespace.
+
+_EXPERIMENTAL = 0x88B5
+"""EtherType for local experiments (IEEE 802)."""
+
+
+@dataclass(kw_only=True)
+class NextHopCut(Fault):
+    """Drop all frames between a node and the upstream host; the node's other neighbors stay reachable."""
+
+    kind: ClassVar[str] = "next-hop-cut"
+    stored: ClassVar[tuple[str, ...]] = ("node", "nodes", "peers")
+    node: str
+    nodes: tuple[str, ...] = ()
+    peers: tuple[str, ...] = ()
+
+    def __post_init__(self) -> None:
+        self.nodes, self.peers = (self.node,), (self.lab.outside.name,)
+
+    def describe(self) -> str:
+        """Return a one-line description of the fault."""
+        return f"upstream router unreachable from {self.node}"
+
+    def available(self) -> str | None:
+        """Refuse if the node has no uplink."""
+        return None if self._cable(self.lab.node(self.node)) else "it has no uplink"
+
+    def act(self) -> None:
+        """Load the rules of all active faults."""
+        partition.apply(self.lab.fabric.require_init(), self.lab.file.require().faults)
+
+    def took_effect(self) -> bool:
+        """Send a frame in each direction, and check in the rule counters that it was dropped."""
+        for node in (self.lab.node(self.node), self.lab.outside):
+            if node.is_up and (veth := self._cable(node)) is not None:
+                _broadcast(node, veth)
+        counted = partition.dropped(self.lab.fabric.require_init())
+        ways = Cut(fault=self.number, nodes=self.nodes, peers=self.peers, outside=True).ways
+        return all(counted.get((self.number, way), 0) > 0 for way in ways)
+
+    def undo(self) -> None:
+        """Load the rules of the remaining faults."""
+        fabric = self.lab.fabric.init
+        if fabric is not None:
+            left = [item for item in self.lab.file.require().faults if item["id"] != self.number]
+            partition.apply(fabric, left)
+
+    def _cable(self, node: Node) -> VethPair | None:
+        return next((veth for veth in self.lab.veth_pairs(node) if veth.switch == OUTSIDE_SWITCH), None)
+
+
+def _broadcast(node: Node, veth: VethPair) -> None:
+    """Broadcast a frame with an unused EtherType on the external switch."""
+    source = bytes.fromhex(veth.mac.replace(":", ""))
+    with socket_of(node.require_init(), socket.SOCK_RAW, 0, family=socket.AF_PACKET) as endpoint:
+        endpoint.bind((veth.interface, 0))
+        endpoint.send((b"\xff" * 6 + source + _EXPERIMENTAL.to_bytes(2, "big")).ljust(60, b"\0"))
+
+
+# Delays all underlay traffic of a node with a userspace relay, so that netem is not required.
+#
+# While the fault is active, the node's port is detached from the switch and the keeper process relays its frames.
+# Healing must always reattach the port.
+
+_RETRY_S = 0.2
+_PING_TIMEOUT_S = 5
+
+
+@dataclass(kw_only=True)
+class Delay(Fault):
+    """Delay every frame on a node's underlay link in both directions, preserving order."""
+
+    kind: ClassVar[str] = "delay"
+    kept: ClassVar[bool] = True
+    stored: ClassVar[tuple[str, ...]] = ("node", "delay_ms", "jitter_ms")
+    node: str
+    delay_ms: float = 50.0
+    jitter_ms: float = 0.0
+
+    def describe(self) -> str:
+        """Return a one-line description of the fault."""
+        jitter = f" + up to {self.jitter_ms:g}" if self.jitter_ms else ""
+        return f"delay of {self.delay_ms:g}{jitter} ms each way on the underlay of {self.node}"
+
+    def available(self) -> str | None:
+        """Refuse if the node is off, is not on the underlay, or is already delayed."""
+        if not (0 < self.delay_ms <= 10_000 and 0 <= self.jitter_ms <= 10_000):
+            raise UserError(
+                f"invalid delay of {self.delay_ms:g} ms (delay and jitter can be up to 10000 ms)", subject=self.node
+            )
+        node = self.lab.node(self.node)
+        if node.spec is None:
+            return f"{self.node} is not on the underlay"
+        records = self.lab.file.require().faults
+        if any(item["kind"] == self.kind and item["node"] == self.node for item in records):
+            return "it is already delayed"
+        return None if node.is_up else "the node is off"
+
+    def act(self) -> None:
+        """Do nothing here. The keeper diverts the port itself, so that the link is never without a relay."""
+
+    def keep(self, over: threading.Event) -> None:
+        """Relay the node's frames until `over` is set, and start again if a power cycle removes the link."""
+        while not over.is_set():
+            try:
+                self._relay(over)
+            except (OSError, OvenbirdError):
+                over.wait(_RETRY_S)
+
+    def took_effect(self) -> bool:
+        """Return whether a ping to the node takes at least twice the delay."""
+        others = [node for node in self.lab.nodes.values() if node.name != self.node and node.is_up and node.spec]
+        address = self.lab.node(self.node).address
+        return bool(others and address) and (round_trip_ms(others[0], address) or 0) >= 2 * self.delay_ms
+
+    def undo(self) -> None:
+        """Reattach the node's port to the switch."""
+        fabric = self.lab.fabric.init
+        if fabric is not None:
+            wiring.restore_port(fabric, self._cable)
+
+    @property
+    def _cable(self) -> VethPair:
+        veths = self.lab.veth_pairs(self.lab.node(self.node))
+        return next(veth for veth in veths if veth.interface == UNDERLAY_INTERFACE)
+
+    def _relay(self, over: threading.Event) -> None:
+        with self.lab.file.locked():
+            if not self.is_active:
+                return
+            fabric = self.lab.fabric.require_init()
+            inner, outer = wiring.divert_port(fabric, self._cable)
+        with relay.packet_socket(fabric, inner) as one, relay.packet_socket(fabric, outer) as other:
+            relay.relay(one, other, over, delay_s=self.delay_ms / 1000, jitter_s=self.jitter_ms / 1000)
+
+
+def round_trip_ms(source: Node, address: str) -> float | None:
+    """Return the round-trip time of a ping, or None if there was no reply."""
+    result = source.run(["ping", "-c", "1", "-W", str(_PING_TIMEOUT_S - 2), address], timeout_s=_PING_TIMEOUT_S)
+    found = re.search(r"time=([0-9.]+) ms", result.stdout)
+    return float(found.group(1)) if found else None

@@ -15,7 +15,7 @@ import threading
 import time
 from collections import deque
 
-from ovenbird_lab.lab.probe import socket_of
+from ovenbird_lab.lab.partition import socket_of
 from ovenbird_lab.lab.process import Process
 
 _ETH_P_ALL = 0x0003

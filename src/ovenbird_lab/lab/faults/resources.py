@@ -1,10 +1,10 @@
-"""CPU load on a node: busy-loop processes with normal priority.
-
-No process may be left running: each exits after a timeout, and all can be found by a marker in their command line.
-"""
+"""A node that runs out of CPU time or of disk space."""
 
 from __future__ import annotations
 
+import contextlib
+import errno
+import os
 import signal
 from dataclasses import dataclass
 from pathlib import Path
@@ -12,6 +12,10 @@ from typing import ClassVar
 
 from ovenbird_lab.lab.faults.fault import Fault
 from ovenbird_lab.lab.process import Process
+
+# CPU load on a node: busy-loop processes with normal priority.
+#
+# No process may be left running: each exits after a timeout, and all can be found by a marker in their command line.
 
 MARK = "ovenbird-cpu-load"
 LONGEST_S = 300
@@ -61,4 +65,77 @@ def _is_marked(process: Process) -> bool:
     try:
         return MARK.encode() in Path(f"/proc/{process.pid}/cmdline").read_bytes()
     except OSError:
+        return False
+
+
+# A full disk: the file system that holds a node's databases accepts no writes until the fault is healed.
+#
+# The databases of a central node are on a small dedicated file system (`lab.boot`), which is filled with one file. This
+# module must not fill a file system of the host.
+
+DATABASE_DIRECTORIES = ("/var/lib/ovn", "/var/lib/ovenbird")
+_FILLER = "/var/lib/.filler"
+_SMALLEST = 4096
+
+
+@dataclass(kw_only=True)
+class DiskFull(Fault):
+    """Completely fill the file system that holds a node's databases."""
+
+    kind: ClassVar[str] = "disk-full"
+    stored: ClassVar[tuple[str, ...]] = ("node",)
+    node: str
+
+    def describe(self) -> str:
+        """Return a one-line description of the fault."""
+        return f"full disk on {self.node}"
+
+    def available(self) -> str | None:
+        """Refuse if the databases are not on a dedicated file system."""
+        node = self.lab.node(self.node)
+        if not node.is_up:
+            return "the node is off"
+        if node.path("/var/lib").stat().st_dev == node.directory.stat().st_dev:
+            return (
+                "its databases are on the host's own file system (only central nodes have a separate one, and "
+                "only if loop devices work)"
+            )
+        return "it is already full" if self.took_effect() else None
+
+    def act(self) -> None:
+        """Allocate all free blocks without writing them."""
+        with self._path(_FILLER).open("ab") as filler:
+            size = 1 << 30
+            while size >= _SMALLEST:
+                try:
+                    os.posix_fallocate(filler.fileno(), os.fstat(filler.fileno()).st_size, size)
+                except OSError as error:
+                    if error.errno not in (errno.ENOSPC, errno.EFBIG):
+                        raise
+                    size //= 2
+
+    def took_effect(self) -> bool:
+        """Return whether writing a new block fails in every database directory."""
+        return all(self._is_full(directory) for directory in DATABASE_DIRECTORIES)
+
+    def undo(self) -> None:
+        """Free the disk space."""
+        self._path(_FILLER).unlink(missing_ok=True)
+
+    def _path(self, inside: str) -> Path:
+        return self.lab.node(self.node).path(inside)
+
+    def _is_full(self, directory: str) -> bool:
+        trial = self._path(f"{directory}/.trial")
+        try:
+            with trial.open("wb", buffering=0) as file:
+                file.write(b"\0" * _SMALLEST)
+                os.fsync(file.fileno())
+        except OSError as error:
+            if error.errno != errno.ENOSPC:
+                raise
+            return True
+        finally:
+            with contextlib.suppress(FileNotFoundError):
+                trial.unlink()
         return False

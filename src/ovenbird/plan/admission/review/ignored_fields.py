@@ -25,7 +25,7 @@ from ovenbird.model.objects.kinds import (
 )
 from ovenbird.plan.admission.findings import FieldRef
 from ovenbird.plan.admission.review.concerns import Concern, Site
-from ovenbird.plan.northbound.multi_external import default_network
+from ovenbird.plan.northbound.reply_routes import default_network
 from ovenbird.plan.objects.gateway_ports import SHARED, SHARED_FIELDS
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.mtu import IPV6_MIN_MTU

@@ -9,7 +9,7 @@ from ovenbird.model.reports.facts import DIVERGED
 from ovenbird.plan.raft.quorum import majority
 from ovenbird.plan.status.observation import DatabaseView, Member, MemberState, Snapshot
 from ovenbird.plan.status.reason import Reason, because, degraded, down, unknown
-from ovenbird.plan.status.rules.replicas import replica_rules
+from ovenbird.plan.status.rules.active_backup import replica_rules
 
 RUNNING_STATES = (MemberState.LEADER, MemberState.FOLLOWER, MemberState.DISCONNECTED)
 ANSWERED_S = 1.0

@@ -19,8 +19,7 @@ from enum import Enum
 from ovenbird.model.problems import first_few
 from ovenbird.model.reports.load_balancers import Listener, TargetView
 from ovenbird.plan.status.bfd_sessions import down_by_bfd
-from ovenbird.plan.status.load_balancer_view import LoadBalancerView
-from ovenbird.plan.status.observation import Snapshot
+from ovenbird.plan.status.observation import LoadBalancerView, Snapshot
 from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Reason, degraded, unknown
 
 MAX_WARNINGS = 20

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from ovenbird.model.reports.tunnel_facts import TunnelsReport
+from ovenbird.model.reports.sections import TunnelsReport
 from ovenbird.plan.chassis.tunnels import FAILED_LOSSES, ROUND_S
 from ovenbird.plan.status.bfd_sessions import down_by_bfd, sessions_needed
 from ovenbird.plan.status.observation import Snapshot
