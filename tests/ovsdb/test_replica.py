@@ -5,6 +5,7 @@ import gc
 import json
 import time
 from typing import Any
+from uuid import uuid4
 
 import pytest
 from tests.ovsdb.servers import NB_SCHEMA, OvsdbCluster, OvsdbServer, tool
@@ -345,3 +346,31 @@ async def test_conditions_can_change_while_connected_and_while_disconnected(clie
         assert client.session is session
         session.end("test")
         assert await select("ab") == {"a", "b"}
+
+
+@pytest.mark.parametrize("is_changed_later", [False, True])
+@pytest.mark.parametrize("column", ["_uuid", "other_config"])
+async def test_condition_on_another_column_is_safe_beside_a_monitor_of_the_same_columns(
+    client, column, is_changed_later
+):
+    """ovsdb-server shares such monitors, and then reads the condition's column beyond the end of their rows."""
+    tables, uuids = {"Logical_Switch": ["name", "ports", "external_ids"]}, [str(uuid4()) for _ in range(30)]
+    chosen = [("_uuid", "==", uuid) for uuid in uuids[::2]]
+    where = {"Logical_Switch": chosen if column == "_uuid" else [("other_config", "includes", {"odd": "0"})]}
+    first = {"Logical_Switch": [("name", "==", "")]} if is_changed_later else where
+    async with Replica(client, tables) as plain:
+        await plain.ready(timeout_s=5)
+        session = client.session
+        async with Replica(client, tables, where=first) as narrow:
+            await narrow.ready(timeout_s=5)
+            narrow.set_where(where)
+            await narrow.wait_until(lambda _: narrow.where == where, timeout_s=5)
+            txn = Transaction()
+            for number, uuid in enumerate(uuids):
+                txn.insert(
+                    "Logical_Switch", {"name": f"s{number}", "other_config": {"odd": str(number % 2)}}, uuid=uuid
+                )
+            await client.transact(txn)
+            assert set(narrow.table("Logical_Switch")) == set(uuids[::2])
+            assert all(list(row) == tables["Logical_Switch"] for row in narrow.table("Logical_Switch").values())
+    assert client.session is session

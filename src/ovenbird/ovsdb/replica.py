@@ -149,7 +149,8 @@ class Replica:
         while True:
             session = await self._client.session_after(session)
             try:
-                await self._follow(session)
+                while not session.is_over:
+                    await self._follow(session)
             except OvsdbError as error:
                 self._problem = f": {error}"
                 log.warning("replica of %s: %s", self._client.database, error)
@@ -179,7 +180,7 @@ class Replica:
     async def _follow_conditions(
         self, session: Session, key: str, layouts: dict[str, Layout], monitor: _SessionMonitor
     ) -> None:
-        """Send each change of the conditions, until the session ends."""
+        """Send each change of the conditions, until the session ends or they need a monitor with more columns."""
 
         def on_end(_ended: object) -> None:
             self._conditions_changed.fire()
@@ -190,9 +191,11 @@ class Replica:
                 if self._conditions == monitor.conditions:
                     await self._conditions_changed.wait()
                     continue
+                self._is_between_conditions = True
+                if any(self._other_columns(table, (*each.columns, *each.hidden)) for table, each in layouts.items()):
+                    return
                 monitor.conditions = self._conditions
                 request = {table: [{"where": self._where(session.schema, table) or [True]}] for table in layouts}
-                self._is_between_conditions = True
                 await session.connection.call("monitor_cond_change", [key, key, request], timeout_s=DUMP_S)
                 # The server sends the rows before its reply. Its history may be older than the new conditions.
                 self._content_conditions, self._last_id = monitor.conditions, ZERO_UUID
@@ -236,11 +239,19 @@ class Replica:
             table = schema.tables.get(name)
             if table is not None:
                 columns = tuple(table.columns) if wanted is None else tuple(c for c in wanted if c in table.columns)
-                layouts[name] = Layout(table, columns)
+                layouts[name] = Layout(table, columns, self._other_columns(name, columns))
         return layouts
 
+    def _other_columns(self, table: str, columns: Sequence[str]) -> tuple[str, ...]:
+        """Return the other columns that a table's conditions name, which must be monitored too.
+
+        ovsdb-server shares one set of pending changes among all monitors of the same columns. If a condition adds a
+        column to such a monitor, the server reads beyond the end of the next changed row, and may crash.
+        """
+        return tuple(sorted({condition[0] for condition in self._conditions.get(table, ())}.difference(columns)))
+
     def _request(self, schema: Schema, layout: Layout) -> dict[str, Any]:
-        request: dict[str, Any] = {"columns": list(layout.columns)}
+        request: dict[str, Any] = {"columns": [*layout.columns, *layout.hidden]}
         if where := self._where(schema, layout.table):
             request["where"] = where
         return request

@@ -20,12 +20,14 @@ _EMPTY_MAP: dict[Any, Any] = {}
 class Layout:
     """Decodes the rows of one table, with column functions chosen once from the server's schema."""
 
-    __slots__ = ("_decoders", "_mergers", "columns", "defaults", "table", "types")
+    __slots__ = ("_decoders", "_mergers", "columns", "defaults", "hidden", "table", "types")
 
-    def __init__(self, table: TableSchema, columns: tuple[str, ...]) -> None:
+    def __init__(self, table: TableSchema, columns: tuple[str, ...], hidden: tuple[str, ...] = ()) -> None:
         self.table = table.name
         self.columns = columns
         """The replicated columns, in order."""
+        self.hidden = hidden
+        """Columns that the server sends too, but that the rows leave out."""
         self.types: dict[str, ColumnType] = {name: table.column(name) for name in columns}
         self.defaults: dict[str, Any] = {n: kind.default() or _none(kind) for n, kind in self.types.items()}
         decoders = {name: decoder(kind) for name, kind in self.types.items()}
@@ -38,7 +40,7 @@ class Layout:
         """Return the row of an `initial` or `insert`, where columns with default values are left out."""
         decoders = self._decoders
         values = {}
-        for key, value in wire.items():
+        for key, value in self._visible(wire).items():
             name, decode = decoders[key]  # reuse the schema's string, so that all rows share one copy
             values[name] = value if decode is None else decode(value)
         return Row(uuid, self, values)
@@ -61,11 +63,14 @@ class Layout:
     def modified(self, row: Row, wire: Mapping[str, Any]) -> Row:
         """Return the row after a `modify` of update2/update3 (symmetric differences)."""
         values = dict(row._values)
-        for key, value in wire.items():
+        for key, value in self._visible(wire).items():
             name, decode = self._decoders[key]
             old = values[name] if name in values else self.defaults[name]
             values[name] = self._mergers[name](old, value if decode is None else decode(value))
         return Row(row.uuid, self, self._without_defaults(values))
+
+    def _visible(self, wire: Mapping[str, Any]) -> Mapping[str, Any]:
+        return {key: value for key, value in wire.items() if key not in self.hidden} if self.hidden else wire
 
     def _without_defaults(self, values: dict[str, Any]) -> dict[str, Any]:
         return {name: value for name, value in values.items() if value != self.defaults[name]}

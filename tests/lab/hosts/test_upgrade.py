@@ -39,8 +39,7 @@ wait = partial(eventually_sync, within_s=60, every_s=0.5)
 def select(node: Node, table: str) -> list[dict[str, Any]]:
     query = json.dumps(["Ovenbird", {"op": "select", "table": table, "where": []}])
     words = ["ovsdb-client", "--timeout=5", "query", "unix:/run/ovenbird/db.sock", query]
-    answer = wait(lambda: node.run(words).stdout)  # an upgraded agent may be restarting the server
-    return json.loads(answer)[0].get("rows", [])
+    return json.loads(node.run(words).stdout)[0].get("rows", [])
 
 
 def in_map(node: Node) -> dict[str, str]:
@@ -122,3 +121,6 @@ def test_rolling_upgrade_moves_the_marks_and_every_version_finds_its_own(lab: La
     wait(lambda: ovenbird(c1, "status").ok)
     remove(c1, n1)
     assert in_map(c1) == {}
+    logs = [log for central in (c1, c2, c3) for log in central.path("/var/log").glob("o*/*.log")]
+    assert logs
+    assert [log for log in logs if "Segmentation fault" in log.read_text(errors="replace")] == []

@@ -1,4 +1,4 @@
-"""Writes marks, wherever they are stored: in `Cluster.marks` or in the table `Record` (`model.records.marks`, ADR 0044).
+"""Writes marks, wherever they are stored: in `Cluster.marks` or in the table `Record` (ADR 0044).
 
 Callers read `DeclaredState.marks` and never learn the place. Each write deletes its key from both places and inserts it
 into the right one, so writers that disagree about the place during an upgrade lose nothing.
