@@ -51,7 +51,8 @@ async def remembered_reports(cluster: Cluster, host: Host, database: Database) -
     async def remembered(peer: Host) -> MemberReport:
         remote = parse_remote(cluster.remote(peer.address, Database.OVENBIRD))
         # Without quorum, a member may never answer a transaction, but it does answer a monitor request.
-        request = [Database.OVENBIRD.value, 0, {"Node": [{"columns": ["facts"], "where": [["name", "==", host.name]]}]}]
+        wanted = {"columns": ["name", "facts"], "where": [["name", "==", host.name]]}
+        request = [Database.OVENBIRD.value, 0, {"Node": [wanted]}]
         deadline_s = time.monotonic() + REMEMBERED_TIMEOUT_S
         try:
             connection = await Connection.open(
