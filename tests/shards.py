@@ -82,7 +82,7 @@ _GATEWAYS = _files(
 )
 _MEMBERSHIP = _files("lab", "hosts/join hosts/many hosts/uninvolved")
 _FOREIGN = _files("lab", "gateways/foreign_drain databases/backup")
-_RECOVERY = _files("lab", "hosts/operations databases/raft_members databases/raft_recovery")
+_RECOVERY = _files("lab", "hosts/removal_and_replacement databases/raft_members databases/raft_recovery")
 _CERTIFICATES = _files("lab", "access/certificates access/encryption access/ca_rotation")
 _DATABASES = _files("lab", "access/clients databases/conversion hosts/upgrade databases/pacemaker")
 _LABS = _files(

@@ -34,8 +34,8 @@ from ovenbird.model.objects.kinds import (
 from ovenbird.model.objects.router_external import Outgoing
 from ovenbird.plan.admission.addresses import AddressChecks
 from ovenbird.plan.admission.findings import FieldRef, Findings
-from ovenbird.plan.admission.inbound import InboundChecks
 from ovenbird.plan.admission.ipv6 import Ipv6Checks
+from ovenbird.plan.admission.load_balancers_and_floating_ips import InboundChecks
 from ovenbird.plan.capabilities import Capabilities
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.mtu import is_tunnelled

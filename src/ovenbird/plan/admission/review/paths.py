@@ -1,4 +1,4 @@
-"""Review rules for traffic and DNS queries that OVN cannot handle as their sender expects. Pure."""
+"""Review rules for traffic that OVN cannot carry as its sender expects. Pure."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from ovenbird.model.addresses import PHYSICAL_MTU, geneve_mtu
 from ovenbird.model.objects.kinds import Declared, ExternalNetwork, FloatingIP, Key, Network, Port, Router
 from ovenbird.plan.admission.findings import FieldRef
 from ovenbird.plan.admission.review.concerns import Concern, Site
-from ovenbird.plan.northbound.dns import FIRST_CLIENT_PORT
 from ovenbird.plan.objects.gateway_ports import is_pinned
 from ovenbird.plan.objects.mtu import is_tunnelled
 
@@ -66,41 +65,4 @@ def migration_without_tls(declared: Declared, site: Site) -> Iterator[Concern]:
             "or a load balancer can break",
             places=(FieldRef(declared.key, ("hosts",)),),
             hint="see `ovenbird docs enable-tls`",
-        )
-
-
-# Warnings about the limits of OVN's DNS responder that `plan.northbound.dns` cannot remove.
-
-
-def domain_concerns(declared: Declared, site: Site) -> Iterator[Concern]:
-    """Yield the limits that apply to a network with a domain."""
-    spec = declared.spec
-    if not isinstance(spec, Network) or spec.domain is None:
-        return
-    places = (FieldRef(declared.key, ("domain",)),)
-    if not site.capabilities.answers_edns:
-        yield Concern(
-            rule="dns.edns",
-            message=f"OVN 23.03.1 does not answer queries with EDNS, so they do not find the names in {spec.domain}",
-            places=places,
-            hint="in guests, omit 'options edns0' from resolv.conf and use `dig +noedns`, or upgrade to OVN 24.03 or "
-            "later; see `ovenbird docs dns-dhcp#limits`",
-        )
-    if spec.physnet is not None:
-        yield Concern(
-            rule="dns.vlan",
-            message=f"OVN also answers queries for the names in {spec.domain} that arrive from VLAN {spec.vlan}, "
-            "regardless of security groups",
-            places=places,
-            hint="if a physical router is on this VLAN, block UDP port 53 to the workloads there, or remove 'domain'",
-        )
-    is_isolated = spec.router is None and spec.physnet is None
-    has_groups = spec.security_groups or site.view.grouped_ports(declared.key)
-    if has_groups and not is_isolated and not site.capabilities.marks_dns_responses:
-        yield Concern(
-            rule="dns.source_port",
-            message=f"with a domain, UDP packets from port 53 of machines outside the network reach the workloads' "
-            f"ports {FIRST_CLIENT_PORT} and above regardless of security groups",
-            places=places,
-            hint="this OVN version takes them for DNS responses; upgrade to OVN 25.03 or later, or remove 'domain'",
         )

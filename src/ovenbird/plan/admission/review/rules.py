@@ -13,9 +13,9 @@ from dataclasses import replace
 from ovenbird.model.objects.kinds import Declared, FloatingIP, Key, Network
 from ovenbird.plan.admission.findings import Findings
 from ovenbird.plan.admission.review.concerns import Concern, Rule, Site
+from ovenbird.plan.admission.review.dns import domain_concerns
 from ovenbird.plan.admission.review.ignored_fields import ignored_fields
 from ovenbird.plan.admission.review.paths import (
-    domain_concerns,
     migration_without_tls,
     network_path_mtu,
     physical_machines,
