@@ -112,6 +112,7 @@ async def test_unreachable_host_blocks_cluster_creation(tmp_path: Path, sites: l
     assert not site.layout("c1").database_file(Database.NB).exists()
 
 
+@pytest.mark.long
 async def test_pending_apply_reports_unknown_outcome_when_the_agent_stops(site: Site):
     site.start()
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
@@ -198,6 +199,7 @@ async def test_host_that_shuts_down_never_takes_the_northd_lock_again(site: Site
     await eventually(lambda: is_active("c1"), within_s=10)
 
 
+@pytest.mark.long
 async def test_a_changed_election_timer_reaches_every_member(site: Site):
     site.start()
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)

@@ -64,6 +64,7 @@ def lose_disk(site: Site, name: str) -> None:
         site.layout(name).database_file(database).unlink()
 
 
+@pytest.mark.long
 async def test_a_host_that_lost_its_files_leaves_no_dead_member_behind(site: Site) -> None:
     site.start()
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)

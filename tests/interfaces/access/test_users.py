@@ -272,6 +272,7 @@ def test_web_ui_uses_the_login_token_without_exposing_it(
     assert read_login(word).secret not in text
 
 
+@pytest.mark.long
 def test_context_follows_a_ca_rotation_and_reports_an_unknown_ca(
     encrypted: Central, workstation: Callable[..., Done]
 ) -> None:

@@ -214,6 +214,7 @@ def test_data_in_unsupported_columns_is_reported(tier: Central, tmp_path: Path) 
     assert (refused.status, "Logical_Switch.novel" in refused.err) == (3, True), refused
 
 
+@pytest.mark.long
 def test_raft_member_file_is_read_completely_or_refused(tier: Central, tmp_path: Path) -> None:
     newer = json.loads((SCHEMAS / "ovn-nb.ovsschema").read_text())
     newer["version"] = "99.0.0"
@@ -234,6 +235,7 @@ def test_raft_member_file_is_read_completely_or_refused(tier: Central, tmp_path:
             assert whole or (source == file and f"cannot read {file} completely" in done.err), done
 
 
+@pytest.mark.long
 def test_source_that_is_not_a_northbound_database_is_refused(tier: Central, tmp_path: Path) -> None:
     (tmp_path / "text").write_text("hello")
     southbound = tier.layout("c1").database_file(Database.SB)

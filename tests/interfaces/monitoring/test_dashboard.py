@@ -16,6 +16,7 @@ HOW = ("--noEmit", "--strict", "--skipLibCheck", "--moduleResolution", "bundler"
 
 
 @pytest.mark.skipif(shutil.which("npm") is None, reason="npm is needed to fetch Grafana's types, and is not installed")
+@pytest.mark.long
 def test_dashboard_matches_grafanas_schema(tmp_path: Path) -> None:
     def run(*words: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(words, cwd=tmp_path, capture_output=True, text=True, timeout=120, check=False)

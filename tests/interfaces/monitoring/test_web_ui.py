@@ -170,6 +170,7 @@ def test_only_run_reports_are_served_from_the_report_directory(address: str, tmp
 
 
 @pytest.mark.skipif(DRIVER is None, reason="no Chromium here: `scripts/setup chromium chromium-driver`")
+@pytest.mark.long
 def test_browser_lists_finished_drills_and_opens_their_reports(address: str, tmp_path: Path) -> None:
     with browser() as window:
         window.open(address)
