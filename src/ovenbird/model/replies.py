@@ -1,7 +1,7 @@
 """The base class of API responses, and the responses that the layers below the API build or store.
 
 They are TypedDicts: mypy checks the dict literals against them, and nothing is checked or copied at run time. A field
-may also be an enum, or a dataclass whose fields are the JSON keys. The other responses are in `ovenbird.api.schemas`.
+may also be an enum, or a dataclass whose fields are the JSON keys. The other responses are beside their handlers.
 """
 
 from __future__ import annotations

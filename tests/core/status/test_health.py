@@ -373,7 +373,7 @@ def test_rule_does_not_trigger_on_a_near_miss(rule):
 def test_every_rule_is_documented_and_has_an_example_and_a_near_miss():
     root = Path(__file__).parents[3]
     documented = set(re.findall(r"^\| `([a-z_.]+)` \|", (root / "docs/reference/health.md").read_text(), re.MULTILINE))
-    package = root / "src/ovenbird/plan/health"
+    package = root / "src/ovenbird/plan/status"
     sources = {path.stem: path.read_text() for path in (package / "assessment.py", *package.glob("rules/*.py"))}
     rules = {name: set(re.findall(r'"([a-z_]+\.[a-z_]+)"', text)) for name, text in sources.items()}
     assert set().union(*rules.values(), TRIGGERS) - documented == set()

@@ -1,6 +1,6 @@
 """Remote users: their permissions, and the errors that they get without them.
 
-The token format is tested in `tests/core/join`.
+The token format is tested in `tests/core/pki`.
 """
 
 from __future__ import annotations

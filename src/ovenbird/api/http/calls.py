@@ -131,7 +131,7 @@ class Call(Route):
     """One endpoint. Every endpoint must name its permission.
 
     The handler gets the request, and the validated `body` and `query` if it has parameters with these names. Their
-    annotations are the models (`ovenbird.api.schemas`). Its return annotation is the response that OpenAPI publishes:
+    annotations are the models. Its return annotation is the response that OpenAPI publishes:
     a reply, a union of replies, `JsonResponse[REPLY]` or `Annotated[Response, MEDIA_TYPE]`. Its docstring is the
     endpoint's description in the manual. `around` wraps both validation and the handler.
     """
