@@ -11,7 +11,7 @@ from pathlib import Path
 
 import click
 
-from ovenbird.cli.output import emit, output_option, say
+from ovenbird.cli.shell.output import emit, output_option, say
 from ovenbird.model.errors import UserError
 from ovenbird_lab.cli.lab import require_root
 from ovenbird_lab.cli.lab_name import explicit_lab_name
@@ -66,8 +66,8 @@ def soak(
     clients make changes and workloads send traffic. The cluster must then become healthy again. The run ends after
     the first round in which a check fails, and leaves its schedule, a timeline, the logs and a support bundle.
     """
-    from ovenbird.model.decoding import decoded
-    from ovenbird_lab.drill.soak import generate, schedule
+    from ovenbird.model.input.text import decoded
+    from ovenbird_lab.drill.soak import schedule
     from ovenbird_lab.drill.soak.run import SCHEDULE, Soak
 
     if replay is not None:
@@ -78,7 +78,7 @@ def soak(
     else:
         seed = secrets.randbelow(10**6) if seed is None else seed
         shape = shape or SHAPES[seed % len(SHAPES)]
-        rounds, seconds = generate.rounds(shape, seed), 60 * (minutes or DEFAULT_MINUTES)
+        rounds, seconds = schedule.rounds(shape, seed), 60 * (minutes or DEFAULT_MINUTES)
     require_root()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # remove the lab, as after Ctrl-C
     title = f"soak-{shape}-{'replay' if replay else seed}"

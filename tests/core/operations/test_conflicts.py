@@ -11,8 +11,8 @@ from pathlib import Path
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ovenbird.model.marks import OPERATIONS_MARK
-from ovenbird.model.operation import (
+from ovenbird.model.records.marks import OPERATIONS_MARK
+from ovenbird.model.records.operations import (
     MAX_FINISHED,
     MAX_STEPS,
     Activity,
@@ -23,14 +23,16 @@ from ovenbird.model.operation import (
     with_operation,
 )
 from ovenbird.plan.operations.conflicts import conflicting, superseded
-from ovenbird.plan.operations.preflight import Readiness, Requirements, preflight_problems
 from ovenbird.plan.operations.progress import (
     STUCK_S,
     Advanced,
     Failed,
     Finished,
+    Readiness,
+    Requirements,
     Waiting,
     after_step,
+    preflight_problems,
     stuck_reason,
 )
 

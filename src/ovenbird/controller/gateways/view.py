@@ -10,28 +10,28 @@ import math
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 
-from ovenbird.controller.declared.records import NodeRecord
-from ovenbird.controller.declared.sb_watch import SbWatch
-from ovenbird.controller.declared.store import Store
 from ovenbird.controller.gateways.foreign_ports import ForeignPorts
 from ovenbird.controller.gateways.scheduler import router_states
+from ovenbird.controller.ovn.sb_watch import SbWatch
+from ovenbird.controller.store.records import GatewayChangeRecord, NodeRecord
+from ovenbird.controller.store.store import Store
 from ovenbird.model.cluster import Role
-from ovenbird.model.cpu_pressure_facts import CpuPressureReport
-from ovenbird.model.facts import NO_FACTS, DaemonReport
-from ovenbird.model.heartbeat import HEARTBEAT_STALE_S, is_reporting, is_silent
-from ovenbird.plan.declared.gateway_ports import GatewayPort, gateway_ports_of
-from ovenbird.plan.declared.rows import Placement
+from ovenbird.model.replies import ActiveSince
+from ovenbird.model.reports.facts import NO_FACTS, DaemonReport
+from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S, is_reporting, is_silent
+from ovenbird.model.reports.sections import CpuPressureReport
+from ovenbird.plan.backups.sb_seed import RESTORED_KEY
 from ovenbird.plan.gateways import partition
-from ovenbird.plan.gateways.bfd_timers import bfd_timers
-from ovenbird.plan.gateways.dead_peers import BfdEndpoint, dead_peers
+from ovenbird.plan.gateways.bfd import BfdEndpoint, bfd_timers, dead_peers
 from ovenbird.plan.gateways.failback import Gateways, RouterState
 from ovenbird.plan.gateways.foreign_lists import ForeignPort
 from ovenbird.plan.gateways.foreign_states import gateway_physnets, router_state
 from ovenbird.plan.gateways.partition import seen_by
 from ovenbird.plan.gateways.readiness import GatewayFacts, Readiness, ReadinessWatch
-from ovenbird.plan.health.silence import MAX_GAP_S
-from ovenbird.plan.health.switch_off import bfd_pair
-from ovenbird.plan.transfer.sb_seed import RESTORED_KEY
+from ovenbird.plan.objects.gateway_ports import GatewayPort, gateway_ports_of
+from ovenbird.plan.objects.rows import Placement
+from ovenbird.plan.status.drain import bfd_pair
+from ovenbird.plan.status.silence import MAX_GAP_S
 
 REQUIRED_DAEMONS = ("ovs-vswitchd", "ovn-controller")
 """A gateway cannot serve routers without these daemons."""
@@ -288,3 +288,23 @@ def _incarnation(node: NodeRecord | None) -> str:
         return ""
     pids = [node.facts.daemons.get(name, DaemonReport()).pid for name in REQUIRED_DAEMONS]
     return f"{node.boot_id} {pids}"
+
+
+# When and why each router moved to its active gateway, according to the stored gateway history.
+
+
+def latest_changes(changes: Mapping[tuple[int, str], GatewayChangeRecord]) -> dict[str, GatewayChangeRecord]:
+    """Return the latest change of each gateway port."""
+    found: dict[str, GatewayChangeRecord] = {}
+    for change in changes.values():
+        if change.router not in found or found[change.router].at_ms < change.at_ms:
+            found[change.router] = change
+    return found
+
+
+def active_since(latest: Mapping[str, GatewayChangeRecord], port: str, active: str | None) -> ActiveSince:
+    """Return when (Unix ms) and why a gateway port moved to `active`; both are None if no longer recorded."""
+    last = latest.get(port)
+    if last is None or not active or last.after != active:
+        return {"since_ms": None, "cause": None}
+    return {"since_ms": last.at_ms, "cause": last.cause}

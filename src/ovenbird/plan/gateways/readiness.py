@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from ovenbird.model.heartbeat import is_reporting
+from ovenbird.model.reports.heartbeat import is_reporting
 
 BEHIND_S = 5.0
 """How long a chassis may take to confirm nb_cfg. Every change is briefly unconfirmed."""
@@ -33,7 +33,7 @@ class GatewayFacts:
     connected: bool | None = None
     """Whether its ovn-controller is connected to SB."""
     dead: bool = False
-    """Whether a majority of its BFD peers see it down (`ovenbird.plan.gateways.dead_peers`)."""
+    """Whether a majority of its BFD peers see it down (`ovenbird.plan.gateways.bfd`)."""
     bfd: tuple[bool | None, ...] = ()
     """Whether each of its BFD sessions is up. Having no sessions is acceptable, because it may be in no group."""
     incarnation: str = ""

@@ -1,0 +1,143 @@
+"""Applies the cluster-wide flags, and executes the requests to this host."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.workloads.connectivity import EchoSender
+from ovenbird.host.workloads.requests import FlowCounter, MarkWatch, RequestHandler
+from ovenbird.model.cluster import Cluster
+from ovenbird.model.errors import OvenbirdError, Unavailable
+from ovenbird.model.layout import Layout
+from ovenbird.model.records.bundle import MAX_PACKED_CHARS, PATH, LogReport, LogRequest, pack
+from ovenbird.model.records.identity import as_uuid
+from ovenbird.model.records.marks import ECHOES_MARK, FLOW_COUNTS_MARK, LOGS_MARK, UUID_MARK
+from ovenbird.model.records.pause import current_pause
+from ovenbird.model.redaction import redacted
+from ovenbird.model.reports.facts import HostFacts
+from ovenbird.process.agent_state import repair_pause
+from ovenbird.process.command import run
+from ovenbird.process.system.cluster_uuid import store_cluster_uuid
+from ovenbird.process.system.keys import local_secrets
+from ovenbird.process.system.log_files import SYSTEMD, journalctl_command, log_files, read_tail
+
+_log = logging.getLogger(__name__)
+
+# Sends the last lines of this host's logs on request, with secrets redacted.
+
+MAX_LOG_BYTES = 64 * 1024
+"""Per log. It is halved until all logs together fit `MAX_PACKED_CHARS`."""
+JOURNAL = "journal.txt"
+JOURNAL_LINES = 1000
+
+
+class LogSender(RequestHandler[LogRequest, LogReport]):
+    """Responds to the log requests for one host."""
+
+    def __init__(self, node: str, cluster: Callable[[], Cluster], layout: Layout, news: asyncio.Event) -> None:
+        super().__init__(LogRequest, news)
+        self._node = node
+        self._cluster = cluster
+        self._layout = layout
+
+    async def _execute(self, request: LogRequest) -> LogReport | None:
+        if self._node not in request.hosts:
+            return None
+        try:
+            journal_text = await run(*journalctl_command(JOURNAL_LINES)) if SYSTEMD.exists() else ""
+            packed = await asyncio.to_thread(packed_logs, self._layout, journal_text)
+            if not request.send_to:
+                return LogReport(id=request.id, packed=packed)
+            await asyncio.to_thread(self._send, request, packed)
+            return LogReport(id=request.id)
+        except (OvenbirdError, OSError) as error:
+            return LogReport(id=request.id, trouble=str(error) or type(error).__name__)
+
+    def _send(self, request: LogRequest, packed: str) -> None:
+        from ovenbird.pki.certificate_renewal import post_to_central  # noqa: PLC0415 - slow to import, and only needed with TLS
+
+        cluster = self._cluster()
+        central = next((host for host in cluster.centrals if host.name == request.send_to), None)
+        if central is None:
+            raise Unavailable(f"it does not know {request.send_to} as a central host")
+        try:
+            post_to_central(cluster, central, Path(cluster.tls), PATH, {"id": request.id, "packed": packed})
+        except Unavailable as error:
+            raise Unavailable(f"cannot send its logs to {central.name}: {error.evidence or error.message}") from error
+
+
+def packed_logs(layout: Layout, journal_text: str) -> str:
+    """Return as much of the end of each log as fits. `journal_text` is the output of journalctl."""
+    known = set(local_secrets(layout))
+    # Whole lines are redacted first, so the truncation below cannot leave part of a secret.
+    texts = {path.name: redacted(read_tail(path, MAX_LOG_BYTES), known) for path in log_files(layout)}
+    texts |= {JOURNAL: redacted(journal_text, known)} if journal_text else {}
+    most = MAX_LOG_BYTES
+    while len(packed := pack({name: text[-most:] for name, text in texts.items()})) > MAX_PACKED_CHARS:
+        most //= 2
+    return packed
+
+
+PAUSED = "agent.paused"
+RESUMED = "agent.resumed"
+
+
+class ClusterRequests:
+    """Executes the cluster-wide requests on one host."""
+
+    def __init__(
+        self,
+        node: str,
+        cluster: Callable[[], Cluster],
+        chassis: Chassis | None,
+        layout: Layout,
+        watch: MarkWatch,
+        marks: dict[str, str],
+        news: asyncio.Event,
+    ) -> None:
+        """Keep `marks` in sync with the database, and set `news` when a response is ready."""
+        self._watch = watch
+        self._layout = layout
+        self._marks = marks
+        self._echoing = EchoSender(node, chassis, layout) if chassis is not None else None
+        self._counting = FlowCounter(chassis, layout) if chassis is not None else None
+        self._log_sending = LogSender(node, cluster, layout, news)
+
+    def add_responses(self, facts: HostFacts) -> HostFacts:
+        """Return the host report with the responses to the requests added."""
+        facts = replace(facts, logs=self._log_sending.report)
+        if self._echoing is None or self._counting is None:
+            return facts
+        return replace(facts, echoes=self._echoing.report, flow_counts=self._counting.report)
+
+    async def run(self) -> None:
+        """Apply pauses and execute requests until cancelled."""
+        wanted = {ECHOES_MARK: self._echoing, FLOW_COUNTS_MARK: self._counting, LOGS_MARK: self._log_sending}
+        handlers: Mapping[str, RequestHandler[Any, Any]] = {
+            mark: each for mark, each in wanted.items() if each is not None
+        }
+        async for marks in self._watch.changes():
+            self._marks.clear()
+            self._marks.update(marks)
+            _apply_pause(marks)
+            if uuid := as_uuid(marks.get(UUID_MARK, "")):
+                with suppress(OSError):  # a full disk must not stop the requests; the next change retries
+                    store_cluster_uuid(self._layout, uuid)
+            for mark, each in handlers.items():
+                await each.handle(marks.get(mark, ""))
+
+
+def _apply_pause(marks: Mapping[str, str]) -> None:
+    pause = current_pause(marks, time.time())
+    until_s = pause.until_s if pause is not None else 0
+    if until_s != repair_pause.until_s:
+        repair_pause.until_s = until_s
+        _log.warning(PAUSED if pause else RESUMED, extra={"until_s": until_s})

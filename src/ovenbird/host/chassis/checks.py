@@ -1,0 +1,159 @@
+"""Checks what no other task of a chassis would notice: flows, drops, harmful settings, and a compute host's uplinks."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import re
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+
+from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.switch.uplinks import ProviderBridges, carrier
+from ovenbird.host.wire.openflow import Change, Connection
+from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host, Role
+from ovenbird.model.errors import OvenbirdError
+from ovenbird.model.layout import Layout
+from ovenbird.model.reports.facts import Finding, State
+from ovenbird.ovsdb import OvsdbError
+from ovenbird.plan.chassis.evidence import DROPS, FLOWS, OPENFLOW_VERSION, TLS_KEYS, uplink_name
+from ovenbird.plan.chassis.switch import OPENFLOW, Datapath, usable_protocols, vlan_bridge
+from ovenbird.process.daemons import daemon
+from ovenbird.process.system.keys import tls_of
+from ovenbird.process.system.log_files import LogFollower
+
+# Notices the packets that Open vSwitch drops at its fixed limits.
+#
+# With either datapath, ovs-vswitchd logs a packet whose translation exceeds a limit. It does so only when it creates
+# the datapath flow, so the userspace datapath's counters are read as well. The kernel has none for this.
+
+POLL_S = 5.0
+MEMORY_S = 120.0
+_LIMIT = re.compile(
+    r"\|ofproto_dpif_xlate[^|]*\|WARN\|(over \d+ resubmit actions|over max translation depth \d+"
+    r"|resubmits yielded over 64 kB of \w+) on bridge (\S+) while processing .*?\bin_port=(\w+)"
+)
+_COUNTERS = {
+    "drop_action_too_many_resubmit": "over 4096 resubmit actions",
+    "datapath_drop_recirc_error": "Max recirculation depth exceeded",
+}
+
+
+class SwitchDrops:
+    """Follows the log and the counters of one ovs-vswitchd."""
+
+    def __init__(self, chassis: Chassis) -> None:
+        self._chassis = chassis
+        self._log = LogFollower(chassis.vswitchd_spec.log)
+        self._counts: dict[str, int] = {}
+        self._last = -math.inf, ""
+
+    def report(self) -> dict[str, Finding]:
+        """Return a finding while the last drop is recent."""
+        at_s, evidence = self._last
+        return {DROPS: Finding(State.BAD, evidence)} if time.monotonic() - at_s < MEMORY_S else {}
+
+    async def run(self) -> None:
+        """Poll until cancelled."""
+        while True:
+            self._read_log()
+            with suppress(OvsdbError, OSError, ValueError):
+                await self._read_counters()
+            await asyncio.sleep(POLL_S)
+
+    def _read_log(self) -> None:
+        if found := _LIMIT.findall(self._log.appended()):
+            limit, bridge, number = found[-1]
+            ports = self._chassis.workloads().items() if bridge == INTEGRATION_BRIDGE else ()
+            sender = next((port for port, name in ports if str(self._chassis.port_number(name)) == number), "")
+            self._note(limit, f" from {sender}" if sender else "")
+
+    async def _read_counters(self) -> None:
+        for counter, limit in _COUNTERS.items() if self._chassis.datapath is Datapath.NETDEV else ():
+            count = int(await daemon.appctl(self._chassis.vswitchd_spec, "coverage/read-counter", counter))
+            if count > self._counts.get(counter, count):
+                self._note(limit, "")
+            self._counts[counter] = count
+
+    def _note(self, limit: str, origin: str) -> None:
+        """Keep the first example of a limit, because each change of the report is a database write."""
+        if self.report() and limit in self._last[1]:
+            self._last = time.monotonic(), self._last[1]
+        else:
+            self._last = time.monotonic(), f'Open vSwitch has dropped packets{origin} with "{limit}"'
+            self._chassis.news.set()
+
+
+RECONNECT_S = 0.5
+EMPTY_S = 10.0
+"""How long br-int may have no flows. A starting ovn-controller deletes all flows before it installs them."""
+SAVE_INPORT_TABLE = 64
+"""A small table that always has a flow of ovn-controller (ovn-architecture(7), "Architectural Physical Life Cycle")."""
+
+
+class SwitchChecks:
+    """The checks of one chassis."""
+
+    def __init__(self, host: Host, chassis: Chassis, layout: Layout) -> None:
+        self._chassis = chassis
+        self._managed = {INTEGRATION_BRIDGE, *map(host.bridge, host.physnets), *map(vlan_bridge, host.uplinks)}
+        self._socket = layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt"
+        self._uplinks = (
+            {} if Role.GATEWAY in host.roles else host.uplinks
+        )  # a gateway's health checks cover its uplinks
+        self.drops = SwitchDrops(chassis)
+        self._bridges = ProviderBridges(host)
+        self._flows: set[bytes] | None = None
+        """None while they cannot be read."""
+        self._empty_since_s = 0.0
+
+    def report(self) -> dict[str, Finding]:
+        """Return the results for the host report."""
+        found = {FLOWS: self._flows_finding(), **self._chassis.addresses.report(), **self.drops.report()}
+        for physnet, interface in self._uplinks.items():
+            link = carrier(interface)
+            bridge = self._bridges.check(self._chassis.replica, physnet, interface)
+            found[uplink_name(physnet)] = bridge if link.state is State.OK else link
+        return found | {name: Finding(State.BAD, why) for name, why in self._harmful_settings()}
+
+    def _harmful_settings(self) -> Iterator[tuple[str, str]]:
+        replica, tls = self._chassis.replica, tls_of(self._chassis.cluster)
+        if replica is None or not replica.synced:
+            return
+        bridges = (row for row in replica.table("Bridge").values() if row["name"] in self._managed)
+        if names := sorted(row["name"] for row in bridges if usable_protocols(row["protocols"]) != row["protocols"]):
+            why = f"OpenFlow version negotiation with {', '.join(names)} fails, because `protocols` lacks {OPENFLOW}"
+            yield OPENFLOW_VERSION, why
+        for row in replica.table("SSL").values():
+            if tls is not None and row["private_key"] != str(tls.private_key):
+                yield TLS_KEYS, f"Open vSwitch's SSL table makes ovn-controller use the key {row['private_key']}"
+
+    def _flows_finding(self) -> Finding:
+        if self._flows is None:
+            return Finding(State.UNKNOWN, f"{INTEGRATION_BRIDGE} does not respond to OpenFlow requests")
+        if self._flows:
+            return Finding(State.OK)
+        if time.monotonic() - self._empty_since_s < EMPTY_S:
+            return Finding(State.UNKNOWN, f"{INTEGRATION_BRIDGE} has no flows yet")
+        return Finding(State.BAD, f"{INTEGRATION_BRIDGE} has none of OVN's flows, so it drops every packet")
+
+    async def run(self) -> None:
+        """Monitor the flows until cancelled, across restarts of ovs-vswitchd."""
+        while True:
+            with suppress(OSError, EOFError, OvenbirdError):
+                await self._follow_flows()
+            await asyncio.sleep(RECONNECT_S)
+
+    async def _follow_flows(self) -> None:
+        async with Connection(self._socket) as bridge:
+            bridge.monitor_table(SAVE_INPORT_TABLE)
+            self._flows, self._empty_since_s = set(), time.monotonic()
+            try:
+                while True:
+                    changes, _ = await bridge.next_changes()
+                    for each in changes:
+                        (self._flows.discard if each.change is Change.GONE else self._flows.add)(each.identity)
+                        self._empty_since_s = time.monotonic()
+            finally:
+                self._flows = None

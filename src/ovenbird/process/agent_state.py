@@ -1,0 +1,44 @@
+"""State that all tasks of an agent share: the pause of repairs, and the daemons that it withholds."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+
+from ovenbird.model.reports.facts import Withheld
+
+# Whether automatic repairs are suspended because the cluster is paused. There is one instance per agent process.
+#
+# The pause expires by the local clock, even if the databases are unreachable.
+
+POLL_S = 0.5
+
+
+class RepairPause:
+    """A period during which the agent repairs nothing."""
+
+    def __init__(self) -> None:
+        self.until_s = 0
+        """Unix seconds."""
+        self.is_suspended = False
+        """Whether this host must repair itself before it could learn that the pause has ended."""
+
+    @property
+    def is_active(self) -> bool:
+        """Whether the pause is in effect."""
+        return time.time() < self.until_s and not self.is_suspended
+
+    async def wait_until_over(self) -> None:
+        """Return when the pause is over."""
+        while self.is_active:
+            await asyncio.sleep(POLL_S)
+
+
+repair_pause = RepairPause()
+
+# The daemons that this agent has stopped or does not start, with its reasons. There is one instance per process.
+#
+# The host report has them. The API reads them directly too, because a host without its databases cannot report.
+
+withheld: dict[str, Withheld] = {}
+"""By the daemon's name."""

@@ -1,0 +1,51 @@
+"""The installed database schemas, and snapshots of a running database."""
+
+from __future__ import annotations
+
+import json
+from functools import lru_cache
+from pathlib import Path
+from typing import Any
+
+from ovenbird.model.cluster import Database
+from ovenbird.process.command import run
+
+SCHEMAS = {
+    Database.NB: Path("/usr/share/ovn/ovn-nb.ovsschema"),
+    Database.SB: Path("/usr/share/ovn/ovn-sb.ovsschema"),
+    Database.OVENBIRD: Path(__file__).parents[2] / "ovenbird.ovsschema",
+}
+
+
+def packaged_schema(database: Database) -> dict[str, Any]:
+    """Return a database's RFC 7047 schema with all ephemeral columns made persistent, as clustered databases need.
+
+    `ovsdb-client convert` does this automatically. A clustered server that receives an ephemeral column hangs forever.
+    """
+    file = SCHEMAS[database]
+    return _read(file, file.stat().st_mtime_ns)
+
+
+def packaged_version(database: Database) -> str:
+    """Return the version of a database's installed schema."""
+    return str(packaged_schema(database)["version"])
+
+
+@lru_cache(maxsize=len(SCHEMAS))
+def _read(file: Path, _changed_ns: int) -> dict[str, Any]:
+    found: dict[str, Any] = json.loads(file.read_text("utf-8"))
+    for table in found["tables"].values():
+        for column in table["columns"].values():
+            column.pop("ephemeral", None)
+    return found
+
+
+# Writes a snapshot of an ovsdb-server's database to a file, in standalone format.
+#
+# The caller must give the file its final name only after it is complete.
+
+
+async def write_snapshot(remote: str, database: str, file: Path, *, timeout_s: float) -> None:
+    """Write the snapshot, readable only by root. Raises `CommandFailed` or `Timeout`."""
+    script = f'umask 077; exec ovsdb-client --no-leader-only --timeout={timeout_s:.0f} backup "$0" "$1" > "$2"'
+    await run("sh", "-c", script, remote, database, str(file), timeout_s=timeout_s)
