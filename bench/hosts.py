@@ -1,6 +1,6 @@
 """Benchmark: what a cluster costs as its hosts grow.
 
-    .venv/bin/python -m bench.hosts [--simulated 100,500] [--only storm costs messages] [--real 3,50] [--plot FILE]
+    .venv/bin/python -m bench.hosts [--simulated 100,500] [--only storm costs messages] [--real 3,50]
 
 It needs root. `--simulated` adds simulated compute hosts (`bench.simulated_hosts`) to a lab of three central hosts, two
 gateways and one compute host, up to 500 hosts by default. `--real` builds labs in which every host has its daemons.
@@ -23,7 +23,6 @@ from pathlib import Path
 from subprocess import PIPE
 from typing import Any
 
-from bench.growth_plot import growth_plot
 from bench.host_costs import cpu_meter, declare_port, idle_costs, latencies, median_ms, wait_realised
 from bench.line import Goal, print_line
 from bench.simulated_hosts import HOSTS_PER_NETWORK, port_of, simulated
@@ -46,12 +45,6 @@ READY_S, STARTUP_S, QUIET_S, RECOVERY_S = 300.0, 30.0, 1.5, 60.0
 STABLE_S = 35.0
 """How long the cluster must stay healthy after a storm: longer than it takes to report a host down."""
 THREE = "nodes: [" + ", ".join(f"{{name: h{n}, roles: [central, gateway, compute]}}" for n in (1, 2, 3)) + "]"
-PLOTTED = {
-    "central_daemons_cpu": ("databases, ovn-northd", "#d95f02", None),
-    "central_agent_cpu": ("central agent", "#1f77b4", None),
-    "gateway_agent_cpu": ("gateway agent", "#1b9e77", None),
-    "compute_agent_cpu": ("compute agent", "#7570b3", None),
-}
 Traffic = Callable[[], Counter[str]]
 """Returns what the simulated hosts have received so far."""
 _numbers = itertools.count()
@@ -298,7 +291,7 @@ def create_lab(name: str) -> Lab:
     return lab
 
 
-def measure_simulated(sizes: list[int], parts: Collection[str], plot: Path | None) -> None:
+def measure_simulated(sizes: list[int], parts: Collection[str]) -> None:
     """Measure the real hosts of one lab while simulated hosts are added."""
     name, found = f"bench-{os.getpid()}", {}
     try:
@@ -325,9 +318,6 @@ def measure_simulated(sizes: list[int], parts: Collection[str], plot: Path | Non
                     print_growth(total, found[total], found[REAL_HOSTS])
                 if "messages" in parts:
                     count_messages(lab, total, traffic)
-        if plot is not None:
-            values = {size: {key: each[key] for key in PLOTTED} for size, each in found.items()}
-            plot.write_text(growth_plot(values, PLOTTED, ("hosts, simulated above 6", "idle CPU, % of one core")))
     finally:
         remove(name)
 
@@ -342,11 +332,10 @@ def main() -> None:
     parser.add_argument("--real", type=numbers, default="")
     parser.add_argument("--simulated", type=numbers, default="500")
     parser.add_argument("--only", nargs="+", choices=PARTS, default=PARTS)
-    parser.add_argument("--plot", type=Path)
     args = parser.parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     if args.simulated:
-        measure_simulated(args.simulated, args.only, args.plot)
+        measure_simulated(args.simulated, args.only)
     for count in args.real:
         measure_real(count)
 
