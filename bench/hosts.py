@@ -182,7 +182,7 @@ def simulating(lab: Lab, total: int) -> Iterator[Traffic]:
     finally:
         with contextlib.suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
-        process.wait()
+        process.communicate()
 
 
 def wait_quiet(traffic: Traffic, database: Database) -> Counter[str]:
