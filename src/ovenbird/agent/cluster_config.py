@@ -4,7 +4,7 @@ A host needs the configuration before it can connect to any database, so it keep
 watches the database, and returns after it has saved a change that needs a restart. Changes of other compute hosts and
 Raft members are applied in place.
 
-A host that only computes is not told of the other such hosts (ADR 0044). Its copy has them as of the last change that
+A host that only computes does not monitor the other such hosts (ADR 0044). Its copy has them as of the last change that
 concerned it.
 """
 
