@@ -140,7 +140,7 @@ def await_configuration(nodes: Sequence[Node]) -> None:
 
 
 def _is_behind(name: str, text: str, current_text: str) -> bool:
-    """Whether a node's configuration lacks a change. A compute host is not told of the other compute hosts."""
+    """Whether a node's configuration lacks a change. A compute host does not monitor the other compute hosts."""
     if text == current_text:
         return False
     own, current = parse_cluster(text).cluster, parse_cluster(current_text).cluster
