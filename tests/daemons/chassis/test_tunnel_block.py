@@ -6,7 +6,7 @@ import sys
 
 SCRIPT = """
 import asyncio, json, socket, subprocess, time
-from ovenbird.host.chassis import tunnel_block
+from ovenbird.host.chassis import startup_gate
 
 def arrives(source, port):
     with socket.socket(type=socket.SOCK_DGRAM) as here, socket.socket(type=socket.SOCK_DGRAM) as there:
@@ -25,14 +25,14 @@ def passing():
 
 async def play():
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    tunnels, seen = tunnel_block.FilterBlock(), {}
+    tunnels, seen = startup_gate.FilterBlock(), {}
     await tunnels.block()
     seen["blocked"] = passing()
     await tunnels.block(["127.0.0.2"])
     seen["gateways first"] = passing()
     await tunnels.open()
     seen["open"] = passing()
-    tunnel_block.LIFETIME_S = 1
+    startup_gate.LIFETIME_S = 1
     await tunnels.block()
     deadline_s = time.monotonic() + 5
     while not arrives("127.0.0.3", 6081) and time.monotonic() < deadline_s:

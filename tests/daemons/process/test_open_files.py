@@ -14,9 +14,9 @@ SCRIPT = """
 import asyncio, resource, sys
 from pathlib import Path
 
-from ovenbird.host.chassis import daemons
+from ovenbird.host.switch import daemons
 from ovenbird.model.layout import Layout
-from ovenbird.process import daemon
+from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
 
 async def play():

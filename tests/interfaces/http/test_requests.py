@@ -139,4 +139,6 @@ async def test_monitoring_systems_may_add_query_parameters(path: str) -> None:
 def test_compute_agent_and_cli_do_not_import_the_schemas() -> None:
     code = "import sys, ovenbird.agent.main, ovenbird.api.monitoring.chassis, ovenbird.cli.main; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60, check=True).stdout
-    assert "ovenbird.api.http.boundary" in loaded and "ovenbird.api.schemas" not in loaded
+    endpoints = [name for name in loaded.split() if name.startswith("ovenbird.api.")]
+    assert "ovenbird.api.http.boundary" in endpoints
+    assert [name for name in endpoints if name.endswith(("schemas", ".replies", ".app"))] == []

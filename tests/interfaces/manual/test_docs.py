@@ -16,7 +16,7 @@ def test_every_referenced_page_and_section_exists():
 
 
 def test_messages_name_the_command_because_users_have_no_checkout():
-    by_file = [(str(path), text) for path, text in messages() if path.name != "docs.py" and BY_FILE.search(text)]
+    by_file = [(str(path), text) for path, text in messages() if path.name != "manual.py" and BY_FILE.search(text)]
     assert not by_file, "write `ovenbird docs PAGE` or `ovenbird docs PAGE#SECTION`"
 
 

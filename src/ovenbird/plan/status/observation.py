@@ -388,7 +388,7 @@ class Snapshot:
     drained: frozenset[str] = frozenset()
     """Gateways that an operator has drained."""
     apart: frozenset[str] = frozenset()
-    """Pairs of gateways that are kept out of the same group (`ovenbird.plan.gateways.partition.written`)."""
+    """Pairs of gateways that are kept out of the same group (`ovenbird.plan.gateways.partition`)."""
     problems: tuple[Problem, ...] | None = ()
     """Objects that cannot be realised; None if the active controller's host does not report."""
     clock_ahead_s: Mapping[str, float] = field(default_factory=dict)
