@@ -80,7 +80,8 @@ _GATEWAYS = _files(
     "gateways/replication databases/outage workloads/first_packet gateways/foreign_routers gateways/four"
     " gateways/pair workloads/load_balancers gateways/bgp status/status",
 )
-_MEMBERSHIP = _files("lab", "hosts/join hosts/many hosts/uninvolved")
+_MEMBERSHIP = _files("lab", "hosts/join")
+_SCALE = _files("lab", "hosts/many hosts/uninvolved")
 _FOREIGN = _files("lab", "gateways/foreign_drain databases/backup")
 _RECOVERY = _files("lab", "hosts/removal_and_replacement databases/raft_members databases/raft_recovery")
 _CERTIFICATES = _files("lab", "access/certificates access/encryption access/ca_rotation")
@@ -109,7 +110,7 @@ CI = (
     Shard(name="ci-interfaces", paths=("tests/interfaces/",), is_ci=True),
     Shard(
         name="ci-labs",
-        paths=_GATEWAYS + _FOREIGN + _MEMBERSHIP + _RECOVERY + _CERTIFICATES + _DATABASES + _LABS,
+        paths=_GATEWAYS + _FOREIGN + _MEMBERSHIP + _SCALE + _RECOVERY + _CERTIFICATES + _DATABASES + _LABS,
         is_ci=True,
     ),
     Shard(name="ci-features", paths=_FEATURES + _DIFFERENTIAL, is_ci=True),
@@ -125,6 +126,7 @@ OTHERS = (
     Shard(name="lab-gateways", paths=_GATEWAYS),
     Shard(name="lab-foreign", paths=_FOREIGN),
     Shard(name="lab-membership", paths=_MEMBERSHIP),
+    Shard(name="lab-scale", paths=_SCALE),
     Shard(name="lab-recovery", paths=_RECOVERY),
     Shard(name="lab-certificates", paths=_CERTIFICATES),
     Shard(name="lab-databases", paths=_DATABASES),

@@ -43,8 +43,10 @@ async def test_single_central_host_enables_tls_and_keeps_its_data(tmp_path: Path
     def ask(*words: str, given: str = "") -> Done:
         return ovenbird(*words, server=layout.api_socket, given=given)
 
-    def warns_of_the_file() -> bool:
-        return any("cluster.yaml" in each for each in ask("status", "-o", "json").json["warnings"])
+    def warns_of_the_file() -> bool | None:
+        """Return None while the API restarts, as it does at each stage of RBAC after TLS has been enabled."""
+        warnings = ask("status", "-o", "json").json.get("warnings")
+        return None if warnings is None else any("cluster.yaml" in each for each in warnings)
 
     try:
         site.start()
@@ -80,10 +82,11 @@ async def test_single_central_host_enables_tls_and_keeps_its_data(tmp_path: Path
         site.stop_agent("c1")
         site.start()
         await eventually(lambda: ask("cert", "encrypt").out == "" and ask("status").status == 0, within_s=30)
-        assert ask("get", "cluster", "site", "-o", "json").json["spec"]["tls"] == str(layout.keys)
+        spec = await eventually(lambda: ask("get", "cluster", "site", "-o", "json").json.get("spec"), within_s=10)
+        assert spec["tls"] == str(layout.keys)
         await eventually(warns_of_the_file, within_s=10)
         assert len(site.events("c1", "cluster_file.ignored")) in (1, 2)  # the previous agent may have seen it too
         layout.cluster_file.unlink()
-        await eventually(lambda: not warns_of_the_file(), within_s=10, every_s=0.5)
+        await eventually(lambda: warns_of_the_file() is False, within_s=10, every_s=0.5)
     finally:
         site.power_cut()

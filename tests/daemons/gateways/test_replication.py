@@ -132,8 +132,10 @@ async def test_closed_connections_are_removed_and_half_open_ones_wait(pair, conn
 async def test_work_follows_the_changes_and_not_the_table(pair, monkeypatch):
     old = await fill(synthetic(3000))
     await pair.await_state(3000, 3000)
-    read, entry_of = [], kernel_conntrack.ctnetlink.entry_of
-    monkeypatch.setattr(kernel_conntrack.ctnetlink, "entry_of", lambda message: read.append(1) or entry_of(message))
+    read, entry_of = [], kernel_conntrack.conntrack_netlink.entry_of
+    monkeypatch.setattr(
+        kernel_conntrack.conntrack_netlink, "entry_of", lambda message: read.append(1) or entry_of(message)
+    )
     pair.sent = 0
     await TABLE.delete(old[:5])
     await fill(synthetic(10, protocol=UDP))
@@ -170,14 +172,14 @@ async def test_full_standby_keeps_room_reports_the_rest_and_still_removes(pair, 
 async def test_entries_that_the_kernel_rejects_are_not_counted(pair):
     await fill([*synthetic(2), replace(synthetic(1, first=2)[0], labels=1)])
     await pair.follower.refresh(pair.active.select(["gw"]))
-    create = kernel_conntrack.ctnetlink.create
+    create = kernel_conntrack.conntrack_netlink.create
 
     def broken(entry, timeout_s):
         kind, flags, body = create(entry, timeout_s)
-        return kind, flags, kernel_conntrack.ctnetlink.key_of(entry) if entry.labels else body
+        return kind, flags, kernel_conntrack.conntrack_netlink.key_of(entry) if entry.labels else body
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(kernel_conntrack.ctnetlink, "create", broken)
+        patch.setattr(kernel_conntrack.conntrack_netlink, "create", broken)
         assert "the kernel rejects entries" in (await pair.await_state(3, 2)).problem
 
 
