@@ -12,8 +12,9 @@ from ovenbird.controller.events import Events
 from ovenbird.controller.ovn.watch import Watch
 from ovenbird.controller.waiting import ChangeNotifier
 from ovenbird.model.cluster import Cluster, Database
+from ovenbird.model.reports.heartbeat import LARGE_CLUSTER
 from ovenbird.model.reports.load_balancers import ServiceMonitor
-from ovenbird.ovsdb import Client, Replica, Row
+from ovenbird.ovsdb import ChangeSet, Client, Replica, Row
 from ovenbird.process.system.keys import tls_of
 
 TABLES: Mapping[str, tuple[str, ...]] = {
@@ -111,11 +112,21 @@ class SbWatch(Watch[[]]):
         return all(name in private and private[name]["nb_cfg"] >= nb_cfg for name in chassis)
 
     async def _pump(self) -> None:
-        async for _ in self.replica.changes():
+        async for changes in self.replica.changes():
             self._pending_since_s = {
                 uuid: self._pending_since_s.get(uuid, time.monotonic())
                 for uuid, row in self.replica.table("Service_Monitor").items()
                 if row["status"] is None
             }
-            self._notify()
+            if not self._is_one_of_many_confirmations(changes):
+                self._notify()
             self.changing.notify()
+
+    def _is_one_of_many_confirmations(self, changes: ChangeSet) -> bool:
+        """Whether chassis of a large cluster have only confirmed nb_cfg.
+
+        Subscribers look at all hosts, so waking them for each would take quadratic time. The reconciler also polls.
+        """
+        is_large = len(self.replica.table("Chassis_Private")) >= LARGE_CLUSTER
+        only_confirms = all(each.table == "Chassis_Private" and each.old and each.new for each in changes.rows)
+        return is_large and only_confirms and not changes.resync

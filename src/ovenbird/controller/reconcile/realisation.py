@@ -18,6 +18,7 @@ from ovenbird.controller.store.proposals import is_machine, pending_settings
 from ovenbird.controller.store.store import Store
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Unavailable
+from ovenbird.model.reports.heartbeat import LARGE_CLUSTER
 from ovenbird.ovsdb import OvsdbError, Transaction
 from ovenbird.plan.status.realised import (
     ChassisFacts,
@@ -29,6 +30,8 @@ from ovenbird.plan.status.realised import (
 )
 
 RECHECK_S = 0.5
+PAUSE_PER_HOST_S = 0.001
+"""Each evaluation looks at every host, so one for each confirmation would take quadratic time."""
 """Maximum time between evaluations, because heartbeats age without any notification."""
 RAISE_TIMEOUT_S = 5.0
 
@@ -183,7 +186,10 @@ class Realisation:
             left_s = deadline_s - self._clock()
             if verdict.state is not Realised.LAGGING or left_s <= 0:
                 return verdict, took_ms
-            await self._wait_for_update(min(left_s, RECHECK_S))
+            if len(facts) >= LARGE_CLUSTER:
+                await asyncio.sleep(min(left_s, RECHECK_S, PAUSE_PER_HOST_S * len(facts)))
+            else:
+                await self._wait_for_update(min(left_s, RECHECK_S))
 
     async def _wait_for_update(self, timeout_s: float) -> None:
         """Wait until NB or SB changes, or until the timeout."""
