@@ -76,6 +76,7 @@ class Site:
 @pytest.fixture(scope="module")
 def site(shared_lab: Lab) -> Site:
     shared_lab.start_cluster(without={"n3"})
+    await_healthy(shared_lab)  # the only central agent restarts its tasks when the gateway has joined
     site = Site(shared_lab)
     for number, name in enumerate(("blue", "red")):
         network = {"cidr": f"192.168.{number}.0/24", "router": name}
