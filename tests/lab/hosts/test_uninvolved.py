@@ -6,15 +6,17 @@ import json
 import re
 from collections import defaultdict
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 
 import pytest
 from tests.lab.labs import Topology, await_healthy
 from tests.waiting import eventually_sync
 
+from ovenbird.model.errors import Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.model.manifests.cluster_file import parse_cluster
+from ovenbird.plan.objects.rows import row_uuid
 from ovenbird_lab.drill.load.testbed import attach, document, wait_attached
 from ovenbird_lab.drill.run.lab_api import LabApi
 from ovenbird_lab.lab.lab import Lab
@@ -32,6 +34,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(400), pytest.mark.topology(To
 
 WITHIN_S = 40
 NOTIFICATION = re.compile(r'ssl:([\d.]+):\d+: send notification, method="update3", params=(.*)')
+DETACHED = row_uuid("Object", "Port/vm4")
+"""One test detaches this port from n2, which monitors it until its next look at the switch, during any later test."""
 
 
 class Site:
@@ -40,6 +44,11 @@ class Site:
     def __init__(self, lab: Lab) -> None:
         self.lab, self.api = lab, LabApi(lab)
         self._log = lab.node("c1").disk("/var/log/ovenbird/db.log")
+
+    def is_healthy(self) -> bool:
+        with suppress(Unavailable):
+            return self.api.get("/v1/status")["verdict"] == "healthy"
+        return False
 
     def apply(self, *documents: dict[str, Any]) -> None:
         self.api.post("/v1/apply", {"documents": [{"file": "t", "text": "\n---\n".join(map(json.dumps, documents))}]})
@@ -70,14 +79,17 @@ class Site:
         eventually_sync(lambda: marker.encode() in self._log.read_bytes()[start:], within_s=WITHIN_S)
         self.logged = self._log.read_bytes()[start:].decode()
         for address, message in NOTIFICATION.findall(self.logged):
-            found[hosts.get(address, address)].append(message)
+            host = hosts.get(address, address)
+            if host != "n2" or json.loads(message)[2].get("Object", {}).keys() != {DETACHED}:
+                found[host].append(message)
 
 
 @pytest.fixture(scope="module")
 def site(shared_lab: Lab) -> Site:
     shared_lab.start_cluster(without={"n3"})
-    await_healthy(shared_lab)  # the only central agent restarts its tasks when the gateway has joined
     site = Site(shared_lab)
+    # The only central agent restarts its tasks when the gateway has joined.
+    eventually_sync(site.is_healthy, within_s=WITHIN_S)
     for number, name in enumerate(("blue", "red")):
         network = {"cidr": f"192.168.{number}.0/24", "router": name}
         site.apply(document("Router", name, {}), document("Network", name, network))
