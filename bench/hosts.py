@@ -33,6 +33,7 @@ from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S
 from ovenbird.pki import ca, key_files
+from ovenbird.process.waiting import attempts
 from ovenbird_lab.drill.load.testbed import attach, document, wait_attached
 from ovenbird_lab.drill.run.lab_api import LabApi
 from ovenbird_lab.lab.lab import Lab, remove
@@ -52,12 +53,10 @@ _numbers = itertools.count()
 
 def wait_for(what: str, condition: Callable[[], object], timeout_s: float = READY_S) -> None:
     """Poll until a condition holds. Raises TimeoutError."""
-    deadline_s = time.monotonic() + timeout_s
-    while time.monotonic() < deadline_s:
+    for _ in attempts(timeout_s, 1):
         with contextlib.suppress(OvenbirdError):
             if condition():
                 return
-        time.sleep(1)
     raise TimeoutError(what)
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Refused, UserError
-from ovenbird.plan.raft.recovery import DatabaseCopies, MemberCopy, databases_to_recover
+from ovenbird.plan.raft.recovery import DatabaseCopies, MemberCopy, databases_to_recover, is_conclusive
 
 
 def alone(host: str, index: int = 5) -> MemberCopy:
@@ -48,6 +48,22 @@ def test_refusals_include_the_next_step(members, gone, code, hint):
         databases_to_recover("c1", gone, seen(*members))
     assert refused.value.code == code
     assert hint in refused.value.hint
+
+
+@pytest.mark.parametrize(
+    ("members", "gone", "expected"),
+    [
+        ((alone("c1"), silent("c2"), silent("c3")), ["c2", "c3"], True),
+        ((alone("c1"), silent("c2"), silent("c3")), [], True),
+        ((silent("c1"), together("c2"), together("c3")), [], True),
+        ((together("c1"), silent("c2"), silent("c3")), ["c2", "c3"], False),
+        ((silent("c1"), silent("c2"), silent("c3")), [], False),
+        ((silent("c1"), silent("c2"), silent("c3")), ["c2", "c3"], False),
+        ((alone("c1"), silent("c2"), silent("c3")), ["c3"], False),
+    ],
+)
+def test_survey_is_repeated_while_a_surviving_member_may_be_restarting(members, gone, expected):
+    assert is_conclusive("c1", gone, seen(*members)) is expected
 
 
 def test_responding_host_cannot_be_declared_lost():

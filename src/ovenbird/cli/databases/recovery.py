@@ -11,11 +11,10 @@ from ovenbird.cli.shell.output import emit, output_option, say
 from ovenbird.process.waiting import attempts
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Sequence
 
     from ovenbird.model.cluster import Database
     from ovenbird.model.layout import Layout
-    from ovenbird.plan.raft.recovery import DatabaseCopies
 
 SETTLED_S = 10.0
 DONE_S = 60.0
@@ -48,7 +47,7 @@ def recover(gone: tuple[str, ...], root: Path, node: str, output: str, *, incons
     from ovenbird.central.raft.recovery import request_recovery, survey, with_consistency
     from ovenbird.model.cluster import Database
     from ovenbird.model.layout import Layout
-    from ovenbird.plan.raft.recovery import databases_to_recover
+    from ovenbird.plan.raft.recovery import databases_to_recover, is_conclusive
 
     layout = Layout(root)
     cluster = read_cluster_config(layout).cluster
@@ -57,7 +56,9 @@ def recover(gone: tuple[str, ...], root: Path, node: str, output: str, *, incons
         asyncio.run(force_local_promotion(host.name, gone, layout))
         databases = tuple(Database)
     else:
-        settled = _settled(lambda: asyncio.run(survey(cluster)))
+        for _ in attempts(SETTLED_S, POLL_S):
+            if is_conclusive(host.name, gone, settled := asyncio.run(survey(cluster))):
+                break
         seen = [asyncio.run(with_consistency(cluster, layout, each)) for each in settled]
         databases = databases_to_recover(host.name, gone, seen, inconsistent=inconsistent)
         for copies in seen:
@@ -69,15 +70,6 @@ def recover(gone: tuple[str, ...], root: Path, node: str, output: str, *, incons
     for client in () if cluster.is_active_backup else KnownClients(layout).current({}):
         if set(client.databases).intersection(result["recovered"]):
             say(f"warning: restart client {client.name}, then run `ovenbird client confirm {client.name}`")
-
-
-def _settled(observe: Callable[[], Sequence[DatabaseCopies]]) -> Sequence[DatabaseCopies]:
-    """Return the databases' state once their members have detected the lost hosts, or after `SETTLED_S`."""
-    for _ in attempts(SETTLED_S, POLL_S):
-        seen = observe()
-        if all(each.is_settled for each in seen):
-            break
-    return seen
 
 
 def _await_done(layout: Layout, databases: Sequence[Database], *, is_active_backup: bool) -> None:

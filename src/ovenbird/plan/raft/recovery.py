@@ -58,6 +58,16 @@ class DatabaseCopies:
         return self.is_lost or 2 * sum(member.answers for member in self.members) > len(self.members)
 
 
+def is_conclusive(own: str, gone: Collection[str], seen: Sequence[DatabaseCopies]) -> bool:
+    """Whether another survey would not tell more. An agent restarts a member that cannot win an election."""
+    return all(each.is_settled for each in seen) and all(
+        member.answers
+        for each in seen
+        for member in each.members
+        if each.is_lost and (member.host == own or (gone and member.host not in gone))
+    )
+
+
 def databases_to_recover(
     own: str, gone: Collection[str], seen: Sequence[DatabaseCopies], *, inconsistent: bool = False
 ) -> tuple[Database, ...]:
