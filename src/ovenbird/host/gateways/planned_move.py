@@ -10,7 +10,6 @@ import logging
 import math
 import time
 from collections.abc import Collection
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -137,15 +136,15 @@ class MovePause:
     async def _wait(self, request: int) -> None:
         """Acknowledge the pause, and wait until the request is withdrawn or the time is up."""
         try:
-            if self._announcer is not None:
-                await self._announcer.steer_inbound()
-            if request in self._wanted:
-                await self._acknowledge(request, "held")
-            with suppress(TimeoutError):
-                async with asyncio.timeout_at(asyncio.get_running_loop().time() + MAX_PAUSE_S):
-                    await self._until_released(request)
+            async with asyncio.timeout(MAX_PAUSE_S) as limit:
+                if self._announcer is not None:
+                    await self._announcer.steer_inbound()
+                if request in self._wanted:
+                    await self._acknowledge(request, "held")
+                await self._until_released(request)
         except (OvsdbError, OSError) as error:
-            _log.warning(NOT_HELD, extra={"request": request, "error": str(error)})
+            if not limit.expired():
+                _log.warning(NOT_HELD, extra={"request": request, "error": str(error)})
 
     async def _until_released(self, request: int) -> None:
         is_suppressed = False
