@@ -14,12 +14,14 @@ from pathlib import Path
 import pytest
 from tests.interfaces.central import Central, central, describe
 from tests.interfaces.command import ovenbird
-from tests.waiting import eventually_sync
+from tests.waiting import eventually, eventually_sync
 
+from ovenbird.central.backups import backups
 from ovenbird.central.backups.backups import Backups, verify
 from ovenbird.central.backups.transfer import export
 from ovenbird.cli.databases.backup import make_first_backup
 from ovenbird.client.client import Client
+from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Refused
 from ovenbird.model.records.marks import UUID_MARK
 
@@ -169,6 +171,25 @@ def test_damaged_backup_is_refused(tier: Central, tmp_path: Path) -> None:
             assert (done.status, "not a valid backup" in done.err) == (2, True), done
     missing = ovenbird("backup", "verify", str(tmp_path / "none"))
     assert "does not exist" in missing.err
+
+
+async def test_hourly_backup_logs_an_error_only_if_it_fails_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    for name in ("FIRST_S", "CHECK_INTERVAL_S"):
+        monkeypatch.setattr(backups, name, 0.01)
+    with Central(tmp_path, describe(1)) as tier:
+        tier.kill("c1", Database.SB)
+        own = Backups("test", "c1", tier.layout("c1"))
+        running = asyncio.create_task(own.run())
+        try:
+            await eventually(lambda: "ERROR" in caplog.text, within_s=20)
+            tier.start("c1", Database.SB)
+            await eventually(own.times, within_s=20)
+        finally:
+            running.cancel()
+            await asyncio.gather(running, return_exceptions=True)
+    assert [each.levelname for each in caplog.records if each.msg == backups.BACKUP_FAILED] == ["WARNING", "ERROR"]
 
 
 def test_full_disk_leaves_no_partial_backup(tier: Central, tmp_path: Path) -> None:

@@ -91,23 +91,22 @@ class Backups:
         self._cluster = cluster
         self._host = host
         self._layout = layout
-        self._last_error = ""
 
     async def run(self) -> None:
-        """Create a backup every hour."""
-        began_s = time.monotonic()
+        """Create a backup every hour. One failure is only a warning, because any election can cause it."""
+        began_s, errors = time.monotonic(), list[str]()
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
             if time.monotonic() - began_s < FIRST_S or not is_backup_due(self.times(), time.time()):
                 continue
             try:
                 await self.make()
-                self._last_error = ""
+                errors = []
             except (OvenbirdError, OSError) as error:
-                if str(error) != self._last_error:
-                    _log.error(BACKUP_FAILED, extra={"error": str(error)})
-                    self._last_error = str(error)
-                await asyncio.sleep(FIRST_S)
+                if errors[1:] != [str(error)]:
+                    _log.log(logging.ERROR if errors else logging.WARNING, BACKUP_FAILED, extra={"error": str(error)})
+                errors = [*errors[-1:], str(error)]
+                await asyncio.sleep(FIRST_S if errors[1:] else 0)
 
     def times(self) -> dict[int, Path]:
         """Return the backups on this host by creation time."""
