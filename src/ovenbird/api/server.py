@@ -32,6 +32,8 @@ if TYPE_CHECKING:
 SOCKET_MODE = 0o660
 BACKLOG = 128
 SHUTDOWN_S = 3
+DATABASE_WAIT_S = 5.0
+"""Clients are better served by another host until this one has read the database, but monitoring must see why not."""
 
 
 async def load_calls(service: ControllerService, layout: Layout) -> Sequence[Call]:
@@ -82,12 +84,14 @@ async def serve_network(service: ControllerService, host: Host, layout: Layout, 
         return
     remote_app = await asyncio.to_thread(importlib.import_module, "ovenbird.api.remote_app")
     app = remote_app.make_remote_app(service, calls, layout.monitor_token)
-    if cluster.declared:
-        join_endpoint = await asyncio.to_thread(importlib.import_module, "ovenbird.api.hosts.join")
-        await join_endpoint.declare_initial_config(service)
-        hosts = await asyncio.to_thread(importlib.import_module, "ovenbird.api.hosts.hosts")
-        app = join_endpoint.make_join_app(service, partial(hosts.leave, service, layout), app.routes)
-    await serve_tls(app, host.address, Path(cluster.tls))
+    async with asyncio.TaskGroup() as group:
+        if cluster.declared:
+            join_endpoint = await asyncio.to_thread(importlib.import_module, "ovenbird.api.hosts.join")
+            declaring = group.create_task(join_endpoint.declare_initial_config(service))
+            hosts = await asyncio.to_thread(importlib.import_module, "ovenbird.api.hosts.hosts")
+            app = join_endpoint.make_join_app(service, partial(hosts.leave, service, layout), app.routes)
+            await asyncio.wait((declaring,), timeout=DATABASE_WAIT_S)
+        await serve_tls(app, host.address, Path(cluster.tls))
 
 
 async def serve_tls(app: Any, address: str, keys: Path) -> None:

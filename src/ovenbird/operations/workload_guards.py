@@ -13,7 +13,7 @@ from ovenbird.model.objects.kinds import Port
 from ovenbird.model.reports.heartbeat import is_reporting
 from ovenbird.plan.objects.change import Admission
 from ovenbird.plan.workloads.disruptions import disruptions_of
-from ovenbird.plan.workloads.guard import Disruptions, attach_refusal, change_refusal
+from ovenbird.plan.workloads.guard import OVERRIDE, Disruptions, attach_refusal, change_refusal
 from ovenbird.plan.workloads.inventory import WorkloadInventory
 from ovenbird.plan.workloads.warnings import (
     Outdated,
@@ -65,6 +65,19 @@ async def guarded(
         threats = first.threats
     await require_safe(service, lambda running: change_refusal(threats, running, cluster))
     return await change(None)
+
+
+async def guarded_join(service: ControllerService, host: str, join: Callable[[Guard | None], Awaitable[None]]) -> None:
+    """Let a host join. Raises Refused if a running host has its name, and its workloads would be disconnected.
+
+    The workloads of a host that is down, such as one that was reinstalled, are disconnected already.
+    """
+    node = service.store.state.nodes.get(host)
+    try:
+        await guarded(service, join, force=node is None or not is_reporting(node.age_s(time.time())))
+    except Refused as error:
+        error.hint = error.hint.replace(OVERRIDE, f"`ovenbird apply --force` to change Host/{host} before it joins")
+        raise
 
 
 class WorkloadWarnings:

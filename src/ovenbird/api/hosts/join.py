@@ -8,9 +8,11 @@ Importing this module takes 0.3 s, so import it in a thread.
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -44,10 +46,11 @@ from ovenbird.api.http.monitor_token import client_address
 from ovenbird.controller.hosts import join_tokens, joins
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store import proposals
+from ovenbird.controller.store.proposals import Guard
 from ovenbird.controller.store.writer import Proposal
 from ovenbird.model.cluster import KEY_FILES, Role
 from ovenbird.model.cluster import Host as Declared
-from ovenbird.model.errors import Problem, Refused, UserError
+from ovenbird.model.errors import Problem, Refused, Timeout, Unavailable, UserError
 from ovenbird.model.input.explain import explain
 from ovenbird.model.manifests.cluster_file import render_cluster
 from ovenbird.model.manifests.declared_cluster import objects_from_cluster
@@ -56,6 +59,7 @@ from ovenbird.model.objects.kinds import Host, Key
 from ovenbird.model.replies import Removed
 from ovenbird.operations.declared_hosts import declared_cluster, signing_ca
 from ovenbird.operations.hosts.join import admit_join
+from ovenbird.operations.workload_guards import guarded_join
 from ovenbird.pacemaker.shared import read_shared
 from ovenbird.pki.ca import CertificateAuthority, public_key_digest
 from ovenbird.pki.certificate_renewal import REJOIN_HINT
@@ -71,6 +75,7 @@ WANTED_CENTRALS, WANTED_CENTRALS_ACTIVE_BACKUP = 3, 2
 """Joining hosts get the role central by default until the cluster has this many central hosts."""
 JOIN_S = 30.0
 LEAVE_S = 60.0
+RETRY_S = 0.5
 
 _log = logging.getLogger(__name__)
 
@@ -142,6 +147,8 @@ class JoinEndpoint:
 
         It needs no authentication.
         """
+        if self._service.store.state.cluster is None:
+            await self._service.store.ready(0)  # raises the reason, and the caller tries another central host
         cluster, host = self._service.cluster, getattr(request.state, PEER)
         is_known = bool(host) and self._service.store.synced
         is_removed = is_known and self._is_removed(request)
@@ -167,7 +174,12 @@ class JoinEndpoint:
         name, secret, signing_request, settings = body.host, body.secret, body.request, body.settings
         authority, key = signing_ca(self._service.cluster), _public_key_of(signing_request)
         await self._service.store.ready(JOIN_S)
-        await self._service.store.write(lambda: self._propose_join(name, secret, key, settings))
+        propose = partial(self._propose_join, name, secret, key, settings)
+        await guarded_join(
+            self._service,
+            name,
+            lambda guard: self._service.store.write(partial(propose, guard)),
+        )
         join_id = joins.id_in_certificate(self._service.store.state, name, hash_secret(secret))
         host, answer = self._issue(authority, signing_request, name, join_id)
         _log.info(
@@ -229,7 +241,9 @@ class JoinEndpoint:
             raise _unauthenticated_error(name, "")
         return state.join_tokens[name].secret
 
-    def _propose_join(self, name: str, secret: str, key: str, settings: dict[str, Any]) -> Proposal[Any]:
+    def _propose_join(
+        self, name: str, secret: str, key: str, settings: dict[str, Any], guard: Guard | None
+    ) -> Proposal[Any]:
         """Propose to use a join token and declare the host. A repeated join changes nothing."""
         state, scope = self._service.store.state, Scope.of(secret)
         token = join_tokens.valid(state, name, hash_secret(secret), key)
@@ -242,7 +256,14 @@ class JoinEndpoint:
             _check_repeat(name, existing, spec)
             return join_tokens.NOTHING
         documents = [Document("Host", name, admit_join(state, name, spec))]
-        change = proposals.apply(state, self._service.cluster, documents, dry_run=False, joining={name})
+        change = proposals.apply(
+            state,
+            self._service.cluster,
+            documents,
+            dry_run=False,
+            joining={name},
+            observed=proposals.Observed(guard=guard),
+        )
         return join_tokens.use_to_join(state, token, key, change)
 
     def _propose_rejoin(self, name: str, secret_hash: str, scope: Scope, key: str) -> Proposal[Any]:
@@ -328,11 +349,13 @@ def _unauthenticated_error(name: str, shown: str) -> Refused:
 
 
 async def declare_initial_config(service: ControllerService) -> None:
-    """Create the Cluster and Host objects of a new cluster from this host's configuration, unless they exist."""
+    """Wait for the database. In a new cluster, create the Cluster and Host objects from this host's configuration."""
     cluster, store = service.cluster, service.store
-    if not cluster.declared:
-        return
-    await store.ready(JOIN_S)
-    if store.inventory.get(Key("Cluster", cluster.name)) is None:
-        documents = [Document(key.kind, key.name, spec) for key, spec in objects_from_cluster(cluster).items()]
-        await store.apply(documents, joining={host.name for host in cluster.hosts})
+    while True:
+        with suppress(Timeout, Unavailable):
+            await store.ready(JOIN_S)
+            if store.inventory.get(Key("Cluster", cluster.name)) is None:
+                documents = [Document(key.kind, key.name, spec) for key, spec in objects_from_cluster(cluster).items()]
+                await store.apply(documents, joining={host.name for host in cluster.hosts})
+            return
+        await asyncio.sleep(RETRY_S)
