@@ -30,9 +30,9 @@ from ovenbird.plan.status.realised import (
 )
 
 RECHECK_S = 0.5
+"""Maximum time between evaluations, because heartbeats age without any notification."""
 PAUSE_PER_HOST_S = 0.001
 """Each evaluation looks at every host, so one for each confirmation would take quadratic time."""
-"""Maximum time between evaluations, because heartbeats age without any notification."""
 RAISE_TIMEOUT_S = 5.0
 
 
