@@ -20,16 +20,19 @@ T = TypeVar("T")
 NOT_KNOWN = "unknown"
 """The JSON value of an optional boolean that is None."""
 _INVALID = object()
+_SCALARS, _OPTIONAL_BOOL = frozenset({str, int, float, bool}), bool | None
 
 
 def to_json(value: Any) -> Any:
     """Convert a dataclass to JSON values recursively, omitting None and empty sections."""
+    if type(value) in _SCALARS:
+        return value
     if is_dataclass(value):
         shape: Any = type(value)
         found = {}
         for each, kind in _fields(shape):
             inside = getattr(value, each.name)
-            if inside is None and kind == bool | None:
+            if inside is None and kind == _OPTIONAL_BOOL:
                 found[each.name] = NOT_KNOWN
             elif inside is not None and not _is_empty_section(each, inside):
                 found[each.name] = to_json(inside)

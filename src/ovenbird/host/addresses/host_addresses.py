@@ -11,8 +11,9 @@ import asyncio
 import json
 import logging
 import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
+from functools import lru_cache
 from pathlib import Path
 
 from ovenbird.host.addresses import link_services
@@ -139,6 +140,14 @@ QUIET_S, QUIET_TRIES = 0.5, 4
 BUSY_POLL_S, IDLE_POLL_S = 0.25, 2.0
 
 
+@lru_cache(maxsize=16)
+def _failure_files(layout: Layout, bridges: tuple[str, ...], *, is_own: bool, in_userspace: bool) -> Mapping[str, Path]:
+    found = {bridge: layout.state_dir / (OWN_UPLINK if is_own else f"{bridge}-given-up.json") for bridge in bridges}
+    if is_own and in_userspace:
+        found[UNDERLAY_BRIDGE] = layout.state_dir / f"{UNDERLAY_BRIDGE}-given-up.json"
+    return found
+
+
 class HostAddresses:
     """The addresses of one chassis host. `own` is the interface with the cluster address, if that must move."""
 
@@ -184,14 +193,10 @@ class HostAddresses:
     def _move_of(self, interface: str) -> AddressMove:
         return AddressMove(interface, self._layout, in_userspace=self._in_userspace, virtual_ip=self.cluster.address)
 
-    def _candidate_bridges(self, interface: str) -> dict[str, Path]:
+    def _candidate_bridges(self, interface: str) -> Mapping[str, Path]:
         """Return an interface's candidate bridges, best first, each with the file that records a failed move."""
-        is_own, folder = interface == self.own, self._layout.state_dir
-        bridges = [self._host.bridge(physnet) for physnet, name in self._host.uplinks.items() if name == interface]
-        found = {bridge: folder / (OWN_UPLINK if is_own else f"{bridge}-given-up.json") for bridge in bridges}
-        if is_own and self._in_userspace:
-            found[UNDERLAY_BRIDGE] = folder / f"{UNDERLAY_BRIDGE}-given-up.json"
-        return found
+        bridges = tuple(self._host.bridge(physnet) for physnet, name in self._host.uplinks.items() if name == interface)
+        return _failure_files(self._layout, bridges, is_own=interface == self.own, in_userspace=self._in_userspace)
 
     def _given_up(self, interface: str) -> list[AbandonedMove]:
         found = (

@@ -10,6 +10,7 @@ import logging
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
+from functools import lru_cache
 from pathlib import Path
 
 from ovenbird.host.addresses import link_services
@@ -60,6 +61,13 @@ class Moved:
     undo_services: Sequence[Sequence[str]] = ()
 
 
+@lru_cache(maxsize=16)
+def _parse_move(record: bytes, virtual_ip: str) -> Moved:
+    stored = json.loads(record)
+    config = tuple(Item(**item) for item in stored["config"])
+    return Moved(**{**stored, "config": plan.without_address(config, virtual_ip)})
+
+
 class AddressMove:
     """Moves the configuration of one interface."""
 
@@ -76,11 +84,9 @@ class AddressMove:
     def moved(self) -> Moved | None:
         """The record of the move; None while the interface has its own configuration."""
         try:
-            stored = json.loads(self._rollback.moved.read_text(encoding="utf-8"))
+            return _parse_move(self._rollback.moved.read_bytes(), self._virtual_ip)
         except FileNotFoundError:
             return None
-        config = tuple(Item(**item) for item in stored["config"])
-        return Moved(**{**stored, "config": plan.without_address(config, self._virtual_ip)})
 
     @property
     def is_pending(self) -> bool:

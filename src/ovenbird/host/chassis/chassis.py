@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from collections.abc import Iterator
 
 from ovenbird.host.addresses import networkd
 from ovenbird.host.addresses.host_addresses import HostAddresses
@@ -277,11 +278,15 @@ class Chassis:
                 is_changed = changes.has_changed()
                 await provider_ports.reconcile(is_filtered=not is_changed)
                 if self.datapath is Datapath.NETDEV:
-                    taken = [*self.addresses.ports, *(port.name for port in self._attached.values())]
-                    if is_changed and (lost := await keep_in_userspace(*filter(has_interface, taken))):
+                    if is_changed and (lost := await keep_in_userspace(*filter(has_interface, self._taken()))):
                         _log.warning(FILTER_RESTORED, extra={"interfaces": lost})
-                    await self._reopen_ports(replaced_interfaces(taken))
+                    await self._reopen_ports(replaced_interfaces(self._taken()))
                 await asyncio.sleep(FILTER_POLL_S)
+
+    def _taken(self) -> Iterator[str]:
+        """Yield the interfaces that are ports. It is lazy, because that reads files and is rarely needed."""
+        yield from self.addresses.ports
+        yield from (port.name for port in self._attached.values())
 
     async def _reopen_ports(self, names: list[str]) -> None:
         """Delete the ports of these interfaces, so that the reconciliation adds them again."""

@@ -113,10 +113,10 @@ class VlanChecks:
     def _tick(self, replica: Replica) -> dict[str, bool]:
         found, localnets = dict[str, bool](), self._chassis.localnet_ports()
         replica.set_where(_where(localnets))
-        connected = localnets if self._chassis.held is False else ()
         rows = [
-            row for row in replica.table("Port_Binding").values() if row["tag"] and row["logical_port"] in connected
+            row for row in replica.table("Port_Binding").values() if row["tag"] and row["logical_port"] in localnets
         ]
+        rows = rows if rows and self._chassis.held is False else []
         for physnet, uplink in self._uplinks.items():
             heard = uplink.tick(
                 {row["tag"] for row in rows if row["options"].get("network_name") == vlan_physnet(physnet)}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import fcntl
 import json
+import os
 import socket
 import struct
 import sys
@@ -138,7 +139,7 @@ async def _watch(groups: int, changed: asyncio.Event, is_relevant: Callable[[byt
 def _master(interface: str) -> str:
     """Return the Linux bridge or bond that an interface belongs to; "ovs-system" is the kernel datapath."""
     try:
-        return (SYSFS / interface / "master").readlink().name
+        return os.readlink(f"{SYSFS}/{interface}/master").rpartition("/")[2]  # noqa: PTH115 - this is polled
     except OSError:
         return ""
 

@@ -61,7 +61,7 @@ class DaemonSpec:
     @property
     def program(self) -> str:
         """Program name as it appears in /proc."""
-        return Path(self.argv[0]).name
+        return self.argv[0].rpartition("/")[2]
 
     def command_line(self) -> tuple[str, ...]:
         """Return the complete command line."""
@@ -94,13 +94,13 @@ def find(spec: DaemonSpec) -> Running | None:
     """Return the daemon's process if the pid file names a live process that was started with this pid file."""
     try:
         pid = int(read_small_file(spec.pidfile))
-        words = read_small_file(f"/proc/{pid}/cmdline").split("\0")
+        command = read_small_file(f"/proc/{pid}/cmdline")
         running = process_of(pid)
     except (OSError, ValueError):
         return None
-    if running is None or Path(words[0]).name != spec.program:
+    if running is None or command.partition("\0")[0].rpartition("/")[2] != spec.program:
         return None
-    return running if any(str(spec.pidfile) in word for word in words) else None
+    return running if str(spec.pidfile) in command else None
 
 
 def matches_spec(spec: DaemonSpec, running: Running) -> bool:
