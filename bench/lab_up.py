@@ -6,7 +6,8 @@
 
     .venv/bin/python -m bench.lab_up [--rounds N]        (needs root)
 
-Prints one JSON line.
+Prints one JSON line. `cpu_s` has the CPU time of the median run: that of the whole machine, and of each kind of daemon.
+The rest is mostly that of the commands `init`, `host add` and `join`.
 """
 
 from __future__ import annotations
@@ -20,22 +21,33 @@ import time
 from pathlib import Path
 
 from bench.line import Goal, print_line
+from bench.realise_many import Run, cpu_by_kind
+
+from ovenbird_lab.lab.lab import Lab
 
 GOAL_S = 15.0
 PEER = Path(__file__).with_name("lab_up_peer.sh")
 
 
-def ours_s(name: str) -> float:
-    """Create and remove a lab, and return the seconds that `lab up` took."""
+def busy_ticks() -> int:
+    """Return the time that all CPUs have spent in processes and interrupts (proc_stat(5))."""
+    user, nice, system, _, _, hard, soft = map(int, Path("/proc/stat").read_text("ascii").split()[1:8])
+    return user + nice + system + hard + soft
+
+
+def run_ours(name: str) -> Run:
+    """Create and remove a lab, and return what `lab up` took."""
     ovenbird = str(Path(sys.executable).with_name("ovenbird"))
     quiet = {"stderr": subprocess.PIPE, "text": True}
     try:
-        began = time.perf_counter()
+        began, before = time.perf_counter(), busy_ticks()
         done = subprocess.run([ovenbird, "lab", "up", "--name", name], timeout=120, check=False, **quiet)
-        took = time.perf_counter() - began
+        took, busy = time.perf_counter() - began, busy_ticks() - before
         if done.returncode != 0:
             raise RuntimeError(done.stderr)
-        return took
+        used = cpu_by_kind(each.pid for node in Lab.open(name).nodes.values() for each in node.processes())
+        ticks = {"machine": busy, **dict(used.most_common())}
+        return Run(took, {kind: round(count / os.sysconf("SC_CLK_TCK"), 1) for kind, count in ticks.items()})
     finally:
         subprocess.run([ovenbird, "lab", "down", "--name", name], timeout=60, check=True, **quiet)
 
@@ -54,8 +66,9 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--rounds", type=int, default=3)
     rounds = parser.parse_args().rounds
-    pairs = [(ours_s(f"bench-{os.getpid()}"), peer_s()) for _ in range(rounds)]
-    ours, peer = (statistics.median(column) for column in zip(*pairs, strict=True))
+    pairs = [(run_ours(f"bench-{os.getpid()}"), peer_s()) for _ in range(rounds)]
+    median = sorted((run for run, _ in pairs), key=lambda run: run.took_s)[rounds // 2]
+    ours, peer = median.took_s, statistics.median(took_s for _, took_s in pairs)
     line = {
         "name": "lab_up",
         "unit": "s",
@@ -64,6 +77,7 @@ def main() -> None:
         "limit": None,
         "ratio": round(ours / peer, 2),
         "rounds": rounds,
+        "cpu_s": median.cpu_s,
     }
     print_line(line, Goal("ours", "<=", GOAL_S))
 
