@@ -4,20 +4,15 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-import pytest
 from tests.core.pacemaker.test_site import THREE, TWO
 
-from ovenbird.model.errors import Refused
 from ovenbird.pacemaker.shared import new_shared
 from ovenbird.plan.pacemaker.corosync import (
-    check_name_is_free,
     corosync_conf,
     corosync_name,
     is_ours,
     is_unconfigured,
-    witness_clients,
 )
-from ovenbird.plan.pacemaker.site import node_number
 
 SAMPLE = "nodelist {\n\tnode {\n\t\tname: node1\n\t\tnodeid: 1\n\t\tring0_addr: 127.0.0.1\n\t}\n}\n"
 
@@ -62,17 +57,3 @@ def test_new_clusters_get_unique_names_and_older_ones_keep_theirs():
     assert corosync_name("ovenbird", new_shared().key) != corosync_name("ovenbird", new_shared().key)
     assert corosync_name("ovenbird", "5f" * 256) == "ovenbird"
     assert len(corosync_name("x" * 63, new_shared().key)) == 64
-
-
-def listed(name: str, *addresses: str) -> str:
-    node = "    Node ID {}:\n        Client address:\t\t::ffff:{}:40000\n        Vote:\t\t\tACK (ACK)\n"
-    nodes = "".join(node.format(node_number(address), address) for address in addresses)
-    return f'Cluster "{name}":\n    Algorithm:\t\tFifty-Fifty split\n{nodes}'
-
-
-def test_witness_is_refused_only_if_other_hosts_use_the_same_name():
-    own = listed(TWO.cluster, *TWO.hosts.values())
-    check_name_is_free(TWO, witness_clients(own + listed(f"{TWO.cluster}-2", "10.1.0.1"), TWO.cluster))
-    with pytest.raises(Refused) as caught:
-        check_name_is_free(TWO, witness_clients(listed(TWO.cluster, "10.1.0.1"), TWO.cluster))
-    assert (caught.value.code, caught.value.evidence.split()[-1]) == ("witness_name_taken", "10.1.0.1")

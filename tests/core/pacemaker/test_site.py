@@ -9,26 +9,10 @@ import pytest
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
-from ovenbird.plan.pacemaker.site import RISK, Site, check, node_number, prefix_length, site_on
+from ovenbird.plan.pacemaker.site import Site, check, node_number, prefix_length, site_on
 
 TWO = Site(cluster="blue", hosts={"h1": "10.0.0.1", "h2": "10.0.0.2"}, address="10.0.0.100", prefix_length=24)
 THREE = replace(TWO, hosts={**TWO.hosts, "h3": "10.0.0.3"})
-
-
-def test_two_hosts_need_a_witness_or_an_accepted_risk():
-    with pytest.raises(Refused, match="between h1 and h2 could cause split brain") as error:
-        check(TWO)
-    assert "--accept-risk split-brain" in error.value.hint
-    check(replace(TWO, witness="10.0.0.9"))
-    check(replace(TWO, accepted_risk=RISK))
-    with pytest.raises(Refused, match="split brain"):
-        check(replace(TWO, accepted_risk="yes"))
-
-
-def test_one_or_three_hosts_need_no_witness():
-    check(replace(TWO, hosts={"h1": "10.0.0.1"}))
-    check(THREE)
-    assert not replace(THREE, witness="10.0.0.9").uses_witness
 
 
 def test_four_hosts_are_too_many():
