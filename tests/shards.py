@@ -7,7 +7,7 @@ is a test of scripts/test, and whether it is marked `quiet`. A shard must take l
 from __future__ import annotations
 
 from collections.abc import Set
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from tests.kernel import uml_kernel
 
@@ -140,7 +140,7 @@ OTHERS = (
     _hosts("debian13", "package package_contents", "[trixie"),
     _hosts("debian13-labs", "debian13"),
     _hosts("install", "fencing_packages other_systems pacemaker_commands package_upgrade take_over wheel"),
-    _hosts("upgrade", "upgrade"),
+    replace(_hosts("upgrade", "upgrade"), is_quiet=True),
     _hosts("manual", "manual"),
     _hosts("access", "access"),
     _hosts("recovery", "databases identity"),

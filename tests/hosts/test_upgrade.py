@@ -25,7 +25,7 @@ from tests.waiting import eventually_sync
 from ovenbird_lab.drill.benchmarks.upgrade import FILE
 from ovenbird_lab.drill.report.environment import machine as this_machine
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.lab, pytest.mark.quiet, pytest.mark.timeout(3600)]
 
 NEWER = "/root/newer.deb"
 OPTIONS = (
