@@ -266,11 +266,15 @@ async def test_after_a_reload_no_member_sends_a_client_only_the_changes(site: Si
 
 async def test_returning_member_that_wins_the_election_and_replaces_the_entries_of_the_majority(site: Site) -> None:
     await lose_changes(site, freeze=True, c1_can_win=True)
+    member = await site.status("c3", Database.SB)
     signal_servers(site, "c2", "STOP")  # or c3 could vote for it
+    # The leader's entries may not apply to the diverged content, and the agent may notice that first.
+    site.layout("c3").inconsistent_member(Database.SB).write_text(f"{member.sid}\n")
     signal_servers(site, "c1", "CONT")
     await eventually(lambda: events_of(site, "c3", "database.diverged") == EVERY_DATABASE, within_s=WITHIN_S)
     signal_servers(site, "c2", "CONT")
     await assert_members_agree(site, "foreign-lost")
+    assert (await site.status("c3", Database.SB)).sid == member.sid, "the rewound member was replaced"
 
     def summaries() -> set[tuple[str, str]]:
         losses = ask(site, "db", "lost", "-o", "json").json.get("losses", ())

@@ -58,9 +58,14 @@ class ConsistencyWatch:
 
     async def run(self) -> None:
         """Check periodically until cancelled. Raises `Inconsistent`."""
-        while not await self._detect():
+        while True:
+            if await self._detect():
+                _log.error(DATABASE_INCONSISTENT, extra={"database": self.database.value})
+                await self._await_repair()
             await asyncio.sleep(CHECK_INTERVAL_S)
-        _log.error(DATABASE_INCONSISTENT, extra={"database": self.database.value})
+
+    async def _await_repair(self) -> None:
+        """Raise `Inconsistent` once the member can be replaced, or return if its log was rewound instead."""
         needed_s = next_transfer_s = time.monotonic()
         # The other members may have skipped the same change, so wait until their earlier reports have expired.
         while time.monotonic() - needed_s <= HEARTBEAT_STALE_S + 2 * CHECK_INTERVAL_S:
@@ -73,6 +78,8 @@ class ConsistencyWatch:
             if not can_rejoin:
                 needed_s = time.monotonic()
             await asyncio.sleep(CHECK_INTERVAL_S)
+            if not self.layout.inconsistent_member(self.database).exists():
+                return
         raise Inconsistent
 
     async def _detect(self) -> bool:

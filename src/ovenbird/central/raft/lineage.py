@@ -18,6 +18,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from ovenbird.central.databases.archives import Position, archive_name, read_position, request_examination
+from ovenbird.central.databases.consistency import is_inconsistent
 from ovenbird.central.databases.probes import probe_member
 from ovenbird.central.raft.bootstrap import other_leader
 from ovenbird.central.raft.log import RaftLog, read_log
@@ -96,6 +97,8 @@ class LineageWatch:
         self._log: RaftLog | None = None
         self._superseded: RaftLog | None = None
         """The file that a snapshot from the leader has replaced, until it is known to hold nothing else."""
+        self._has_bad_snapshot = False
+        """Whether the member was inconsistent when its file was first read, so that a compaction may have hidden it."""
         self._position = self._recorded = self._reported = Position()
         self._recorded_s = self._reported_s = -math.inf
         self._compared: object = None
@@ -177,6 +180,8 @@ class LineageWatch:
         archive.hardlink_to(self._file)
         move_into_place(copy, self._file)
         await daemon.kill(self._server)  # its monitor may have restarted it with the old file
+        if not self._has_bad_snapshot:  # the server reads the log again, and reports a change that still does not apply
+            self._layout.inconsistent_member(self._database).unlink(missing_ok=True)
         lineage = lineage_text(before(self._lineage, log.replaced_at))
         self._log = self._superseded = self._compared = None
         self._position = Position(sid=position.sid, lineage=lineage, abandoned_to=last_index(self._lineage))
@@ -211,6 +216,8 @@ class LineageWatch:
             self._position = self._recorded if self._recorded.sid == log.sid else Position(sid=log.sid)
         if former is not None and log.snapshot is not None and 0 < former.end < log.snapshot.number:
             self._superseded, self._compared = self._superseded or former, None
+        if former is None or not former.is_current():
+            self._has_bad_snapshot = is_inconsistent(self._layout, self._database, log.sid)
         self._log = log
         self._take(log)
         return log
