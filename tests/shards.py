@@ -17,6 +17,7 @@ _MACHINES = ("debootstrap", "systemd-container")
 HOST_PACKAGES = (*_MACHINES, "openipmi", "haproxy", "lintian", "dnsmasq-base")
 _CHEAP = ("tests/core/", "tests/ovsdb/", "tests/interfaces/", "tests/daemons/")
 """Their tests are in scripts/test unless they are marked `long`. All others need the mark `ci`."""
+_SERVERS = ("tests/daemons/databases/",)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -26,6 +27,7 @@ class Shard:
     name: str
     paths: tuple[str, ...]
     """Files, and folders with a final slash."""
+    excluded: tuple[str, ...] = ()
     cases: tuple[str, ...] = ("",)
     """If given, a test's ID must contain one of these."""
     is_ci: bool = False
@@ -39,6 +41,7 @@ class Shard:
 
     def contains(self, test_id: str, marks: Set[str]) -> bool:
         is_selected = test_id.startswith(self.paths) and any(case in test_id for case in self.cases)
+        is_selected = is_selected and not test_id.startswith(self.excluded)
         if self.is_repetition:
             return is_selected and "quiet" not in marks
         is_ci = "long" not in marks if test_id.startswith(_CHEAP) else "ci" in marks
@@ -119,7 +122,8 @@ CI = (
 )
 """Long parts start first, so that both processes end together."""
 OTHERS = (
-    Shard(name="long", paths=_CHEAP),
+    Shard(name="long", paths=_CHEAP, excluded=_SERVERS),
+    Shard(name="long-databases", paths=_SERVERS),
     Shard(name="lab-features", paths=_FEATURES),
     Shard(name="lab-cluster", paths=_CLUSTER),
     Shard(name="lab-failover", paths=_FAILOVER),
