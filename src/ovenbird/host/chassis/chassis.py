@@ -21,11 +21,14 @@ from ovenbird.host.switch import daemons
 from ovenbird.host.switch.database import (
     DATABASE,
     TABLES,
+    bfd_interfaces,
     is_settled,
+    localnet_ports,
     remote_chassis,
     root_row,
     transaction_of,
     view_of,
+    workload_interfaces,
 )
 from ovenbird.host.switch.datapath import accept_small_fragments, choose_datapath, remember_datapath
 from ovenbird.host.switch.link import (
@@ -166,6 +169,10 @@ class Chassis:
         self.addresses.cluster = cluster
         self.cluster, self._names = cluster, cluster.chassis_names
 
+    def host_of(self, chassis: str) -> str:
+        """Return the host that has a chassis name."""
+        return self._names.host(chassis)
+
     def peer_of(self, port: Row) -> str:
         """Return the host at the other end of a tunnel port, or "" for any other port."""
         return self._names.host(remote_chassis(port))
@@ -175,15 +182,10 @@ class Chassis:
         replica = self.replica
         if replica is None or root_row(replica) is None:
             return ()
-        interfaces = replica.table("Interface")
         found: list[BfdReport] = []
-        for port in replica.table("Port").values():
-            remote = self.peer_of(port)
-            for uuid in port["interfaces"] if remote else ():
-                interface = interfaces.get(uuid)
-                if interface is not None and interface["bfd_status"]:
-                    state = interface["bfd_status"].get("state", NOT_KNOWN) if replica.synced else NOT_KNOWN
-                    found.append(BfdReport(chassis=remote, state=state))
+        for remote, interface in bfd_interfaces(replica):
+            state = interface["bfd_status"].get("state", NOT_KNOWN) if replica.synced else NOT_KNOWN
+            found.append(BfdReport(chassis=self.host_of(remote), state=state))
         return tuple(sorted(found, key=lambda one: one.chassis))
 
     def logical_ports(self) -> set[str]:
@@ -192,13 +194,11 @@ class Chassis:
 
     def localnet_ports(self) -> set[str]:
         """Return the localnet ports that ovn-controller has connected to this host's bridges."""
-        rows = self.replica.table("Port").values() if self.replica is not None else ()
-        return {name for row in rows if (name := row["external_ids"].get("ovn-localnet-port"))}
+        return set(localnet_ports(self.replica) if self.replica is not None else ())
 
     def workloads(self) -> dict[str, str]:
         """Return the logical ports that are plugged in on this host, each with its interface name."""
-        rows = self.replica.table("Interface").values() if self.replica is not None else ()
-        return {row["external_ids"]["iface-id"]: row["name"] for row in rows if "iface-id" in row["external_ids"]}
+        return dict(workload_interfaces(self.replica)) if self.replica is not None else {}
 
     def port_number(self, interface: str) -> int:
         """Return an interface's OpenFlow port number, or 0 if it has none yet."""

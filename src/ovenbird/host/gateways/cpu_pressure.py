@@ -15,6 +15,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.switch.database import bfd_interfaces
 from ovenbird.model.reports.sections import CpuPressureReport, Flap
 from ovenbird.plan.gateways.bfd import wait_class
 from ovenbird.process.daemons import daemon
@@ -129,14 +130,10 @@ class CpuPressureMonitor:
         replica = self._chassis.replica
         if replica is None or not replica.synced:
             return
-        interfaces = replica.table("Interface")
-        for port in replica.table("Port").values():
-            peer = self._chassis.peer_of(port)
-            for uuid in port["interfaces"] if peer else ():
-                interface = interfaces.get(uuid)
-                status = interface["bfd_status"] if interface is not None else {}
-                if status.get("state") == "up" and status.get("flap_count", "").isdigit():
-                    self._note_session_up(peer, int(status["flap_count"]))
+        for remote, interface in bfd_interfaces(replica):
+            status = interface["bfd_status"]
+            if status.get("state") == "up" and status.get("flap_count", "").isdigit():
+                self._note_session_up(self._chassis.host_of(remote), int(status["flap_count"]))
 
     def _note_session_up(self, peer: str, count: int) -> None:
         now_s = time.monotonic()

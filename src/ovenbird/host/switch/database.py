@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
-from typing import Any
+from collections.abc import Callable, Collection, Mapping
+from functools import lru_cache
+from typing import Any, TypeVar
 
 from ovenbird.ovsdb import Replica, Row, Transaction
 from ovenbird.plan.chassis.switch import (
@@ -24,6 +25,7 @@ from ovenbird.plan.chassis.switch import (
     WantedPort,
 )
 
+T = TypeVar("T")
 DATABASE = "Open_vSwitch"
 TABLES: Mapping[str, tuple[str, ...]] = {
     "Open_vSwitch": ("bridges", "external_ids", "other_config", "cur_cfg", "next_cfg", "ovs_version"),
@@ -50,6 +52,41 @@ def remote_address(port: Row) -> str:
     return str(port["external_ids"].get("ovn-chassis-id", "").partition("@")[2].partition("%")[0])
 
 
+def per_version(read: Callable[[Replica], T]) -> Callable[[Replica], T]:
+    """Cache a result until the replica changes, for polled functions: a host has a port for each other host."""
+    cached = lru_cache(maxsize=2)(lambda replica, _version: read(replica))
+    return lambda replica: cached(replica, replica.version)
+
+
+@per_version
+def tunnel_interfaces(replica: Replica) -> tuple[tuple[str, Row], ...]:
+    """Return the interface of each tunnel, with the chassis at its other end."""
+    interfaces = replica.table("Interface")
+    tunnels = ((remote_chassis(port), port["interfaces"]) for port in replica.table("Port").values())
+    return tuple((peer, interfaces[uuid]) for peer, uuids in tunnels if peer for uuid in uuids if uuid in interfaces)
+
+
+@per_version
+def bfd_interfaces(replica: Replica) -> tuple[tuple[str, Row], ...]:
+    """Return the `tunnel_interfaces` that have a BFD session."""
+    return tuple(each for each in tunnel_interfaces(replica) if each[1]["bfd_status"])
+
+
+@per_version
+def localnet_ports(replica: Replica) -> frozenset[str]:
+    """Return the localnet ports that ovn-controller has connected to bridges."""
+    rows = replica.table("Port").values()
+    return frozenset(name for row in rows if (name := row["external_ids"].get("ovn-localnet-port")))
+
+
+@per_version
+def workload_interfaces(replica: Replica) -> Mapping[str, str]:
+    """Return the logical ports that are plugged in, each with its interface name."""
+    rows = replica.table("Interface").values()
+    return {row["external_ids"]["iface-id"]: row["name"] for row in rows if "iface-id" in row["external_ids"]}
+
+
+@per_version
 def view_of(replica: Replica) -> SwitchView:
     """Return the current Open vSwitch configuration."""
     root = root_row(replica)

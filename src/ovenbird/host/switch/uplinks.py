@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ovenbird.host.switch.database import per_version
 from ovenbird.host.switch.link import SYSFS
 from ovenbird.model.cluster import Host, provider_bridge
 from ovenbird.model.reports.facts import Finding, State
@@ -44,14 +45,17 @@ def _bridge(replica: Replica, physnet: str, bridge: str, interface: str) -> Find
     return Finding(State.OK)
 
 
-def in_other_bridges(replica: Replica | None) -> set[str]:
+def in_other_bridges(replica: Replica | None) -> frozenset[str]:
     """Return the interfaces of Open vSwitch bridges other than provider bridges: an interface can be in only one."""
-    if replica is None or not replica.synced:
-        return set()
+    return _in_other_bridges(replica) if replica is not None and replica.synced else frozenset()
+
+
+@per_version
+def _in_other_bridges(replica: Replica) -> frozenset[str]:
     ports, interfaces = replica.table("Port"), replica.table("Interface")
     bridges = (row for row in replica.table("Bridge").values() if not row["name"].startswith(provider_bridge("")))
     members = (uuid for bridge in bridges for port in bridge["ports"] for uuid in ports[port]["interfaces"])
-    return {interfaces[uuid]["name"] for uuid in members}
+    return frozenset(interfaces[uuid]["name"] for uuid in members)
 
 
 def carrier(interface: str) -> Finding:

@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.switch.database import per_version, tunnel_interfaces
 from ovenbird.host.switch.underlay import find_interface
 from ovenbird.host.wire.openflow import change_flows
 from ovenbird.host.wire.tunnel_probe import ProbeConnection, flows
@@ -19,6 +20,7 @@ from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.sections import TunnelFault, TunnelsReport
+from ovenbird.ovsdb import Replica
 from ovenbird.plan.chassis import tunnels as plan
 from ovenbird.plan.chassis.tunnels import Tunnel
 from ovenbird.plan.status.reason import UNKNOWN_GRACE_S
@@ -152,15 +154,16 @@ async def check_tunnels(chassis: Chassis, layout: Layout, peers: Collection[str]
 
 def tunnel_ports(chassis: Chassis) -> dict[str, TunnelPort]:
     """Return the tunnel ports by remote chassis."""
-    if chassis.replica is None:
-        return {}
-    interfaces = chassis.replica.table("Interface")
+    ports = _ports_by_chassis(chassis.replica) if chassis.replica is not None else {}
+    return {chassis.host_of(remote): port for remote, port in ports.items()}
+
+
+@per_version
+def _ports_by_chassis(replica: Replica) -> Mapping[str, TunnelPort]:
     found = {}
-    for port in chassis.replica.table("Port").values():
-        peer = chassis.peer_of(port)
-        for row in (interfaces[uuid] for uuid in port["interfaces"] if uuid in interfaces) if peer else ():
-            number = row["ofport"] if isinstance(row["ofport"], int) and row["ofport"] > 0 else 0
-            found[peer] = TunnelPort(number=number, has_bfd=bool(row["bfd_status"]), error=row["error"] or "")
+    for remote, row in tunnel_interfaces(replica):
+        number = row["ofport"] if isinstance(row["ofport"], int) and row["ofport"] > 0 else 0
+        found[remote] = TunnelPort(number=number, has_bfd=bool(row["bfd_status"]), error=row["error"] or "")
     return found
 
 

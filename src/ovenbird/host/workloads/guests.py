@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 
+from ovenbird.host.switch.database import per_version
 from ovenbird.host.workloads.declared_port import ObjectReader, ObjectWatch
 from ovenbird.model.cluster import INTEGRATION_BRIDGE
 from ovenbird.model.layout import Layout
@@ -102,11 +103,11 @@ async def _signal_changes(replica: Replica, changed: asyncio.Event) -> None:
         changed.set()
 
 
-def plugged_in(replica: Replica) -> Iterator[Row]:
-    """Yield the interfaces of br-int."""
+@per_version
+def plugged_in(replica: Replica) -> tuple[Row, ...]:
+    """Return the interfaces of br-int, except for tunnels."""
     ports, interfaces = replica.table("Port"), replica.table("Interface")
-    for bridge in replica.table("Bridge").values():
-        for port in bridge["ports"] if bridge["name"] == INTEGRATION_BRIDGE else ():
-            for uuid in ports[port]["interfaces"] if port in ports else ():
-                if uuid in interfaces:
-                    yield interfaces[uuid]
+    bridges = (row for row in replica.table("Bridge").values() if row["name"] == INTEGRATION_BRIDGE)
+    members = (ports[port] for bridge in bridges for port in bridge["ports"] if port in ports)
+    uuids = (uuid for port in members for uuid in port["interfaces"])
+    return tuple(interfaces[uuid] for uuid in uuids if uuid in interfaces and interfaces[uuid]["type"] != "geneve")
