@@ -328,9 +328,41 @@ def test_dead_workload_is_withdrawn_from_ecmp_routes_until_it_responds(site: Sit
             do(site, port, "ip", "route", "del", "local", behind, "dev", "lo")
 
 
-@pytest.mark.parametrize("more", ["", ", holders: [far]"], ids=["port", "virtual-ip"])
-def test_next_hop_that_was_never_started_gets_no_traffic_until_it_starts(site: Site, more: str) -> None:
-    behind, hops = "10.61.0.0/24", {"near": "192.168.40.11", "late": "192.168.40.14"}
+def test_next_hop_whose_workload_is_replaced_by_a_virtual_ip_gets_traffic_again(site: Site) -> None:
+    behind, near, hop = "10.62.0.0/24", "192.168.40.11", "192.168.40.46"
+    port = f"{{kind: Port, name: converted, spec: {{network: apps, address: {hop}"
+    routes = ", ".join(f"{{to: {behind}, via: {via}}}" for via in (near, hop))
+
+    def is_used() -> bool:
+        rows = site.nb("Logical_Router_Static_Route", "nexthop", where=[f'ip_prefix="{behind}"'])
+        return hop in {row["nexthop"] for row in rows}
+
+    with ExitStack() as stack:
+        site.apply(f"{port}}}}}")
+        stack.callback(site.delete, ("Port", "converted"))
+        site.apply(f"{{kind: Router, name: r1, spec: {ROUTER}, routes: [{routes}]}}}}")
+        stack.callback(site.apply, DECLARED)
+        site.cli("port", "attach", "converted", "--node", "n2", "--wait")
+        eventually_sync(is_used, within_s=10)
+        site.cli("port", "detach", "converted")
+        eventually_sync(lambda: not is_used(), within_s=15)
+        site.apply(f"{port}, holders: [far]}}}}")
+        do(site, "far", "ip", "address", "add", hop, "dev", "lo")
+        stack.callback(do, site, "far", "ip", "address", "del", hop, "dev", "lo")
+        do(site, "far", "arping", "-q", "-U", "-c", "1", "-I", "eth0", hop)
+        eventually_sync(is_used, within_s=20)
+
+
+@pytest.mark.parametrize(
+    ("late", "address", "more"),
+    [("late", "192.168.40.14", ""), ("late-ip", "192.168.40.45", ", holders: [far]")],
+    ids=["port", "virtual-ip"],
+)
+def test_next_hop_that_was_never_started_gets_no_traffic_until_it_starts(
+    site: Site, late: str, address: str, more: str
+) -> None:
+    """Each case has a next hop of its own, because one that has just failed is in its hold-down."""
+    behind, hops = "10.61.0.0/24", {"near": "192.168.40.11", "late": address}
     routes = ", ".join(f"{{to: {behind}, via: {via}}}" for via in hops.values())
 
     def in_use() -> set[str]:
@@ -340,8 +372,8 @@ def test_next_hop_that_was_never_started_gets_no_traffic_until_it_starts(site: S
     with ExitStack() as stack:
         do(site, "near", "ip", "route", "add", "local", behind, "dev", "lo")
         stack.callback(do, site, "near", "ip", "route", "del", "local", behind, "dev", "lo")
-        site.apply(f"{{kind: Port, name: late, spec: {{network: apps, address: {hops['late']}{more}}}}}")
-        stack.callback(site.delete, ("Port", "late"))
+        site.apply(f"{{kind: Port, name: {late}, spec: {{network: apps, address: {address}{more}}}}}")
+        stack.callback(site.delete, ("Port", late))
         site.apply(f"{{kind: Router, name: r1, spec: {ROUTER}, routes: [{routes}]}}}}")
         stack.callback(site.apply, DECLARED)
         eventually_sync(lambda: all(ping(workload(site, "other"), f"10.61.0.{n}") for n in range(1, 21)), within_s=5)

@@ -48,7 +48,7 @@ class WorkloadHops:
         self._probers: dict[str, tuple[str, NextHops]] = {}
         """Port -> its interface and its prober."""
         self._gone_s: dict[str, float] = {}
-        """Port that used to respond -> when its interface disappeared (monotonic)."""
+        """Port -> when its interface disappeared (monotonic)."""
         self.report: Mapping[str, Finding] = {}
 
     async def run(self) -> None:
@@ -81,6 +81,8 @@ class WorkloadHops:
             self._is_known = False
             raise
         vias = shared_vias(read_object(row["spec"]) for key, row in rows.items() if key.kind == "Router")
+        specs = {key.name: read_object(row["spec"]) for key, row in rows.items() if key.kind == "Port"}
+        ports -= {port for port, spec in specs.items() if spec.get("holders")}  # a virtual IP never has a workload
         settings = port_settings(ports, rows, self._underlay_mtu) if vias else {}
         targets = {port: _target(one, vias) for port, one in settings.items() if isinstance(one, PortSettings)}
         self._local = local
@@ -106,7 +108,7 @@ class WorkloadHops:
             is_dead = found.state is State.UNKNOWN and hops.missed(port) >= FAILURE_THRESHOLD
             return Finding(State.BAD, found.evidence) if is_dead else found
         gone_s = time.monotonic() - self._gone_s.setdefault(port, time.monotonic())
-        if before.state is State.UNKNOWN or gone_s < GONE_S:
+        if gone_s < GONE_S:
             return before
         return Finding(State.BAD, "its interface no longer exists")
 
