@@ -39,7 +39,9 @@ async def test_token_is_used_only_if_the_certificate_is_unusable(tmp_path: Path)
     write_cas(keys, now)
     cluster = Cluster(name="blue", hosts=(), declared=True, tls=str(keys))
     empty = SimpleNamespace(replica=SimpleNamespace(table=lambda _name: {}))
-    service: Any = SimpleNamespace(cluster=cluster, store=SimpleNamespace(synced=False), nb=empty)
+    service: Any = SimpleNamespace(
+        cluster=cluster, store=SimpleNamespace(state=SimpleNamespace(cluster="loaded"), synced=False), nb=empty
+    )
     serving = asyncio.create_task(serve_tls(make_join_app(service, lambda *_: asyncio.sleep(0)), address, keys))
 
     def join_client(authority: CertificateAuthority, invited: str = "h2") -> JoinClient:

@@ -37,7 +37,9 @@ async def test_request_is_repeated_when_the_endpoint_closes_the_connection(tmp_p
         (await asyncio.to_thread(stopping.accept))[0].close()
     cluster = Cluster(name="blue", hosts=(), declared=True, tls=str(keys))
     empty = SimpleNamespace(replica=SimpleNamespace(table=lambda _name: {}))
-    service: Any = SimpleNamespace(cluster=cluster, store=SimpleNamespace(synced=False), nb=empty)
+    service: Any = SimpleNamespace(
+        cluster=cluster, store=SimpleNamespace(state=SimpleNamespace(cluster="loaded"), synced=False), nb=empty
+    )
     serving = asyncio.create_task(serve_tls(make_join_app(service, lambda *_: asyncio.sleep(0)), address, keys))
     try:
         assert (await greeting)["certificate"] == authority.certificate
