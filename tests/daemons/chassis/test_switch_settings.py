@@ -8,9 +8,12 @@ from pathlib import Path
 
 import pytest
 from tests.daemons.site import Site
-from tests.waiting import eventually_sync
+from tests.waiting import eventually, eventually_sync
 
+from ovenbird.host.switch.database import DATABASE, TABLES, tunnel_interfaces, workload_interfaces
+from ovenbird.host.switch.uplinks import bridge_port, in_other_bridges
 from ovenbird.model.cluster import Cluster, Host, Role
+from ovenbird.ovsdb import Client, Replica
 
 NAME = "c1"
 READY_S = 40
@@ -83,3 +86,25 @@ def test_operator_settings_are_kept_when_the_agent_corrects_its_own(switch: Swit
     eventually_sync(lambda: switch.vsctl(*ip) == "127.8.0.1", within_s=10)
     for table, row, column, key in theirs:
         assert switch.vsctl("get", table, row, f"{column}:{key}") == "7", (table, column)
+
+
+async def test_cached_views_of_the_switch_follow_its_changes(switch: Switch) -> None:
+    host = Host(name=NAME, address="127.8.0.1", roles=frozenset({Role.COMPUTE}))
+    async with Client(DATABASE, [switch.site.layout(NAME).ovs_socket]) as client, Replica(client, TABLES) as replica:
+        await replica.ready(timeout_s=10)
+
+        def views():
+            peers = [peer for peer, _ in tunnel_interfaces(replica)]
+            uplink = bridge_port(replica, host, "ext", "eth1").evidence
+            return dict(workload_interfaces(replica)), peers, "tap0" in in_other_bridges(replica), uplink
+
+        empty = ({}, [], False, "br-ext does not exist")
+        assert views() == empty
+        switch.vsctl("add-br", "other", "--", "add-br", "br-ext")
+        switch.vsctl("add-port", "other", "tap0", "--", "set", "Interface", "tap0", "external_ids:iface-id=vm1")
+        switch.vsctl(
+            "add-port", "other", "tun0", "--", "set", "Port", "tun0", "external_ids:ovn-chassis-id=h2@10.0.0.2"
+        )
+        await eventually(lambda: views() == ({"vm1": "tap0"}, ["h2"], True, "br-ext has no port eth1"), within_s=10)
+        switch.vsctl("del-br", "other", "--", "del-br", "br-ext")
+        await eventually(lambda: views() == empty, within_s=10)

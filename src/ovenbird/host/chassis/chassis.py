@@ -24,7 +24,6 @@ from ovenbird.host.switch.database import (
     bfd_interfaces,
     is_settled,
     localnet_ports,
-    remote_chassis,
     root_row,
     transaction_of,
     view_of,
@@ -44,7 +43,7 @@ from ovenbird.model.cluster import INTEGRATION_BRIDGE, Cluster, Database, Host, 
 from ovenbird.model.layout import Layout
 from ovenbird.model.lenient_json import NOT_KNOWN
 from ovenbird.model.reports.facts import BfdReport
-from ovenbird.ovsdb import Client, Replica, Row
+from ovenbird.ovsdb import Client, Replica
 from ovenbird.plan.chassis.switch import (
     AddBridge,
     Datapath,
@@ -172,10 +171,6 @@ class Chassis:
     def host_of(self, chassis: str) -> str:
         """Return the host that has a chassis name."""
         return self._names.host(chassis)
-
-    def peer_of(self, port: Row) -> str:
-        """Return the host at the other end of a tunnel port, or "" for any other port."""
-        return self._names.host(remote_chassis(port))
 
     def bfd_sessions(self) -> tuple[BfdReport, ...]:
         """Return the state of each tunnel with BFD, by the chassis at its other end."""

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.switch.uplinks import ProviderBridges, carrier
+from ovenbird.host.switch.uplinks import bridge_port, carrier
 from ovenbird.host.wire.openflow import Change, Connection
 from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host, Role
 from ovenbird.model.errors import OvenbirdError
@@ -96,6 +96,7 @@ class SwitchChecks:
     """The checks of one chassis."""
 
     def __init__(self, host: Host, chassis: Chassis, layout: Layout) -> None:
+        self._host = host
         self._chassis = chassis
         self._managed = {INTEGRATION_BRIDGE, *map(host.bridge, host.physnets), *map(vlan_bridge, host.uplinks)}
         self._socket = layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt"
@@ -103,7 +104,6 @@ class SwitchChecks:
             {} if Role.GATEWAY in host.roles else host.uplinks
         )  # a gateway's health checks cover its uplinks
         self.drops = SwitchDrops(chassis)
-        self._bridges = ProviderBridges(host)
         self._flows: set[bytes] | None = None
         """None while they cannot be read."""
         self._empty_since_s = 0.0
@@ -113,7 +113,7 @@ class SwitchChecks:
         found = {FLOWS: self._flows_finding(), **self._chassis.addresses.report(), **self.drops.report()}
         for physnet, interface in self._uplinks.items():
             link = carrier(interface)
-            bridge = self._bridges.check(self._chassis.replica, physnet, interface)
+            bridge = bridge_port(self._chassis.replica, self._host, physnet, interface)
             found[uplink_name(physnet)] = bridge if link.state is State.OK else link
         return found | {name: Finding(State.BAD, why) for name, why in self._harmful_settings()}
 

@@ -29,7 +29,7 @@ from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 
-from ovenbird.host.switch.database import remote_address, remote_chassis, root_row
+from ovenbird.host.switch.database import bfd_interfaces, remote_address, remote_chassis, root_row
 from ovenbird.host.switch.pause import paused
 from ovenbird.host.wire.openflow import ANY_OPENFLOW
 from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host, Role
@@ -247,15 +247,8 @@ class StartupGate:
 
     def _gateways_down(self, gateways: Collection[str]) -> frozenset[str]:
         """Return the other gateways whose BFD session is enabled but not up."""
-        interfaces = self._replica.table("Interface")
-        unseen = set()
-        for port in self._replica.table("Port").values():
-            peer = remote_chassis(port)
-            for uuid in port["interfaces"] if peer in gateways else ():
-                status = row["bfd_status"] if (row := interfaces.get(uuid)) is not None else {}
-                if status and status.get("state") != "up":
-                    unseen.add(peer)
-        return frozenset(unseen)
+        sessions = bfd_interfaces(self._replica)
+        return frozenset(peer for peer, row in sessions if peer in gateways and row["bfd_status"].get("state") != "up")
 
     async def _open(self) -> None:
         if self._tunnels_blocked or self._underlay_bridge:

@@ -16,7 +16,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.switch.uplinks import ProviderBridges, carrier
+from ovenbird.host.switch.uplinks import bridge_port, carrier
 from ovenbird.host.wire.arp_probe import Target
 from ovenbird.host.wire.next_hops import NextHops
 from ovenbird.model.cluster import Host
@@ -60,7 +60,6 @@ class GatewayHealthChecks:
             OVN_CONTROLLER: HangDetector(chassis.controller_spec),
         }
         self._next_hops = {physnet: NextHops(host.bridge(physnet)) for physnet in host.uplinks}
-        self._bridges = ProviderBridges(host)
         self._found: dict[tuple[str, str], Finding] = {}
         """(physical network, or "" for the host; measurement) -> result."""
         self._hops: dict[str, dict[str, Hop]] = {}
@@ -147,7 +146,7 @@ class GatewayHealthChecks:
             last_s = time.monotonic()
             for physnet, interface in self._host.uplinks.items():
                 self._note(physnet, UPLINK, carrier(interface))
-                self._note(physnet, BRIDGE, self._bridges.check(self._chassis.replica, physnet, interface))
+                self._note(physnet, BRIDGE, bridge_port(self._chassis.replica, self._host, physnet, interface))
                 # If this process was delayed, a missing reply proves nothing. The same holds while the startup gate
                 # holds a new ovs-vswitchd, which forwards nothing.
                 is_held = self._next_hops[physnet].has_suspect and self._chassis.held is not False
@@ -160,7 +159,7 @@ class GatewayHealthChecks:
             if self._bird is not None:
                 for physnet in self._host.routed:
                     self._note(physnet, UPLINK, self._bird.finding)
-                    bridge = self._bridges.check(self._chassis.replica, physnet, self._host.bridge(physnet))
+                    bridge = bridge_port(self._chassis.replica, self._host, physnet, self._host.bridge(physnet))
                     self._note(physnet, BRIDGE, bridge)
             if any(probes.has_suspect for probes in self._next_hops.values()):
                 self._probe_missed.set()

@@ -18,6 +18,7 @@ from ovenbird.host.chassis.southbound import Southbound
 from ovenbird.host.chassis.southbound_rows import SouthboundRows
 from ovenbird.host.gateways.announcer import Announcer
 from ovenbird.host.gateways.bridge_rules import BridgeRules
+from ovenbird.host.switch.database import bfd_interfaces
 from ovenbird.model.cluster import Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.ovsdb import OvsdbError
@@ -73,14 +74,11 @@ def bfd_sessions(chassis: Chassis) -> dict[str, bool | None]:
     replica = chassis.replica
     if replica is None or not replica.synced or chassis.held:
         return {}
-    interfaces = replica.table("Interface")
     found: dict[str, bool | None] = {}
-    for port in replica.table("Port").values():
-        peer = chassis.peer_of(port)
-        for uuid in port["interfaces"] if peer else ():
-            if (row := interfaces.get(uuid)) is not None and (status := row["bfd_status"]):
-                up = {"up": True, "down": False, "init": False}.get(str(status.get("state")))
-                found[peer] = True if found.get(peer) else up
+    for remote, interface in bfd_interfaces(replica):
+        peer = chassis.host_of(remote)
+        up = {"up": True, "down": False, "init": False}.get(str(interface["bfd_status"].get("state")))
+        found[peer] = True if found.get(peer) else up
     return found
 
 

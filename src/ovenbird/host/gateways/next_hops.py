@@ -14,6 +14,7 @@ import time
 from collections.abc import Callable, Collection, Iterable, Sequence
 
 from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.switch.database import bfd_interfaces
 from ovenbird.host.wire.arp_probe import ArpSocket
 from ovenbird.host.wire.icmpv6 import next_hop_request
 from ovenbird.model.cluster import Host
@@ -148,13 +149,8 @@ class NextHopConfirmation:
             await asyncio.sleep(POLL_S)
 
     def _note_sessions(self, replica: Replica) -> None:
-        interfaces = replica.table("Interface")
-        up: set[str] = set()
-        for port in replica.table("Port").values():
-            peer = self._chassis.peer_of(port)
-            rows = [interfaces[uuid] for uuid in port["interfaces"] if uuid in interfaces] if peer else []
-            if any(row["bfd_status"].get("state") == "up" for row in rows):
-                up.add(peer)
+        sessions = bfd_interfaces(replica)
+        up = {self._chassis.host_of(peer) for peer, row in sessions if row["bfd_status"].get("state") == "up"}
         if self._gateways & (self._up ^ up):
             self.peers_changed.set()
         for peer in self._up - up:

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import cache
+
 from ovenbird.host.switch.database import per_version
 from ovenbird.host.switch.link import SYSFS
 from ovenbird.model.cluster import Host, provider_bridge
@@ -10,22 +13,16 @@ from ovenbird.ovsdb import Replica
 from ovenbird.process.daemons.daemon import read_small_file
 
 
-class ProviderBridges:
-    """The state of a host's provider bridges, recomputed only when the Open vSwitch database changes."""
+def bridge_port(replica: Replica | None, host: Host, physnet: str, interface: str) -> Finding:
+    """Check that the interface is a port of the provider bridge, and that the bridge is mapped for OVN."""
+    if replica is None or not replica.synced:
+        return Finding(State.UNKNOWN, "the Open vSwitch database cannot be read")
+    return _bridge_check(physnet, host.bridge(physnet), interface)(replica)
 
-    def __init__(self, host: Host) -> None:
-        self._host = host
-        self._known: dict[str, tuple[Replica, int, Finding]] = {}
 
-    def check(self, replica: Replica | None, physnet: str, interface: str) -> Finding:
-        """Check that the interface is a port of the provider bridge, and that the bridge is mapped for OVN."""
-        if replica is None or not replica.synced:
-            return Finding(State.UNKNOWN, "the Open vSwitch database cannot be read")
-        known = self._known.get(physnet)
-        if known is None or known[0] is not replica or known[1] != replica.version:
-            finding = _bridge(replica, physnet, self._host.bridge(physnet), interface)
-            known = self._known[physnet] = (replica, replica.version, finding)
-        return known[2]
+@cache
+def _bridge_check(physnet: str, bridge: str, interface: str) -> Callable[[Replica], Finding]:
+    return per_version(lambda replica: _bridge(replica, physnet, bridge, interface))
 
 
 def _bridge(replica: Replica, physnet: str, bridge: str, interface: str) -> Finding:

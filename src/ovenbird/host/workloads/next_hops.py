@@ -39,9 +39,6 @@ class WorkloadHops:
         self._is_known = False
         """Whether `_wanted` reflects the current desired state."""
         self._objects = ObjectReader(objects, self._invalidate)
-        self._switch: object = None
-        """The state of the switch that `_plugged` reflects. Reading it costs a step for every tunnel."""
-        self._plugged: Mapping[str, str] = {}
         self._local: Mapping[str, str] = {}
         self._wanted: Mapping[str, Target] = {}
         """Port -> the address to probe."""
@@ -54,10 +51,11 @@ class WorkloadHops:
     async def run(self) -> None:
         """Probe until cancelled."""
         await self._chassis.settled.wait()
-        last_s = time.monotonic()
+        last_s, local = time.monotonic(), self._local
         try:
             while True:
-                local = self._interfaces()
+                replica = self._chassis.replica
+                local = self._chassis.workloads() if replica is not None and replica.synced else local
                 if not self._is_known or local != self._local:
                     with suppress(OvsdbError):  # while the database is unreachable, keep the current targets
                         await self._select_targets(local)
@@ -116,13 +114,6 @@ class WorkloadHops:
         if found != self.report:
             self.report = found
             self._chassis.news.set()
-
-    def _interfaces(self) -> Mapping[str, str]:
-        """Return the interface of each port that is plugged in here."""
-        replica = self._chassis.replica
-        if replica is not None and replica.synced and self._switch != (replica, replica.version):
-            self._switch, self._plugged = (replica, replica.version), self._chassis.workloads()
-        return self._plugged
 
 
 def _target(has: PortSettings, vias: Collection[str]) -> Target | None:
