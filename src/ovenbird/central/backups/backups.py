@@ -94,19 +94,23 @@ class Backups:
 
     async def run(self) -> None:
         """Create a backup every hour. One failure is only a warning, because any election can cause it."""
-        began_s, errors = time.monotonic(), list[str]()
+        began_s, failures, logged_error = time.monotonic(), 0, ""
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
             if time.monotonic() - began_s < FIRST_S or not is_backup_due(self.times(), time.time()):
                 continue
             try:
                 await self.make()
-                errors = []
+                failures, logged_error = 0, ""
             except (OvenbirdError, OSError) as error:
-                if errors[1:] != [str(error)]:
-                    _log.log(logging.ERROR if errors else logging.WARNING, BACKUP_FAILED, extra={"error": str(error)})
-                errors = [*errors[-1:], str(error)]
-                await asyncio.sleep(FIRST_S if errors[1:] else 0)
+                failures += 1
+                if failures == 1:
+                    _log.warning(BACKUP_FAILED, extra={"error": str(error)})
+                    continue
+                if str(error) != logged_error:
+                    _log.error(BACKUP_FAILED, extra={"error": str(error)})
+                logged_error = str(error)
+                await asyncio.sleep(FIRST_S)
 
     def times(self) -> dict[int, Path]:
         """Return the backups on this host by creation time."""
