@@ -45,11 +45,16 @@ async def require_safe(service: ControllerService, refusal: Callable[[WorkloadIn
 
 
 async def guarded(
-    service: ControllerService, change: Callable[[Guard | None], Awaitable[T]], *, force: bool, detaches: bool = False
+    service: ControllerService,
+    change: Callable[[Guard | None], Awaitable[T]],
+    *,
+    force: bool,
+    detaches: bool = False,
+    override: str = OVERRIDE,
 ) -> T:
     """Change the desired state. Raises Refused if that would disconnect running workloads, unless forced.
 
-    `detaches` extends this to the attachments of deleted ports.
+    `detaches` extends this to the attachments of deleted ports. `override` tells the user how to force the change.
     """
     state, cluster = service.store.state, service.cluster
 
@@ -63,7 +68,7 @@ async def guarded(
         return await change(None if force else guard)
     except _Threatened as first:
         threats = first.threats
-    await require_safe(service, lambda running: change_refusal(threats, running, cluster))
+    await require_safe(service, lambda running: change_refusal(threats, running, cluster, override))
     return await change(None)
 
 
@@ -73,11 +78,9 @@ async def guarded_join(service: ControllerService, host: str, join: Callable[[Gu
     The workloads of a host that is down, such as one that was reinstalled, are disconnected already.
     """
     node = service.store.state.nodes.get(host)
-    try:
-        await guarded(service, join, force=node is None or not is_reporting(node.age_s(time.time())))
-    except Refused as error:
-        error.hint = error.hint.replace(OVERRIDE, f"`ovenbird apply --force` to change Host/{host} before it joins")
-        raise
+    is_down = node is None or not is_reporting(node.age_s(time.time()))
+    override = f"`ovenbird apply --force` to change Host/{host} before it joins"
+    await guarded(service, join, force=is_down, override=override)
 
 
 class WorkloadWarnings:

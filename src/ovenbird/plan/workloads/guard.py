@@ -54,7 +54,9 @@ class Disruptions:
     hosts: Mapping[str, HostDisruption] = field(default_factory=dict)
 
 
-def change_refusal(disruptions: Disruptions, running: WorkloadInventory, cluster: Cluster) -> Refused | None:
+def change_refusal(
+    disruptions: Disruptions, running: WorkloadInventory, cluster: Cluster, override: str = OVERRIDE
+) -> Refused | None:
     """Return the error that refuses a change to the desired state; None if the change is safe."""
     problems = list(_port_problems(disruptions.ports, running))
     for host, disruption in sorted(disruptions.hosts.items()):
@@ -65,13 +67,12 @@ def change_refusal(disruptions: Disruptions, running: WorkloadInventory, cluster
             "this would disconnect running workloads; nothing was changed",
             code="cuts_off_workloads",
             problems=problems,
-            hint=f"stop or move them first, or use {OVERRIDE}",
+            hint=f"stop or move them first, or use {override}",
         )
     chassis = [host.name for host in cluster.hosts if host.is_chassis]
     hosts = [name for name in chassis if disruptions.ports or name in disruptions.hosts]
-    return _refusal_if_unknown(
-        running, hosts, has_gateways=any(each.gateway or each.uplinks for each in disruptions.hosts.values())
-    )
+    has_gateways = any(each.gateway or each.uplinks for each in disruptions.hosts.values())
+    return _refusal_if_unknown(running, hosts, has_gateways=has_gateways, override=override)
 
 
 def removal_refusal(name: str, running: WorkloadInventory, cluster: Cluster) -> Refused | None:
@@ -138,7 +139,9 @@ def _describe_affected(running: WorkloadInventory, host: str, disruption: HostDi
     return "; and ".join(found)
 
 
-def _refusal_if_unknown(running: WorkloadInventory, hosts: Sequence[str], *, has_gateways: bool) -> Refused | None:
+def _refusal_if_unknown(
+    running: WorkloadInventory, hosts: Sequence[str], *, has_gateways: bool, override: str = OVERRIDE
+) -> Refused | None:
     """Return a refusal if the inventory may be missing guests or gateway ports of these hosts."""
     unlisted = [host for host in hosts if (has_gateways and running.unreadable) or _may_be_incomplete(running, host)]
     if not unlisted:
@@ -149,7 +152,7 @@ def _refusal_if_unknown(running: WorkloadInventory, hosts: Sequence[str], *, has
         evidence=f"SB cannot be read: {running.unreadable}"
         if running.unreadable
         else "guests are plugged in on that host, but it has no chassis in SB",
-        hint=f"see `ovenbird status`, or use {OVERRIDE}",
+        hint=f"see `ovenbird status`, or use {override}",
     )
 
 
