@@ -46,8 +46,7 @@ def run_ours(name: str) -> Run:
         if done.returncode != 0:
             raise RuntimeError(done.stderr)
         used = cpu_by_kind(each.pid for node in Lab.open(name).nodes.values() for each in node.processes())
-        ticks = {"machine": busy, **dict(used.most_common())}
-        return Run(took, {kind: round(count / os.sysconf("SC_CLK_TCK"), 1) for kind, count in ticks.items()})
+        return Run.from_ticks(took, {"machine": busy, **dict(used.most_common())})
     finally:
         subprocess.run([ovenbird, "lab", "down", "--name", name], timeout=60, check=True, **quiet)
 

@@ -63,6 +63,10 @@ class Run:
     took_s: float
     cpu_s: dict[str, float]
 
+    @classmethod
+    def from_ticks(cls, took_s: float, ticks: dict[str, int]) -> Run:
+        return cls(took_s, {kind: round(count / os.sysconf("SC_CLK_TCK"), 1) for kind, count in ticks.items()})
+
 
 def cpu_by_kind(pids: Iterable[int]) -> Counter[str]:
     """Return the CPU time that these processes have used so far, in clock ticks."""
@@ -81,8 +85,7 @@ def timed(work: Callable[[], object], pids: Callable[[], Iterable[int]]) -> Run:
     before, began = cpu_by_kind(pids()), time.perf_counter()
     work()
     took_s, used = time.perf_counter() - began, cpu_by_kind(pids()) - before
-    ticks = {"all": used.total(), **dict(used.most_common())}
-    return Run(took_s, {kind: round(count / os.sysconf("SC_CLK_TCK"), 1) for kind, count in ticks.items()})
+    return Run.from_ticks(took_s, {"all": used.total(), **dict(used.most_common())})
 
 
 @contextmanager
