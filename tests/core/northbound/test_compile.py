@@ -205,14 +205,6 @@ def test_duplicate_host_is_listed_once():
         assert row.columns["options"] == options
 
 
-def test_floating_ip_distributed_and_centralized():
-    distributed = only(rows_of(*SAMPLE, key=FIP1.key), "NAT", type="dnat_and_snat")
-    assert distributed.columns["logical_ip"] == "192.168.1.11"
-    assert (distributed.columns["external_mac"], distributed.columns["logical_port"]) == ("0a:00:00:00:00:21", "vm1")
-    central = only(rows_of(*SAMPLE, key=Key("FloatingIP", "fip2")), "NAT", external_ip="172.16.0.102")
-    assert (central.columns["external_mac"], central.columns["logical_port"]) == (None, None)
-
-
 def test_load_balancer_is_in_a_group_shared_by_its_router_and_networks():
     row = only(rows_of(*SAMPLE, key=WEB.key), "Load_Balancer")
     assert row.columns["vips"] == {

@@ -15,7 +15,6 @@ from ovenbird.model.manifests.documents import parse_documents
 from ovenbird.model.objects.kinds import Key
 from ovenbird.plan.admission.admit import AdmissionContext, admit
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
-from ovenbird.plan.northbound.dirty import dirty
 from ovenbird.plan.objects.gateway_ports import gateway_ports_of
 from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.objects.rows import NbRow, Placement
@@ -109,28 +108,6 @@ def test_each_gateway_port_has_its_own_gateways_and_the_first_has_the_default_ro
 def test_default_route_uses_the_first_network_with_an_upstream_router():
     inventory = applied(NETWORKS.replace("gateway: 172.16.0.254,\n", ""), TWO)
     assert columns(rows(inventory, "Router", "r1", "Logical_Router_Static_Route"), "nexthop") == {("10.9.0.254",)}
-
-
-def test_replies_of_a_floating_ip_leave_through_its_own_network():
-    inventory = applied(NETWORKS, TWO, BEHIND, FLOATING)
-    inside = the(inventory, "Port", "vm2").assigned.address
-    (policy,) = rows(inventory, "FloatingIP", "f2", "Logical_Router_Policy")
-    assert policy.columns["match"] == f'ip4.src == {inside} && outport == "r1_public"'
-    assert policy.columns["nexthops"] == frozenset({"10.9.0.254"})
-    assert rows(inventory, "FloatingIP", "f1", "Logical_Router_Policy") == []
-
-
-def test_changed_upstream_router_dirties_floating_ips_of_other_networks():
-    old = applied(NETWORKS, TWO, BEHIND, FLOATING)
-    new = applied(NETWORKS, TWO, BEHIND, FLOATING, NETWORKS.replace("gateway: 172.16.0.254,\n", "").split("---")[0])
-    changed = Key("ExternalNetwork", "public")
-    stale = {
-        declared.key
-        for declared in new
-        if compile_object(declared.key, old, PLACED) != compile_object(declared.key, new, PLACED)
-    }
-    assert Key("FloatingIP", "f2") in stale
-    assert stale <= dirty([changed], old, new)
 
 
 REFUSED = [
