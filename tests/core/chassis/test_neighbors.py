@@ -23,9 +23,10 @@ def many(count: int) -> list[Neighbor]:
     return to_share((binding(str(ip_address("10.1.0.0") + n), at_ms=n) for n in range(count)), PORTS, 0)
 
 
-def test_bindings_of_the_outage_are_shared_newest_first():
+def test_bindings_are_shared_newest_first_and_those_of_the_outage_are_new():
     found = to_share([binding(), binding("2001:db8::9", at_ms=101), binding("10.0.0.8", at_ms=99)], PORTS, 100)
-    assert [str(one.address) for one in found] == ["2001:db8::9", "10.0.0.9"]
+    assert [str(one.address) for one in found] == ["2001:db8::9", "10.0.0.9", "10.0.0.8"]
+    assert [one.is_new for one in found] == [True, True, False]
     assert {(one.datapath_key, one.port_key, one.mac.hex(":")) for one in found} == {(3, 1, MAC)}
 
 

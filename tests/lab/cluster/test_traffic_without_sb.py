@@ -22,9 +22,9 @@ from tests.lab.cluster.test_outside_changes import replace_upstream
 from tests.lab.listening import is_served, serving
 from tests.waiting import eventually_sync
 
-from ovenbird.host.wire.neighbor_flows import COOKIE, LEASE_S, LOCAL_COOKIE, SHARED_COOKIE
-from ovenbird.plan.chassis.neighbors import LIFETIME_S
-from ovenbird_lab.lab.faults import Kill, PowerOff
+from ovenbird.host.wire.neighbor_flows import BINDING_TABLE, COOKIE, LEASE_S, LOCAL_COOKIE, SHARED_COOKIE
+from ovenbird.plan.chassis.neighbors import LIFETIME_S, REPEAT_S
+from ovenbird_lab.lab.faults import Kill, Partition, PowerOff
 from ovenbird_lab.lab.faults.daemons import control_socket
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, Workload
@@ -201,6 +201,26 @@ def _lost_pings(workload: Workload, count: int, machine: Machine) -> set[int]:
 def _agent_flows(site: Site, node: str) -> int:
     shown = site.lab.node(node).run(["ovs-ofctl", "dump-flows", "br-int"]).checked().stdout
     return sum(shown.count(f" cookie={cookie:#x}") for cookie in (COOKIE, SHARED_COOKIE, LOCAL_COOKIE))
+
+
+def test_known_neighbors_stay_reachable_if_sb_returns_to_a_compute_host_before_the_gateway(
+    breakable: Site, machines: Callable[[], Machine]
+) -> None:
+    site, vm1, known = breakable, breakable.workload("vm1"), machines()
+    assert not stopped({address: partial(ping, vm1, address) for address in (OUTSIDE, known.address)})
+    lose_databases(site)
+    assert not _lost_pings(vm1, round(REPEAT_S) + 2, known)  # until the gateway has repeated its bindings
+    Partition(lab=site.lab, nodes=("g1", "g2"), peers=("c1",)).inject()
+    site.lab.power_on("c1")
+
+    def has_lost_bindings() -> bool:
+        # As ovn-northd does after an outage that was longer than the age limit.
+        site.lab.node("c1").run(["ovn-sbctl", "--timeout=1", "--all", "destroy", "MAC_Binding"])
+        flows = site.lab.node("n1").run(["ovs-ofctl", "dump-flows", "br-int", f"table={BINDING_TABLE}"]).checked()
+        return "priority=100," not in flows.stdout
+
+    eventually_sync(has_lost_bindings, within_s=30)
+    assert ping(vm1, OUTSIDE) and ping(vm1, known.address)
 
 
 def test_changed_neighbors_are_learned_unless_they_stay_silent(

@@ -1,4 +1,4 @@
-"""Sends the other hosts the MAC bindings that this gateway learns while it uses its local copy of SB (ADR 0041).
+"""Sends the other hosts the MAC bindings of this gateway while it uses its local copy of SB (ADR 0041).
 
 It also corrects the bindings of next hops in the copy, as the active controller does in SB. The decisions are in
 `plan.chassis.neighbors` and `plan.gateways.neighbors`.
@@ -50,7 +50,7 @@ class NeighborSharing:
         self._health = health
         self._layout = layout
         self._since_ms = 0
-        """When SB was last in use (Unix time). An agent that starts during an outage sends all bindings."""
+        """When SB was last in use (Unix time). An agent that starts during an outage treats all bindings as new."""
         self._sent_s: dict[Neighbor, float] = {}
 
     async def run(self) -> None:

@@ -21,11 +21,10 @@ LEASE_S = 15
 """The flows that learn expire after this time, and take all that they have learned with them."""
 LOCAL_LIFETIME_S = 300
 """Nothing repeats an ARP reply, so each expiry costs a packet."""
-_ABOVE_OVN, _BELOW_OVN = 110, 90
+_ABOVE_OVN, _BELOW_OVN, _LAST_RESORT = 110, 90, 80
 """OVN's dynamic bindings have priority 100, and its static ones 50 or 150."""
 _FOUND = "load:0x1->NXM_NX_REG10[6]"
 """The last action of OVN's flows in both tables."""
-_DESTINATION = {4: bytes.fromhex("026f76656e04"), 6: bytes.fromhex("026f76656e06")}
 _FRAME = struct.Struct("!6s6sHIHBB16sQQ")
 _IPV6, _VERSION, _NO_NEXT_HEADER = 0x86DD, 6 << 28, 59
 
@@ -40,23 +39,32 @@ def flows(address: str) -> list[str]:
     """Return the `ovs-ofctl add-flows` lines that install or renew the flows on the host with this tunnel endpoint."""
     add = f"add cookie={COOKIE:#x},hard_timeout={LEASE_S}"
     tunnel = f"{add},table=0,priority=65000,tun_id=0,tun_dst={address},ipv6"
-    shared = (
-        f"cookie={SHARED_COOKIE:#x},priority={_ABOVE_OVN},hard_timeout={LIFETIME_S},limit={10 * MAX_BINDINGS},"
-        "OXM_OF_METADATA[]=NXM_NX_IPV6_DST[64..127],NXM_NX_REG15[]=NXM_NX_IPV6_DST[0..31]"
-    )
-    # Some point releases of OVN keep an IPv6 next hop in xxreg0 and the router's address in xxreg1, others the reverse.
-    learn6 = ",".join(_learn(f"{shared},NXM_NX_XXREG{number}[]=NXM_NX_IPV6_SRC[]") for number in (0, 1))
-    learn4 = _learn(f"{shared},NXM_NX_REG0[]=NXM_NX_IPV6_SRC[0..31]")
     # The ARP reply to a distributed floating IP reaches no gateway.
     local = _learn(
         f"cookie={LOCAL_COOKIE:#x},priority={_BELOW_OVN},hard_timeout={LOCAL_LIFETIME_S},limit={MAX_BINDINGS},"
         "OXM_OF_METADATA[],NXM_NX_REG15[]=NXM_NX_REG14[],NXM_NX_REG0[]"
     )
-    return [
-        f"{tunnel},dl_dst={_DESTINATION[4].hex(':')},actions={learn4}",
-        f"{tunnel},dl_dst={_DESTINATION[6].hex(':')},actions={learn6}",
-        f"{add},table={LOOKUP_TABLE},priority=1,arp,arp_op=2,actions={local}",
-    ]
+    shared = (
+        f"{tunnel},dl_dst={_destination(version, is_new=is_new).hex(':')},actions={_learn_shared(version, priority)}"
+        for version in (4, 6)
+        for is_new, priority in ((True, _ABOVE_OVN), (False, _LAST_RESORT))
+    )
+    return [*shared, f"{add},table={LOOKUP_TABLE},priority=1,arp,arp_op=2,actions={local}"]
+
+
+def _destination(version: int, *, is_new: bool) -> bytes:
+    return b"\x02oven" + bytes([version if is_new else 0x10 | version])
+
+
+def _learn_shared(version: int, priority: int) -> str:
+    flow = (
+        f"cookie={SHARED_COOKIE:#x},priority={priority},hard_timeout={LIFETIME_S},limit={10 * MAX_BINDINGS},"
+        "OXM_OF_METADATA[]=NXM_NX_IPV6_DST[64..127],NXM_NX_REG15[]=NXM_NX_IPV6_DST[0..31]"
+    )
+    if version == 4:
+        return _learn(f"{flow},NXM_NX_REG0[]=NXM_NX_IPV6_SRC[0..31]")
+    # Some point releases of OVN keep an IPv6 next hop in xxreg0 and the router's address in xxreg1, others the reverse.
+    return ",".join(_learn(f"{flow},NXM_NX_XXREG{number}[]=NXM_NX_IPV6_SRC[]") for number in (0, 1))
 
 
 def _learn(flow: str) -> str:
@@ -65,7 +73,7 @@ def _learn(flow: str) -> str:
 
 def message(neighbor: Neighbor, ports: Iterable[int]) -> Message:
     """Build the packet-out that sends a binding through these tunnel ports."""
-    ethernet = (_DESTINATION[neighbor.address.version], neighbor.mac, _IPV6)
+    ethernet = (_destination(neighbor.address.version, is_new=neighbor.is_new), neighbor.mac, _IPV6)
     addresses = (neighbor.address.packed.rjust(16, b"\0"), neighbor.datapath_key, neighbor.port_key)
     frame = _FRAME.pack(*ethernet, _VERSION, 0, _NO_NEXT_HEADER, 1, *addresses)
     outputs = b"".join(struct.pack("!HHHH", 0, 8, port, 0) for port in ports)

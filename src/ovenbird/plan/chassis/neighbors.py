@@ -44,15 +44,21 @@ class Neighbor:
     port_key: int
     address: IPv4Address | IPv6Address
     mac: bytes
+    is_new: bool
+    """Whether it was written since SB was last reachable. If not, the other hosts have it from SB."""
 
 
 def to_share(bindings: Iterable[MacBinding], ports: Mapping[str, RouterPort], since_ms: int) -> list[Neighbor]:
-    """Return the bindings of these ports that were written since SB was last reachable, the newest first."""
-    recent = sorted((one for one in bindings if one.port in ports and one.at_ms >= since_ms), key=lambda b: -b.at_ms)
-    return [neighbor for one in recent if (neighbor := _neighbor(one, ports[one.port]))][:MAX_BINDINGS]
+    """Return the bindings of these ports, the newest first. SB was last reachable at `since_ms`.
+
+    Older ones are needed when SB returns: ovn-northd ages them out at once, perhaps before this gateway has reconnected
+    and can store them again.
+    """
+    active = sorted((one for one in bindings if one.port in ports), key=lambda one: -one.at_ms)
+    return [neighbor for one in active if (neighbor := _neighbor(one, ports[one.port], since_ms))][:MAX_BINDINGS]
 
 
-def _neighbor(binding: MacBinding, port: RouterPort) -> Neighbor | None:
+def _neighbor(binding: MacBinding, port: RouterPort, since_ms: int) -> Neighbor | None:
     # An IPv6 binding of the router's own address would match all its packets (`host.wire.neighbor_flows`).
     if {binding.address, binding.mac} & {word.partition("/")[0] for word in port.addresses.lower().split()}:
         return None
@@ -62,7 +68,8 @@ def _neighbor(binding: MacBinding, port: RouterPort) -> Neighbor | None:
         return None
     if len(mac) != 6:
         return None
-    return Neighbor(datapath_key=port.datapath_key, port_key=port.port_key, address=address, mac=mac)
+    is_new = binding.at_ms >= since_ms
+    return Neighbor(datapath_key=port.datapath_key, port_key=port.port_key, address=address, mac=mac, is_new=is_new)
 
 
 def due(neighbors: Sequence[Neighbor], sent_s: Mapping[Neighbor, float], hosts: int, now_s: float) -> list[Neighbor]:
