@@ -238,6 +238,29 @@ def test_killed_restore_is_finished_by_repeating_it(
     assert state(tier) == before
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("deleted", ["switch", "port"])
+def test_bindings_that_ovn_northd_created_anew_are_replaced_with_those_of_the_backup(
+    lost: tuple, tier: Central, deleted: str
+) -> None:
+    """After a killed restore, ovn-northd can get its lock back before it has received the declared objects."""
+    file, before, _ = lost
+    kill_when(tier, file, lambda: b"10.1.0.0" in tier.layout("c1").database_file(Database.OVENBIRD).read_bytes())
+    eventually_sync(lambda: "port web" in nbctl(tier, "show"), within_s=20)
+    command = "ls-del blue" if deleted == "switch" else "lsp-del web"
+
+    def is_created_anew() -> bool:  # the controller repairs NB, and is sometimes faster than ovn-northd
+        nbctl(tier, command)
+        eventually_sync(lambda: "port web" in nbctl(tier, "show"), within_s=20)
+        nbctl(tier, "")
+        (uuid,) = ctl(tier, Database.SB, "--bare", "--columns=_uuid", "list", "Port_Binding", "web").split()
+        return not any(row.startswith(uuid) for row in before["keys"][1])
+
+    eventually_sync(is_created_anew, within_s=60)
+    restore(tier, file)
+    assert state(tier) == before
+
+
 def rewritten(
     file: Path, directory: Path, edit: Callable[[dict], None], *operations: dict, added: dict | None = None
 ) -> Path:

@@ -26,6 +26,7 @@ from ovenbird.plan.backups.sb_seed import (
     PRESENT_COLUMNS,
     RESTORED_KEY,
     SEEDED_COLUMNS,
+    recreated_rows,
     seed_rows,
     still_missing,
     wrong_keys,
@@ -120,6 +121,10 @@ class Seeder:
         self._rows = self._rows or await asyncio.to_thread(_decoded, client.schema, self._backup)
         await client.lock(NORTHD_LOCK).steal()
         present = await self._present(query)
+        if self._corrects_keys and (recreated := list(recreated_rows(self._rows, present))):
+            for uuids in recreated:
+                await client.transact(_deletion(client.schema, uuids), timeout_s=WRITE_S)
+            present = await self._present(Transaction())
         if self._corrects_keys and (wrong := list(wrong_keys(self._rows, present))):
             txn = Transaction(_COMMENT)
             for table, uuid, key in wrong:
@@ -145,6 +150,22 @@ class Seeder:
             query.select(table, columns=columns)
         found = await self._client.transact(query, timeout_s=WRITE_S)
         return {table: {row.uuid: row for row in found.rows(at)} for at, table in enumerate(PRESENT_COLUMNS, first)}
+
+
+def _deletion(schema: Schema, doomed: Mapping[str, Sequence[str]]) -> Transaction:
+    """Delete rows by table and UUID, and the rows that depend on them, which ovn-northd derives again."""
+    txn = Transaction(_COMMENT)
+    for table in schema.tables.values():
+        for name, column in table.columns.items():
+            uuids = doomed.get(column.ref_table or "", ())
+            if column.minimum or column.is_optional:
+                for uuid in uuids:
+                    txn.delete(table.name, where=[(name, "includes", uuid)])
+            elif uuids:
+                txn.mutate(table.name, name, "delete", uuids, where=[])
+        for uuid in doomed.get(table.name, ()):
+            txn.delete(table.name, uuid=uuid)
+    return txn
 
 
 def _decoded(schema: Schema, backup: WireRows) -> dict[str, dict[str, Row]]:

@@ -20,7 +20,7 @@ SEEDED_COLUMNS: Mapping[str, tuple[str, ...]] = {
 PRESENT_COLUMNS: Mapping[str, tuple[str, ...]] = {
     "Chassis": ("name", "external_ids"),
     "Datapath_Binding": ("tunnel_key", "external_ids"),
-    "Port_Binding": ("logical_port", "datapath", "tunnel_key"),
+    "Port_Binding": ("logical_port", "datapath", "tunnel_key", "chassis"),
     "MAC_Binding": ("logical_port", "ip"),
 }
 RESTORED_KEY = "ovenbird-restored"
@@ -60,18 +60,35 @@ def seed_rows(
         yield "Port_Binding", uuid, {**row, "chassis": bound, "up": row["up"] if bound else False}
 
 
-def wrong_keys(backup: Tables, present: Tables) -> Iterator[tuple[str, str, int]]:
-    """Yield the table, UUID and former tunnel key of each binding that ovn-northd has created with another key.
+def recreated_rows(backup: Tables, present: Tables) -> Iterator[Mapping[str, list[str]]]:
+    """Yield, by datapath and table, the UUIDs of unused bindings that ovn-northd has created in place of the backup's.
 
-    That happens if it becomes active before it has seen all that an interrupted restore wrote to NB.
+    It deletes the seeded ones if it becomes active before it has seen all that an interrupted restore wrote to NB.
     """
+    datapaths = {_nb_uuid(row): uuid for uuid, row in backup["Datapath_Binding"].items()}
+    named = {row["logical_port"]: uuid for uuid, row in backup["Port_Binding"].items()}
+    for datapath, ports in _ports_by_datapath(present).items():
+        unbound = [uuid for uuid, row in ports.items() if not row["chassis"]]
+        original = datapaths.get(_nb_uuid(present["Datapath_Binding"][datapath]), datapath)
+        if original != datapath and len(unbound) == len(ports):
+            yield {"Port_Binding": unbound, "Datapath_Binding": [datapath]}
+        elif recreated := [uuid for uuid in unbound if named.get(ports[uuid]["logical_port"], uuid) != uuid]:
+            yield {"Port_Binding": recreated}
+
+
+def _ports_by_datapath(present: Tables) -> dict[str, dict[str, Columns]]:
+    found: dict[str, dict[str, Columns]] = {uuid: {} for uuid in present["Datapath_Binding"]}
+    for uuid, row in present["Port_Binding"].items():
+        found[row["datapath"]][uuid] = row
+    return found
+
+
+def wrong_keys(backup: Tables, present: Tables) -> Iterator[tuple[str, str, int]]:
+    """Yield the table, UUID and former tunnel key of each binding that ovn-northd has given another key."""
     wanted = {_nb_uuid(row): row["tunnel_key"] for row in backup["Datapath_Binding"].values()}
     yield from _rekeyed("Datapath_Binding", present["Datapath_Binding"], wanted, _nb_uuid)
     wanted = {row["logical_port"]: row["tunnel_key"] for row in backup["Port_Binding"].values()}
-    by_datapath: dict[str, dict[str, Columns]] = {}
-    for uuid, row in present["Port_Binding"].items():
-        by_datapath.setdefault(row["datapath"], {})[uuid] = row
-    for ports in by_datapath.values():
+    for ports in _ports_by_datapath(present).values():
         yield from _rekeyed("Port_Binding", ports, wanted, itemgetter("logical_port"))
 
 
