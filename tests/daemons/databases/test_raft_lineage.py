@@ -273,6 +273,10 @@ async def test_returning_member_that_wins_the_election_and_replaces_the_entries_
     signal_servers(site, "c1", "CONT")
     await eventually(lambda: events_of(site, "c3", "database.diverged") == EVERY_DATABASE, within_s=WITHIN_S)
     signal_servers(site, "c2", "CONT")
+    for host in ("c2", "c3"):  # a member serves its old content until its agent next reads the file
+        await eventually(
+            lambda host=host: events_of(site, host, "database.rewound") == EVERY_DATABASE, within_s=WITHIN_S
+        )
     await assert_members_agree(site, "foreign-lost")
     assert (await site.status("c3", Database.SB)).sid == member.sid, "the rewound member was replaced"
 
