@@ -5,6 +5,7 @@ Each case is a row of the table in docs/explanation/database-ha.md#traffic-while
 
 from __future__ import annotations
 
+import json
 import logging
 import re
 import time
@@ -116,9 +117,16 @@ def machines(breakable: Site) -> Iterator[Callable[[], Machine]]:
 
 def lose_databases(site: Site) -> None:
     """Power off the central host, and wait until both gateways have noticed."""
+    gateways = [site.lab.node(name) for name in ("g1", "g2")]
+    eventually_sync(lambda: all(map(_has_current_relay, gateways)), within_s=20)  # it lags after an earlier outage
     PowerOff(lab=site.lab, node="c1").inject()
-    for gateway in ("g1", "g2"):
-        eventually_sync(lambda gateway=gateway: _uses_copy(site.lab.node(gateway)), within_s=20)
+    eventually_sync(lambda: all(map(_uses_copy, gateways)), within_s=20)
+
+
+def _has_current_relay(node: Node) -> bool:
+    query = '["_Server", {"op": "select", "table": "Database", "where": [["connected", "==", false]]}]'
+    answer = node.run(["ovsdb-client", "--timeout=5", "query", "unix:/run/ovn/ovnsb_relay.sock", query]).checked()
+    return json.loads(answer.stdout) == [{"rows": []}]
 
 
 def _uses_copy(node: Node) -> bool:
