@@ -224,6 +224,18 @@ async def test_standby_is_promoted_with_all_data_and_the_old_active_becomes_a_st
     assert (first.layout.database_file(Database.NB).parent / "ovnnb_db.db.former-2").stat().st_mode & 0o777 == 0o600
 
 
+async def test_start_fails_at_once_on_a_removed_host_and_works_after_it_has_joined_again(hosts: list[Machine]) -> None:
+    """Pacemaker promotes no host until every start has ended."""
+    _, removed = hosts
+    assert await removed.order("start") == STARTED
+    await removed.lose_power()
+    removed.layout.left_cluster_file.touch()
+    assert [await removed.order(action) for action in ("start", "stop")] == [1, 0]
+    removed.layout.cached_cluster_file.touch()
+    removed.boot()
+    assert await removed.order("start") == STARTED
+
+
 async def test_frozen_host_rejects_writes_until_it_is_promoted_again(hosts: list[Machine]) -> None:
     first, _ = hosts
     active = f"tcp:{first._cluster.address}:{Database.NB.client_port}"
