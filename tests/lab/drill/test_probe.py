@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import os
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -11,7 +13,7 @@ from pathlib import Path
 import pytest
 from tests.waiting import complete_lines, eventually_sync
 
-from ovenbird_lab.drill.load import probe
+from ovenbird_lab.drill.load import load, probe
 
 pytestmark = pytest.mark.lab
 
@@ -110,3 +112,27 @@ def test_outage_is_not_a_break(running: Running) -> None:
     lost = dict(running.parts("udp", "sent")).keys() - dict(running.parts("udp", "received")).keys()
     assert len(lost) > 100
     assert running.parts("tcp", "breaks") == []
+
+
+class Flaky:
+    """A host on which probes fail to start a number of times, as they do while a workload does not exist."""
+
+    failures = 0
+
+    def node(self, _name: str) -> Flaky:
+        return self
+
+    def popen(self, argv, **options) -> subprocess.Popen:
+        self.failures -= 1
+        isolated = ["unshare", "-n", "sh", "-c", 'ip link set lo up; exec "$@"', "sh", *argv]
+        return subprocess.Popen(["false"] if self.failures >= 0 else isolated, **options)
+
+
+def test_probe_resumes_after_a_long_outage_of_its_host(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(load, "POLL_S", 0.002)
+    host = Flaky()
+    with load.Load(host, [load.Stream(name="icmp", node="h1", workload="", target="127.0.0.1")]) as running:
+        eventually_sync(lambda: running.received("icmp"), within_s=10)
+        host.failures = 2**32 // load.GENERATION + 1
+        os.killpg(*running.pids().values(), signal.SIGKILL)
+        eventually_sync(lambda: running.received("icmp")[-1][0] // load.GENERATION == 1, within_s=30)

@@ -79,7 +79,9 @@ class _Probe:
     streams: tuple[Stream, ...]
     output: Path
     process: subprocess.Popen[bytes] | None = None
-    generation: int = -1
+    generation: int = 0
+    written: int = 0
+    """Bytes of output from earlier generations."""
     failures: list[str] = field(default_factory=list)
     scanned: int = 0
     """Bytes of output that `last_replies_ns` has already read."""
@@ -236,7 +238,9 @@ class Load:
         return _Probe(place, streams, Path(self._directory.name) / f"{number}.jsonl")
 
     def _start(self, one: _Probe) -> None:
-        one.generation += 1
+        # Attempts that failed must not count: a long outage would exhaust the 32-bit sequence numbers.
+        if one.output.exists() and (written := one.output.stat().st_size) > one.written:
+            one.generation, one.written = one.generation + 1, written
         given = {
             "interval_ms": self.interval_ms,
             "duration_s": MAX_DURATION_S,
