@@ -1,6 +1,6 @@
 """The checks of a soak test. They get observations and the time, and return violations. Pure.
 
-Every bound is tens of seconds, so that a busy machine does not break it.
+Every bound is tens of seconds, so that a slow machine does not break it.
 """
 
 from __future__ import annotations
