@@ -5,7 +5,6 @@ Each case is a row of the table in docs/explanation/database-ha.md#traffic-while
 
 from __future__ import annotations
 
-import json
 import logging
 import re
 import time
@@ -118,15 +117,17 @@ def machines(breakable: Site) -> Iterator[Callable[[], Machine]]:
 def lose_databases(site: Site) -> None:
     """Power off the central host, and wait until both gateways have noticed."""
     gateways = [site.lab.node(name) for name in ("g1", "g2")]
-    eventually_sync(lambda: all(map(_has_current_relay, gateways)), within_s=20)  # it lags after an earlier outage
+    # A relay lags after an earlier outage.
+    eventually_sync(lambda: all(_has_current_relay(site, each) for each in gateways), within_s=20)
     PowerOff(lab=site.lab, node="c1").inject()
     eventually_sync(lambda: all(map(_uses_copy, gateways)), within_s=20)
 
 
-def _has_current_relay(node: Node) -> bool:
-    query = '["_Server", {"op": "select", "table": "Database", "where": [["connected", "==", false]]}]'
-    answer = node.run(["ovsdb-client", "--timeout=5", "query", "unix:/run/ovn/ovnsb_relay.sock", query]).checked()
-    return json.loads(answer.stdout) == [{"rows": []}]
+def _has_current_relay(site: Site, node: Node) -> bool:
+    """Compare the contents, because a relay calls itself connected for 30 s after it has lost its source."""
+    relay = ["ovn-sbctl", "--timeout=5", "--no-leader-only", "--db=unix:/run/ovn/ovnsb_relay.sock"]
+    known = node.run([*relay, "--bare", "--columns=ip", "list", "MAC_Binding"]).checked().stdout.split()
+    return set(known) == {row["ip"] for row in site.sb("MAC_Binding", "ip")}
 
 
 def _uses_copy(node: Node) -> bool:
@@ -218,7 +219,8 @@ def test_known_neighbors_stay_reachable_if_sb_returns_to_a_compute_host_before_t
     assert not stopped({address: partial(ping, vm1, address) for address in (OUTSIDE, known.address)})
     lose_databases(site)
     assert not _lost_pings(vm1, round(REPEAT_S) + 2, known)  # until the gateway has repeated its bindings
-    Partition(lab=site.lab, nodes=("g1", "g2"), peers=("c1",)).inject()
+    delay = Partition(lab=site.lab, nodes=("g1", "g2"), peers=("c1",))
+    delay.inject()
     site.lab.power_on("c1")
 
     def has_lost_bindings() -> bool:
@@ -229,6 +231,12 @@ def test_known_neighbors_stay_reachable_if_sb_returns_to_a_compute_host_before_t
 
     eventually_sync(has_lost_bindings, within_s=30)
     assert ping(vm1, OUTSIDE) and ping(vm1, known.address)
+
+    delay.heal()
+    eventually_sync(
+        lambda: not any(_agent_flows(site, node) for node in ("n1", "n2", "g1", "g2")), within_s=40, every_s=1
+    )
+    assert ping(vm1, OUTSIDE) and ping(vm1, known.address), "OVN resolves them again"
 
 
 def test_changed_neighbors_are_learned_unless_they_stay_silent(
