@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import itertools
 import json
@@ -12,6 +13,7 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -19,6 +21,8 @@ from tests.interfaces.central import Central, describe
 from tests.waiting import eventually_sync
 
 from ovenbird.api.hosts import join_limits
+from ovenbird.api.hosts.join import make_join_app
+from ovenbird.api.server import serve_tls
 from ovenbird.client.client import Client
 from ovenbird.install.join import join_cluster
 from ovenbird.install.this_host import ThisHost
@@ -26,9 +30,10 @@ from ovenbird.model.cluster import JOIN_PORT, KEY_FILES, Cluster, Database, Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import HostFacts
-from ovenbird.pki.ca import CertificateAuthority
+from ovenbird.pki.ca import CertificateAuthority, new_key, request
 from ovenbird.pki.certificate_renewal import create_first_keys, inspect_certificate
 from ovenbird.pki.join_client import JoinClient, request_central
+from ovenbird.pki.key_files import write_host
 from ovenbird.pki.tokens import Token, read_token
 from ovenbird.plan.objects.rows import row_uuid
 
@@ -108,6 +113,23 @@ class NewHost:
         """Write the heartbeat that its agent would write."""
         facts = HostFacts(certificate=replace(inspect_certificate(self.layout.keys), **changes)).to_text()
         self.site.put("Node", self.name, name=self.name, heartbeat_s=int(time.time()), facts=facts)
+
+
+def write_keys(directory: Path, authority: CertificateAuthority, host: str, address: str) -> Path:
+    key = new_key()
+    certificate = authority.sign(request(key, host), host, address)
+    write_host(directory, key=key, certificate=certificate, trusted=authority.certificate)
+    return directory
+
+
+async def serve_greeting(address: str, keys: Path) -> None:
+    """Serve the join endpoint of the cluster `blue` without a database, which is enough to verify its CA."""
+    cluster = Cluster(name="blue", hosts=(), declared=True, tls=str(keys))
+    empty = SimpleNamespace(replica=SimpleNamespace(table=lambda _name: {}))
+    service: Any = SimpleNamespace(
+        cluster=cluster, store=SimpleNamespace(state=SimpleNamespace(cluster="loaded"), synced=False), nb=empty
+    )
+    await serve_tls(make_join_app(service, lambda *_: asyncio.sleep(0)), address, keys)
 
 
 def refusal(action: Callable[..., Any], *args: Any) -> str:

@@ -24,7 +24,7 @@ from urllib.parse import urlsplit
 import pytest
 from tests.interfaces.central import Central, describe
 from tests.interfaces.command import PROGRAM, Done, ovenbird
-from tests.interfaces.hosts.test_removal import write_keys
+from tests.interfaces.joining import write_keys
 from tests.waiting import eventually_sync
 
 from ovenbird.api.app import calls_of

@@ -5,16 +5,11 @@ from __future__ import annotations
 import asyncio
 import random
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any
 
 import pytest
-from tests.interfaces.hosts.test_removal import write_keys
+from tests.interfaces.joining import serve_greeting, write_keys
 from tests.waiting import eventually
 
-from ovenbird.api.hosts.join import make_join_app
-from ovenbird.api.server import serve_tls
-from ovenbird.model.cluster import Cluster
 from ovenbird.model.errors import OvenbirdError, Refused, UserError
 from ovenbird.model.layout import Layout
 from ovenbird.pki.ca import CertificateAuthority, fingerprint
@@ -37,12 +32,7 @@ async def test_token_is_used_only_if_the_certificate_is_unusable(tmp_path: Path)
     now, before = CertificateAuthority.new("blue"), CertificateAuthority.new("blue")
     keys = write_keys(tmp_path / "central", now, "c1", address)
     write_cas(keys, now)
-    cluster = Cluster(name="blue", hosts=(), declared=True, tls=str(keys))
-    empty = SimpleNamespace(replica=SimpleNamespace(table=lambda _name: {}))
-    service: Any = SimpleNamespace(
-        cluster=cluster, store=SimpleNamespace(state=SimpleNamespace(cluster="loaded"), synced=False), nb=empty
-    )
-    serving = asyncio.create_task(serve_tls(make_join_app(service, lambda *_: asyncio.sleep(0)), address, keys))
+    serving = asyncio.create_task(serve_greeting(address, keys))
 
     def join_client(authority: CertificateAuthority, invited: str = "h2") -> JoinClient:
         words = {"cluster": "blue", "host": invited, "doors": (address,), "secret": "s"}

@@ -6,17 +6,12 @@ import asyncio
 import random
 import socket
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any
 
 import pytest
-from tests.interfaces.hosts.test_removal import write_keys
-from tests.interfaces.joining import joinable
+from tests.interfaces.joining import joinable, serve_greeting, write_keys
 from tests.waiting import eventually
 
 from ovenbird.agent import cluster_config
-from ovenbird.api.hosts.join import make_join_app
-from ovenbird.api.server import serve_tls
 from ovenbird.model.cluster import JOIN_PORT, Cluster, Database
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client
@@ -35,12 +30,7 @@ async def test_request_is_repeated_when_the_endpoint_closes_the_connection(tmp_p
         stopping.settimeout(10)
         greeting = asyncio.create_task(asyncio.to_thread(JoinClient(token).verify_cluster))
         (await asyncio.to_thread(stopping.accept))[0].close()
-    cluster = Cluster(name="blue", hosts=(), declared=True, tls=str(keys))
-    empty = SimpleNamespace(replica=SimpleNamespace(table=lambda _name: {}))
-    service: Any = SimpleNamespace(
-        cluster=cluster, store=SimpleNamespace(state=SimpleNamespace(cluster="loaded"), synced=False), nb=empty
-    )
-    serving = asyncio.create_task(serve_tls(make_join_app(service, lambda *_: asyncio.sleep(0)), address, keys))
+    serving = asyncio.create_task(serve_greeting(address, keys))
     try:
         assert (await greeting)["certificate"] == authority.certificate
     finally:

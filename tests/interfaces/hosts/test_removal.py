@@ -11,18 +11,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.interfaces.joining import joinable
+from tests.interfaces.joining import joinable, write_keys
 
 from ovenbird.model.cluster import JOIN_PORT, KEY_FILES
-from ovenbird.pki.ca import CertificateAuthority, new_key, request
-from ovenbird.pki.key_files import write_host
-
-
-def write_keys(directory: Path, authority: CertificateAuthority, host: str, address: str) -> Path:
-    key = new_key()
-    certificate = authority.sign(request(key, host), host, address)
-    write_host(directory, key=key, certificate=certificate, trusted=authority.certificate)
-    return directory
+from ovenbird.pki.ca import CertificateAuthority
 
 
 def ask_to_leave(address: str, trusted: Path, own: Path | None, source: str = "127.0.0.1", **body: str) -> Any:

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from tests.interfaces.central import Central, central
 from tests.interfaces.command import ovenbird
-from tests.interfaces.hosts.test_removal import write_keys
+from tests.interfaces.joining import write_keys
 from tests.waiting import eventually, eventually_sync
 
 from ovenbird.api.monitoring.monitors import Monitors, monitor_routes

@@ -115,22 +115,13 @@ class Seeder:
             return self._taken
         if only_if_empty:
             query.wait("Datapath_Binding", where=[])
-            await client.transact(
-                query, timeout_s=WRITE_S
-            )  # before the lock, so as not to disturb a working ovn-northd
+            # Before the lock, so as not to disturb a working ovn-northd.
+            await client.transact(query, timeout_s=WRITE_S)
         self._rows = self._rows or await asyncio.to_thread(_decoded, client.schema, self._backup)
         await client.lock(NORTHD_LOCK).steal()
         present = await self._present(query)
-        if self._corrects_keys and (recreated := list(recreated_rows(self._rows, present))):
-            for uuids in recreated:
-                await client.transact(_deletion(client.schema, uuids), timeout_s=WRITE_S)
-            present = await self._present(Transaction())
-        if self._corrects_keys and (wrong := list(wrong_keys(self._rows, present))):
-            txn = Transaction(_COMMENT)
-            for table, uuid, key in wrong:
-                txn.update(table, {"tunnel_key": key}, uuid=uuid)
-            await client.transact(txn, timeout_s=WRITE_S)
-            present = await self._present(Transaction())
+        if self._corrects_keys:
+            present = await self._correct(present)
         registered = {row["name"]: uuid for uuid, row in present["Chassis"].items()}
         seeded = {row["name"] for row in present["Chassis"].values() if RESTORED_KEY in row["external_ids"]}
         missing, taken = still_missing(self._rows, present)
@@ -143,6 +134,20 @@ class Seeder:
         await client.transact(txn, timeout_s=WRITE_S)
         self._seeded_in, self._taken = session, taken
         return taken
+
+    async def _correct(self, present: dict[str, dict[str, Row]]) -> dict[str, dict[str, Row]]:
+        """Undo what ovn-northd did after an interrupted restore, and return the rows that are present then."""
+        if recreated := list(recreated_rows(self._rows, present)):
+            for uuids in recreated:
+                await self._client.transact(_deletion(self._client.schema, uuids), timeout_s=WRITE_S)
+            present = await self._present(Transaction())  # their keys are free now
+        if wrong := list(wrong_keys(self._rows, present)):
+            txn = Transaction(_COMMENT)
+            for table, uuid, key in wrong:
+                txn.update(table, {"tunnel_key": key}, uuid=uuid)
+            await self._client.transact(txn, timeout_s=WRITE_S)
+            present = await self._present(Transaction())
+        return present
 
     async def _present(self, query: Transaction) -> dict[str, dict[str, Row]]:
         first = len(query)
@@ -158,7 +163,7 @@ def _deletion(schema: Schema, doomed: Mapping[str, Sequence[str]]) -> Transactio
     for table in schema.tables.values():
         for name, column in table.columns.items():
             uuids = doomed.get(column.ref_table or "", ())
-            if column.minimum or column.is_optional:
+            if column.minimum or column.is_optional:  # the row belongs to its target; a set only lists members
                 for uuid in uuids:
                     txn.delete(table.name, where=[(name, "includes", uuid)])
             elif uuids:

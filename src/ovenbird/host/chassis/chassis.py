@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from ovenbird.host.addresses import networkd
 from ovenbird.host.addresses.host_addresses import HostAddresses
@@ -191,9 +191,9 @@ class Chassis:
         """Return the localnet ports that ovn-controller has connected to this host's bridges."""
         return set(localnet_ports(self.replica) if self.replica is not None else ())
 
-    def workloads(self) -> dict[str, str]:
+    def workloads(self) -> Mapping[str, str]:
         """Return the logical ports that are plugged in on this host, each with its interface name."""
-        return dict(workload_interfaces(self.replica)) if self.replica is not None else {}
+        return workload_interfaces(self.replica) if self.replica is not None else {}
 
     def port_number(self, interface: str) -> int:
         """Return an interface's OpenFlow port number, or 0 if it has none yet."""

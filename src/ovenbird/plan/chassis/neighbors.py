@@ -10,6 +10,7 @@ import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address, ip_address
+from itertools import islice
 
 from ovenbird.plan.gateways.neighbors import MacBinding
 
@@ -55,7 +56,8 @@ def to_share(bindings: Iterable[MacBinding], ports: Mapping[str, RouterPort], si
     and can store them again.
     """
     active = sorted((one for one in bindings if one.port in ports), key=lambda one: -one.at_ms)
-    return [neighbor for one in active if (neighbor := _neighbor(one, ports[one.port], since_ms))][:MAX_BINDINGS]
+    neighbors = (_neighbor(one, ports[one.port], since_ms) for one in active)
+    return list(islice(filter(None, neighbors), MAX_BINDINGS))
 
 
 def _neighbor(binding: MacBinding, port: RouterPort, since_ms: int) -> Neighbor | None:
