@@ -113,6 +113,14 @@ class Machine:
         )
         return done.returncode
 
+    async def start(self) -> None:
+        """Start the resource, again if the servers were not running in time."""
+
+        async def starts() -> bool:
+            return await self.order("start") == STARTED
+
+        await eventually(starts, within_s=60)
+
     def score(self) -> int | None:
         for part in self._parts:
             if part.done():
@@ -187,7 +195,8 @@ async def test_standby_is_promoted_with_all_data_and_the_old_active_becomes_a_st
     first, second = hosts
     active = f"tcp:{first._cluster.address}:{Database.NB.client_port}"
     assert [await one.order("monitor") for one in hosts] == [NOT_RUNNING, NOT_RUNNING]
-    assert [await one.order("start") for one in hosts] == [0, 0]
+    for one in hosts:
+        await one.start()
     assert [await one.order("monitor") for one in hosts] == [STARTED, STARTED]
     await eventually(lambda: first.score() == 100, within_s=10)
     assert second.score() is None
@@ -218,28 +227,26 @@ async def test_standby_is_promoted_with_all_data_and_the_old_active_becomes_a_st
     assert await count(active) == 4
 
     first.boot()
-    assert await first.order("start") == 0
+    await first.start()
     await eventually(lambda: first.score() == 50, within_s=20)
     assert await first.switches() == 4
     assert (first.layout.database_file(Database.NB).parent / "ovnnb_db.db.former-2").stat().st_mode & 0o777 == 0o600
 
 
-async def test_start_fails_at_once_on_a_removed_host_and_works_after_it_has_joined_again(hosts: list[Machine]) -> None:
+async def test_start_fails_on_a_host_without_servers_and_works_once_they_run(hosts: list[Machine]) -> None:
     """Pacemaker promotes no host until every start has ended."""
-    _, removed = hosts
-    assert await removed.order("start") == STARTED
-    await removed.lose_power()
-    removed.layout.left_cluster_file.touch()
-    assert [await removed.order(action) for action in ("start", "stop")] == [1, 0]
-    removed.layout.cached_cluster_file.touch()
-    removed.boot()
-    assert await removed.order("start") == STARTED
+    _, host = hosts
+    await host.start()
+    await host.lose_power()
+    assert [await host.order(action) for action in ("start", "stop", "monitor")] == [1, 0, NOT_RUNNING]
+    host.boot()
+    await host.start()
 
 
 async def test_frozen_host_rejects_writes_until_it_is_promoted_again(hosts: list[Machine]) -> None:
     first, _ = hosts
     active = f"tcp:{first._cluster.address}:{Database.NB.client_port}"
-    assert await first.order("start") == 0
+    await first.start()
     await eventually(lambda: first.score() == 100, within_s=10)
     assert await first.order("promote") == 0
     await eventually(first.tier.guard.up.is_set, within_s=10)
@@ -279,7 +286,7 @@ async def test_replica_keeps_replicating_after_a_schema_upgrade(
         before.setitem(SCHEMAS, Database.NB, older(Database.NB, tmp_path))
         for host in hosts:
             host.boot()
-            assert await host.order("start") == 0
+            await host.start()
         await eventually(lambda: first.score() == 100, within_s=10)
     assert await first.order("promote") == 0
     await eventually(lambda: second.score() == 50, within_s=20)
@@ -306,7 +313,7 @@ async def test_returning_host_reports_its_unreplicated_changes(
 ) -> None:
     first, second = hosts
     for host in hosts:
-        assert await host.order("start") == 0
+        await host.start()
     await eventually(lambda: first.score() == 100, within_s=10)
     assert await first.order("promote") == 0
     await declare(first, revision=1, name="known")
@@ -337,7 +344,7 @@ async def test_returning_host_reports_its_unreplicated_changes(
 async def test_active_host_that_was_reverted_to_a_snapshot_does_not_resume(hosts: list[Machine]) -> None:
     first, second = hosts
     for host in hosts:
-        assert await host.order("start") == 0
+        await host.start()
     await eventually(lambda: first.score() == 100, within_s=10)
     assert await first.order("promote") == 0
     await eventually(lambda: second.score() == 50, within_s=20)

@@ -71,6 +71,17 @@ kind: FloatingIP
 name: vm
 spec: {{network: public, address: {FLOATING_IP}, port: vm}}
 """
+SLOW_RESOURCE = """
+<primitive id="slow" class="ocf" provider="heartbeat" type="Delay">
+  <instance_attributes id="slow-parameters">
+    <nvpair id="slow-start" name="startdelay" value="70"/>
+    <nvpair id="slow-stop" name="stopdelay" value="0"/>
+    <nvpair id="slow-monitor" name="mondelay" value="0"/>
+  </instance_attributes>
+  <operations><op id="slow-start-operation" name="start" interval="0" timeout="120s"/></operations>
+</primitive>
+"""
+"""Another application's resource, whose start takes longer than the `failure-timeout` of the databases."""
 OUTAGE_LIMIT_S = 5.0
 """Generous for a busy machine, but less than a failover of the databases and the controller."""
 
@@ -163,6 +174,35 @@ def test_change_is_refused_with_the_reason_while_the_active_hosts_disk_is_full(l
             text = f"kind: Network\nname: n{number}\nspec: {{cidr: 10.7.{number}.0/24}}"
             api.post("/v1/apply", {"documents": [{"file": "test", "text": text}]})
     assert (caught.value.code, "write failed" in caught.value.evidence) == ("cannot_write", True)
+
+
+@pytest.mark.topology(Topology.of(THREE_HOSTS))
+def test_host_without_database_servers_does_not_delay_a_failover_and_is_a_standby_once_they_run(lab: Lab) -> None:
+    first = eventually_sync(lambda: active(lab), within_s=60, every_s=1)
+    broken, survivor = (node for name, node in lab.nodes.items() if name != first)
+    lab.power_off(broken.name)
+    lab.power_on(broken.name, agent=False)
+    eventually_sync(lambda: f"Starting {broken.name}" in resources(survivor), within_s=60, every_s=0.5)
+    PowerOff(lab=lab, node=first, limit_s=300).inject()
+    eventually_sync(lambda: f"Promoted {survivor.name}" in resources(survivor), within_s=40, every_s=1)
+    start_agent(broken)
+    eventually_sync(lambda: f"Unpromoted {broken.name}" in resources(survivor), within_s=25, every_s=1)
+
+
+@pytest.mark.topology(Topology.of(TWO_HOSTS))
+def test_host_that_demotes_itself_while_pacemaker_is_busy_for_over_a_minute_is_replaced(lab: Lab) -> None:
+    node = lab.nodes[eventually_sync(lambda: active(lab), within_s=60, every_s=1)]
+    assert node.run(["cibadmin", "--create", "--scope", "resources", "--xml-text", SLOW_RESOURCE]).ok
+    eventually_sync(lambda: "Starting" in resources(node), within_s=30, every_s=0.5)
+    assert node.run(["nft", "flush", "set", "inet", "ovenbird_lease", "held"]).ok
+    eventually_sync(lambda: not Host(node).path("/run/ovenbird/databases-active").exists(), within_s=10)
+    successor = lab.nodes[eventually_sync(lambda: active(lab), within_s=120, every_s=1)]
+    eventually_sync(lambda: lab.spec.address in Host(successor).local_addresses(), within_s=10)
+
+
+def resources(node: Node) -> str:
+    """Return Pacemaker's status, with each instance of a clone on its own line."""
+    return " ".join(node.run(["crm_mon", "--one-shot", "--show-detail", "--pending"]).stdout.split())
 
 
 def gateway(api: Client) -> str:

@@ -121,8 +121,8 @@ def _address_constraints() -> Iterator[Element]:
 def _only_on_central_hosts(site: Site) -> Element:
     """Return the constraint that keeps the databases off the other nodes of an externally managed Pacemaker.
 
-    On a node that has not joined yet, their start would hang and block the promotion that its `join` needs. Merging
-    only adds hosts, so a host with an outdated configuration cannot ban the active one.
+    On a node that has not joined, their start would fail every minute. Merging only adds hosts, so a host with an
+    outdated configuration cannot ban the active one.
     """
     constraint = Element("rsc_location", {"id": ON_CENTRALS, "rsc": CLONE})
     rule = SubElement(constraint, "rule", {"id": f"{ON_CENTRALS}-rule", "score": "-INFINITY", "boolean-op": "and"})
