@@ -14,9 +14,12 @@ import pytest
 from tests.lab.labs import Topology
 from tests.waiting import complete_lines, eventually
 
+from ovenbird.host.chassis.chassis import SWITCH_READY
+from ovenbird.host.chassis.startup_gate import LIFETIME_S, SWITCH_RELEASED
 from ovenbird.ovsdb import Client, DuplicateUuid, Replica, Transaction
 from ovenbird.plan.objects.rows import row_uuid
 from ovenbird_lab.lab.lab import Lab
+from ovenbird_lab.lab.node import start_agent
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(Topology.sized(central=1, gateways=1, computes=2))]
 READY_S = 30
@@ -32,6 +35,12 @@ NB_DHCP = (
     'options="lease_time"="3600" "server_id"="192.168.1.1" "server_mac"="02:00:00:00:01:01" "router"="192.168.1.1"'
     ' "mtu"="1400"',
 )  # fmt: skip
+SLOW_ETHTOOL = """set -e
+real=$(command -v ethtool)
+mount -t tmpfs none /usr/local/sbin
+printf '#!/bin/sh\\nsleep 6\\nexec %s "$@"\\n' "$real" > /usr/local/sbin/ethtool
+chmod +x /usr/local/sbin/ethtool
+"""
 
 
 @pytest.fixture(scope="module")
@@ -358,6 +367,29 @@ async def test_restarted_gateway_attracts_no_traffic_before_it_has_flows(lab: La
             held.signal(signal.SIGCONT)  # unless the agent has replaced it already
         await eventually(lambda: len(events(lab, "g1", "switch.released")) > before, within_s=15)
         assert "actions=drop" not in gateway.run(shut).stdout
+
+
+async def test_tunnels_stay_blocked_while_a_booting_gateway_is_slow_to_set_up_its_links(lab: Lab):
+    lab.power_off("g1")
+    lab.power_on("g1", agent=False)
+    gateway, before = lab.node("g1"), {name: len(events(lab, "g1", name)) for name in (SWITCH_READY, SWITCH_RELEASED)}
+
+    def is_blocked() -> bool:
+        return "actions=drop" in gateway.run(["ovs-ofctl", "dump-flows", "br-phy", "udp,tp_dst=6081"]).stdout
+
+    def logged(name: str) -> list[dict[str, Any]]:
+        return events(lab, "g1", name)[before[name] :]
+
+    gateway.run(["sh", "-c", SLOW_ETHTOOL]).checked(subject="g1")
+    try:
+        start_agent(gateway)
+        await eventually(is_blocked, within_s=READY_S)
+        await eventually(lambda: not is_blocked() or logged(SWITCH_READY), within_s=60)
+        assert logged(SWITCH_READY), "the tunnels opened before the links were set up"
+        assert logged(SWITCH_READY)[0]["took_ms"] > 1000 * (LIFETIME_S + 1)
+    finally:
+        gateway.run(["umount", "--lazy", "/usr/local/sbin"])
+    await eventually(lambda: logged(SWITCH_RELEASED), within_s=READY_S)
 
 
 def address_of(lab: Lab, node: str) -> str:

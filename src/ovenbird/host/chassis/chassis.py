@@ -62,7 +62,7 @@ from ovenbird.process.daemons.daemon import DaemonSpec, Running
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
 from ovenbird.process.system.keys import tls_of
 from ovenbird.process.system.ruleset import RulesetMonitor
-from ovenbird.process.tasks import task_health
+from ovenbird.process.tasks import first_of, task_health
 
 SWITCH_SET = "switch.set"
 SWITCH_REPAIRED = "switch.repaired"
@@ -382,7 +382,7 @@ class Chassis:
             await self._ensure_links()
         else:
             await self._gate.block_tunnels_only()
-            await self._ensure_links()
+            await first_of(self._ensure_links(), self._gate.keep_blocked())
             with task_health.step("ovn-controller to install its flows; the tunnels stay closed until then"):
                 await self._gate.release(running)
             if daemon.find(self.vswitchd_spec) != running:

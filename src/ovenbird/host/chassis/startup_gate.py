@@ -21,12 +21,13 @@ ignores it, but one that its monitor restarts is held too.
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import math
 import re
 import time
 from collections.abc import Callable, Collection, Iterable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 
 from ovenbird.host.switch.database import bfd_interfaces, remote_address, remote_chassis, root_row
@@ -211,7 +212,7 @@ class StartupGate:
         if not _is_running(held):
             return
         if self._is_held and (first := self._undeclared_peers() | self._gateways):
-            async with paused(self._controller):
+            async with paused(self._controller) if daemon.find(self._controller) else nullcontext():
                 await (self._try_to_block(first.values()) if self._tunnels_blocked else self._open())
                 await self._wait_for_gateways(first)
         await self._open()
@@ -227,9 +228,18 @@ class StartupGate:
             count = await self._flow_count()
             stable = stable + 1 if count == last and count > 0 else 0
             last = count
-            if self._tunnels_blocked and time.monotonic() - self._renewed_s >= RENEW_S:
-                await self._try_to_block()
+            await self._renew()
         return last
+
+    async def keep_blocked(self) -> None:
+        """Renew the tunnel block until cancelled, because setting up the links can take longer than it lasts."""
+        while True:
+            await asyncio.sleep(RENEW_S / 3)
+            await self._renew()
+
+    async def _renew(self) -> None:
+        if self._tunnels_blocked and time.monotonic() - self._renewed_s >= RENEW_S:
+            await self._try_to_block()
 
     def _undeclared_peers(self) -> dict[str, str]:
         """Return the tunnel endpoints of the chassis that may be gateways, although they are not declared."""
