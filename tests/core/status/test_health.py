@@ -53,6 +53,7 @@ from ovenbird.plan.status.observation import (
     UnlearnedAddress,
 )
 from ovenbird.plan.status.reason import UNKNOWN_GRACE_S
+from ovenbird.plan.status.rules.databases import database_rules
 
 L, F, D, A, U = (
     MemberState.LEADER,
@@ -578,3 +579,11 @@ def test_gateway_is_unhealthy_only_for_routers_of_that_physical_network():
         "",
         "next hop of public: silent",
     )
+
+
+def test_member_of_another_raft_cluster_is_blamed_on_neither_the_network_nor_a_lost_member():
+    view = database()
+    apart = replace(view.members[2], cid=OTHER_CID, state=MemberState.DISCONNECTED)
+    members = (*view.members[:2], apart)
+    seen = listed(members=members, listed=(*members[:2], replace(FORMER, host="c3")))
+    assert [one.rule for one in database_rules(seen)] == ["database.two_clusters"]

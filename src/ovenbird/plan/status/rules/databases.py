@@ -31,7 +31,8 @@ def database_rules(snapshot: Snapshot) -> Iterator[Reason]:
             continue
         yield from _quorum(database, snapshot.observer)
         yield from _members(database, is_overloaded=is_overloaded(snapshot))
-        yield from _stale_members(database)
+        if not _is_split(database):  # the members of the other cluster look like lost ones
+            yield from _stale_members(database)
         yield from _consistency(database)
         yield from _withdrawn(database)
     yield from _two_members(snapshot)
@@ -80,7 +81,7 @@ def _quorum(database: DatabaseView, observer: str) -> Iterator[Reason]:
         yield degraded("database.two_leaders", name, f"{name}: {_hosts(leaders)} each claim to be the leader", hint).on(
             *_names(leaders)
         )
-    if len({member.cid for member in database.members if member.cid}) > 1:
+    if _is_split(database):
         ids = ", ".join(f"{member.host} {member.cid[:8]}" for member in database.members if member.cid)
         yield degraded(
             "database.two_clusters",
@@ -90,6 +91,10 @@ def _quorum(database: DatabaseView, observer: str) -> Iterator[Reason]:
             f"file and /var/lib/ovenbird/replaced-{name}.cids away, and run `systemctl start ovenbird`; the host then "
             "joins the other cluster",
         ).on(*(member.host for member in database.members if member.cid))
+
+
+def _is_split(database: DatabaseView) -> bool:
+    return len({member.cid for member in database.members if member.cid}) > 1
 
 
 def quorum_hint(database: DatabaseView) -> str:
@@ -115,8 +120,10 @@ def _members(database: DatabaseView, *, is_overloaded: bool) -> Iterator[Reason]
     ):
         return  # the quorum rule has already reported these members
     name = database.name
+    serving = {one.cid for one in database.members_in(MemberState.LEADER, MemberState.FOLLOWER)}
     for member in database.members_in(MemberState.DISCONNECTED, MemberState.ABSENT):
-        if member.host in database.withdrawn:
+        # The network is not why a member of another cluster is disconnected.
+        if member.host in database.withdrawn or (_is_split(database) and member.cid and member.cid not in serving):
             continue
         yield degraded("database.member_missing", name, f"{name}: {_states([member])}", _member_hint(member)).on(
             member.host
