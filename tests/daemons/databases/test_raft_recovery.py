@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -119,3 +120,28 @@ async def test_excluded_hosts_that_return_together_never_serve_the_old_cluster(s
     assert [len(await site.cids(database)) for database in Database] == [1, 1, 1]
     for name, count in before.items():  # a member of the old cluster would have become ready too
         assert len(site.events(name, "database.ready")) - count <= len(Database)
+
+
+@pytest.mark.long
+async def test_host_of_the_recovery_that_is_reverted_to_an_earlier_snapshot_rejoins(site: Site, tmp_path: Path) -> None:
+    site.start()
+    await eventually(site.is_whole, within_s=20)
+    for name in ("c1", "c2", "c3"):
+        end(site, name)
+    disk, snapshot = site.layout("c1").root / "var/lib", tmp_path / "snapshot"
+    shutil.copytree(disk, snapshot, symlinks=True)
+    site.start("c1")
+    without = ("--without", "c2", "--without", "c3")
+    await eventually(lambda: recover(site, "c1", *without).get("recovered"), within_s=60)
+    site.start("c2", "c3")
+    await eventually(site.is_whole, within_s=90)
+    await add_switch(site, "after the recovery")
+    await eventually(lambda: all(site.layout("c2").replaced_clusters(one).exists() for one in Database), within_s=30)
+
+    end(site, "c1")
+    shutil.rmtree(disk)
+    snapshot.rename(disk)
+    site.start("c1")
+    await eventually(site.is_whole, within_s=90)
+    assert [len(await site.cids(database)) for database in Database] == [1, 1, 1]
+    assert await switches(site, "c1") == ["after the recovery"]

@@ -158,6 +158,7 @@ class Member:
                     self._watch_removed,
                     self._removal.run,
                     self._recovery.watch_request,
+                    partial(self._recovery.inherit_replaced, self.status, self._peer_reports),
                 )
             except* (_Rejoin, Damaged, Inconsistent, Withdrawn):
                 await self._archive()

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Collection
+from collections.abc import Awaitable, Callable, Collection, Set
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -22,9 +22,10 @@ from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import MemberReport
+from ovenbird.model.reports.raft_status import RaftStatus
 from ovenbird.ovsdb import Client, DeadlineExceeded, OvsdbError, Transaction, TransactionError, probe_server
 from ovenbird.plan.raft.bootstrap import PeerResponse
-from ovenbird.plan.raft.peer_reports import INCONSISTENT
+from ovenbird.plan.raft.peer_reports import INCONSISTENT, Reports, predecessors
 from ovenbird.plan.raft.recovery import DatabaseCopies, MemberCopy
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.command import run
@@ -35,6 +36,7 @@ from ovenbird.process.system.keys import tls_of
 PROBE_S = 2.0
 WRITE_S = 5.0
 CHECK_INTERVAL_S = 1.0
+INHERIT_INTERVAL_S = 5.0
 
 
 class RecoveryRequested(Exception):
@@ -121,7 +123,7 @@ class Recovery:
 
     @property
     def replaced(self) -> tuple[str, ...]:
-        """IDs of the clusters that this host has replaced with a new one."""
+        """IDs of the clusters that a recovery, on this or another host, has replaced with this member's cluster."""
         return tuple(self._replaced.read_text(encoding="ascii").split()) if self._replaced.exists() else ()
 
     async def watch_request(self) -> None:
@@ -136,7 +138,24 @@ class Recovery:
 
     def record_replaced(self, cid: str, index: int) -> None:
         """Record that this host replaces cluster `cid` with a new one, which has its entries up to `index`."""
-        write_atomically(self._replaced, "".join(f"{each}\n" for each in {*self.replaced, cid, f"{cid}@{index}"}))
+        self._record({cid, f"{cid}@{index}"})
+
+    async def inherit_replaced(
+        self, status: Callable[[], Awaitable[RaftStatus]], peer_reports: Callable[[], Awaitable[Reports]]
+    ) -> None:
+        """Copy the other members' records until all have reported, so that they outlive the host of the recovery."""
+        while True:
+            await asyncio.sleep(INHERIT_INTERVAL_S)
+            with suppress(OvsdbError, OSError):
+                if (own := await status()).is_serving:
+                    reports = await peer_reports()
+                    self._record(predecessors(reports, own.cid))
+                    if sum(one.cid == own.cid for one in reports.values()) >= len(own.members):
+                        return
+
+    def _record(self, records: Set[str]) -> None:
+        if not records <= (known := set(self.replaced)):
+            write_atomically(self._replaced, "".join(f"{each}\n" for each in known | records))
 
     async def is_file_replaced(self, file: Path, server: DaemonSpec) -> bool:
         """Whether a server that is not running yet would serve a cluster that another host has replaced.

@@ -47,8 +47,8 @@ Reports = Mapping[str, MemberReport]
 def member_report(status: RaftStatus, hosts: Mapping[str, str], replaced: Collection[str] = ()) -> MemberReport:
     """Return a host's report about its member.
 
-    `hosts` maps Raft addresses to central hosts. `replaced` has the IDs of the clusters that this host has replaced
-    with a new one.
+    `hosts` maps Raft addresses to central hosts. `replaced` has the IDs of the clusters that a recovery has
+    replaced with this one.
     """
     return MemberReport(
         status=status.status,
@@ -78,6 +78,12 @@ def replaced_cluster_ids(texts: Iterable[str], database: Database) -> frozenset[
     """Return the IDs of a database's former clusters that were replaced, from host reports of any age."""
     reports = (read_facts(text).databases.get(database.short, MemberReport()) for text in texts)
     return frozenset(cid for one in reports for cid in one.replaced or ())
+
+
+def predecessors(reports: Reports, cid: str) -> frozenset[str]:
+    """Return the records of the clusters that cluster `cid` has replaced, according to the reports of its members."""
+    records = (each for one in reports.values() if one.cid == cid for each in one.replaced or ())
+    return frozenset(each for each in records if each.isascii() and each.partition("@")[0] != cid)
 
 
 def recovered_at(reports: Reports, cid: str) -> int:
