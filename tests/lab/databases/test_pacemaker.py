@@ -184,9 +184,9 @@ def test_host_without_database_servers_does_not_delay_a_failover_and_is_a_standb
     lab.power_on(broken.name, agent=False)
     eventually_sync(lambda: f"Starting {broken.name}" in resources(survivor), within_s=60, every_s=0.5)
     PowerOff(lab=lab, node=first, limit_s=300).inject()
-    eventually_sync(lambda: f"Promoted {survivor.name}" in resources(survivor), within_s=40, every_s=1)
+    eventually_sync(lambda: f"Promoted {survivor.name}" in resources(survivor), within_s=20, every_s=1)
     start_agent(broken)
-    eventually_sync(lambda: f"Unpromoted {broken.name}" in resources(survivor), within_s=25, every_s=1)
+    eventually_sync(lambda: f"Unpromoted {broken.name}" in resources(survivor), within_s=10, every_s=1)
 
 
 @pytest.mark.topology(Topology.of(TWO_HOSTS))
