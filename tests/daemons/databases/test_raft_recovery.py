@@ -123,7 +123,7 @@ async def test_excluded_hosts_that_return_together_never_serve_the_old_cluster(s
 
 
 @pytest.mark.long
-async def test_host_of_the_recovery_that_is_reverted_to_an_earlier_snapshot_rejoins(site: Site, tmp_path: Path) -> None:
+async def test_old_disk_rejoins_after_the_host_of_the_recovery_was_reinstalled(site: Site, tmp_path: Path) -> None:
     site.start()
     await eventually(site.is_whole, within_s=20)
     for name in ("c1", "c2", "c3"):
@@ -137,6 +137,12 @@ async def test_host_of_the_recovery_that_is_reverted_to_an_earlier_snapshot_rejo
     await eventually(site.is_whole, within_s=90)
     await add_switch(site, "after the recovery")
     await eventually(lambda: all(site.layout("c2").replaced_clusters(one).exists() for one in Database), within_s=30)
+
+    lose_disk(site, "c1")
+    for database in Database:
+        site.layout("c1").replaced_clusters(database).unlink()
+    site.start("c1")
+    await eventually(site.is_whole, within_s=90)
 
     end(site, "c1")
     shutil.rmtree(disk)
