@@ -8,7 +8,7 @@ from tests.lab.cluster.test_check import nbctl
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import Degraded, Refused, UserError
-from ovenbird_lab.lab.faults import Kill, PowerOff, Stop
+from ovenbird_lab.lab.faults import Exit, Kill, PowerOff, Stop
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
@@ -54,16 +54,16 @@ def test_drift_is_not_repaired_during_a_pause_and_gateways_still_fail_over(break
     site.delete(("Network", "late"))
 
 
-@pytest.mark.parametrize("fault", [Kill, Stop])
-def test_paused_host_restarts_the_switch_that_carries_its_address(breakable: Site, fault) -> None:
+@pytest.mark.parametrize(("fault", "daemon"), [(Kill, "vswitchd"), (Stop, "vswitchd"), (Exit, "ovsdb-server")])
+def test_paused_host_restarts_the_switch_that_carries_its_address(breakable: Site, fault, daemon) -> None:
     site, node = breakable, breakable.lab.node("n1")
-    before = node.daemon("vswitchd")
+    before = node.daemon(daemon)
     assert site.cli("pause", "--for", "10m", "--reason", "new switch").status == 0
     try:
         eventually_sync(
             lambda: "agent.paused" in node.logs()["agent"].read_text().split("agent.resumed")[-1], within_s=10
         )
-        fault(lab=site.lab, node="n1", daemon="vswitchd").inject()
+        fault(lab=site.lab, node="n1", daemon=daemon).inject()
         eventually_sync(lambda: not before.is_alive and ping(site.workload("vm1"), OUTSIDE), within_s=30)
     finally:
         assert site.cli("resume").status == 0

@@ -238,7 +238,10 @@ class Chassis:
                 group.create_task(self._reconcile_settings(client, replica))
                 group.create_task(self._watch_changes(replica))
                 if underlay_bridge:
-                    group.create_task(suspend_pause_without_switch(self.vswitchd_spec, lambda: self.held is not False))
+                    database = self._database.spec if self.datapath is Datapath.NETDEV else None
+                    group.create_task(
+                        suspend_pause_without_switch(self.vswitchd_spec, database, lambda: self.held is not False)
+                    )
 
     async def run_vswitchd(self) -> None:
         """Keep ovs-vswitchd running, and restore addresses and links after each restart."""

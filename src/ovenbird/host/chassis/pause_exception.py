@@ -9,8 +9,9 @@ import asyncio
 import logging
 from collections.abc import Callable
 
-from ovenbird.model.reports.facts import State
+from ovenbird.model.reports.facts import Finding, State
 from ovenbird.process.agent_state import POLL_S, repair_pause
+from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec
 from ovenbird.process.daemons.hang_detector import HangDetector
 
@@ -20,15 +21,27 @@ IDLE_POLL_S = 1.0
 _log = logging.getLogger(__name__)
 
 
-async def suspend_pause_without_switch(vswitchd: DaemonSpec, is_starting: Callable[[], bool]) -> None:
-    """Allow repairs from a failure of ovs-vswitchd until its successor forwards. Run until cancelled."""
+async def suspend_pause_without_switch(
+    vswitchd: DaemonSpec, database: DaemonSpec | None, is_starting: Callable[[], bool]
+) -> None:
+    """Allow repairs from a failure of the switch until it forwards again. Run until cancelled.
+
+    `database` is the server of conf.db if the switch needs it: the userspace datapath forwards nothing without it.
+    """
     detector = HangDetector(vswitchd)
+
+    async def check() -> tuple[str, Finding]:
+        if database is not None and daemon.find(database) is None:
+            return database.name, Finding(State.BAD, "it is not running")
+        return vswitchd.name, await detector.check()
+
     try:
         while True:
-            if repair_pause.is_active and (finding := await detector.check()).state is State.BAD:
-                _log.warning(PAUSE_SUSPENDED, extra={"daemon": vswitchd.name, "evidence": finding.evidence})
+            name, finding = await check() if repair_pause.is_active else ("", Finding(State.OK))
+            if finding.state is State.BAD:
+                _log.warning(PAUSE_SUSPENDED, extra={"daemon": name, "evidence": finding.evidence})
                 repair_pause.is_suspended = True
-                while (await detector.check()).state is not State.OK or is_starting():
+                while (await check())[1].state is not State.OK or is_starting():
                     detector.kill_if_hung()
                     await asyncio.sleep(POLL_S)
                 repair_pause.is_suspended = False
