@@ -10,10 +10,12 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
+from weakref import WeakSet
 
 from tests.hosts.wires import UNDERLAY, Wires
 from tests.waiting import eventually_sync
 
+from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.lab.process import Completed, run
 
 BOOT_S = 180.0
@@ -36,6 +38,18 @@ _NSPAWN = (
     "--console=read-only",
     "--link-journal=no",
 )
+_MACHINES: WeakSet[Machine] = WeakSet()
+
+
+def save_journals(folder: Path) -> bool:
+    """Write the journal of each running machine to a folder, and return whether there was one."""
+    running = [machine for machine in _MACHINES if not machine.is_off]
+    for machine in running:
+        folder.mkdir(parents=True, exist_ok=True)
+        with suppress(OvenbirdError, AssertionError):  # it is frozen, or not up yet
+            journal = machine.run("journalctl", "--no-pager", "--output=short-iso-precise", timeout_s=20).stdout
+            (folder / f"{machine.name}.log").write_text(journal, encoding="utf-8")
+    return bool(running)
 
 
 class Machine:
@@ -63,6 +77,7 @@ class Machine:
         self._seen = dict(seen or {})
         self._process: subprocess.Popen[bytes] | None = None
         self._cgroups: list[Path] = []
+        _MACHINES.add(self)
         self.replace_disk()
 
     def snapshot(self, directory: Path) -> Path:

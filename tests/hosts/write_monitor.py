@@ -41,6 +41,7 @@ class MonitoredHost(Protocol):
 POLL_S = 0.05
 OVERLAP_S = 1.0
 """A host cannot lose the active role and regain it within this time, so a shorter gap means that both were active."""
+KEEPALIVE_S = 30
 NB_PORT = 6641
 _KEYS = "/etc/ovenbird/tls"
 _NEW_NET = 0x40000000  # CLONE_NEWNET, setns(2)
@@ -142,6 +143,9 @@ def _connect(machine: MonitoredHost, address: str, *, is_encrypted: bool = True)
         if _LIBC.setns(namespace.fileno(), _NEW_NET):
             raise OSError(ctypes.get_errno(), "setns")
     plain = socket.create_connection((address, NB_PORT), timeout=0.5)
+    # An expired lease can drop the server's FIN. Probe only when any late response would have arrived.
+    plain.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_S)
     if not is_encrypted:
         return plain
     context = ssl.create_default_context()
