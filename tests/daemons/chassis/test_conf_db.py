@@ -1,4 +1,4 @@
-"""Preparation of the Open vSwitch database before its server starts."""
+"""Preparation of the Open vSwitch database, and the first write to it."""
 
 import json
 import subprocess
@@ -6,8 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from ovenbird.host.switch.daemons import VSWITCH_SCHEMA, ensure_conf_db
+from ovenbird.host.switch.daemons import VSWITCH_SCHEMA, ensure_conf_db, ovs_database
+from ovenbird.host.switch.database import DATABASE, TABLES, commit, view_of
 from ovenbird.model.layout import Layout
+from ovenbird.ovsdb import Client, Replica
+from ovenbird.plan.chassis.switch import SetKeys
+from ovenbird.process.command import run
+from ovenbird.process.daemons import daemon
 
 pytestmark = pytest.mark.daemons
 
@@ -48,3 +53,19 @@ async def test_an_empty_file_is_replaced(layout: Layout) -> None:
     layout.conf_db.write_text("")
     await ensure_conf_db(layout)
     assert tool("db-name", layout.conf_db) == "Open_vSwitch"
+
+
+async def test_first_settings_are_planned_again_if_ovs_vsctl_has_created_the_root_row(layout: Layout) -> None:
+    await ensure_conf_db(layout)
+    steps, server = (SetKeys(set={"system-id": "h1"}, remove=frozenset()),), ovs_database(layout)
+    await daemon.start(server)
+    try:
+        async with Client(DATABASE, [layout.ovs_socket]) as client, Replica(client, TABLES) as replica:
+            await replica.ready(timeout_s=10)
+            empty = view_of(replica)
+            await run("ovs-vsctl", f"--db={layout.ovs_socket}", "--no-wait", "list-br")
+            assert not await commit(client, replica, steps, empty)
+            assert await commit(client, replica, steps, view_of(replica))
+            assert view_of(replica).external_ids == {"system-id": "h1"}
+    finally:
+        await daemon.kill(server)

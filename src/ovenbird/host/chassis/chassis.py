@@ -22,10 +22,10 @@ from ovenbird.host.switch.database import (
     DATABASE,
     TABLES,
     bfd_interfaces,
+    commit,
     is_settled,
     localnet_ports,
     root_row,
-    transaction_of,
     view_of,
     workload_interfaces,
 )
@@ -343,7 +343,9 @@ class Chassis:
                 continue
             if steps:
                 with task_health.step("ovsdb-server to commit the switch's settings"):
-                    await client.transact(transaction_of(steps, view))
+                    if not await commit(client, replica, steps, view):
+                        self._requested |= requested
+                        continue
                 took_ms = round((time.monotonic() - began) * 1000)
                 _log.info(SWITCH_SET, extra={"steps": [type(step).__name__ for step in steps], "took_ms": took_ms})
                 if not requested:

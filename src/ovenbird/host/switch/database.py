@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Mapping
 from functools import lru_cache
 from typing import Any, TypeVar
 
-from ovenbird.ovsdb import Replica, Row, Transaction
+from ovenbird.ovsdb import Client, ConstraintViolation, Replica, Row, Transaction
 from ovenbird.plan.chassis.switch import (
     MARK,
     AddBridge,
@@ -132,6 +132,20 @@ def is_settled(replica: Replica) -> bool:
     """Return whether ovs-vswitchd has applied all requested changes (ovs-vswitchd.conf.db(5), `cur_cfg`)."""
     root = root_row(replica)
     return root is not None and int(root["cur_cfg"]) >= int(root["next_cfg"])
+
+
+async def commit(client: Client, replica: Replica, steps: tuple[SwitchStep, ...], view: SwitchView) -> bool:
+    """Perform the steps. Return False if they must be planned again, because another client has added the same row.
+
+    Every ovs-vsctl command creates the root row of an empty database.
+    """
+    try:
+        await client.transact(transaction_of(steps, view))
+    except ConstraintViolation:
+        if view_of(replica) == view:
+            raise
+        return False
+    return True
 
 
 def transaction_of(steps: tuple[SwitchStep, ...], view: SwitchView) -> Transaction:
