@@ -13,11 +13,13 @@ import pytest
 from tests.daemons.hosts.test_upgrade_ovn import older
 from tests.waiting import eventually
 
+from ovenbird.agent.status.facts import gather_facts
 from ovenbird.agent.status.repairs import RepairCollector
 from ovenbird.central.active_backup.promotion import FORMER_KEPT, Promotion
-from ovenbird.central.active_backup.tier import ActiveBackupTier
+from ovenbird.central.active_backup.tier import NOT_IN_SYNC, ActiveBackupTier
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.layout import Layout
+from ovenbird.model.reports.facts import MEMBER
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
 from ovenbird.plan.pacemaker.promotion import ReplicaStatus
 from ovenbird.process.command import CommandFailed, run
@@ -87,7 +89,8 @@ class Machine:
     def boot(self) -> None:
         host = self._cluster.host(self.name)
         assert host is not None
-        self.tier = ActiveBackupTier(self._cluster, host, self.layout, self._room.peers(self.name), AGENT)
+        self.peers = self._room.peers(self.name)
+        self.tier = ActiveBackupTier(self._cluster, host, self.layout, self.peers, AGENT)
         runs = [server.run() for server in self.tier.members.values()]
         self._parts = [asyncio.create_task(run) for run in (*runs, self.tier.run_upkeep(), self.tier.run_northd())]
 
@@ -114,12 +117,9 @@ class Machine:
         return done.returncode
 
     async def start(self) -> None:
-        """Start the resource, again if the servers were not running in time."""
-
-        async def starts() -> bool:
-            return await self.order("start") == STARTED
-
-        await eventually(starts, within_s=60)
+        """Start the resource once its servers run."""
+        await eventually(lambda: all(daemon.find(one.spec) for one in self.tier.members.values()), within_s=20)
+        assert await self.order("start") == STARTED
 
     def score(self) -> int | None:
         for part in self._parts:
@@ -231,6 +231,30 @@ async def test_standby_is_promoted_with_all_data_and_the_old_active_becomes_a_st
     await eventually(lambda: first.score() == 50, within_s=20)
     assert await first.switches() == 4
     assert (first.layout.database_file(Database.NB).parent / "ovnnb_db.db.former-2").stat().st_mode & 0o777 == 0o600
+
+
+async def test_standby_is_reported_in_sync_only_when_it_may_be_promoted(
+    hosts: list[Machine], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """After HEALTHY, an operator may power the active host off."""
+    first, second = hosts
+
+    async def states() -> set[str]:
+        return {one.status for one in (await gather_facts(second.tier, None)).databases.values()}
+
+    async def replicates() -> bool:
+        return all([await server.replicates() for server in second.tier.members.values()])
+
+    for host in hosts:
+        await host.start()
+    await eventually(lambda: first.score() == 100, within_s=10)
+    with monkeypatch.context() as unheard:
+        unheard.setattr(first.peers, "standings", lambda: asyncio.sleep(0, {}))
+        assert await first.order("promote") == 0
+        await eventually(replicates, within_s=20)
+        assert (second.score(), await states()) == (None, {NOT_IN_SYNC})
+    await eventually(lambda: second.score() == 50, within_s=20)
+    assert await states() == {MEMBER}
 
 
 async def test_start_fails_on_a_host_without_servers_and_works_once_they_run(hosts: list[Machine]) -> None:

@@ -66,8 +66,7 @@ async def gather_facts(
         specs += [member.spec for member in tier.members.values()] + northd
         members = {database.short: await _member_report(member) for database, member in tier.members.items()}
         if isinstance(tier, ActiveBackupTier):
-            late = {database.short: behind_s for database, behind_s in tier.lag.behind_s.items()}
-            members = {name: replace(one, behind_s=late.get(name)) for name, one in members.items()}
+            members = {database.short: tier.completed(database, members[database.short]) for database in tier.members}
         state = await _northd_state(tier.northd.spec) if northd else NorthdState.STANDBY
         facts = replace(facts, databases=members, northd=state, disks=tier.disks.troubles())
         facts = replace(facts, clients=access_digest(tier.served_clients) or None)

@@ -159,6 +159,11 @@ class Promotion:
         """Whether no host was active when the revision was last published; None: it must be published."""
         self._together: tuple[frozenset[str], float] = frozenset(), time.monotonic()
 
+    @property
+    def is_barred(self) -> bool:
+        """Whether this host has withdrawn its promotion score. False while Pacemaker does not respond."""
+        return self._step is not None and self._step.score is None
+
     async def run(self) -> None:
         """Check periodically until cancelled. Survives restarts of Pacemaker."""
         last_error = ""

@@ -303,6 +303,12 @@ class ActiveBackupTier:
         """Whether ovn-northd should run here: on the active host, once the database schemas are new enough for it."""
         return self._layout.databases_active.exists() and not self._lacks_schema
 
+    def completed(self, database: Database, report: MemberReport) -> MemberReport:
+        """Add the lag to a server's report. A standby is in sync only once the active host has recorded that."""
+        is_unrecorded = report.status == MEMBER and not report.is_leader and self.succession.is_barred
+        status = NOT_IN_SYNC if is_unrecorded else report.status
+        return replace(report, status=status, behind_s=self.lag.behind_s.get(database))
+
     async def run_northd(self) -> None:
         """Supervise ovn-northd while this is the active host."""
         while True:
