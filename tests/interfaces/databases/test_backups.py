@@ -12,7 +12,7 @@ from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
-from tests.interfaces.central import Central, central, describe
+from tests.interfaces.central import SCHEMAS, Central, central, describe
 from tests.interfaces.command import ovenbird
 from tests.waiting import eventually, eventually_sync
 
@@ -23,7 +23,7 @@ from ovenbird.cli.databases.backup import make_first_backup
 from ovenbird.client.client import Client
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Refused
-from ovenbird.model.records.marks import UUID_MARK
+from ovenbird.model.records.marks import CLIENT_MARK, UUID_MARK
 
 NETWORKS = """
 kind: Network
@@ -152,6 +152,28 @@ def test_backup_without_a_uuid_is_checked_by_name(tier: Central, tmp_path: Path)
         assert asyncio.run(verify(file)).cluster_uuid == ""
         done = ovenbird("backup", "restore", str(file), server=tier.socket())
         assert (done.status, "no cluster UUID" in done.err) == (status, status == 0), done
+
+
+@pytest.mark.parametrize("schema", ["current", "1.8.0"])
+def test_restore_names_the_clients_that_it_does_not_restore(tier: Central, tmp_path: Path, schema: str) -> None:
+    file, _ = asyncio.run(Backups("test", "c1", tier.layout("c1")).make(tmp_path / "b.tar.gz"))
+    subprocess.run(["tar", "-xf", file, "-C", tmp_path], check=True)
+    database = tmp_path / "ovenbird.db"
+    known = {"certificate": {"ca": "a", "begins_s": 1, "ends_s": 2}, "servers": {"addresses": []}}
+    key, value = f"{CLIENT_MARK}cms", json.dumps({"name": "cms", "sources": ["192.0.2.1"], "databases": ["nb"]} | known)
+    add = {"op": "insert", "table": "Record", "row": {"key": key, "value": value}}
+    if schema != "current":
+        older = json.loads(SCHEMAS[Database.OVENBIRD].read_text()) | {"version": schema}
+        del older["tables"]["Record"], older["tables"]["Request"]
+        (tmp_path / "older").write_text(json.dumps(older))
+        subprocess.run(["ovsdb-tool", "convert", database, tmp_path / "older"], check=True)
+        mutations = [["marks", "insert", ["map", [[key, value]]]]]
+        add = {"op": "mutate", "table": "Cluster", "where": [], "mutations": mutations}
+    subprocess.run(["ovsdb-tool", "transact", database, json.dumps(["Ovenbird", add])], check=True)
+    subprocess.run(["tar", "-czf", file, "about.json", "nb.db", "sb.db", "ovenbird.db"], cwd=tmp_path, check=True)
+    done = ovenbird("backup", "restore", str(file), "--dry-run", server=tier.socket())
+    assert done.status == 0, done
+    assert "ovenbird client add cms --from 192.0.2.1 --access nb" in " ".join(done.err.split())
 
 
 def test_a_new_cluster_gets_one_backup(tier: Central) -> None:

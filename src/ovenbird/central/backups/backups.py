@@ -28,7 +28,8 @@ from ovenbird.model.lenient_json import from_json
 from ovenbird.model.objects.kinds import Host
 from ovenbird.model.records.clients import DatabaseClient, read_clients
 from ovenbird.model.records.identity import as_uuid
-from ovenbird.model.records.marks import UUID_MARK
+from ovenbird.model.records.marks import TABLE as RECORDS
+from ovenbird.model.records.marks import UUID_MARK, reads_tables
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import NotConnected, OvsdbError, probe_server
 from ovenbird.plan.backups.retention import expired_backups, is_backup_due
@@ -234,7 +235,7 @@ class Unpacked:
             with suppress(ValueError):
                 if row["kind"] == "Host":
                     hosts[str(row["name"])] = Host.model_validate_json(row["spec"])
-        return hosts, read_clients((await _read_cluster_row(content))[1])
+        return hosts, read_clients(await _read_marks(content))
 
 
 async def unpack(
@@ -324,6 +325,14 @@ async def _read_cluster_row(file: Path) -> tuple[int, dict[str, str]]:
         except (TypeError, ValueError) as error:  # the file brings its own schema
             raise _bad_backup_error(file, f"table Cluster has a column of another type: {error}") from error
     return 0, {}
+
+
+async def _read_marks(file: Path) -> dict[str, str]:
+    """Return all marks in a copy of the Ovenbird database, including those in the table `Record`."""
+    _, in_map = await _read_cluster_row(file)
+    version = await run("ovsdb-tool", "db-version", str(file), timeout_s=TOOL_S)
+    rows = await _select(file, RECORDS, ("key", "value")) if reads_tables(version.strip()) else []
+    return {str(row["key"]): str(row["value"]) for row in rows} | in_map
 
 
 async def _select(file: Path, table: str, columns: Sequence[str] = ()) -> list[dict[str, Any]]:
