@@ -27,7 +27,7 @@ import math
 import re
 import time
 from collections.abc import Callable, Collection, Iterable
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 
 from ovenbird.host.switch.database import bfd_interfaces, remote_address, remote_chassis, root_row
@@ -212,7 +212,7 @@ class StartupGate:
         if not _is_running(held):
             return
         if self._is_held and (first := self._undeclared_peers() | self._gateways):
-            async with paused(self._controller) if daemon.find(self._controller) else nullcontext():
+            async with paused(self._controller):
                 await (self._try_to_block(first.values()) if self._tunnels_blocked else self._open())
                 await self._wait_for_gateways(first)
         await self._open()

@@ -40,7 +40,10 @@ _log = logging.getLogger(__name__)
 
 @asynccontextmanager
 async def paused(controller: DaemonSpec) -> AsyncIterator[bool]:
-    """Pause ovn-controller while the block runs. Yields False if it did not respond to the pause command."""
+    """Pause ovn-controller while the block runs. Yields False if it is not running or did not respond."""
+    if daemon.find(controller) is None:  # or resuming it would fail, and the caller would wait for the watchdog
+        yield False
+        return
     watchdog = await _start_watchdog(controller)
     try:
         yield await _pause(controller)

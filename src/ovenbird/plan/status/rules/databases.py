@@ -121,9 +121,10 @@ def _members(database: DatabaseView, *, is_overloaded: bool) -> Iterator[Reason]
         return  # the quorum rule has already reported these members
     name = database.name
     serving = {one.cid for one in database.members_in(MemberState.LEADER, MemberState.FOLLOWER)}
+    others = {one.cid for one in database.members if one.cid} - serving if _is_split(database) else set()
     for member in database.members_in(MemberState.DISCONNECTED, MemberState.ABSENT):
         # The network is not why a member of another cluster is disconnected.
-        if member.host in database.withdrawn or (_is_split(database) and member.cid and member.cid not in serving):
+        if member.host in database.withdrawn or member.cid in others:
             continue
         yield degraded("database.member_missing", name, f"{name}: {_states([member])}", _member_hint(member)).on(
             member.host
