@@ -10,6 +10,7 @@ Clusters are expensive, so the tests of a module share them. The next test gets 
 from __future__ import annotations
 
 import pytest
+from tests.hosts.machine import logs_folder, save_journals
 from tests.lab.labs import LABS, topology_of
 
 _FAILED = pytest.StashKey[bool]()
@@ -18,9 +19,14 @@ _USED = pytest.StashKey[set[str]]()
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item):
-    """Remember a failed call. A module's fixture that fails to start is not built again for each of its tests."""
+    """Save the logs of a failed test, because its lab and machines are removed next, and remember the failure."""
     report = yield
-    if report.failed and report.when == "call":
+    if not report.failed:
+        return report
+    for kind, save in (("labs", LABS.save_logs), ("hosts", save_journals)):
+        if save(folder := logs_folder(kind, item.name)):
+            report.sections.append(("logs", str(folder)))
+    if report.when == "call":  # a module's fixture that fails to start is not built again for each of its tests
         item.stash[_FAILED] = True
     return report
 

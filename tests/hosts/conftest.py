@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 import functools
-import re
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from tests.hosts.debs import Packages, build
-from tests.hosts.machine import save_journals
 from tests.hosts.wires import Wires
-
-JOURNALS = Path(__file__).parents[2] / "reports/tests/hosts"
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -20,16 +16,6 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--reboots", type=int, default=3, help="number of reboots in random order")
     parser.addoption("--failovers", type=int, default=5, help="number of active-backup failovers to measure")
     parser.addoption("--release", default="bookworm", help="Debian release, for tests that run on only one")
-
-
-@pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport(item: pytest.Item):
-    """Save the journals of a failed test, because its machines are removed next."""
-    report = yield
-    folder = JOURNALS / re.sub(r"\W+", "-", item.name)[:200]
-    if report.failed and save_journals(folder):
-        report.sections.append(("journals of the machines", str(folder)))
-    return report
 
 
 @pytest.fixture(scope="module")

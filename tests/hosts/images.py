@@ -148,7 +148,14 @@ def _mirror() -> str:
 
 
 def _run(words: list[str]) -> None:
+    private = ["unshare", "--mount", *words]  # debootstrap mounts /proc, and lab tests compare this host's mounts
     done = subprocess.run(
-        words, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace", timeout=_STEP_S, check=False
+        private,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        errors="replace",
+        timeout=_STEP_S,
+        check=False,
     )
     assert done.returncode == 0, f"{' '.join(words)[:200]} failed: {(done.stdout + done.stderr)[-3000:]}"

@@ -6,7 +6,8 @@ import os
 import re
 import shutil
 import subprocess
-from collections.abc import Mapping, Sequence
+import sys
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
@@ -41,9 +42,14 @@ _NSPAWN = (
 _MACHINES: WeakSet[Machine] = WeakSet()
 
 
-def save_journals(folder: Path) -> bool:
+def logs_folder(kind: str, test: str) -> Path:
+    """Return the folder for the logs of a failed test."""
+    return Path(__file__).parents[2] / "reports/tests" / kind / re.sub(r"\W+", "-", test)[:200]
+
+
+def save_journals(folder: Path, machines: Iterable[Machine] = _MACHINES) -> bool:
     """Write the journal of each running machine to a folder, and return whether there was one."""
-    running = [machine for machine in _MACHINES if not machine.is_off]
+    running = [machine for machine in machines if not machine.is_off]
     for machine in running:
         folder.mkdir(parents=True, exist_ok=True)
         with suppress(OvenbirdError, AssertionError):  # it is frozen, or not up yet
@@ -178,7 +184,10 @@ class Machine:
             self.await_off()
 
     def remove(self) -> None:
-        """Cut the power and delete the disk."""
+        """Cut the power and delete the disk. If an exception is the reason, save the journal first."""
+        if isinstance(sys.exception(), Exception):
+            test = os.environ.get("PYTEST_CURRENT_TEST", "").rpartition("::")[2].rpartition(" ")[0]
+            save_journals(logs_folder("hosts", test), [self])
         self.pull_the_plug()
         shutil.rmtree(self._directory, ignore_errors=True)
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import itertools
 import os
-import re
 import shutil
 import subprocess
 from collections.abc import Callable, Iterator
@@ -32,7 +31,6 @@ from ovenbird_lab.lab.topology import LabSpec
 IN_GUEST = bool(os.environ.get("OVENBIRD_GUEST"))
 """Whether this is the User-Mode Linux guest of tests/kernel, in which a whole lab shares one slow CPU."""
 READY_S = 180.0
-LOGS = Path(__file__).parents[2] / "reports/tests/labs"
 _numbers = itertools.count(1)
 
 
@@ -212,15 +210,6 @@ def pytest_collection_modifyitems(items: list[pytest.Item]):
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     LABS.wanted = topology_of(item)
-
-
-@pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport(item: pytest.Item):
-    report = yield
-    folder = LOGS / re.sub(r"\W+", "-", item.name)[:200]
-    if report.failed and LABS.save_logs(folder):
-        report.sections.append(("logs of the lab", str(folder)))
-    return report
 
 
 @pytest.hookimpl(trylast=True)
