@@ -53,7 +53,7 @@ class Server:
 
         def is_healthy() -> bool:
             status = self.machine.run("ovenbird", "status", "-o", "json").stdout
-            return status.startswith("{") and json.loads(status)["verdict"] == "healthy"
+            return status.startswith("{") and json.loads(status).get("verdict") == "healthy"  # or an error
 
         self.await_online(on="br-ext")
         eventually_sync(is_healthy, within_s=HEALTHY_S, every_s=2)
