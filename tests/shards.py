@@ -154,7 +154,7 @@ OTHERS = (
     _hosts("network-managers", "host_network_managers", "[networkd", "[netplan", "[nm-"),
     _hosts("active-backup", "two_hosts"),
     _hosts("fencing", "conversion fencing pacemaker two_hosts_traffic"),
-    _hosts("failover-times", "failover_times"),
+    replace(_hosts("failover-times", "failover_times"), is_quiet=True),
     _hosts("guests", "containers guests"),
     _hosts("adopt", "adoption", "built_by_hand", "loses_power", "keeps_traffic", "rollback_returns"),
     _hosts("adopt-killed", "adoption", "killed_at_any_step", "claims_no_router"),

@@ -117,6 +117,8 @@ def simulated_bmcs(site: Trio, disks: Path, wires: Wires) -> Iterator[Mapping[st
             print(here.do(*fencing_command(there, made[there.name]), timeout_s=120))  # noqa: T201 - `pytest -rP` shows it
         yield made
     finally:
+        for bmc in made.values():
+            bmc.unplug()  # or the second host would fence the first one, and power it on without its disk
         site.remove()
         for bmc in made.values():
             bmc.remove()

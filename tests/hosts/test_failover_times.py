@@ -25,7 +25,7 @@ from ovenbird.plan.pacemaker.corosync import TOKEN_MS
 from ovenbird_lab.drill.benchmarks.failover import FILE, MARGIN_S
 from ovenbird_lab.drill.report.environment import machine as this_machine
 
-pytestmark = [pytest.mark.lab, pytest.mark.pacemaker, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.lab, pytest.mark.pacemaker, pytest.mark.quiet, pytest.mark.timeout(3600)]
 
 REPORT = CHECKOUT / "reports/failover"
 TOKEN_S = TOKEN_MS / 1000
