@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import sys
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -21,6 +22,7 @@ from tests.hosts.trio import EXAMPLE, HEALTHY_S, Trio
 from tests.hosts.wires import OUTSIDE, UNDERLAY, Wires
 from tests.waiting import eventually_sync
 
+from ovenbird.model.reports.heartbeat import HEARTBEAT_S
 from ovenbird.plan.pacemaker.corosync import UNIQUE_NAME
 
 pytestmark = [pytest.mark.lab, pytest.mark.pacemaker, pytest.mark.timeout(3600)]
@@ -133,8 +135,21 @@ def test_power_loss_of_the_active_host_is_a_short_outage(site: Trio, wires: Wire
 
 
 def test_only_one_gateway_answers_while_the_underlay_is_cut(site: Trio, wires: Wires) -> None:
+    """The standby misses a heartbeat while the cut-off host still has active databases and a controller."""
     here, there = prepare(site)
-    measure(site, wires, there, here.unplug)
+
+    def heartbeat_s() -> str:
+        select = {"op": "select", "table": "Node", "where": [["name", "==", there.name]], "columns": ["heartbeat_s"]}
+        return here.do("ovsdb-client", "transact", "unix:/run/ovenbird/db.sock", json.dumps(["Ovenbird", select]))
+
+    def cut_before_a_heartbeat() -> None:
+        last = heartbeat_s()
+        eventually_sync(lambda: heartbeat_s() != last, within_s=20, every_s=0.05)
+        due_s = time.monotonic() + HEARTBEAT_S - 0.5
+        eventually_sync(lambda: time.monotonic() > due_s, within_s=HEARTBEAT_S, every_s=0.05)
+        here.unplug()
+
+    measure(site, wires, there, cut_before_a_heartbeat)
     here.plug_in()
 
 

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from ovenbird.model.reports.heartbeat import MISSED_HEARTBEAT_S, REPORT_VALID_S
 from ovenbird.plan.gateways.hysteresis import HoldDown
 from ovenbird.plan.gateways.partition import (
+    DEMOTED_S,
     SETTLE_NEW_S,
     SETTLE_S,
     STEADY_S,
@@ -21,6 +22,7 @@ from ovenbird.plan.gateways.partition import (
     allowed_members,
     evaluate,
     format_partitions,
+    majority_age_s,
     needs_confirmation,
     parse_partitions,
 )
@@ -139,6 +141,24 @@ def test_dead_gateway_that_is_still_active_in_sb_is_removed() -> None:
     assert keep(("g1", "g2"), watch, active="g2") == ("g1", "g2"), "OVN has already failed over"
     assert keep(("g2", "g1"), watch, active="g2", members=("g2",)) == ("g2",), "a removed gateway is not added again"
     assert keep(("g2", "g1"), watch, active=None) == ("g2",), "the live gateway has released its router"
+
+
+def test_active_backup_host_declares_nobody_dead_while_it_may_be_the_one_that_is_cut_off() -> None:
+    hosts = (host("g1", heartbeat_age_s=MISSED_HEARTBEAT_S, confirms=False, g2=True), host("g2", g1=False))
+
+    def is_dead(after_s: float, *standby_ages_s: float | None) -> bool:
+        watch = PartitionState()
+        for now_s in (100.0, 100.0 + after_s):
+            watch = evaluate(hosts, watch, now_s, HOLD_DOWN, majority_age_s=majority_age_s(standby_ages_s))
+        return bool(watch.partitions)
+
+    assert is_dead(0), "there is no standby"
+    assert not is_dead(DEMOTED_S - 0.1, 20)
+    assert not is_dead(DEMOTED_S - 0.1, None)
+    assert is_dead(DEMOTED_S, 20), "the databases would have been demoted by now"
+    assert not is_dead(3, 4)
+    assert is_dead(3, 2), "the standby has reported since"
+    assert is_dead(3, 2, 20)
 
 
 def test_declaring_a_gateway_dead_requires_all_evidence() -> None:

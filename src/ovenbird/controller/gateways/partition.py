@@ -127,10 +127,10 @@ class PartitionWatch:
         """Resume from the partitions that the previous controller recorded in NB."""
         self._watch = PartitionState(partitions=partitions)
 
-    def update(self, hosts: Sequence[Host], now_s: float) -> None:
+    def update(self, hosts: Sequence[Host], now_s: float, majority_age_s: float) -> None:
         """Evaluate the current state of the hosts. `now_s` is monotonic."""
         before = self._watch.partitions
-        self._watch = partition.evaluate(hosts, self._watch, now_s, self._hold_down)
+        self._watch = partition.evaluate(hosts, self._watch, now_s, self._hold_down, majority_age_s=majority_age_s)
         if now_s - self._requested_s >= CONFIRM_EVERY_S and partition.needs_confirmation(hosts):
             self._requested_s = now_s
             self._request_confirmation()

@@ -249,7 +249,8 @@ class Reconciler:
 
     def _observe(self, *, requirements_changed: bool = False) -> Observation:
         self._checked_s = time.monotonic()
-        self.partition_watch.update(self._gateways.hosts(self._placing.placement), self._checked_s)
+        hosts = self._gateways.hosts(self._placing.placement)
+        self.partition_watch.update(hosts, self._checked_s, self._gateways.majority_age_s(self._leadership.name))
         self.gateway_health.evaluate(self._store.state, self._checked_s, requirements_changed=requirements_changed)
         gateways, now_s = self._gateways.observe()
         unfit, measured = self.gateway_health.unhealthy, self.gateway_health.measurements

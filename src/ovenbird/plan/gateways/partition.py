@@ -24,6 +24,8 @@ SETTLE_NEW_S = 3.0
 """The same if one of them came into service recently, because sessions come up one at a time."""
 STEADY_S = 3.0
 """A gateway counts as established after it has had sessions up for this long."""
+DEMOTED_S = 10.0
+"""Active-backup databases that are cut off from the majority accept writes for less than this (ADR 0025)."""
 
 Pair = frozenset[str]
 
@@ -85,6 +87,8 @@ class PartitionState:
     """Gateway -> since when it has continuously had a session up."""
     failures_s: Mapping[Pair, tuple[float, ...]] = field(default_factory=dict)
     """The recent separation times of pairs that have recovered."""
+    down_since_s: Mapping[Pair, float] = field(default_factory=dict)
+    """Since when one of the two has reported their session down."""
 
     @property
     def is_waiting(self) -> bool:
@@ -92,16 +96,33 @@ class PartitionState:
         return bool(self.suspect_since_s)
 
 
-def evaluate(hosts: Sequence[Host], before: PartitionState, now_s: float, hold_down: HoldDown) -> PartitionState:
-    """Return the updated state of all pairs. `now_s` is from any monotonic clock."""
+def majority_age_s(standby_ages_s: Sequence[float | None]) -> float:
+    """Return how long ago active-backup databases certainly had the majority, given the standbys' heartbeat ages."""
+    ages_s = sorted([0.0, *(DEMOTED_S if age_s is None else age_s for age_s in standby_ages_s)])
+    return min(DEMOTED_S, ages_s[len(ages_s) // 2])
+
+
+def evaluate(
+    hosts: Sequence[Host], before: PartitionState, now_s: float, hold_down: HoldDown, *, majority_age_s: float = 0.0
+) -> PartitionState:
+    """Return the updated state of all pairs. `now_s` is from any monotonic clock.
+
+    A silent gateway counts as dead only if the databases have had the majority since its session went down. Otherwise
+    this side may be the one that is cut off, and its gateway would keep routers that the other side takes too.
+    """
     gateways = sorted((host for host in hosts if host.is_gateway), key=lambda host: host.name)
     seen = {host.name: before.seen_since_s.get(host.name, now_s) for host in gateways if _sees_others(host, partner="")}
     partitions: dict[Pair, Partition] = {}
     suspects: dict[tuple[Pair, PairFault], float] = {}
-    failures = dict(before.failures_s)
+    failures, down = dict(before.failures_s), {}
     for one, other in combinations(gateways, 2):
         pair = frozenset((one.name, other.name))
+        if False in (one.bfd.get(other.name), other.bfd.get(one.name)):
+            down[pair] = before.down_since_s.get(pair, now_s)
         why, lost = _suspected_fault(one, other, hosts)
+        is_alone = _outlives(one, other) or _outlives(other, one)
+        if lost and not is_alone and now_s - down[pair] < majority_age_s:
+            why = None
         known = before.partitions.get(pair)
         now = _update_partition(known, one, other, hosts, now_s) if known is not None else None
         if now is not None and _has_recovered(now, hold_down, now_s):
@@ -110,7 +131,6 @@ def evaluate(hosts: Sequence[Host], before: PartitionState, now_s: float, hold_d
             since_s = before.suspect_since_s.get((pair, why), now_s)
             if now_s - since_s >= _settle_s(why, pair, seen, now_s):
                 failures_s = hold_down.add_failure(failures.pop(pair, ()), now_s)
-                is_alone = _outlives(one, other) or _outlives(other, one)
                 now = Partition(why=why, lost=lost, is_alone=is_alone, failures_s=failures_s)
             else:
                 suspects[pair, why] = since_s
@@ -118,7 +138,9 @@ def evaluate(hosts: Sequence[Host], before: PartitionState, now_s: float, hold_d
             partitions[pair] = now
         elif known is not None:
             failures[pair] = known.failures_s
-    return PartitionState(partitions=partitions, suspect_since_s=suspects, seen_since_s=seen, failures_s=failures)
+    return PartitionState(
+        partitions=partitions, suspect_since_s=suspects, seen_since_s=seen, failures_s=failures, down_since_s=down
+    )
 
 
 def allowed_members(
