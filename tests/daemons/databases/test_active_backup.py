@@ -94,10 +94,13 @@ class Machine:
         runs = [server.run() for server in self.tier.members.values()]
         self._parts = [asyncio.create_task(run) for run in (*runs, self.tier.run_upkeep(), self.tier.run_northd())]
 
-    async def lose_power(self) -> None:
+    async def stop_agent(self) -> None:
         for part in self._parts:
             part.cancel()
         await asyncio.gather(*self._parts, return_exceptions=True)
+
+    async def lose_power(self) -> None:
+        await self.stop_agent()
         for spec in (self.tier.northd.spec, *(server.spec for server in self.tier.members.values())):
             await daemon.kill(spec)
         await daemon.kill(self.tier.guard.spec)
@@ -233,7 +236,7 @@ async def test_standby_is_promoted_with_all_data_and_the_old_active_becomes_a_st
     assert (first.layout.database_file(Database.NB).parent / "ovnnb_db.db.former-2").stat().st_mode & 0o777 == 0o600
 
 
-async def test_standby_is_reported_in_sync_only_when_it_may_be_promoted(
+async def test_standby_is_in_sync_only_when_it_may_be_promoted_and_stays_so_when_its_agent_restarts(
     hosts: list[Machine], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """After HEALTHY, an operator may power the active host off."""
@@ -255,6 +258,14 @@ async def test_standby_is_reported_in_sync_only_when_it_may_be_promoted(
         assert (second.score(), await states()) == (None, {NOT_IN_SYNC})
     await eventually(lambda: second.score() == 50, within_s=20)
     assert await states() == {MEMBER}
+
+    await second.stop_agent()
+    published: list[ReplicaStatus] = []
+    second.boot()
+    monkeypatch.setattr(second.peers, "publish", lambda standing: asyncio.sleep(0, published.append(standing)))
+    await eventually(lambda: len(published) > 1, within_s=10)
+    assert [one.in_sync for one in published] == [True, True], "or the active host would no longer count on it"
+    assert (second.score(), await states()) == (50, {MEMBER})
 
 
 async def test_start_fails_on_a_host_without_servers_and_works_once_they_run(hosts: list[Machine]) -> None:

@@ -68,7 +68,7 @@ class Follower(Protocol):
 
     @property
     def followed(self) -> int:
-        """Return the term that it has been set to replicate from since it started, or 0 if there is none."""
+        """Return the term that it has been set to replicate from, or 0 if there is none."""
 
     async def follow(self, number: int, host: str) -> None:
         """Start replicating from `host`, the active host of term `number`."""
@@ -188,7 +188,7 @@ class Promotion:
             try:
                 # First, because the last active host resumes as soon as it sees this host's state.
                 await self._publish_revision(record, is_idle=not self._layout.databases_active.exists())
-                return await self._peers.publish(ReplicaStatus(term=record))
+                return await self._peers.publish(ReplicaStatus(term=record, in_sync=await self._replicate()))
             except OvenbirdError:
                 await asyncio.sleep(CHECK_INTERVAL_S)
 

@@ -210,15 +210,19 @@ class Server:
         """Return the state as a Raft status. Raises `OvsdbError` or `OSError` if the server cannot be queried."""
         output = await daemon.appctl(self.spec, "ovsdb-server/sync-status")
         leads = "state: active" in output
-        if self._placeholder in output:  # the OCF agent has stopped it
+        record = read_term(self._layout.term_file.read_text("ascii") if self._layout.term_file.exists() else "")
+        source = self._sources.get(record.active, "")
+        if self._placeholder in output:  # it has been restarted, or the OCF agent has stopped it
             self.followed = 0
+        elif not self.followed and f"replicating: {source}" in output.splitlines():  # only the agent was restarted
+            self.followed, self._source = record.number, source
         serves = leads or (bool(self.followed) and "replicating:" in output)
         return RaftStatus(
             status=MEMBER if serves else NOT_IN_SYNC,
             role="leader" if leads else "follower",
             leader="self" if leads else self._source if serves else "",
             address=self._source,
-            term=read_term(self._layout.term_file.read_text("ascii")).number if self._layout.term_file.exists() else 0,
+            term=record.number,
         )
 
     def report(self, status: RaftStatus) -> MemberReport:
@@ -268,7 +272,6 @@ class Server:
 
     async def _apply_runtime_settings(self) -> None:
         """Apply the runtime settings that a server loses on restart, including the active role."""
-        self.followed = 0
         with suppress(OvsdbError, OSError):
             await daemon.appctl(self.spec, "ovsdb-server/memory-trim-on-compaction", "on")
             if self._layout.databases_active.exists():
