@@ -239,11 +239,11 @@ class Server:
 
     async def follow(self, number: int, host: str) -> None:
         """Start replicating from `host`, the active host of term `number`. Raises `OvsdbError` or `OSError`."""
-        self.followed, self._source = 0, self._sources[host]
-        await daemon.appctl(self.spec, "ovsdb-server/set-active-ovsdb-server", self._source)
+        self.followed = 0
+        await daemon.appctl(self.spec, "ovsdb-server/set-active-ovsdb-server", self._sources[host])
         await daemon.appctl(self.spec, "ovsdb-server/set-active-ovsdb-server-probe-interval", str(PROBE_MS))
         await daemon.appctl(self.spec, "ovsdb-server/connect-active-ovsdb-server")
-        self.followed = number
+        self.followed, self._source = number, self._sources[host]
 
     async def _create(self) -> None:
         await make_file(self.file, "create", "{file}", str(SCHEMAS[self.database]))

@@ -35,7 +35,7 @@ async def suspend_pause_without_switch(
 
     try:
         while True:
-            failed = HangDetector(database) if database is not None and lacks_database() else detector
+            failed = HangDetector(database) if repair_pause.is_active and database and lacks_database() else detector
             if repair_pause.is_active and (finding := await failed.check()).state is State.BAD:
                 _log.warning(PAUSE_SUSPENDED, extra={"daemon": failed.spec.name, "evidence": finding.evidence})
                 repair_pause.is_suspended = True
