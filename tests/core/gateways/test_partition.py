@@ -8,7 +8,7 @@ from dataclasses import replace
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ovenbird.model.reports.heartbeat import MISSED_HEARTBEAT_S, REPORT_VALID_S
+from ovenbird.model.reports.heartbeat import HEARTBEAT_DUE_S, MISSED_HEARTBEAT_S, REPORT_VALID_S
 from ovenbird.plan.gateways.hysteresis import HoldDown
 from ovenbird.plan.gateways.partition import (
     DEMOTED_S,
@@ -22,9 +22,9 @@ from ovenbird.plan.gateways.partition import (
     allowed_members,
     evaluate,
     format_partitions,
-    majority_age_s,
     needs_confirmation,
     parse_partitions,
+    time_since_majority_s,
 )
 
 HOLD_DOWN = HoldDown(first_s=8.0, longest_s=12.0)
@@ -149,7 +149,7 @@ def test_active_backup_host_declares_nobody_dead_while_it_may_be_the_one_that_is
     def is_dead(after_s: float, *standby_ages_s: float | None) -> bool:
         watch = PartitionState()
         for now_s in (100.0, 100.0 + after_s):
-            watch = evaluate(hosts, watch, now_s, HOLD_DOWN, majority_age_s=majority_age_s(standby_ages_s))
+            watch = evaluate(hosts, watch, now_s, HOLD_DOWN, majority_age_s=time_since_majority_s(standby_ages_s))
         return bool(watch.partitions)
 
     assert is_dead(0), "there is no standby"
@@ -159,6 +159,19 @@ def test_active_backup_host_declares_nobody_dead_while_it_may_be_the_one_that_is
     assert not is_dead(3, 4)
     assert is_dead(3, 2), "the standby has reported since"
     assert is_dead(3, 2, 20)
+
+
+def test_active_backup_host_waits_as_long_if_the_tunnel_was_down_before_it_was_cut_off() -> None:
+    def lost_after(watch: PartitionState, age_s: float) -> tuple[PartitionState, str]:
+        hosts = (host("g1", heartbeat_age_s=age_s, confirms=age_s < 1, g2=False), host("g2", g1=False))
+        watch = evaluate(hosts, watch, 200.0 + age_s, HOLD_DOWN, majority_age_s=time_since_majority_s([age_s]))
+        return watch, watch.partitions[G12].lost
+
+    watch = run(PartitionState(), (host("g1", g2=False), host("g2", g1=False)), 100.0, 110.0)
+    for age_s in (0.0, HEARTBEAT_DUE_S, MISSED_HEARTBEAT_S, HEARTBEAT_DUE_S + DEMOTED_S - 0.1):
+        watch, lost = lost_after(watch, age_s)
+        assert not lost, f"the cut may have come just before the heartbeat was due ({age_s} s)"
+    assert lost_after(watch, MISSED_HEARTBEAT_S + DEMOTED_S)[1] == "g1"
 
 
 def test_declaring_a_gateway_dead_requires_all_evidence() -> None:

@@ -117,7 +117,7 @@ class GatewayView:
         """Return how long ago the databases certainly had the majority. With Raft, every commit proves that."""
         cluster = self._store.cluster
         standbys = [host.name for host in cluster.centrals if cluster.is_active_backup and host.name != here]
-        return partition.majority_age_s([self._heartbeat_age_s(name) for name in standbys])
+        return partition.time_since_majority_s([self._heartbeat_age_s(name) for name in standbys])
 
     def unreachable(self) -> dict[str, str]:
         """Return the chassis that are down or isolated, each with the evidence. Their last reports are stale."""

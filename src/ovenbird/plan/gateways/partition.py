@@ -15,7 +15,7 @@ from dataclasses import dataclass, field, replace
 from enum import Enum
 from itertools import combinations
 
-from ovenbird.model.reports.heartbeat import MISSED_HEARTBEAT_S, REPORT_VALID_S, is_reporting
+from ovenbird.model.reports.heartbeat import HEARTBEAT_DUE_S, MISSED_HEARTBEAT_S, REPORT_VALID_S, is_reporting
 from ovenbird.plan.gateways.hysteresis import HoldDown
 
 SETTLE_S = 0.3
@@ -87,8 +87,8 @@ class PartitionState:
     """Gateway -> since when it has continuously had a session up."""
     failures_s: Mapping[Pair, tuple[float, ...]] = field(default_factory=dict)
     """The recent separation times of pairs that have recovered."""
-    down_since_s: Mapping[Pair, float] = field(default_factory=dict)
-    """Since when one of the two has reported their session down."""
+    cut_since_s: Mapping[Pair, float] = field(default_factory=dict)
+    """Since when one of the two may have been cut off."""
 
     @property
     def is_waiting(self) -> bool:
@@ -96,7 +96,7 @@ class PartitionState:
         return bool(self.suspect_since_s)
 
 
-def majority_age_s(standby_ages_s: Sequence[float | None]) -> float:
+def time_since_majority_s(standby_ages_s: Sequence[float | None]) -> float:
     """Return how long ago active-backup databases certainly had the majority, given the standbys' heartbeat ages."""
     ages_s = sorted([0.0, *(DEMOTED_S if age_s is None else age_s for age_s in standby_ages_s)])
     return min(DEMOTED_S, ages_s[len(ages_s) // 2])
@@ -107,21 +107,21 @@ def evaluate(
 ) -> PartitionState:
     """Return the updated state of all pairs. `now_s` is from any monotonic clock.
 
-    A silent gateway counts as dead only if the databases have had the majority since its session went down. Otherwise
+    A silent gateway counts as dead only if the databases have had the majority since contact was lost. Otherwise
     this side may be the one that is cut off, and its gateway would keep routers that the other side takes too.
     """
     gateways = sorted((host for host in hosts if host.is_gateway), key=lambda host: host.name)
     seen = {host.name: before.seen_since_s.get(host.name, now_s) for host in gateways if _sees_others(host, partner="")}
     partitions: dict[Pair, Partition] = {}
     suspects: dict[tuple[Pair, PairFault], float] = {}
-    failures, down = dict(before.failures_s), {}
+    failures, cut = dict(before.failures_s), {}
     for one, other in combinations(gateways, 2):
         pair = frozenset((one.name, other.name))
-        if False in (one.bfd.get(other.name), other.bfd.get(one.name)):
-            down[pair] = before.down_since_s.get(pair, now_s)
+        if _has_lost_contact(one, other):
+            cut[pair] = before.cut_since_s.get(pair, now_s)
         why, lost = _suspected_fault(one, other, hosts)
-        is_alone = _outlives(one, other) or _outlives(other, one)
-        if lost and not is_alone and now_s - down[pair] < majority_age_s:
+        is_alone = bool(lost) and (_outlives(one, other) or _outlives(other, one))
+        if lost and not is_alone and now_s - cut[pair] < majority_age_s:
             why = None
         known = before.partitions.get(pair)
         now = _update_partition(known, one, other, hosts, now_s) if known is not None else None
@@ -139,7 +139,7 @@ def evaluate(
         elif known is not None:
             failures[pair] = known.failures_s
     return PartitionState(
-        partitions=partitions, suspect_since_s=suspects, seen_since_s=seen, failures_s=failures, down_since_s=down
+        partitions=partitions, suspect_since_s=suspects, seen_since_s=seen, failures_s=failures, cut_since_s=cut
     )
 
 
@@ -208,6 +208,13 @@ def seen_by(hosts: Sequence[Host]) -> dict[str, frozenset[str]]:
             if up:
                 found.setdefault(peer, set()).add(host.name)
     return {peer: frozenset(names) for peer, names in found.items()}
+
+
+def _has_lost_contact(one: Host, other: Host) -> bool:
+    """Return whether their session is down, unless both have reported that and still send heartbeats."""
+    ends = one.bfd.get(other.name), other.bfd.get(one.name)
+    both_report = all(is_reporting(host.heartbeat_age_s, HEARTBEAT_DUE_S) for host in (one, other))
+    return False in ends and not (ends == (False, False) and both_report)
 
 
 def _suspected_fault(one: Host, other: Host, hosts: Sequence[Host]) -> tuple[PairFault | None, str]:
