@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shutil
@@ -11,6 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
+from typing import Any
 from weakref import WeakSet
 
 from tests.hosts.wires import UNDERLAY, Wires
@@ -171,6 +173,11 @@ class Machine:
         done = self.run(*words, timeout_s=timeout_s)
         assert done.ok, f"{' '.join(words)[:200]} on {self.name}: status {done.status}: {done.stdout}{done.stderr}"
         return done.stdout
+
+    def ask(self, *words: str) -> dict[str, Any]:
+        """Return the JSON output of an `ovenbird` command, or {} if it prints none."""
+        output = self.run("ovenbird", *words, "-o", "json").stdout
+        return json.loads(output) if output.startswith("{") else {}
 
     def power_off(self) -> None:
         """Shut down cleanly."""

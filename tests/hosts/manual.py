@@ -128,7 +128,7 @@ class Site:
 
     def status(self, host: str = "h1") -> dict:
         """Return the cluster's status, or {} if the API does not respond."""
-        return json.loads(self[host].run("ovenbird", "status", "-o", "json").stdout or "{}")
+        return self[host].ask("status")
 
     def await_verdict(self, verdict: str, host: str = "h1") -> None:
         """Wait until the cluster has this health status."""

@@ -183,8 +183,7 @@ def test_host_with_an_expired_certificate_rejoins(trio: Trio) -> None:
     machine.boot()
 
     def reasons() -> dict[str, str]:
-        output = first.run("ovenbird", "status", "-o", "json").stdout
-        return {one["rule"]: one["message"] for one in json.loads(output).get("reasons", ())} if output else {}
+        return {one["rule"]: one["message"] for one in first.ask("status").get("reasons", ())}
 
     eventually_sync(
         lambda: "ovenbird join TOKEN" in machine.do("journalctl", "-u", "ovenbird"), within_s=120, every_s=1

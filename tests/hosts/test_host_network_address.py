@@ -65,7 +65,7 @@ def await_routing(machine: Machine, plain: list[str], link: str, *, within_s: fl
 
 
 def reasons(machine: Machine) -> set[str]:
-    status = json.loads(machine.run("ovenbird", "status", "-o", "json").stdout or "{}")
+    status = machine.ask("status")
     return {each["rule"] for each in status.get("reasons", ())}
 
 

@@ -81,10 +81,7 @@ def await_reachable(machine: Machine, wires: Wires) -> None:
 
 
 def await_healthy(machine: Machine) -> None:
-    def verdict() -> str:
-        return json.loads(machine.run("ovenbird", "status", "-o", "json").stdout or "{}").get("verdict")
-
-    eventually_sync(lambda: verdict() == "healthy", within_s=120, every_s=1)
+    eventually_sync(lambda: machine.ask("status").get("verdict") == "healthy", within_s=120, every_s=1)
 
 
 def reboot_without_agent(machine: Machine) -> None:

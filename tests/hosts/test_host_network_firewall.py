@@ -93,7 +93,7 @@ def join_command(first: Machine, *words: str) -> list[str]:
 
 
 def rules(machine: Machine) -> set[str] | None:
-    status = json.loads(machine.run("ovenbird", "status", "-o", "json").stdout or "{}")
+    status = machine.ask("status")
     return {reason["rule"] for reason in status["reasons"]} if "reasons" in status else None
 
 

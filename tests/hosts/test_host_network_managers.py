@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import time
 from collections.abc import Iterator
 from contextlib import closing
@@ -52,8 +51,7 @@ class Server:
         """Wait until Ovenbird is healthy and the host is online through the provider bridge."""
 
         def is_healthy() -> bool:
-            status = self.machine.run("ovenbird", "status", "-o", "json").stdout
-            return status.startswith("{") and json.loads(status).get("verdict") == "healthy"  # or an error
+            return self.machine.ask("status").get("verdict") == "healthy"
 
         self.await_online(on="br-ext")
         eventually_sync(is_healthy, within_s=HEALTHY_S, every_s=2)

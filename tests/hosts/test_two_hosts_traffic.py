@@ -71,15 +71,10 @@ def witness_command(host: Machine) -> list[str]:
     return host.do("ovenbird", "host", "add", "witness", "--witness").split()
 
 
-def ask(host: Machine, *words: str) -> Any:
-    output = host.run("ovenbird", *words, "-o", "json").stdout
-    return json.loads(output) if output.startswith("{") else {}
-
-
 def prepare(site: Trio) -> tuple[Machine, Machine]:
     """Put the router on the host with the active databases, and return that host and the other one."""
     first, second, _ = site.all
-    eventually_sync(lambda: ask(first, "status").get("verdict") == "healthy", within_s=HEALTHY_S, every_s=2)
+    eventually_sync(lambda: first.ask("status").get("verdict") == "healthy", within_s=HEALTHY_S, every_s=2)
     here = active(site)
     eventually_sync(lambda: here.run("ovenbird", "gateway", "move", "r1", "--to", here.name, "--wait").ok, within_s=60)
     return here, second if here is first else first
@@ -89,10 +84,10 @@ def measure(site: Trio, wires: Wires, there: Machine, fault: Callable[[], None])
     """Return the outage in the workload of the host that survives, after checking the history and the ARP replies."""
     workload = site.workload_on(there)
     # Its agent may have just been restarted.
-    known = len(eventually_sync(lambda: ask(there, "gateway", "history").get("changes"), within_s=30))
+    known = len(eventually_sync(lambda: there.ask("gateway", "history").get("changes"), within_s=30))
 
     def recorded() -> Any:
-        changes = ask(there, "gateway", "history").get("changes", [])
+        changes = there.ask("gateway", "history").get("changes", [])
         return len(changes) > known and changes[0]["outage_ms"] is not None and changes[0]
 
     def upstream(command: str) -> str:

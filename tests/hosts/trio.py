@@ -98,11 +98,7 @@ class Trio:
         """Wait until the cluster is healthy and all pings succeed. With `since`, print how long that took."""
         began_s = time.monotonic()
 
-        def verdict() -> str:
-            output = self.all[0].run("ovenbird", "status", "-o", "json").stdout
-            return json.loads(output).get("verdict", output) if output.startswith("{") else output
-
-        eventually_sync(lambda: verdict() == "healthy", within_s=HEALTHY_S, every_s=1)
+        eventually_sync(lambda: self.all[0].ask("status").get("verdict") == "healthy", within_s=HEALTHY_S, every_s=1)
         eventually_sync(self.reaches_all, within_s=HEALTHY_S, every_s=1)
         if since:
             print(f"healthy {time.monotonic() - began_s:.0f} s after {since}")  # noqa: T201 - shown by -rP
