@@ -21,6 +21,14 @@ def write_atomically(file: Path, text: str, *, mode: int = PUBLIC, group: int = 
     move_into_place(temporary, file)
 
 
+def read_or_empty(file: Path) -> str:
+    """Return the content of a state file, or "" if it has not been written."""
+    try:
+        return file.read_text(encoding="utf-8")
+    except FileNotFoundError:
+        return ""
+
+
 def move_into_place(finished: Path, file: Path) -> None:
     """Rename a file once its content is on the disk. For a large file, call this in a thread."""
     sync(finished)

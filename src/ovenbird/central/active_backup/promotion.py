@@ -33,7 +33,7 @@ from ovenbird.plan.pacemaker.promotion import (
     read_replica_status,
     read_term,
 )
-from ovenbird.process.atomic_file import move_into_place, write_atomically
+from ovenbird.process.atomic_file import move_into_place, read_or_empty, write_atomically
 from ovenbird.process.command import CommandFailed, run
 
 FORMER_KEPT = "databases.former_copy_kept"
@@ -184,7 +184,7 @@ class Promotion:
     async def _announce(self) -> None:
         """Wait for Pacemaker and publish this host's initial state."""
         while True:
-            record = read_term(_read(self._layout.term_file))
+            record = read_term(read_or_empty(self._layout.term_file))
             try:
                 # First, because the last active host resumes as soon as it sees this host's state.
                 await self._publish_revision(record, is_idle=not self._layout.databases_active.exists())
@@ -203,7 +203,7 @@ class Promotion:
             self._is_idle = is_idle
 
     async def _check(self) -> None:
-        before = _read(self._layout.term_file)
+        before = read_or_empty(self._layout.term_file)
         # Check this first: it corrects `followed`, and the peers' state read afterwards explains a failure.
         replicates = await self._replicate()
         others = await self._peers.standings()
@@ -226,7 +226,7 @@ class Promotion:
         )
         step = decide_promotion(seen, was_successor=self._step is not None and self._step.is_successor)
         if step.status.is_active and self._begun != step.status.term.number:
-            await self._peers.publish_taken_over(_read(self._layout.taken_over).strip())
+            await self._peers.publish_taken_over(read_or_empty(self._layout.taken_over).strip())
             self._begun = step.status.term.number
         if step.follow and step.follow != seen.followed:
             active = next(name for name, one in others.items() if one.is_active and one.term.number == step.follow)
@@ -296,7 +296,7 @@ class Promotion:
 
 async def force_local_promotion(host: str, gone: Collection[str], layout: Layout) -> None:
     """Allow this host's replicas to be promoted although other hosts may have had newer data. Raises Refused."""
-    before = _read(layout.term_file)
+    before = read_or_empty(layout.term_file)
     others = {name: one for name, one in (await PeerAttributes().standings()).items() if name != host}
     if not _write_term_if_unchanged(layout.term_file, before, force_promotion(host, read_term(before), others, gone)):
         raise Refused(
@@ -328,15 +328,11 @@ def _age_s(file: Path) -> float:
     return -file.stat().st_mtime
 
 
-def _read(file: Path) -> str:
-    return file.read_text(encoding="ascii") if file.exists() else ""
-
-
 def _write_term_if_unchanged(file: Path, before: str, term: Term) -> bool:
     """Write the term record unless the OCF agent has changed it meanwhile. Return False if it has."""
     with file.with_name(f"{file.name}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if _read(file) != before:
+        if read_or_empty(file) != before:
             return False
         if str(term) != before.strip():
             write_atomically(file, f"{term}\n")

@@ -33,7 +33,7 @@ from ovenbird.model.reports.facts import MEMBER, MemberReport
 from ovenbird.model.reports.raft_status import RaftStatus
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
 from ovenbird.plan.pacemaker.promotion import Term, read_term
-from ovenbird.process.atomic_file import move_into_place, write_atomically
+from ovenbird.process.atomic_file import move_into_place, read_or_empty, write_atomically
 from ovenbird.process.command import run
 from ovenbird.process.daemons import cpu_priority, daemon
 from ovenbird.process.daemons.daemon import DaemonSpec
@@ -210,7 +210,7 @@ class Server:
         """Return the state as a Raft status. Raises `OvsdbError` or `OSError` if the server cannot be queried."""
         output = await daemon.appctl(self.spec, "ovsdb-server/sync-status")
         leads = "state: active" in output
-        record = read_term(self._layout.term_file.read_text("ascii") if self._layout.term_file.exists() else "")
+        record = read_term(read_or_empty(self._layout.term_file))
         source = self._sources.get(record.active, "")
         if self._placeholder in output:  # it has been restarted, or the OCF agent has stopped it
             self.followed = 0

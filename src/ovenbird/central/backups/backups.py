@@ -29,7 +29,7 @@ from ovenbird.model.objects.kinds import Host
 from ovenbird.model.records.clients import DatabaseClient, read_clients
 from ovenbird.model.records.identity import as_uuid
 from ovenbird.model.records.marks import TABLE as RECORDS
-from ovenbird.model.records.marks import UUID_MARK, reads_tables
+from ovenbird.model.records.marks import UUID_MARK, all_marks, reads_tables
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import NotConnected, OvsdbError, probe_server
 from ovenbird.plan.backups.retention import expired_backups, is_backup_due
@@ -332,7 +332,7 @@ async def _read_marks(file: Path) -> dict[str, str]:
     _, in_map = await _read_cluster_row(file)
     version = await run("ovsdb-tool", "db-version", str(file), timeout_s=TOOL_S)
     rows = await _select(file, RECORDS, ("key", "value")) if reads_tables(version.strip()) else []
-    return {str(row["key"]): str(row["value"]) for row in rows} | in_map
+    return all_marks([{"marks": in_map}], [{"key": str(row["key"]), "value": str(row["value"])} for row in rows])
 
 
 async def _select(file: Path, table: str, columns: Sequence[str] = ()) -> list[dict[str, Any]]:

@@ -20,7 +20,7 @@ from ovenbird.model.records.clients import DatabaseClient
 from ovenbird.model.reports.raft_status import RaftStatus
 from ovenbird.ovsdb import Client, OvsdbError
 from ovenbird.plan.raft.election_timer import client_inactivity_ms
-from ovenbird.process.atomic_file import move_into_place, write_atomically
+from ovenbird.process.atomic_file import move_into_place, read_or_empty, write_atomically
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
 from ovenbird.process.waiting import wait_event
@@ -175,7 +175,7 @@ class CentralTier:
     async def _reset_northd_if_recreated(self, database: Database, cid: str) -> None:
         """Reset ovn-northd's stored index for a recreated database, which it would otherwise reject as stale."""
         file = self._layout.northd_cluster(database)
-        known = file.read_text(encoding="ascii").strip() if file.exists() else ""
+        known = read_or_empty(file).strip()
         if not cid or known == cid:
             return
         if known:

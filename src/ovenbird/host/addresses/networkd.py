@@ -16,7 +16,7 @@ from ovenbird.model.cluster import INTEGRATION_BRIDGE, UNDERLAY_BRIDGE, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.plan.chassis.switch import vlan_bridge
-from ovenbird.process.atomic_file import write_atomically
+from ovenbird.process.atomic_file import read_or_empty, write_atomically
 from ovenbird.process.command import run
 from ovenbird.process.daemons import unit
 
@@ -45,7 +45,7 @@ async def keep_off_bridges(host: Host, layout: Layout) -> None:
         texts = [file.read_text(encoding="utf-8", errors="replace") for file in files if file != own and file.exists()]
         names = matched_by_accident((*bridges, *_DATAPATH_LINKS, _WORKLOAD_LINKS), texts)
         text = f"# Written by Ovenbird.\n[Match]\nName={' '.join(names)}\n\n[Link]\nUnmanaged=yes\n" if names else ""
-        if text == (own.read_text(encoding="utf-8") if own.exists() else ""):
+        if text == read_or_empty(own):
             return
         if text:
             write_atomically(own, text)

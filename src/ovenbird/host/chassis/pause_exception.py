@@ -9,7 +9,7 @@ import asyncio
 import logging
 from collections.abc import Callable
 
-from ovenbird.model.reports.facts import State
+from ovenbird.model.reports.facts import Finding, State
 from ovenbird.process.agent_state import POLL_S, repair_pause
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec
@@ -30,19 +30,24 @@ async def suspend_pause_without_switch(
     """
     detector = HangDetector(vswitchd)
 
-    def lacks_database() -> bool:
-        return database is not None and daemon.find(database) is None
+    async def check() -> tuple[str, Finding]:
+        if database is not None and daemon.find(database) is None:
+            return database.name, Finding(State.BAD, "it is not running")
+        return vswitchd.name, await detector.check()
 
     try:
         while True:
-            failed = HangDetector(database) if repair_pause.is_active and database and lacks_database() else detector
-            if repair_pause.is_active and (finding := await failed.check()).state is State.BAD:
-                _log.warning(PAUSE_SUSPENDED, extra={"daemon": failed.spec.name, "evidence": finding.evidence})
+            if not repair_pause.is_active:
+                await asyncio.sleep(IDLE_POLL_S)
+                continue
+            name, finding = await check()
+            if finding.state is State.BAD:
+                _log.warning(PAUSE_SUSPENDED, extra={"daemon": name, "evidence": finding.evidence})
                 repair_pause.is_suspended = True
-                while lacks_database() or (await detector.check()).state is not State.OK or is_starting():
+                while (await check())[1].state is not State.OK or is_starting():
                     detector.kill_if_hung()
                     await asyncio.sleep(POLL_S)
                 repair_pause.is_suspended = False
-            await asyncio.sleep(POLL_S if repair_pause.is_active else IDLE_POLL_S)
+            await asyncio.sleep(POLL_S)
     finally:
         repair_pause.is_suspended = False

@@ -26,7 +26,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import SouthboundReport
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
 from ovenbird.plan.chassis.southbound_path import Path, SouthboundState, Step, next_step, works_alone
-from ovenbird.process.atomic_file import move_into_place, rename, write_atomically
+from ovenbird.process.atomic_file import move_into_place, read_or_empty, rename, write_atomically
 from ovenbird.process.command import run
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec
@@ -335,7 +335,7 @@ class Southbound:
         """
         cid = client.server.cid if client.server is not None else ""
         file = self._layout.southbound_cluster
-        known = file.read_text(encoding="ascii").strip() if file.exists() else ""
+        known = read_or_empty(file).strip()
         if not cid or known == cid:
             return True
         if known:

@@ -20,6 +20,7 @@ from ovenbird.model.reports.raft_status import RaftStatus, parse_raft_status
 from ovenbird.ovsdb import CallError, ConnectionLost, OvsdbError, UnixctlError, parse_remote, unixctl
 from ovenbird.ovsdb.connection import Connection
 from ovenbird.plan.pacemaker.promotion import read_term
+from ovenbird.process.atomic_file import read_or_empty
 from ovenbird.process.waiting import wait_event
 
 # Reports the status of a Raft or active-backup database server as a `RaftStatus`.
@@ -35,7 +36,7 @@ async def member_status(control: str, database: Database, *, timeout_s: float) -
     remotes = (await unixctl(control, "ovsdb-server/list-remotes", timeout_s=timeout_s)).split()
     listens = any(remote.startswith(("ptcp:", "pssl:")) for remote in remotes)
     layout = Layout(Path(control.removesuffix(f"{Layout().database_run(database)}.ctl")))
-    term = read_term(layout.term_file.read_text("ascii") if layout.term_file.exists() else "")
+    term = read_term(read_or_empty(layout.term_file))
     return RaftStatus(
         role="leader" if "state: active" in sync_status and listens else "follower",
         term=term.number,
