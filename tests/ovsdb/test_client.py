@@ -273,6 +273,7 @@ async def test_an_idle_server_is_kept_because_it_answers_probes(server):
         assert client.reasons == {}
 
 
+@pytest.mark.long
 async def test_the_servers_own_probes_are_answered(server):
     """The server probes after 1 s of inactivity and would drop a client that does not respond."""
     async with Client(server.database, [server.remote], probe_interval_ms=0) as client:

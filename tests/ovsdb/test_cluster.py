@@ -91,6 +91,7 @@ async def test_unresponsive_leader_is_left_as_soon_as_another_is_elected(cluster
             leader.resume()
 
 
+@pytest.mark.long
 async def test_unresponsive_leader_is_kept_while_there_is_no_other(cluster):
     """It may only be busy, and disconnecting would lose the locks."""
     leader = await cluster.leader()

@@ -171,6 +171,7 @@ async def test_suspended_leader_cannot_write_after_it_resumes(dbs: Databases, fe
                 await eventually(lambda: scribbles() > before, within_s=20)
 
 
+@pytest.mark.long
 async def test_hung_leader_is_preempted_by_one_candidate_and_resigns_when_it_resumes(dbs: Databases) -> None:
     async with scribbler(dbs, "obedient", "fenced") as old:
         await wait_for_line(old, "wrote")
@@ -226,6 +227,7 @@ async def test_takeover_fails_if_the_heartbeat_has_advanced(dbs: Databases) -> N
         await eventually(lambda: service.events.counts[LEADERSHIP_LOST], within_s=10)
 
 
+@pytest.mark.long
 async def test_no_takeover_while_the_database_has_no_leader(dbs: Databases) -> None:
     """No controller can send heartbeats during the outage. Afterwards the lock alone decides which one is active."""
     async with dbs.candidate("one") as one, dbs.candidate("two") as two:

@@ -133,6 +133,7 @@ async def test_without_quorum_a_write_fails_quickly_with_the_reason(dbs: Databas
     assert (await store.apply(documents(port("vm1", "blue")))).revision == 2
 
 
+@pytest.mark.long
 async def test_hung_server_reports_an_unknown_outcome(dbs: Databases, store: Store) -> None:
     await store.apply(documents(network("blue", "10.0.0.0/24")))
     members = dbs[Database.OVENBIRD].members

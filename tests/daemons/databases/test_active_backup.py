@@ -268,6 +268,7 @@ async def test_standby_is_in_sync_only_when_it_may_be_promoted_and_stays_so_when
     assert (second.score(), await states()) == (50, {MEMBER})
 
 
+@pytest.mark.long
 async def test_start_fails_on_a_host_without_servers_and_works_once_they_run(hosts: list[Machine]) -> None:
     """Pacemaker promotes no host until every start has ended."""
     _, host = hosts

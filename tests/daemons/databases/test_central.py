@@ -45,7 +45,7 @@ def unix_remote(site: Site, name: str) -> str:
     return f"unix:{site.layout(name).database_run(Database.OVENBIRD)}.sock"
 
 
-@pytest.mark.parametrize("round_number", range(3))
+@pytest.mark.parametrize("round_number", [0, *(pytest.param(number, marks=pytest.mark.long) for number in (1, 2))])
 async def test_members_started_at_once_form_one_cluster_per_database(site: Site, round_number: int):
     names = ["c1", "c2", "c3"]
     random.Random(round_number).shuffle(names)
@@ -80,6 +80,7 @@ async def test_a_power_cut_of_all_hosts_keeps_cluster_and_data(site: Site):
         assert len((await client.transact(txn)).rows(0)) == 1
 
 
+@pytest.mark.long
 async def test_second_bootstrap_permission_does_not_create_a_second_cluster(site: Site):
     site.start("c1")
     await eventually(lambda: len(site.events("c1", "database.ready")) == 3, within_s=WHOLE_WITHIN_S)
@@ -256,6 +257,7 @@ def test_host_missing_from_the_configuration_refuses_to_start(site: Site):
     assert "c1 (127.8.0.1), c2 (127.8.0.2), c3 (127.8.0.3)" in refused.stderr
 
 
+@pytest.mark.long
 async def test_a_second_agent_on_a_host_refuses_to_start(site: Site):
     site.start("c1")
     await eventually(lambda: site.events("c1", "agent.started"), within_s=10)
@@ -264,6 +266,7 @@ async def test_a_second_agent_on_a_host_refuses_to_start(site: Site):
     assert "already running" in refused.stderr
 
 
+@pytest.mark.long
 def test_a_host_without_its_address_refuses_to_start(tmp_path: Path, sites: list[Site]):
     hosts = (Host(name="c1", address="192.0.2.1", roles=frozenset({Role.CENTRAL})), *cluster_of(3).hosts[1:])
     site = Site(tmp_path, Cluster(name="site", hosts=hosts))

@@ -302,6 +302,7 @@ async def test_many_planned_moves_are_done_in_groups(
         assert groups == [8, 2]
 
 
+@pytest.mark.long
 async def test_new_declarations_do_not_wait_for_moves_of_other_routers(
     dbs: Databases, service: ControllerService, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -16,6 +16,7 @@ __all__ = ["chassis", "service"]
 pytestmark = [pytest.mark.daemons, pytest.mark.databases(size=1, only=tuple(Database))]
 
 
+@pytest.mark.long
 async def test_upstream_response_time_is_kept_after_the_router_moves_again(
     service: ControllerService,
     chassis: Chassis,

@@ -116,6 +116,7 @@ async def test_untested_version_jump_is_refused_unless_forced(tmp_path: Path) ->
             assert (await upgrades.request("h1", again=False, dry_run=True, force=True))["stage"] == "ready"
 
 
+@pytest.mark.long
 async def test_ovn_northd_starts_once_the_schemas_are_converted(tmp_path: Path) -> None:
     site = Site(tmp_path / "site", cluster_of(1))
     try:

@@ -115,6 +115,7 @@ async def old(
             yield service, chassis, dbs.remotes[Database.OVENBIRD]
 
 
+@pytest.mark.long
 async def test_planned_moves_and_history_work_without_handovers_and_estimates(
     old: tuple[ControllerService, Chassis, tuple[str, ...]],
 ) -> None:
@@ -203,7 +204,12 @@ async def test_changes_work_without_an_event_log(
 
 @pytest.mark.parametrize(
     "schema",
-    [schema_1_3(), schema_1_4(), schema_1_5(), schema_1_6(), schema_1_7(), schema_1_8()],
+    [
+        schema_1_3(),
+        *(pytest.param(one, marks=pytest.mark.long) for one in (schema_1_4(), schema_1_5(), schema_1_6())),
+        schema_1_7(),
+        schema_1_8(),
+    ],
     ids=lambda one: one["version"],
 )
 async def test_schema_is_converted_without_data_loss_once_every_central_host_supports_it(

@@ -118,6 +118,7 @@ def test_a_dry_run_warns_of_attachments_that_cannot_be_restored(tier: Central) -
     assert ovenbird("delete", "port/orphan", "network/lost", server=tier.socket()).status == 0
 
 
+@pytest.mark.long
 def test_backup_of_another_cluster_with_the_same_name_needs_confirmation(tier: Central, tmp_path: Path) -> None:
     file, about = asyncio.run(Backups("test", "c1", tier.layout("c1")).make(tmp_path / "b.tar.gz"))
     assert about.cluster_uuid == Client([tier.socket()]).get("/v1/status")["cluster_uuid"] != ""
@@ -139,6 +140,7 @@ def test_backup_of_another_cluster_with_the_same_name_needs_confirmation(tier: C
         assert declared(other) == declared(tier)
 
 
+@pytest.mark.long
 def test_backup_without_a_uuid_is_checked_by_name(tier: Central, tmp_path: Path) -> None:
     file, _ = asyncio.run(Backups("test", "c1", tier.layout("c1")).make(tmp_path / "b.tar.gz"))
     subprocess.run(["tar", "-xf", file, "-C", tmp_path], check=True)

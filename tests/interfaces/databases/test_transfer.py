@@ -203,6 +203,7 @@ def test_ten_thousand_ports_are_imported_in_one_transaction(tier: Central, tmp_p
     ctl(tier, Database.NB, "ls-del", "many")
 
 
+@pytest.mark.long
 def test_data_in_unsupported_columns_is_reported(tier: Central, tmp_path: Path) -> None:
     schema = json.loads((SCHEMAS / "ovn-nb.ovsschema").read_text())
     schema["version"] = "99.0.0"

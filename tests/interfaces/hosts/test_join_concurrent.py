@@ -39,6 +39,7 @@ async def test_request_is_repeated_when_the_endpoint_closes_the_connection(tmp_p
 
 
 @pytest.mark.parametrize("role", ["gateway", "compute"])
+@pytest.mark.long
 def test_agent_restarts_once_for_gateways_that_join_together_and_never_for_compute_hosts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, role: str
 ) -> None:

@@ -24,6 +24,7 @@ def site(tmp_path: Path) -> Iterator[Site]:
         yield running
 
 
+@pytest.mark.long
 def test_running_host_with_workloads_does_not_join_again_without_the_role_compute(site: Site) -> None:
     host = site.new_host()
     joined = host.join(site.token(host.name), "compute")
@@ -48,6 +49,7 @@ def test_running_host_with_workloads_does_not_join_again_without_the_role_comput
     assert site.roles(host.name) == ["central"]
 
 
+@pytest.mark.long
 def test_central_host_that_starts_without_its_database_answers_monitoring(site: Site) -> None:
     tier, keys = site.tier, site.tier.layout("c1").keys
     context = ssl.create_default_context(cadata=site.authority.certificate)

@@ -113,6 +113,7 @@ def overtaken(site: Site, purpose: str, activity: Activity, host: str) -> Iterat
             site.api.post(f"/v1/operations/{id_}/abort", {"force": True})
 
 
+@pytest.mark.long
 def test_successor_of_a_dead_host_inherits_its_settings_even_after_a_typo_in_its_name(site: Site) -> None:
     old, new = gateway(site, "central"), site.new_host()
     declare(site, old.name, {"underlay_interface": "bond0"})

@@ -103,6 +103,7 @@ def run(tier: Central, *words: str | int) -> Done:
 
 @settings(max_examples=20)
 @given(steps=st.lists(STEPS, min_size=3, max_size=10), order=st.randoms(use_true_random=False))
+@pytest.mark.long
 def test_rollback_to_any_revision_gives_the_state_at_that_revision(running: Central, steps, order) -> None:
     api = Client([running.socket()])
     states: dict[int, dict[str, Any]] = {delete(api, *declared(api))["revision"]: {}}

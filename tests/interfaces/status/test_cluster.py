@@ -80,6 +80,7 @@ def test_a_dead_member_degrades_and_a_hung_one_is_unknown(tier):
     eventually_sync(lambda: database(tier, "nb")["verdict"] == "healthy", within_s=20)
 
 
+@pytest.mark.long
 def test_without_quorum_a_database_is_down_and_apply_fails(tier, tmp_path):
     """The surviving host's API reports it with the documented exit codes, and nothing is partly applied."""
     file = tmp_path / "net.yaml"

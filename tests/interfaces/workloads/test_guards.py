@@ -90,6 +90,7 @@ def test_host_with_workloads_is_not_removed_or_stripped_of_roles_unless_forced(t
     assert Client([tier.socket()]).get("/v1/attachments")["attachments"] == []
 
 
+@pytest.mark.long
 def test_guards_refuse_while_sb_cannot_be_read(tier: Central) -> None:
     tier.kill("c1", Database.SB)
     eventually_sync(lambda: Client([tier.socket()]).get("/v1/gateways")["foreign_routers_unknown"], within_s=10)

@@ -145,7 +145,6 @@ def test_wait_succeeds_or_names_the_lagging_chassis(breakable: Site) -> None:
     assert site.cli("wait", "--timeout", "20").status == 0
 
 
-@pytest.mark.ci
 def test_wait_reports_a_powered_off_host_as_dead_and_does_not_hang(breakable: Site) -> None:
     site = breakable
     site.lab.power_off("n1")
