@@ -126,8 +126,8 @@ def lose_databases(site: Site) -> None:
 def _has_current_relay(site: Site, node: Node) -> bool:
     """Compare the contents, because a relay calls itself connected for 30 s after it has lost its source."""
     relay = ["ovn-sbctl", "--timeout=5", "--no-leader-only", "--db=unix:/run/ovn/ovnsb_relay.sock"]
-    known = node.run([*relay, "--bare", "--columns=ip", "list", "MAC_Binding"]).checked().stdout.split()
-    return set(known) == {row["ip"] for row in site.sb("MAC_Binding", "ip")}
+    known = node.run([*relay, "--bare", "--columns=ip", "list", "MAC_Binding"])
+    return known.ok and set(known.stdout.split()) == {row["ip"] for row in site.sb("MAC_Binding", "ip")}
 
 
 def _uses_copy(node: Node) -> bool:
