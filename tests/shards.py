@@ -143,6 +143,7 @@ OTHERS = (
     _hosts("debian12", "package package_contents", "[bookworm"),
     _hosts("debian13", "package package_contents", "[trixie"),
     _hosts("debian13-labs", "debian13"),
+    replace(_hosts("debian13-demo", "debian13"), is_quiet=True),
     _hosts("install", "fencing_packages other_systems pacemaker_commands package_upgrade take_over wheel"),
     replace(_hosts("upgrade", "upgrade"), is_quiet=True),
     _hosts("manual", "manual"),

@@ -15,11 +15,13 @@ from tests.hosts.checkout import PLACE, copy_checkout
 from tests.hosts.images import root_of
 from tests.hosts.machine import Machine
 from tests.hosts.wires import Wires
+from tests.measuring import not_measured
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 
 RELEASE = "trixie"
 LIMIT_S = 3000
+INVALID_DRILL = 6
 
 
 @pytest.fixture(scope="module")
@@ -32,12 +34,17 @@ def debian13(wires: Wires, disks: Path) -> Iterator[Machine]:
     machine.remove()
 
 
+@pytest.mark.quiet
 def test_the_demo(debian13: Machine) -> None:
-    output = debian13.do(f"{PLACE}/scripts/demo", timeout_s=LIMIT_S)
+    done = debian13.run(f"{PLACE}/scripts/demo", timeout_s=LIMIT_S)
+    output = done.stdout + done.stderr
     print(output)  # noqa: T201 - `pytest -rP` shows it
+    assert done.status in (0, INVALID_DRILL), output
     assert re.findall(r"(\d+) of 20 pings answered", output) == ["20"] * 5
     assert "HEALTHY" in output
     debian13.do(f"{PLACE}/.venv/bin/ovenbird", "lab", "down", "--name", "demo")
+    if done.status == INVALID_DRILL:
+        not_measured(output.rpartition("NOT MEASURED")[2].strip())
 
 
 def test_labs_and_daemons() -> None:
