@@ -324,7 +324,8 @@ def test_other_agents_take_a_change_of_the_central_hosts_in_place(cluster: Lab) 
     assert asked(others[0], "status")["controller"]["epoch"] == epoch
 
     def g1_leads_nb() -> bool:
-        leader = asked(others[0], "status")["databases"]["nb"]["leader"]
+        status = ovenbird(others[0], "status", "-o", "json")  # exits with 4 until a killed member is back
+        leader = json.loads(status.stdout)["databases"]["nb"]["leader"]
         if leader and leader != "g1":  # a leader chooses its successor, so only an election reaches every member
             cluster.node(leader).pids()["ovnnb_db"].signal(signal.SIGKILL)
         return leader == "g1"
