@@ -83,6 +83,25 @@ def test_survivor_becomes_active_and_the_failed_gateway_returns_as_standby(lab: 
     assert causes[0] == "unpaired"
 
 
+@pytest.mark.before("workload")
+def test_bfd_session_stays_up_if_the_returning_gateway_preempts(lab: Lab, api: Client) -> None:
+    """The end of the partition coincides with a planned move, which delays the change of the router's group."""
+    preempting = DECLARED.replace("manual", "preempt")
+    api.post("/v1/apply", {"documents": [{"file": "test", "text": preempting}], "dry_run": False})
+    eventually_sync(lambda: active(api) == routers(api)["home"], within_s=30)
+    dead, survivor = order(api)
+    fault = PowerOff(lab=lab, node=dead)
+    fault.inject()
+    eventually_sync(lambda: order(api) == [survivor] and active(api) == survivor, within_s=30)
+    assert has_bfd_watch(lab)
+    log = lab.node(survivor).path("/var/log/ovn/ovn-controller.log")
+    before = log.read_text().count("Disabled BFD")
+    fault.heal()
+    eventually_sync(lambda: active(api) == dead and answered(lab), within_s=60)
+    eventually_sync(lambda: not has_bfd_watch(lab), within_s=10)
+    assert log.read_text().count("Disabled BFD") == before
+
+
 @pytest.mark.usefixtures("workload")
 def test_active_gateway_keeps_serving_its_own_workloads_when_the_standby_fails(lab: Lab, api: Client) -> None:
     first, standby = order(api)
@@ -109,6 +128,11 @@ def test_only_one_gateway_answers_while_the_underlay_of_the_other_is_cut(lab: La
         assert not traffic.duplicates()
         print(f"outage {traffic.outage_s():.2f} s")  # noqa: T201
     fault.heal()
+
+
+def has_bfd_watch(lab: Lab) -> bool:
+    groups = lab.node("c1").run(["ovn-nbctl", "--bare", "--columns=name", "list", "HA_Chassis_Group"])
+    return "public_watch" in groups.checked().stdout.split()
 
 
 def monitor(lab: Lab, node: str) -> AbstractContextManager[Traffic]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from ovenbird.controller.events import GATEWAYS_APART, GATEWAYS_TOGETHER, Events
@@ -61,12 +61,13 @@ def with_partitions(
     hosts: Sequence[Gateway],
     barred: Mapping[str, frozenset[str]],
     partitions: Mapping[Pair, Partition],
+    recovered: Collection[Pair] = (),
 ) -> Placement:
-    """Add to a placement the groups and placeholders that keep BFD running between partitioned gateways."""
+    """Add to a placement the groups and placeholders that keep BFD running between partitioned or recovered pairs."""
     watched: dict[str, tuple[str, ...]] = {}
     for physnet in sorted({physnet for host in hosts for physnet in host.physnets}):
         names = sorted(host.name for host in hosts if physnet in host.physnets)
-        if any(pair.issubset(names) for pair in partitions):
+        if any(pair.issubset(names) for pair in (*partitions, *recovered)):
             watched[physnet] = tuple(names)
     vacant = frozenset(name for name in barred if len(placement.routers.get(name, ())) == 1)
     return replace(placement, vacant=vacant, watched=watched, partitioned=format_partitions(partitions))

@@ -84,6 +84,8 @@ class Observation:
     measured: Mapping[str, Measured] = field(default_factory=dict)
     """Gateway -> its agent's measurements."""
     bound: BoundPorts = lambda: None
+    has_waiting_moves: bool = False
+    """Whether planned moves, also of foreign routers, keep changes of HA chassis groups out of NB."""
 
 
 class GatewayScheduler:
@@ -103,6 +105,11 @@ class GatewayScheduler:
         self._unplaced: dict[Key, ObjectProblem] = {}
         self._lists: dict[str, tuple[str, ...]] = {}
         """Gateway port -> the ports that share its priority order."""
+        self._recovered: frozenset[Pair] = frozenset()
+        """Pairs whose partition has ended, but which may not share their routers' groups in NB yet.
+
+        Their BFD session must stay up until then. A gateway that is paused for a move could not enable it again.
+        """
         self._moves: dict[str, tuple[str, Cause, float]] = {}
         """Router -> the gateway that was last given the highest priority, with the cause and the time."""
         self.waiting_moves = WaitingMoves()
@@ -149,7 +156,9 @@ class GatewayScheduler:
         self._unsettled &= there
         self._memories = {name: memory for name, memory in self._memories.items() if name in there}
         self._note_unpaired(before, scheduled.placement, barred, observed)
-        placed = with_partitions(scheduled.placement, hosts, barred, observed.partitions)
+        ended = frozenset(parse_partitions(before.partitioned).keys() - observed.partitions.keys())
+        self._recovered = ended | self._recovered if observed.has_waiting_moves else ended
+        placed = with_partitions(scheduled.placement, hosts, barred, observed.partitions, self._recovered)
         self.placement = self._decide(state, placed, observed, there)
         changed = dirty_by_placement(before, self.placement) | watched_networks(state.inventory, before, self.placement)
         self._unplaced = {
@@ -180,6 +189,7 @@ class GatewayScheduler:
             or seen.gateways.last != observed.gateways.last
             or seen.unhealthy != observed.unhealthy
             or format_partitions(observed.partitions) != self.placement.partitioned
+            or (self._recovered and not observed.has_waiting_moves)
         ):
             return self.update(state, observed)
         same_health = seen.gateways.healthy_since_s.keys() == observed.gateways.healthy_since_s.keys()

@@ -183,7 +183,7 @@ class Reconciler:
         self._woken.clear()
 
     async def _turn(self) -> None:
-        if self._placing.waiting_moves.ports or self._foreign.waiting_moves.ports:
+        if self._has_waiting_moves:
             await self._planned_move.wait_finished()
         if not self._leadership.is_leader:
             self._step_down()
@@ -244,6 +244,10 @@ class Reconciler:
             raise
 
     @property
+    def _has_waiting_moves(self) -> bool:
+        return bool(self._placing.waiting_moves.ports or self._foreign.waiting_moves.ports)
+
+    @property
     def _next_check_s(self) -> float:
         return min(self.gateway_health.next_check_s, self.partition_watch.next_check_s)
 
@@ -255,7 +259,7 @@ class Reconciler:
         gateways, now_s = self._gateways.observe()
         unfit, measured = self.gateway_health.unhealthy, self.gateway_health.measurements
         active, partitions = self._gateways.active_gateways(), self.partition_watch.partitions
-        return Observation(gateways, active, now_s, unfit, partitions, measured, self._bound)
+        return Observation(gateways, active, now_s, unfit, partitions, measured, self._bound, self._has_waiting_moves)
 
     def _step_down(self) -> None:
         self._epoch = None
