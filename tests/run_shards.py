@@ -15,7 +15,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -38,6 +38,8 @@ class Job:
     name: str
     command: Sequence[str]
     is_alone: bool = False
+    is_extra: bool = False
+    """Whether it leaves its place among the parallel jobs to another one."""
 
     @property
     def log(self) -> Path:
@@ -109,7 +111,7 @@ class Run:
         waiting = sorted(jobs, key=lambda job: job.is_alone)
         try:
             while (waiting or self._running) and not (self.has_failed and self._stops_early):
-                if waiting and len(self._running) < (1 if waiting[0].is_alone else self._parallel):
+                if waiting and self._can_start(waiting[0]):
                     self._start(waiting.pop(0))
                     continue
                 time.sleep(_POLL_S)
@@ -117,6 +119,11 @@ class Run:
                     self._report(process.returncode, *self._running.pop(process))
         finally:
             self._interrupt()
+
+    def _can_start(self, job: Job) -> bool:
+        if job.is_alone:
+            return not self._running
+        return sum(not other.is_extra for other, _ in self._running.values()) < self._parallel
 
     def _start(self, job: Job) -> None:
         REPORTS.mkdir(parents=True, exist_ok=True)
@@ -189,7 +196,8 @@ def test(arguments: tuple[str, ...]) -> None:
     if arguments:
         os.execv(sys.executable, [sys.executable, "-m", "pytest", *order, *arguments])
     run = Run(parallel=2, stops_early=True)
-    run.run([CHECKS, *(job_of(shard, ["--maxfail=3", *order]) for shard in CI)])
+    jobs = [replace(job_of(shard, ["--maxfail=3", *order]), is_extra=shard.is_mostly_idle) for shard in CI]
+    run.run([CHECKS, *jobs])
     unmeasured = f"; {run.counts['not measured']} NOT MEASURED" if run.counts["not measured"] else ""
     click.echo(
         f"scripts/test {'FAILED' if run.has_failed else 'took'} {minutes(time.monotonic() - began_s)}{unmeasured}"

@@ -33,6 +33,8 @@ class Shard:
     is_ci: bool = False
     is_quiet: bool = False
     """Whether it has the tests marked `quiet`, and therefore runs alone."""
+    is_mostly_idle: bool = False
+    """Whether it mostly waits for the timers of a few daemons, so that scripts/test runs it beside two others."""
     packages: tuple[str, ...] = CI_PACKAGES
     is_in_guest: bool = False
     """Whether it runs in the User-Mode Linux guest of tests/kernel, whose labs have the kernel datapath."""
@@ -108,8 +110,8 @@ _ROUTING_CASES = """
 _WORKLOAD_CASES = "test_floods.py test_migration.py test_path_mtu.py physical_machine trunked"
 
 CI = (
+    Shard(name="ci-daemons", paths=("tests/daemons/", "tests/ovsdb/"), is_ci=True, is_mostly_idle=True),
     Shard(name="ci-core", paths=("tests/core/",), is_ci=True),
-    Shard(name="ci-daemons", paths=("tests/daemons/", "tests/ovsdb/"), is_ci=True),
     Shard(name="ci-interfaces", paths=("tests/interfaces/",), is_ci=True),
     Shard(
         name="ci-labs",

@@ -112,3 +112,17 @@ def test_failure_without_a_test_ends_the_run_of_scripts_test(tmp_path: Path, mon
     run.run([Job("slow", ["sleep", "600"]), Job("broken", ["false"]), Job("later", ["touch", "ran"], is_alone=True)])
     assert run.has_failed
     assert not (tmp_path / "ran").exists()
+
+
+def test_extra_job_runs_beside_the_others_but_not_beside_one_that_must_be_alone(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    waits = ["timeout", "20", "sh", "-c", "until [ -e second ]; do sleep 1; done; touch extra"]
+    run = Run(parallel=1)
+    run.run(
+        [
+            Job("alone", ["test", "-e", "extra"], is_alone=True),
+            Job("extra", waits, is_extra=True),
+            Job("second", ["touch", "second"]),
+        ]
+    )
+    assert not run.has_failed
