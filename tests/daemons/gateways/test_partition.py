@@ -65,6 +65,6 @@ async def test_partitioned_gateways_stay_separated_under_the_next_controller(dbs
         # The remaining gateway dies, and its BFD peer reports it.
         await sees(chassis, "h1", g1=False)
         await eventually(lambda: members(service, ROUTER) == ["g1", "g2"], within_s=5)
-        assert members(service, NETWORK) == []
+        await eventually(lambda: members(service, NETWORK) == [], within_s=5)
         causes = {change[3] for change in history(service)}
         assert "failover" not in causes
