@@ -410,6 +410,12 @@ def no_quorum(*states, former=0):
     return reason
 
 
+def test_unresponsive_member_is_no_quorum_if_the_other_two_are_lost():
+    assert no_quorum(U, A, A).rule == "database.no_quorum"
+    assert no_quorum(D, D, U).rule == "database.no_quorum"
+    assert no_quorum(D, U, U).rule == "database.cut_off"
+
+
 def test_quorum_hint_names_only_the_hosts_that_are_down():
     assert no_quorum(D, U, D, former=1).hint.startswith("bring back c2: quorum needs 3 of 4 members, 2 running")
     assert no_quorum(D, A, A).hint == "bring back one of these hosts: c2, c3"
