@@ -9,31 +9,19 @@ from __future__ import annotations
 import json
 import re
 import signal
-import socket
 import subprocess
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from types import TracebackType
 
+from tests.ports import free_port
 from tests.waiting import eventually_sync
 
 NB_SCHEMA = Path("/usr/share/ovn/ovn-nb.ovsschema")
 SB_SCHEMA = Path("/usr/share/ovn/ovn-sb.ovsschema")
 OVENBIRD_SCHEMA = Path(__file__).parent.parent / "src/ovenbird/ovenbird.ovsschema"
 COMMAND_DEADLINE_S = 10.0
-
-
-def free_ports(count: int) -> list[int]:
-    """Return loopback TCP ports that are currently free."""
-    sockets = [socket.socket() for _ in range(count)]
-    try:
-        for each in sockets:
-            each.bind(("127.0.0.1", 0))
-        return [each.getsockname()[1] for each in sockets]
-    finally:
-        for each in sockets:
-            each.close()
 
 
 def run(*command: str) -> str:
@@ -124,10 +112,7 @@ class RaftDatabase:
         self.name = name
         self.schema = schema
         self.election_timer_ms = election_timer_ms
-        ports = free_ports(2 * size)
-        self.members = [
-            Member(directory / f"{name}-{index}", name, ports[2 * index], ports[2 * index + 1]) for index in range(size)
-        ]
+        self.members = [Member(directory / f"{name}-{index}", name, free_port(), free_port()) for index in range(size)]
 
     @property
     def remotes(self) -> tuple[str, ...]:

@@ -16,26 +16,19 @@ import os
 import re
 import shutil
 import signal
-import socket
 import subprocess
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Self
 
+from tests.ports import free_port
 from tests.waiting import eventually
 
 from ovenbird.ovsdb import DeadlineExceeded, OvsdbError, Tls, probe_server, unixctl
 
 NB_SCHEMA = Path("/usr/share/ovn/ovn-nb.ovsschema")
 START_S = 15.0
-
-
-def free_port() -> int:
-    """Return a TCP port of the loopback interface that was free a moment ago."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
 
 
 def tool(*arguments: str | Path) -> str:

@@ -5,6 +5,7 @@ import uuid
 
 import pytest
 from tests.ovsdb.servers import OvsdbServer
+from tests.ports import free_port
 from tests.waiting import eventually
 
 from ovenbird.ovsdb import (
@@ -295,8 +296,6 @@ async def test_the_servers_own_probes_are_answered(server):
 
 
 async def _reconfigured_port(server: OvsdbServer) -> int:
-    from tests.ovsdb.servers import free_port
-
     port = free_port()
     async with Client(server.database, [server.unix]) as client:
         await client.wait_connected(timeout_s=5)

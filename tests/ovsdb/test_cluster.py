@@ -5,7 +5,8 @@ import shutil
 import uuid
 
 import pytest
-from tests.ovsdb.servers import OvsdbServer, free_port
+from tests.ovsdb.servers import OvsdbServer
+from tests.ports import free_port
 from tests.waiting import eventually
 
 from ovenbird.ovsdb import (

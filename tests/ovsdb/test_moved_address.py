@@ -8,7 +8,8 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import pytest
-from tests.ovsdb.servers import OvsdbServer, free_port
+from tests.ovsdb.servers import OvsdbServer
+from tests.ports import free_port
 
 from ovenbird.ovsdb import Client, ConnectionLost
 

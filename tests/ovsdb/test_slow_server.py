@@ -8,7 +8,8 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import pytest
-from tests.ovsdb.servers import NB_SCHEMA, OvsdbServer, free_port
+from tests.ovsdb.servers import NB_SCHEMA, OvsdbServer
+from tests.ports import free_port
 from tests.waiting import eventually
 
 from ovenbird.ovsdb import Client, DeadlineExceeded

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from tests.ports import free_port
 
 from ovenbird.central.databases.listening import Listener, Listening
 from ovenbird.ovsdb import Client
@@ -16,11 +17,6 @@ from ovenbird.process.daemons import daemon
 
 pytestmark = [pytest.mark.daemons, pytest.mark.long]
 SCHEMA = "/usr/share/ovn/ovn-nb.ovsschema"
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as found:
-        return int(found.getsockname()[1])
 
 
 @pytest.fixture

@@ -12,8 +12,9 @@ import pytest
 import trustme
 from tests.daemons.ovn_central import SCHEMAS, OvnCentral
 from tests.interfaces.command import ovenbird
-from tests.ovsdb.servers import OvsdbCluster, OvsdbServer, free_port
+from tests.ovsdb.servers import OvsdbCluster, OvsdbServer
 from tests.ovsdb.test_tls import identity
+from tests.ports import free_port
 from tests.waiting import eventually
 
 SB_SCHEMA = SCHEMAS / "ovn-sb.ovsschema"
