@@ -22,6 +22,7 @@ def describe(result: Mapping[str, Any]) -> Iterator[str]:
     for run in runs:
         yield f"{run['name']}: {_HEADINGS[run['outcome']]}" + ("" if run is runs[-1] else "; the drill was repeated")
         yield from (f"  {reason}" for reason in run["reasons"])
+        yield from (f"  evidence: {one['evidence']}" for one in run["violations"] if one["evidence"])
     last = runs[-1]
     if last["outcome"] == "invalid":
         yield "  An invalid run shows nothing about the failover. Stop other programs, and run scripts/demo again."

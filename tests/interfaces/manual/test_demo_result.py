@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.core.run_records import FAULT_MS, record, stream
+from tests.core.run_records import FAULT_MS, record, stream, with_log_line
 
 from ovenbird_lab.cli import drill
 from ovenbird_lab.drill.catalogue.all import BY_NAME
@@ -19,8 +19,9 @@ DRILL = BY_NAME["gateway-crash"]
 OUTAGE, NOISE = (FAULT_MS, FAULT_MS + 600), (FAULT_MS - 900, FAULT_MS - 300)
 
 
-def finished(lost: tuple[int, int]) -> Finished:
+def finished(lost: tuple[int, int], error: str = "") -> Finished:
     run = record(stream("snat", lost), stream("floating-ip", lost), stream("east-west"))
+    run = with_log_line(run, error) if error else run
     return Finished(drill=DRILL, record=run, judged=judged(run, DRILL, judge(run, DRILL.expect)), folder=Path("folder"))
 
 
@@ -46,6 +47,11 @@ def test_each_run_is_named_and_only_a_valid_one_has_an_outage(losses, verdicts, 
     assert [line.partition(": ")[2] for line in output.splitlines() if line.startswith("gateway-crash")] == verdicts
     assert ("outage seen by a workload" in output) == (losses[-1] != NOISE)
     assert ("too busy" in output) == (NOISE in losses)
+
+
+def test_error_in_a_log_is_quoted(capsys) -> None:
+    drill._report([finished(OUTAGE, "fsync failed")], None, "json")
+    assert "evidence: fsync failed" in shown(capsys.readouterr().out).stdout
 
 
 @pytest.mark.parametrize("result", ["", '{"error": {"message": "the cluster is not healthy"}}'])
