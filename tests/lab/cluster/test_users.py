@@ -33,9 +33,9 @@ def test_user_works_from_their_own_machine_until_access_is_revoked(site: Site) -
         # Every central host has the same audit entry.
         for name in (first, last):
             events = site.lab.node(name).run(["ovenbird", "events", "-o", "json"], timeout_s=60).checked(subject=name)
-            newest = json.loads(events.stdout)["events"][0]
-            assert (newest["by"], newest["text"], newest["subject"]) == ("anna", "created Network/desk", "Network/desk")
-            assert newest["address"] == site.lab.spec.cluster().host("n2").address  # type: ignore[union-attr]
+            (entry,) = (one for one in json.loads(events.stdout)["events"] if one["subject"] == "Network/desk")
+            assert (entry["by"], entry["text"]) == ("anna", "created Network/desk")
+            assert entry["address"] == site.lab.spec.cluster().host("n2").address  # type: ignore[union-attr]
         assert run("delete", "net/desk").ok
     finally:
         site.lab.node(last).run(["ovenbird", "access", "remove", "anna"], timeout_s=60).checked(subject=last)
