@@ -15,6 +15,7 @@ from tests.hosts.checkout import PLACE, copy_checkout, root_with_tools
 
 RELEASE = "trixie"
 CORE = (
+    "tests/ovsdb/test_tls.py::test_abandoned_handshake_does_not_fail_a_drill",
     "tests/daemons/databases/test_central.py",
     "tests/daemons/databases/test_listener_dscp.py",
     "tests/daemons/hosts/test_upgrade_ovn.py",

@@ -1,12 +1,15 @@
 from __future__ import annotations
 
+import socket
 from dataclasses import replace
 
 import pytest
 import trustme
 from tests.ovsdb.servers import OvsdbServer
+from tests.waiting import eventually
 
 from ovenbird.ovsdb import Client, DeadlineExceeded, NotConnected, OvsdbError, Tls, Transaction, probe_server
+from ovenbird_lab.drill.watch.host_watch import parse_error_line
 
 
 def identity(directory, authority: trustme.CA, *names: str) -> Tls:
@@ -45,6 +48,12 @@ async def test_mutual_authentication(tls_server, tmp_path, authority):
             txn.insert("Logical_Switch", {"name": "s"})
             await client.transact(txn)
     assert await probe_server(tls_server.remote, tls=mine, timeout_s=5)
+
+
+async def test_abandoned_handshake_does_not_fail_a_drill(tls_server):
+    socket.create_connection((tls_server.host, tls_server.port), timeout=5).close()
+    await eventually(lambda: "SSL_accept" in tls_server.log.read_text(), within_s=15)
+    assert not list(filter(None, map(parse_error_line, tls_server.log.read_text().splitlines())))
 
 
 async def test_untrusted_certificates_are_rejected_on_either_side(tls_server, tmp_path, authority):
