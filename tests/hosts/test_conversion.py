@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,8 @@ from tests.hosts.pair import packages_of
 from tests.hosts.trio import Trio
 from tests.hosts.wires import OUTSIDE, UNDERLAY, Wires
 from tests.waiting import eventually_sync
+
+from ovenbird.model.cluster import JOIN_PORT
 
 pytestmark = [pytest.mark.lab, pytest.mark.pacemaker, pytest.mark.timeout(3600)]
 
@@ -48,12 +51,27 @@ def counted(site: Trio) -> set[tuple[int, int]]:
     return {(one["counted"], one["living"]) for one in databases.values()}
 
 
+@contextmanager
+def without_corosync_key(site: Trio) -> Iterator[None]:
+    """Keep the other hosts from the API of the first one, from which they fetch the key."""
+    rule = f"ip daddr {site.all[0].address} tcp dport {JOIN_PORT} reject with tcp reset"
+    for machine in site.all[1:]:
+        machine.do("nft", f"table inet test {{ chain output {{ type filter hook output priority 0; {rule}; }}; }}")
+    yield
+    for machine in site.all[1:]:
+        machine.do("nft", "delete table inet test")
+
+
 def test_databases_are_converted_to_active_backup_and_back(site: Trio) -> None:
     first, before = site.all[0], content(site)
     to_backups = ("ovenbird", "databases", "active-backup", "--address", ADDRESS)
     with site.no_packet_loss(), site.no_packet_loss("vm2", OUTSIDE):
-        first.run("timeout", "-s", "INT", "20", *to_backups, timeout_s=60)  # interrupts it at an arbitrary step
-        first.do("systemctl", "kill", "--kill-who=main", "--signal=KILL", "ovenbird")
+        with without_corosync_key(site):
+            first.run("timeout", "-s", "INT", "20", *to_backups, timeout_s=60)  # interrupts it at an arbitrary step
+            first.do("systemctl", "kill", "--kill-who=main", "--signal=KILL", "ovenbird")
+            waits = "waiting for Corosync to start on h2 or h3"
+            eventually_sync(lambda: waits in first.run("ovenbird", "status").stdout, within_s=300, every_s=2)
+            first.do("ovn-nbctl", "--timeout=30", "set", "NB_Global", ".", "external_ids:test=written")
         first.do(*to_backups, timeout_s=CHANGE_S)  # joins the operation, which the restarted agent has resumed
     site.await_healthy()
     assert ADDRESS in first.do("ip", "-brief", "-4", "address")

@@ -223,8 +223,8 @@ class Agent:
         if self._cluster.declared and self._cluster.tls:
             self._add("port-filter", tier.port_filter.run)
         tasks = {f"database-{database.short}": member.run for database, member in tier.members.items()}
-        if self._cluster.is_active_backup:
-            tasks["pacemaker"] = self._set_up_pacemaker
+        if isinstance(tier, ActiveBackupTier):
+            tasks["pacemaker"] = partial(self._set_up_pacemaker, tier)
         tasks |= {"northd": tier.run_northd, "upkeep": tier.run_upkeep}
         tasks["northd-hangs"] = lambda: kill_hung_northd(tier.northd.spec)
         tasks["backups"] = Backups(self._cluster.name, self._host.name, self._layout).run
@@ -241,10 +241,10 @@ class Agent:
             for name, run in tasks.items():
                 group.create_task(supervise_task(name, run), name=name)
 
-    async def _set_up_pacemaker(self) -> None:
+    async def _set_up_pacemaker(self, tier: ActiveBackupTier) -> None:
         from ovenbird.agent.tasks.pacemaker import set_up
 
-        await set_up(self._cluster, self._host)
+        await set_up(self._cluster, self._host, tier, lambda: self._service.store.nodes() if self._service else ())
 
     def _add_chassis(self, chassis: Chassis) -> None:
         self.chassis = chassis

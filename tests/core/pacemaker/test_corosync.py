@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
 from tests.core.pacemaker.test_site import THREE, TWO
 
 from ovenbird.pacemaker.shared import new_shared
 from ovenbird.plan.pacemaker.corosync import (
+    awaited_hosts,
     corosync_conf,
     corosync_name,
     is_ours,
@@ -35,6 +37,30 @@ def test_two_hosts_use_wait_for_all_and_a_witness_replaces_two_node():
     assert "tls: required" in witnessed
     assert "two_node" not in witnessed
     assert "wait_for_all" not in corosync_conf(THREE)
+
+
+ONE, WITNESSED = replace(TWO, hosts={"h1": "10.0.0.1"}), replace(TWO, witness="10.0.0.9")
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "running", "awaited"),
+    [
+        (ONE, THREE, {"h1"}, ("h2", "h3")),
+        (ONE, THREE, {"h1", "h3"}, ()),
+        (ONE, WITNESSED, {"h1"}, ("h2",)),
+        (ONE, TWO, {"h1"}, ()),
+        (TWO, THREE, {"h1"}, ("h3",)),
+        (TWO, THREE, {"h1", "h2"}, ()),
+        (TWO, THREE, {"h1", "removed"}, ("h3",)),
+        (TWO, WITNESSED, {"h1"}, ()),
+        (THREE, replace(THREE, hosts={**THREE.hosts, "h2": "10.0.0.22"}), {"h1"}, ()),
+        (THREE, THREE, {"h1"}, ()),
+        (THREE, ONE, {"h1"}, ()),
+        (None, THREE, {"h1"}, ()),
+    ],
+)
+def test_new_hosts_are_awaited_only_if_the_quorum_depends_on_them(before, after, running, awaited):
+    assert awaited_hosts(after, corosync_conf(before) if before else SAMPLE, running) == awaited
 
 
 def test_consensus_is_shortened_only_for_two_hosts_without_a_witness():

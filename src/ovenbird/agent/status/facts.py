@@ -21,6 +21,7 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.lenient_json import NOT_KNOWN
 from ovenbird.model.records.clients import access_digest
 from ovenbird.model.reports.facts import (
+    PENDING,
     AnnouncementsReport,
     DaemonReport,
     GatewayHealthReport,
@@ -67,6 +68,7 @@ async def gather_facts(
         members = {database.short: await _member_report(member) for database, member in tier.members.items()}
         if isinstance(tier, ActiveBackupTier):
             members = {database.short: tier.completed(database, members[database.short]) for database in tier.members}
+            facts = replace(facts, corosync=PENDING if tier.is_corosync_pending else None)
         state = await _northd_state(tier.northd.spec) if northd else NorthdState.STANDBY
         facts = replace(facts, databases=members, northd=state, disks=tier.disks.troubles())
         facts = replace(facts, clients=access_digest(tier.served_clients) or None)

@@ -3,30 +3,45 @@
 from __future__ import annotations
 
 import asyncio
+import time
+from collections.abc import Callable, Iterable
 from pathlib import Path
+from typing import TYPE_CHECKING
 
+from ovenbird.central.active_backup.tier import ActiveBackupTier
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.errors import Refused, Unavailable
+from ovenbird.model.reports.facts import PENDING
+from ovenbird.model.reports.heartbeat import is_reporting
 from ovenbird.pacemaker.cib import apply_resources
 from ovenbird.pacemaker.host import CONF, configure_host, is_externally_managed, remove_node
 from ovenbird.pacemaker.shared import SharedSecrets, read_shared
 from ovenbird.pacemaker.status import own_addresses, query_pacemaker
 from ovenbird.pki.certificate_renewal import fetch_corosync_secrets
+from ovenbird.plan.pacemaker.corosync import awaited_hosts
 from ovenbird.plan.pacemaker.external import check_external_pacemaker
 from ovenbird.plan.pacemaker.report import PacemakerReport
-from ovenbird.plan.pacemaker.site import site_on
+from ovenbird.plan.pacemaker.site import Site, site_on
+from ovenbird.process.atomic_file import read_or_empty
 from ovenbird.process.command import run
+from ovenbird.process.tasks import task_health
 from ovenbird.process.waiting import async_attempts
+
+if TYPE_CHECKING:
+    from ovenbird.controller.store.records import NodeRecord
 
 STARTUP_TIMEOUT_S = 30.0
 POLL_S = 0.5
 
 
-async def set_up(cluster: Cluster, host: Host) -> None:
+async def set_up(
+    cluster: Cluster, host: Host, tier: ActiveBackupTier, nodes: Callable[[], Iterable[NodeRecord]]
+) -> None:
     """Make this host's Corosync and Pacemaker match the cluster configuration. Idempotent."""
     site = site_on(cluster, await own_addresses())
     if is_externally_managed():
         check_external_pacemaker(site, await _first_report(host), CONF.read_text("utf-8"))
+        tier.is_corosync_pending = False
         await apply_resources(site, alone=False)
         return
     shared = read_shared() or await _fetch_shared(cluster, host)
@@ -39,11 +54,32 @@ async def set_up(cluster: Cluster, host: Host) -> None:
         )
         if shared.witness != site.witness:
             raise Unavailable("no central host has a certificate for the witness yet", subject=site.witness)
+    await _wait_for_new_hosts(site, host, nodes)
     await configure_host(site, shared)
+    tier.is_corosync_pending = False
     await apply_resources(site, alone=True)
     for line in (await run("crm_node", "--list")).splitlines():
         if (name := line.split()[1]) not in site.hosts:
             await remove_node(name)
+
+
+async def _wait_for_new_hosts(site: Site, host: Host, nodes: Callable[[], Iterable[NodeRecord]]) -> None:
+    """Keep Corosync's previous node list, and with it the quorum, until the new list has a quorum too."""
+    conf = read_or_empty(CONF)
+    if not (new := awaited_hosts(site, conf, {host.name})):
+        return
+    with task_health.step(f"Corosync to start on {' or '.join(new)}"):
+        while True:
+            report = await query_pacemaker()
+            running = {host.name, *(report.online if report else ()), *(one.name for one in nodes() if _is_ready(one))}
+            if not awaited_hosts(site, conf, running):
+                return
+            await asyncio.sleep(POLL_S)
+
+
+def _is_ready(node: NodeRecord) -> bool:
+    """Whether a central host reports that it runs Corosync. An older agent does not say, and is not waited for."""
+    return bool(node.facts.databases) and node.facts.corosync != PENDING and is_reporting(node.age_s(time.time()))
 
 
 async def _first_report(host: Host) -> PacemakerReport:

@@ -296,6 +296,7 @@ class ActiveBackupTier:
         self._lacks_schema = False
         self.port_filter = PortFilter(cluster, {}, layout)
         self.served_clients: tuple[DatabaseClient, ...] = ()
+        self.is_corosync_pending = True
         centrals = [each.name for each in cluster.centrals]
         self.succession = Promotion(host.name, centrals, tuple(self.members.values()), layout, peers)
         self.lag = ReplicationLag(cluster, layout)

@@ -25,6 +25,7 @@ from ovenbird.model.untrusted_json import read_object
 NORTHD = "ovn-northd"
 MEMBER = "cluster member"
 """The `RaftStatus.status` of a member that participates in its cluster."""
+PENDING = "pending"
 DIVERGED, OUTDATED = "diverged", "outdated"
 """Statuses of a member that is kept stopped: it has entries that its cluster lacks, or it has forgotten some."""
 CONNECTED = "connected"
@@ -317,6 +318,8 @@ class HostFacts:
     """Keyed by `Database.short`."""
     disks: Mapping[str, str] = field(default_factory=dict)
     """Database directory -> the problem with its disk."""
+    corosync: str | None = None
+    """With active-backup: `PENDING` until Corosync runs with the declared central hosts."""
     northd: NorthdState | None = None
     controller: str | None = None
     """The connection of ovn-controller to SB: "connected", "not connected" or "unknown"."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from ovenbird.model.errors import Refused
 from ovenbird.plan.pacemaker.site import Site, node_number
@@ -84,6 +84,18 @@ def _votes(site: Site) -> list[str]:
     if site.uses_witness:
         return [wait, _DEVICE.format(witness=site.witness, timeout_ms=_WITNESS_MS)]
     return [wait, "    two_node: 1\n"]
+
+
+def awaited_hosts(site: Site, conf: str, running: Collection[str]) -> tuple[str, ...]:
+    """Return the new hosts, of which one must run Corosync before a host replaces its `conf`; none if it need not wait.
+
+    `running` are the hosts that run Corosync, including this one. With fewer than two of them, the new node list would
+    cost the quorum, and a new host cannot fetch the Corosync key without the databases. A witness may be down.
+    """
+    if not is_ours(conf) or site.is_two_node or len(site.hosts.keys() & set(running)) > 1:
+        return ()
+    known = re.findall(r"^\s*name:\s*(\S+)", conf, re.M)
+    return tuple(sorted(site.hosts.keys() - {*known, *running}))
 
 
 def corosync_name(cluster: str, key: str) -> str:
