@@ -182,14 +182,16 @@ def test_host_with_an_expired_certificate_rejoins(trio: Trio) -> None:
     write_host(machine.place(f"{KEYS}/host.pem").parent, key=key, certificate=expired, trusted=authority.certificate)
     machine.boot()
 
-    def reasons() -> dict[str, str]:
-        return {one["rule"]: one["message"] for one in first.ask("status").get("reasons", ())}
+    def lacks_only_a_third_member() -> bool:
+        reasons = {one["rule"]: one["message"] for one in first.ask("status").get("reasons", ())}
+        assert reasons.keys() == {"database.two_members"}, reasons
+        return True
 
     eventually_sync(
         lambda: "ovenbird join TOKEN" in machine.do("journalctl", "-u", "ovenbird"), within_s=120, every_s=1
     )
     machine.do(*first.do("ovenbird", "host", "add", "h3").split(), timeout_s=120)
-    eventually_sync(lambda: reasons().keys() == {"database.two_members"}, within_s=120, every_s=1)
+    eventually_sync(lacks_only_a_third_member, within_s=120, every_s=1)
     eventually_sync(trio.reaches_all, within_s=120, every_s=1)
 
 
