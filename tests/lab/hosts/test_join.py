@@ -27,6 +27,7 @@ HOSTS = Topology.sized(central=3, gateways=1, computes=0, agents=False)
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300), pytest.mark.topology(HOSTS)]
 
 FAKETIME = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1"
+CONFIGURATION = "/var/lib/ovenbird/cluster.yaml"
 OVENBIRD = str(Path(sys.prefix) / "bin" / "ovenbird")
 
 
@@ -380,8 +381,26 @@ def test_running_and_failed_central_hosts_can_be_removed(cluster: Lab) -> None:
     eventually_sync(lambda: is_healthy(cluster, 3), within_s=60, every_s=0.5)
 
 
+@pytest.mark.destructive
+def test_host_that_reboots_while_it_gives_up_its_databases_reports_no_fault(cluster: Lab) -> None:
+    """Its servers have recorded their removal, so they cannot start again."""
+    first, third = cluster.node("c1"), cluster.node("c3")
+    eventually_sync(lambda: ovenbird(first, "db", "move-leader", "c3").ok, within_s=30, every_s=0.5)
+    third.agent.signal(signal.SIGSTOP)
+    declare_host(cluster, "c3", "{address: 10.99.0.3, roles: [compute]}")
+    eventually_sync(lambda: members(cluster) == on_all("c1", "c2"), within_s=60, every_s=0.5)
+    cluster.power_off("c3")
+    cluster.power_on("c3")
+    third.path(CONFIGURATION).write_text(first.path(CONFIGURATION).read_text())  # as if its agent had seen the change
+    start_agent(third)
+    archives = third.path("/var/lib").glob
+    eventually_sync(lambda: len(list(archives("ov*/*.db.removed-*"))) == 3, within_s=40, every_s=0.5)
+    assert "daemon.start_failed" in third.logs()["agent"].read_text()
+    eventually_sync(lambda: is_healthy(cluster, 4), within_s=20, every_s=1)
+
+
 def await_left(node: Node) -> None:
-    eventually_sync(lambda: not node.path("/var/lib/ovenbird/cluster.yaml").exists(), within_s=40, every_s=0.5)
+    eventually_sync(lambda: not node.path(CONFIGURATION).exists(), within_s=40, every_s=0.5)
     assert not node.path("/etc/ovenbird/tls/ca-key.pem").exists()
     eventually_sync(lambda: not node.pids().keys() - {"ovs-vswitchd", "ovsdb-server"}, within_s=10)
 

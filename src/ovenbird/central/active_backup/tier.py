@@ -324,6 +324,7 @@ class ActiveBackupTier:
                     await asyncio.sleep(POLL_S)
             finally:
                 keeping.cancel()
+            self.northd.forget_failure()
             with suppress(OvenbirdError):
                 await daemon.stop(self.northd.spec)
 

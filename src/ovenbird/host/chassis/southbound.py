@@ -315,6 +315,7 @@ class Southbound:
             self._copy_task = None
         await daemon.stop(self._copy.spec)
         self._copy.up.clear()
+        self._copy.forget_failure()
         file = self._layout.southbound_copy_file
         with contextlib.suppress(FileNotFoundError):
             rename(file, file.with_suffix(".last"))

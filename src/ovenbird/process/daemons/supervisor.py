@@ -122,6 +122,11 @@ class DaemonSupervisor:
         async with self._starting:
             await daemon.stop_or_kill(self.spec)
 
+    def forget_failure(self) -> None:
+        """Stop reporting why the daemon does not run, because it is no longer wanted. Call this after `run` ends."""
+        self.failure = ""
+        withheld.pop(self.spec.name, None)
+
     def _log_restart(self, running: Running) -> None:
         if self._lost is None:
             return
