@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+import os
 
 import pytest
 
@@ -50,6 +51,19 @@ def test_record_that_is_still_being_written_is_read_later(tmp_path):
     (tmp_path / "db").write_bytes(whole)
     log.advance()
     assert log.end == 5
+
+
+def test_record_that_is_completed_between_two_reads_is_read_whole(tmp_path, monkeypatch):
+    whole, pread = START + framed({"term": 1, "index": 5, "eid": EID, "data": [None, {}]}), os.pread
+
+    def pread_then_write(fd, size_bytes, offset):
+        data = pread(fd, size_bytes, offset)
+        if len(data) < size_bytes:
+            (tmp_path / "db").write_bytes(whole)
+        return data
+
+    monkeypatch.setattr(os, "pread", pread_then_write)
+    assert read(tmp_path, whole[:-9]).end == 5
 
 
 def test_log_ends_at_a_damaged_record_as_it_does_for_the_server(tmp_path):

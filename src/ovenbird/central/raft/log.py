@@ -149,7 +149,8 @@ class RaftLog:
         digest, head, tail = hashlib.sha1(usedforsecurity=False), b"", b""
         for chunk in self._chunks(offset, size_bytes):
             digest.update(chunk)
-            head, tail = head or chunk[:_EDGE_BYTES], (tail + chunk[-_EDGE_BYTES:])[-_EDGE_BYTES:]
+            head += chunk[: _EDGE_BYTES - len(head)]  # a chunk is short while the server is writing the record
+            tail = (tail + chunk[-_EDGE_BYTES:])[-_EDGE_BYTES:]
         if digest.hexdigest() != frame[2].decode():
             return None
         if size_bytes <= _EDGE_BYTES:

@@ -117,7 +117,7 @@ class Inspection:
     def _agent_log(self, host: str, text: str) -> Iterator[Violation]:
         for line in text.splitlines():
             if "Traceback (most recent call last)" in line or "Fatal Python error" in line:
-                last = line.rstrip('"}').rpartition("\\n")[2]
+                last = line.rstrip('"}').rstrip("+- ").removesuffix("\\n").rpartition("\\n")[2]  # groups end in a ruler
                 yield Violation(checks.CRASH, f"the agent on {host} logged a traceback: {last[-300:]}")
             elif FORMER_KEPT in line and (event := json.loads(line))["changes_lost"] != 0:
                 self._site.timeline.show(f"{host} reports changes that a failover has lost")
