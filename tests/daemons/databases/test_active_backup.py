@@ -21,7 +21,7 @@ from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import MEMBER
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
-from ovenbird.plan.pacemaker.promotion import ReplicaStatus
+from ovenbird.plan.pacemaker.promotion import ReplicaStatus, Term, read_term
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.schemas import SCHEMAS, packaged_schema
@@ -234,6 +234,23 @@ async def test_standby_is_promoted_with_all_data_and_the_old_active_becomes_a_st
     await eventually(lambda: first.score() == 50, within_s=20)
     assert await first.switches() == 4
     assert (first.layout.database_file(Database.NB).parent / "ovnnb_db.db.former-2").stat().st_mode & 0o777 == 0o600
+
+
+async def test_old_active_keeps_its_data_if_it_learns_of_a_later_term_while_no_host_is_active(
+    hosts: list[Machine],
+) -> None:
+    """A new active host does not say that it is active while its agent restarts."""
+    first, second = hosts
+    await second.stop_agent()
+    await first.start()
+    await eventually(lambda: first.score() == 100, within_s=10)
+    assert await first.order("promote") == 0
+    await write(f"tcp:{first._cluster.address}:{Database.NB.client_port}", "unreplicated")
+    assert await first.order("demote") == 0
+    own = read_term(first.layout.term_file.read_text()).number
+    await second.peers.publish(ReplicaStatus(term=Term(number=own + 1, active="h2", successors=frozenset({"h2"}))))
+    await eventually(lambda: read_term(first.layout.term_file.read_text()).active == "h2", within_s=10)
+    assert "unreplicated" in Path(f"{first.layout.database_file(Database.NB)}.former-{own}").read_text()
 
 
 async def test_standby_is_in_sync_only_when_it_may_be_promoted_and_stays_so_when_its_agent_restarts(

@@ -228,9 +228,13 @@ class Promotion:
         if step.status.is_active and self._begun != step.status.term.number:
             await self._peers.publish_taken_over(read_or_empty(self._layout.taken_over).strip())
             self._begun = step.status.term.number
-        if step.follow and step.follow != seen.followed:
+        will_follow = step.follow not in (0, seen.followed)
+        # Only the record says that this host was active, and it can be replaced before any host is seen to be active.
+        if seen.record.active == self._host and (will_follow or step.status.term.active != self._host):
+            await self._archive_former(seen.record, step.follow or step.status.term.number)
+        if will_follow:
             active = next(name for name, one in others.items() if one.is_active and one.term.number == step.follow)
-            await self._follow(step.follow, active, seen.record)
+            await self._follow(step.follow, active)
         if _write_term_if_unchanged(self._layout.term_file, before, step.status.term):
             await self._publish(step)
         if step.score is not None and not others and not has_majority:
@@ -249,10 +253,8 @@ class Promotion:
         except (OvsdbError, OSError):
             return False
 
-    async def _follow(self, number: int, active: str, record: Term) -> None:
-        """Replicate from the active host of a term. If this host was active before, archive its data first."""
-        if record.active == self._host:
-            await self._archive_former(record, number)
+    async def _follow(self, number: int, active: str) -> None:
+        """Replicate from the active host of a term."""
         try:
             for server in self._servers:
                 await server.follow(number, active)
