@@ -299,6 +299,7 @@ async def test_a_large_load_keeps_the_event_loop_and_both_probes_alive():
             assert client.connected
             assert not client.reasons
         ticker.cancel()
+        assert max(gaps) < 0.25
         assert max(gaps) < sum(gaps) / 2, "the load is not divided into turns"
 
 
