@@ -35,7 +35,7 @@ _STOP_S = 300.0
 
 def is_externally_managed() -> bool:
     """Whether this host belongs to a Corosync cluster that Ovenbird did not set up and only adds resources to."""
-    text = _text(CONF)
+    text = read_conf()
     return not (is_unconfigured(text) or is_ours(text))
 
 
@@ -51,7 +51,7 @@ async def configure_host(site: Site, shared: SharedSecrets) -> bool:
             code="cluster_of_others",
             hint="Ovenbird only adds its resources to such a cluster",
         )
-    before, wanted = _text(CONF), corosync_conf(replace(site, cluster=corosync_name(site.cluster, shared.key)))
+    before, wanted = read_conf(), corosync_conf(replace(site, cluster=corosync_name(site.cluster, shared.key)))
     packages = PACKAGES + DEVICE_PACKAGES * site.uses_witness
     lacking = tuple(await asyncio.to_thread(lambda: list(missing(packages))))
     if not is_ours(before):
@@ -79,7 +79,7 @@ async def configure_host(site: Site, shared: SharedSecrets) -> bool:
 
 async def leave() -> None:
     """Remove this host from its cluster. Pacemaker moves its resources away and is disabled."""
-    if not is_ours(_text(CONF)):
+    if not is_ours(read_conf()):
         return
     await _archive_cib()
     await _disable(DEVICE, *SERVICES)
@@ -130,5 +130,6 @@ async def _is(unit: str, state: str) -> bool:
     return True
 
 
-def _text(path: Path) -> str:
-    return path.read_text("utf-8", errors="replace") if path.exists() else ""
+def read_conf() -> str:
+    """Return this host's corosync.conf, which others may have edited, or "" if it has none."""
+    return CONF.read_text("utf-8", errors="replace") if CONF.exists() else ""

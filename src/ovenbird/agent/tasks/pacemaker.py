@@ -14,7 +14,7 @@ from ovenbird.model.errors import Refused, Unavailable
 from ovenbird.model.reports.facts import PENDING
 from ovenbird.model.reports.heartbeat import is_reporting
 from ovenbird.pacemaker.cib import apply_resources
-from ovenbird.pacemaker.host import CONF, configure_host, is_externally_managed, remove_node
+from ovenbird.pacemaker.host import CONF, configure_host, is_externally_managed, read_conf, remove_node
 from ovenbird.pacemaker.shared import SharedSecrets, read_shared
 from ovenbird.pacemaker.status import own_addresses, query_pacemaker
 from ovenbird.pki.certificate_renewal import fetch_corosync_secrets
@@ -22,7 +22,6 @@ from ovenbird.plan.pacemaker.corosync import awaited_hosts
 from ovenbird.plan.pacemaker.external import check_external_pacemaker
 from ovenbird.plan.pacemaker.report import PacemakerReport
 from ovenbird.plan.pacemaker.site import Site, site_on
-from ovenbird.process.atomic_file import read_or_empty
 from ovenbird.process.command import run
 from ovenbird.process.tasks import task_health
 from ovenbird.process.waiting import async_attempts
@@ -65,7 +64,7 @@ async def set_up(
 
 async def _wait_for_new_hosts(site: Site, host: Host, nodes: Callable[[], Iterable[NodeRecord]]) -> None:
     """Keep Corosync's previous node list, and with it the quorum, until the new list has a quorum too."""
-    conf = read_or_empty(CONF)
+    conf = read_conf()
     if not (new := awaited_hosts(site, conf, {host.name})):
         return
     with task_health.step(f"Corosync to start on {' or '.join(new)}"):
