@@ -179,8 +179,13 @@ class Layout:
         return self.ovn_run / "ovnsb_copy"
 
     @property
+    def southbound_copy_served(self) -> Path:
+        """The local SB copy that is served. It is in memory, because a full disk is a common cause of an SB outage."""
+        return self.ovn_run / "ovnsb_copy.db"
+
+    @property
     def southbound_copy_file(self) -> Path:
-        """The local SB copy. Exists only while no SB member is reachable."""
+        """The local SB copy as it was taken, for a reboot. Exists only while no SB member is reachable."""
         return self.state_dir / "southbound-copy.db"
 
     @property

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import shutil
 from pathlib import Path
 
 PRIVATE, PUBLIC, EXECUTABLE = 0o600, 0o644, 0o755
@@ -19,6 +20,17 @@ def write_atomically(file: Path, text: str, *, mode: int = PUBLIC, group: int = 
         os.fchown(opened.fileno(), -1, group)
         opened.write(text)
     move_into_place(temporary, file)
+
+
+def copy_atomically(source: Path, file: Path) -> None:
+    """Replace a file with a private copy of another. A failed copy leaves nothing behind. Call this in a thread."""
+    temporary = file.with_name(f"{file.name}.new")
+    try:
+        temporary.touch(mode=PRIVATE)
+        shutil.copyfile(source, temporary)
+        move_into_place(temporary, file)
+    finally:
+        temporary.unlink(missing_ok=True)
 
 
 def read_or_empty(file: Path) -> str:

@@ -13,7 +13,7 @@ def seen(path: Path = Path.MEMBERS, **known: object) -> SouthboundState:
 
 
 def test_working_members_are_kept() -> None:
-    assert next_step(seen(members=True, relay_filled=True, copy_on_disk=True)) is Step.STAY
+    assert next_step(seen(members=True, relay_filled=True, has_old_copy=True)) is Step.STAY
 
 
 def test_short_loss_of_the_members_causes_no_switch() -> None:
@@ -21,11 +21,11 @@ def test_short_loss_of_the_members_causes_no_switch() -> None:
 
 
 def test_longer_loss_causes_a_fresh_copy() -> None:
-    assert next_step(seen(for_s=LOST_S, relay_filled=True, copy_on_disk=True)) is Step.TAKE_COPY
+    assert next_step(seen(for_s=LOST_S, relay_filled=True, has_old_copy=True)) is Step.TAKE_COPY
 
 
-def test_copy_on_disk_is_served_after_a_restart_without_members() -> None:
-    assert next_step(seen(copy_on_disk=True)) is Step.SERVE_OLD_COPY
+def test_has_old_copy_is_served_after_a_restart_without_members() -> None:
+    assert next_step(seen(has_old_copy=True)) is Step.SERVE_OLD_COPY
     assert next_step(seen()) is Step.STAY, "there is nothing to serve"
 
 
@@ -51,7 +51,7 @@ def test_failover_without_central_hosts_needs_a_filled_relay_or_a_served_copy() 
         members=st.booleans(),
         for_s=st.floats(0, 100),
         relay_filled=st.booleans(),
-        copy_on_disk=st.booleans(),
+        has_old_copy=st.booleans(),
     )
 )
 def test_every_step_is_possible_in_the_state_that_causes_it(there: SouthboundState) -> None:
@@ -59,7 +59,7 @@ def test_every_step_is_possible_in_the_state_that_causes_it(there: SouthboundSta
     if step in (Step.TAKE_COPY, Step.SERVE_OLD_COPY):
         assert there.path is Path.MEMBERS
         assert not there.members
-        assert there.relay_filled if step is Step.TAKE_COPY else there.copy_on_disk
+        assert there.relay_filled if step is Step.TAKE_COPY else there.has_old_copy
     if step is Step.LEAVE_COPY:
         assert there.path is Path.COPY
         assert there.members

@@ -15,16 +15,28 @@ from dataclasses import replace
 from functools import partial
 
 import pytest
-from tests.lab.cluster.site import ADDRESS, DISTRIBUTED, DUAL_PUBLIC, FLOATING, OUTSIDE, SMALL, Site, own_address6, ping
+from tests.lab.cluster.site import (
+    ADDRESS,
+    DISTRIBUTED,
+    DUAL_PUBLIC,
+    FLOATING,
+    LAB_FILE,
+    OUTSIDE,
+    SMALL,
+    Site,
+    own_address6,
+    ping,
+)
 from tests.lab.cluster.test_dns import BLUE, dhcp_settings, found
 from tests.lab.cluster.test_load_balancer_targets import holding
 from tests.lab.cluster.test_outside_changes import replace_upstream
+from tests.lab.labs import Topology
 from tests.lab.listening import is_served, serving
 from tests.waiting import eventually_sync
 
 from ovenbird.host.wire.neighbor_flows import BINDING_TABLE, COOKIE, LEASE_S, LOCAL_COOKIE, SHARED_COOKIE
 from ovenbird.plan.chassis.neighbors import LIFETIME_S, REPEAT_S
-from ovenbird_lab.lab.faults import Kill, Partition, PowerOff
+from ovenbird_lab.lab.faults import DiskFull, Kill, Partition, PowerOff
 from ovenbird_lab.lab.faults.daemons import control_socket
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, Workload
@@ -360,3 +372,33 @@ def test_last_gateway_forwards_again_after_restarts_and_a_reboot(breakable: Site
         assert working(cases, within_s=15), daemon
     reboot(site, standby)
     assert working(cases, within_s=15)
+
+
+_CENTRAL_GATEWAYS = re.sub(r"  - {name: (c2|c3|g3),.*\n", "", LAB_FILE).replace("[gateway]", "[central, gateway]")
+
+
+def _move_conf_db_to_var_lib(site: Site, node: Node) -> None:
+    """Put it where Debian's package does, on the disk of the databases."""
+    script = "mv /etc/openvswitch/conf.db /var/lib/openvswitch/; ln -s /var/lib/openvswitch/conf.db /etc/openvswitch/"
+    node.run(["sh", "-ec", f"{script}; sync -f /var/lib"]).checked(subject="conf.db")
+    reboot(site, node.name)
+    site.settled()
+
+
+@pytest.mark.topology(Topology.of(_CENTRAL_GATEWAYS, prepare=SMALL.prepare))
+def test_gateway_takes_over_when_full_disks_have_stopped_the_databases(breakable: Site) -> None:
+    site, cases = breakable, {"packets": partial(ping, breakable.outside, FLOATING)}
+    active, standby = site.active("r1"), site.lab.node(site.standby("r1"))
+    _move_conf_db_to_var_lib(site, standby)
+    eventually_sync(lambda: _has_current_relay(site, standby), within_s=20)
+    for name in (active, standby.name):
+        DiskFull(lab=site.lab, node=name).inject()
+    # More than is left in the last block of conf.db.
+    filler = ["ovs-vsctl", "--timeout=5", "--no-wait", "set", "Open_vSwitch", ".", f"external_ids:test={'x' * 8192}"]
+    standby.run(filler).checked(subject="conf.db")
+    eventually_sync(lambda: _uses_copy(standby), within_s=20)
+    PowerOff(lab=site.lab, node=active).inject()
+    assert working(cases)
+    for daemon in ("agent", "ovn-controller", "ovs-vswitchd", "ovnsb_copy"):
+        restart(site, standby.name, daemon)
+        assert working(cases, within_s=15), daemon

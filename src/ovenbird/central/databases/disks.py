@@ -1,9 +1,8 @@
-"""The disks that hold the databases: free space, reserved blocks and write latency."""
+"""The disks that hold the databases: free space and write latency."""
 
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 import time
 from collections import deque
@@ -12,51 +11,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from ovenbird.model.cluster import Database
-from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.reports.facts import Withheld
-from ovenbird.process.command import run
-
-_log = logging.getLogger(__name__)
-
-# Preallocates disk blocks past the end of a database log, so that a suddenly full disk cannot corrupt it.
-#
-# OVS 3.1.0 records commits of entries that it failed to write, and such a log can never be opened again. Polling the
-# free space is not enough, because a write can come before the next check and must still succeed. This module must
-# never change the content or the size of the file.
-
-DATABASE_UNRESERVED = "database.unreserved"
-RESERVE_BYTES = 4 << 20
-MIN_BYTES = 2 << 20
-"""The reserve is refilled when less than this is left."""
-RETRY_S = 60.0
-BLOCK_BYTES = 512
-"""Unit of st_blocks (stat(2))."""
-
-
-class Reserve:
-    """The reserve of one file. Writes consume it, and compaction creates a new file that has none."""
-
-    def __init__(self, file: Path) -> None:
-        self._file = file
-        self._not_before_s = 0.0
-        self._warned = False
-
-    async def refill(self) -> None:
-        """Refill the reserve if it is low. If the file system cannot do that, log one warning and continue without."""
-        if time.monotonic() < self._not_before_s:
-            return
-        try:
-            seen = self._file.stat()
-            if seen.st_blocks * BLOCK_BYTES - seen.st_size >= MIN_BYTES:
-                return
-            place = ("--offset", str(seen.st_size), "--length", str(RESERVE_BYTES))
-            await run("fallocate", "--keep-size", *place, str(self._file))
-        except (OSError, OvenbirdError) as error:
-            self._not_before_s = time.monotonic() + RETRY_S
-            if not self._warned:
-                _log.warning(DATABASE_UNRESERVED, extra={"file": str(self._file), "why": str(error)})
-            self._warned = True
-
+from ovenbird.process.system.reserve import RESERVE_BYTES
 
 LOW_WATER_BYTES = 4 << 20
 """With less free space than this, a member is stopped while its log is still intact."""

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from ovenbird.central.databases.archives import archive_name
 from ovenbird.central.databases.consistency import ConsistencyWatch, Inconsistent, is_inconsistent
-from ovenbird.central.databases.disks import Reserve, is_nearly_full, is_writable, no_room
+from ovenbird.central.databases.disks import is_nearly_full, is_writable, no_room
 from ovenbird.central.databases.listening import Listening, listeners
 from ovenbird.central.databases.server import make_file, server_spec, standalone_copy
 from ovenbird.central.raft.bootstrap import probe_peer, read_file
@@ -53,6 +53,7 @@ from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.schemas import SCHEMAS
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
+from ovenbird.process.system.reserve import Reserve
 from ovenbird.process.tasks import run_together
 
 DATABASE_CREATED = "database.created"

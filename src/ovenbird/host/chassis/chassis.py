@@ -61,8 +61,9 @@ from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec, Running
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
 from ovenbird.process.system.keys import tls_of
+from ovenbird.process.system.reserve import Reserve
 from ovenbird.process.system.ruleset import RulesetMonitor
-from ovenbird.process.tasks import first_of, task_health
+from ovenbird.process.tasks import first_of, run_together, task_health
 
 SWITCH_SET = "switch.set"
 SWITCH_REPAIRED = "switch.repaired"
@@ -76,6 +77,7 @@ SB_TIMEOUT_S = 30.0
 SB_POLL_S = 0.1
 SETTLE_TIMEOUT_S = 30.0
 FILTER_POLL_S = 2.0
+RESERVE_POLL_S = 10.0
 REPAIR_PAUSE_S = 1.0
 """Minimum interval between repairs, so that a conflict with another writer does not become a busy loop."""
 
@@ -211,8 +213,16 @@ class Chassis:
         return self.port_number(localnet_patch(localnet))
 
     async def run_database(self) -> None:
-        """Keep the ovsdb-server for conf.db running."""
-        await self._database.run()
+        """Keep the ovsdb-server for conf.db running, and able to write on a full disk."""
+        await run_together(self._database.run, self._keep_reserve)
+
+    async def _keep_reserve(self) -> None:
+        """Reserve blocks for conf.db. A failover without SB changes `ovn-remote` in it."""
+        reserve = Reserve(self._layout.conf_db)
+        while True:
+            await self._database.up.wait()
+            await reserve.refill()
+            await asyncio.sleep(RESERVE_POLL_S)
 
     async def run_switch(self) -> None:
         """Reconcile the Open vSwitch settings. ovs-vswitchd is started after the first pass."""

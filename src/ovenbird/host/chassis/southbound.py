@@ -26,7 +26,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import SouthboundReport
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
 from ovenbird.plan.chassis.southbound_path import Path, SouthboundState, Step, next_step, works_alone
-from ovenbird.process.atomic_file import move_into_place, read_or_empty, rename, write_atomically
+from ovenbird.process.atomic_file import copy_atomically, read_or_empty, rename, write_atomically
 from ovenbird.process.command import run
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec
@@ -38,6 +38,7 @@ from ovenbird.process.waiting import wait_event
 COPY_TAKEN = "southbound.copy_taken"
 COPY_LEFT = "southbound.copy_left"
 COPY_FAILED = "southbound.copy_failed"
+COPY_NOT_SAVED = "southbound.copy_not_saved"
 REBUILT = "southbound.rebuilt"
 POLL_S, IDLE_POLL_S = 0.25, 2.5
 COPY_TIMEOUT_S = 30.0
@@ -63,7 +64,7 @@ def relay_spec(cluster: Cluster, layout: Layout) -> DaemonSpec:
 
 def copy_spec(layout: Layout) -> DaemonSpec:
     """Return the specification of the server for the local copy."""
-    return _server("ovnsb_copy", str(layout.southbound_copy_file), str(layout.southbound_copy), layout)
+    return _server("ovnsb_copy", str(layout.southbound_copy_served), str(layout.southbound_copy), layout)
 
 
 def _server(name: str, database: str, stem: str, layout: Layout, options: tuple[str, ...] = ()) -> DaemonSpec:
@@ -130,7 +131,7 @@ class Southbound:
         self._rebuilt = RebuiltSouthbound(served)
         self._news = news
         self._relay = DaemonSupervisor(relay_spec(cluster, layout))
-        self._copy = DaemonSupervisor(copy_spec(layout))
+        self._copy = DaemonSupervisor(copy_spec(layout), before_start=self._load_saved_copy)
         self._copy_task: asyncio.Task[None] | None = None
         self._path = Path.MEMBERS
         self._members: Client | None = None
@@ -255,7 +256,7 @@ class Southbound:
             members=members,
             for_s=time.monotonic() - self._changed_s,
             relay_filled=self._filled is not None and self._filled == self._relay.running,
-            copy_on_disk=self._layout.southbound_copy_file.exists(),
+            has_old_copy=self._layout.southbound_copy_served.exists() or self._layout.southbound_copy_file.exists(),
             needs_copy=self._needs_copy,
         )
 
@@ -272,8 +273,8 @@ class Southbound:
     # The local copy.
 
     async def _make_copy(self) -> None:
-        """Write the relay's contents to the file atomically."""
-        file = self._layout.southbound_copy_file
+        """Write the relay's contents to the file atomically, and save them for a reboot if the disk allows."""
+        file = self._layout.southbound_copy_served
         unfinished = file.with_suffix(".unfinished")
         began = time.monotonic()
         relay = f"unix:{self._layout.southbound_relay}.sock"
@@ -281,9 +282,19 @@ class Southbound:
         answer = await run("ovsdb-tool", "query", str(unfinished), SB_GLOBAL_QUERY, timeout_s=COPY_TIMEOUT_S)
         if "nb_cfg" not in answer:
             raise OvenbirdError("the SB relay is empty", code="empty_southbound", evidence=answer[:200])
-        await asyncio.to_thread(move_into_place, unfinished, file)
+        rename(unfinished, file)
+        try:
+            await asyncio.to_thread(copy_atomically, file, self._layout.southbound_copy_file)
+        except OSError as error:
+            _log.warning(COPY_NOT_SAVED, extra={"error": str(error)})
         took_ms = round(1000 * (time.monotonic() - began))
         _log.warning(COPY_TAKEN, extra={"bytes": file.stat().st_size, "took_ms": took_ms})
+
+    async def _load_saved_copy(self) -> None:
+        served = self._layout.southbound_copy_served
+        if not served.exists():
+            with contextlib.suppress(OSError):  # the server's start then fails, which is reported
+                await asyncio.to_thread(copy_atomically, self._layout.southbound_copy_file, served)
 
     async def _serve_copy(self, group: asyncio.TaskGroup) -> None:
         if self._copy_task is None:
@@ -316,6 +327,7 @@ class Southbound:
         await daemon.stop(self._copy.spec)
         self._copy.up.clear()
         self._copy.forget_failure()
+        self._layout.southbound_copy_served.unlink(missing_ok=True)
         file = self._layout.southbound_copy_file
         with contextlib.suppress(FileNotFoundError):
             rename(file, file.with_suffix(".last"))

@@ -36,7 +36,7 @@ class Step(Enum):
     TAKE_COPY = "take copy"
     """Make a copy from the relay, serve it, and point ovn-controller to it."""
     SERVE_OLD_COPY = "serve old copy"
-    """Serve the copy that is on disk, because this host restarted while the central hosts were unreachable."""
+    """Serve the existing copy, because this host or its agent restarted while the central hosts were unreachable."""
     LEAVE_COPY = "leave copy"
 
 
@@ -51,8 +51,8 @@ class SouthboundState:
     """How long `members` has had its current value."""
     relay_filled: bool = False
     """Whether the local relay holds SB: it was connected to a member and has not restarted since."""
-    copy_on_disk: bool = False
-    """Whether a copy from the current outage is on disk."""
+    has_old_copy: bool = False
+    """Whether a copy from the current outage exists."""
     needs_copy: bool = False
     """Whether the routers depend on a copy without the failed peer."""
 
@@ -65,7 +65,7 @@ def next_step(seen: SouthboundState) -> Step:
         return Step.STAY
     if seen.relay_filled:
         return Step.TAKE_COPY
-    return Step.SERVE_OLD_COPY if seen.copy_on_disk else Step.STAY
+    return Step.SERVE_OLD_COPY if seen.has_old_copy else Step.STAY
 
 
 def works_alone(seen: SouthboundState, *, copy_served: bool) -> tuple[bool, str]:
