@@ -338,6 +338,8 @@ def _solicits(workload: Workload) -> str:
 def restart(site: Site, node: str, daemon: str) -> None:
     fault = Kill(lab=site.lab, node=node, daemon=daemon)
     fault.inject()
+    fault.verify_injected()
+    fault.heal()  # nothing else starts an agent
     eventually_sync(fault.is_back, within_s=20)
 
 
