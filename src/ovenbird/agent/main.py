@@ -250,6 +250,7 @@ class Agent:
         self.chassis = chassis
         self._add("conf-db", chassis.run_database)
         self._add("switch", chassis.run_switch)
+        self._add("pause-exception", chassis.run_pause_exception)
         self._add("vswitchd", chassis.run_vswitchd)
         self._add("addresses", chassis.run_addresses)
         self._add("ovn-controller", chassis.run_controller)

@@ -8,7 +8,7 @@ from tests.lab.cluster.test_check import nbctl
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import Degraded, Refused, UserError
-from ovenbird_lab.lab.faults import Exit, Kill, PowerOff, Stop
+from ovenbird_lab.lab.faults import CrashLoop, Exit, Kill, PowerOff, Stop
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
@@ -65,6 +65,22 @@ def test_paused_host_restarts_the_switch_that_carries_its_address(breakable: Sit
         )
         fault(lab=site.lab, node="n1", daemon=daemon).inject()
         eventually_sync(lambda: not before.is_alive and ping(site.workload("vm1"), OUTSIDE), within_s=30)
+    finally:
+        assert site.cli("resume").status == 0
+
+
+def test_paused_gateway_keeps_restarting_a_crashing_ovsdb_server(breakable: Site) -> None:
+    """The outage lasts until the gateway gives up SB, so its reconciliation of the switch fails meanwhile."""
+    site, node = breakable, breakable.lab.node(breakable.standby("r1"))
+    assert site.cli("pause", "--for", "10m", "--reason", "new switch").status == 0
+    try:
+        eventually_sync(
+            lambda: "agent.paused" in node.logs()["agent"].read_text().split("agent.resumed")[-1], within_s=10
+        )
+        fault = CrashLoop(lab=site.lab, node=node.name, daemon="ovsdb-server", times=7)
+        fault.inject()
+        eventually_sync(lambda: not fault.is_active, within_s=30, every_s=0.5)
+        eventually_sync(lambda: ping(node, site.lab.spec.cluster().centrals[0].address), within_s=20)
     finally:
         assert site.cli("resume").status == 0
 

@@ -110,6 +110,8 @@ class Chassis:
         self._requested = False
         """Whether the desired configuration changed, as opposed to the actual one drifting."""
         self._configured = asyncio.Event()
+        self._carries_address = asyncio.Event()
+        """Set once the host's cluster address is known to depend on the switch."""
         self._layout = layout
         self._gate: StartupGate | None = None
         self._released: Running | None = None
@@ -235,6 +237,8 @@ class Chassis:
             await replica.ready(timeout_s=SETTLE_TIMEOUT_S)
             self.replica = replica
             underlay_bridge = await self._underlay_bridge(replica)
+            if underlay_bridge:
+                self._carries_address.set()
             self._gate = StartupGate(
                 client,
                 replica,
@@ -247,11 +251,12 @@ class Chassis:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._reconcile_settings(client, replica))
                 group.create_task(self._watch_changes(replica))
-                if underlay_bridge:
-                    database = self._database.spec if self.datapath is Datapath.NETDEV else None
-                    group.create_task(
-                        suspend_pause_without_switch(self.vswitchd_spec, database, lambda: self.held is not False)
-                    )
+
+    async def run_pause_exception(self) -> None:
+        """Repair the switch in spite of a pause. This is not part of `run_switch`, which fails with ovsdb-server."""
+        await self._carries_address.wait()
+        database = self._database.spec if self.datapath is Datapath.NETDEV else None
+        await suspend_pause_without_switch(self.vswitchd_spec, database, lambda: self.held is not False)
 
     async def run_vswitchd(self) -> None:
         """Keep ovs-vswitchd running, and restore addresses and links after each restart."""
