@@ -32,7 +32,8 @@ OBJECTS = (WEB, *(GUARDED if item is BLUE else item for item in SAMPLE))
 
 
 def acls(item: Declared) -> set[tuple[str, int, str, str]]:
-    first, *rows = compile_object(item.key, Inventory([item]), CONTEXT)
+    first, switch, port, *rows = compile_object(item.key, Inventory([item]), CONTEXT)
+    assert (switch.table, port.table) == ("Logical_Switch", "Logical_Switch_Port")
     assert (first.table, first.columns["name"]) == ("Port_Group", "sg_web_1")
     return {tuple(row.columns[name] for name in ("direction", "priority", "match", "action")) for row in rows}
 
@@ -106,7 +107,7 @@ def test_new_port_is_one_insert_and_a_group_mutation(nb: NbMemory) -> None:
         (Mutate, "Logical_Switch"),
     ]
     nb.execute(plan)
-    assert members(nb) == {"vm1", "vm2", "vm3"}
+    assert members(nb) == {"sg_web_1", "vm1", "vm2", "vm3"}
 
 
 def test_groups_of_a_port_override_those_of_its_network(nb: NbMemory) -> None:
@@ -155,7 +156,7 @@ def test_drift_in_an_owned_group_is_reconciled(nb: NbMemory) -> None:
     touched = nb.execute(Plan((Mutate("Port_Group", port_group("web-1"), "ports", delete=frozenset({vm1()})),)))
     assert touched == {WEB.key, VM1.key}
     nb.execute(plan_for(nb, *OBJECTS, owners=sorted(touched)))
-    assert members(nb) == {"vm1", "vm2"}
+    assert members(nb) == {"sg_web_1", "vm1", "vm2"}
 
 
 def test_only_logged_rules_have_a_meter_and_a_name() -> None:

@@ -131,6 +131,15 @@ with socket.create_connection((sys.argv[1], int(sys.argv[2])), timeout=5) as con
         except OSError:
             print("no", flush=True)
 """
+FLOOD = """
+import socket, struct, time
+raw = socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ICMP)
+for number in range(60_000):
+    raw.sendto(struct.pack("!BBHHH", 8, 0, 0xF7FF - number, 0, number), ("192.168.72.3", 0))
+    if not number:
+        print("sending", flush=True)
+    time.sleep(0.002)  # ping(8) slows down to 10 ms while it gets no replies
+"""
 EVERYTHING = ("tcp/5432", "tcp/8080", "tcp/8082", "tcp/8083", "tcp/8084", "udp/5353", "ping")
 
 
@@ -335,6 +344,60 @@ def test_rules_follow_workloads_that_move(guarded: Guarded) -> None:
     for name, host in (("db1", "n1"), ("web1", "n2")):
         guarded.move(name, host)
     eventually_sync(lambda: as_declared(guarded), within_s=20)
+
+
+FIRST = """
+{{kind: SecurityGroup, name: shut{0}, spec: {{in: []}}}}
+---
+{{kind: Network, name: apart{0}, spec: {{cidr: 192.168.72.0/24}}}}
+---
+{{kind: Port, name: first{0}, spec: {{network: apart{0}, address: 192.168.72.3, security_groups: [shut{0}]}}}}
+---
+{{kind: Port, name: sender{0}, spec: {{network: apart{0}, address: 192.168.72.4}}}}
+"""
+
+
+def denied_packets_delivered(site: Site, number: int) -> int:
+    """Plug in the first port of a network on n1 while n2 sends to it, and count the echo requests that it receives."""
+    host, port, sender = site.lab.node("n1"), f"first{number}", site.lab.node("n2").workload(f"sender{number}")
+    mac = site.api.get(f"/v1/objects/Port/{port}")["assigned"]["mac"]
+    inside = ["ip", "netns", "exec", port]
+
+    def sh(script: str) -> None:
+        host.run(["sh", "-ec", script], timeout_s=30).checked(subject=script)
+
+    with ExitStack() as stack:
+        sh(f"ip netns add {port}; ip link add {port} up type veth peer name eth0 netns {port}")
+        stack.callback(sh, f"ovs-vsctl --if-exists del-port {port}; ip netns del {port}")
+        sh(f"ip -n {port} link set eth0 address {mac} up; ip -n {port} addr add 192.168.72.3/24 dev eth0")
+        sender.run(["ip", "neigh", "replace", "192.168.72.3", "lladdr", mac, "dev", "eth0"]).checked(subject=port)
+        flood = sender.popen(["python3", "-c", FLOOD], stdout=subprocess.PIPE, text=True, start_new_session=True)
+        stack.enter_context(flood)
+        stack.callback(os.killpg, flood.pid, signal.SIGKILL)
+        assert flood.stdout.readline() == "sending\n"
+        sh(f"ovs-vsctl add-port br-int {port} -- set Interface {port} external_ids:iface-id={port}")
+        eventually_sync(lambda: host.run([*inside, "ping", "-nc1", "-W1", "192.168.72.4"]).ok, within_s=20)
+        assert flood.poll() is None
+        return int(host.run([*inside, "nstat", "-asz", "IcmpInEchos"]).checked(subject=port).stdout.split()[-2])
+
+
+def test_first_port_of_a_network_on_a_host_is_filtered_from_the_start(site: Site) -> None:
+    """A compute host requests a network's own flows only after it has bound the port."""
+    numbers = range(8)
+    declared = "---".join(map(FIRST.format, numbers))
+    site.apply(declared)
+    try:
+        attach(site, {f"sender{number}": "n2" for number in numbers})
+        assert site.cli("wait").status == 0
+        assert [denied_packets_delivered(site, number) for number in numbers] == [0] * len(numbers)
+        # The packets can miss a short gap, so also check its cause.
+        flows = [flow for flow in site.sb("Logical_Flow", "match", "logical_dp_group") if "@sg_shut" in flow["match"]]
+        assert flows
+        assert [flow["match"] for flow in flows if not flow["logical_dp_group"]] == []
+    finally:
+        for number in numbers:
+            site.api.delete(f"/v1/attachments/sender{number}")
+        assert site.cli("delete", "-f", "-", given=declared).status == 0
 
 
 def test_rules_still_apply_after_a_gateway_failover(guarded: Guarded, breakable: Site) -> None:

@@ -1,7 +1,7 @@
 """Compiles one declared object into the NB rows that should exist for it, regardless of the current NB contents.
 
     ExternalNetwork  Logical_Switch, localnet port; during a partition: HA_Chassis_Group, HA_Chassis, watch port
-    SecurityGroup    Port_Group, ACLs
+    SecurityGroup    Port_Group, ACLs; as its anchor: Logical_Switch, Logical_Switch_Port
     Network          Logical_Switch, DHCP_Options; on its router: router port, peer port, SNAT; with a domain:
                      Port_Group, ACL, QoS, router policies
     Router           Logical_Router, static routes, Load_Balancer_Group; per gateway port: HA_Chassis_Group,

@@ -32,11 +32,12 @@ _PREDICATES = {"any": "ip", "tcp": "tcp", "udp": "udp", "icmp": "icmp", "icmpv4"
 
 
 def security_group_rows(declared: Declared, spec: SecurityGroup) -> tuple[NbRow, ...]:
-    """Return the port group and its ACLs."""
+    """Return the port group, its ACLs and its anchor."""
     group, name = names.port_group(declared.name), names.port_group_name(declared.name)
     owner = {OWNER: str(declared.key)}
     return (
         NbRow("Port_Group", group, {"name": name, "external_ids": owner}, declared.key),
+        *_anchor_rows(declared, name),
         *(_meter_rows(declared, name) if spec.logs else ()),
         *(_acl_row(declared.key, declared.name, _uuid(declared.name, acl), acl) for acl in _acls(spec, name)),
     )
@@ -52,6 +53,21 @@ def rules_by_acl(declared: Declared, spec: SecurityGroup) -> dict[str, str]:
     """Map the UUID of each ACL of a group to the label of its rule, e.g. "in 1" or "out dropped"."""
     acls = _acls(spec, names.port_group_name(declared.name))
     return {_uuid(declared.name, acl): acl.rule for acl in acls if acl.rule}
+
+
+def _anchor_rows(declared: Declared, name: str) -> tuple[NbRow, NbRow]:
+    """Return an isolated switch with one unused member, so that the group's ACLs always apply to two datapaths.
+
+    Only then does every host have them before it binds a port (docs/adr/0046-security-group-anchors.md).
+    """
+    columns = {"name": name, "external_ids": {OWNER: str(declared.key)}}
+    switch, port = (row_uuid(table, str(declared.key)) for table in ("Logical_Switch", "Logical_Switch_Port"))
+    member = frozenset((Parent("Port_Group", names.port_group(declared.name), "ports"),))
+    parent = Parent("Logical_Switch", switch, "ports")
+    return (
+        NbRow("Logical_Switch", switch, columns, declared.key),
+        NbRow("Logical_Switch_Port", port, columns, declared.key, parent, listed=member),
+    )
 
 
 class _Acl(NamedTuple):
