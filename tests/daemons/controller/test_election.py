@@ -13,7 +13,7 @@ from tests.controller_bench import Databases, databases, documents, network, por
 from tests.waiting import eventually
 
 from ovenbird.controller.election.heartbeat import PulseWatch
-from ovenbird.controller.election.leadership import LOCK
+from ovenbird.controller.election.leadership import LOCK, RELEASE_TIMEOUT_S
 from ovenbird.controller.events import LEADERSHIP_LOST, LEADERSHIP_TAKEN, LEADERSHIP_WON, Event, Events
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.fence import PULSE_TABLE, raise_epoch
@@ -104,11 +104,11 @@ async def test_leader_resigns_when_nb_hangs(dbs: Databases) -> None:
             for member in members:
                 member.signal(signal.SIGSTOP)
             await eventually(lambda: not service.leadership.is_leader, within_s=9)
+            await eventually(lambda: not service.leadership._lock.held, within_s=RELEASE_TIMEOUT_S)
         finally:
             for member in members:
                 member.signal(signal.SIGCONT)
         assert "NB" in service.events.named(LEADERSHIP_LOST)[0].fields["why"]
-        assert not service.leadership._lock.held
         await eventually(lambda: service.leadership.is_leader, within_s=30)
         assert service.leadership.epoch == 2
 

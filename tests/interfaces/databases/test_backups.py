@@ -48,6 +48,12 @@ def tier(tmp_path_factory):
         yield running
 
 
+@pytest.fixture
+def networks(tier: Central) -> None:
+    """A cluster without networks accepts any backup."""
+    Client([tier.socket()]).post("/v1/apply", {"documents": [{"text": NETWORKS}]})
+
+
 def declared(tier: Central) -> dict[str, dict]:
     """Return the declared objects with their addresses, by name."""
     objects = Client([tier.socket()]).get("/v1/objects")["objects"]
@@ -119,6 +125,7 @@ def test_a_dry_run_warns_of_attachments_that_cannot_be_restored(tier: Central) -
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("networks")
 def test_backup_of_another_cluster_with_the_same_name_needs_confirmation(tier: Central, tmp_path: Path) -> None:
     file, about = asyncio.run(Backups("test", "c1", tier.layout("c1")).make(tmp_path / "b.tar.gz"))
     assert about.cluster_uuid == Client([tier.socket()]).get("/v1/status")["cluster_uuid"] != ""
@@ -141,6 +148,7 @@ def test_backup_of_another_cluster_with_the_same_name_needs_confirmation(tier: C
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("networks")
 def test_backup_without_a_uuid_is_checked_by_name(tier: Central, tmp_path: Path) -> None:
     file, _ = asyncio.run(Backups("test", "c1", tier.layout("c1")).make(tmp_path / "b.tar.gz"))
     subprocess.run(["tar", "-xf", file, "-C", tmp_path], check=True)
