@@ -215,7 +215,8 @@ class Tracer:
         except Timeout:
             raise _too_slow(TOOL_S) from None
         except CommandFailed as error:
-            raise Unavailable("ovn-trace failed", code="tracer_failed", evidence=error.evidence) from None
+            evidence = f"it was killed by signal {-error.status}" if error.status < 0 else error.evidence
+            raise Unavailable("ovn-trace failed", code="tracer_failed", evidence=evidence) from None
         finally:
             self._lock.release()
         if found.startswith("unknown port"):
