@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import re
+import shutil
 import signal
 import subprocess
 from pathlib import Path
@@ -325,6 +326,30 @@ async def test_frozen_host_rejects_writes_until_it_is_promoted_again(hosts: list
     await eventually(follows, within_s=10)
     assert await first.order("promote") == 0
     await write(active, "after")
+
+
+@pytest.mark.long
+async def test_northd_that_is_still_starting_is_stopped_after_a_demotion(
+    hosts: list[Machine], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first, _ = hosts
+    slow, began, ended = (tmp_path / name for name in ("ovn-northd", "began", "ended"))
+    slow.write_text(f"""#!/bin/sh
+case "$*" in *--detach*) ;; *) exec {shutil.which("ovn-northd")} "$@" ;; esac
+touch {began}
+for _ in $(seq 600); do [ -e {first.layout.databases_active} ] && sleep 0.05; done
+sleep 1 # the slow start that is tested
+{shutil.which("ovn-northd")} "$@" && touch {ended}
+""")
+    slow.chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    await first.start()
+    await eventually(lambda: first.score() == 100, within_s=10)
+    assert await first.order("promote") == 0
+    await eventually(began.exists, within_s=10)
+    assert await first.order("demote") == 0
+    await eventually(ended.exists, within_s=10)
+    await eventually(lambda: daemon.find(first.tier.northd.spec) is None, within_s=5)
 
 
 @pytest.mark.long

@@ -40,6 +40,7 @@ from ovenbird.process.daemons.daemon import DaemonSpec
 from ovenbird.process.daemons.schemas import SCHEMAS
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
 from ovenbird.process.system.keys import tls_of, tls_options
+from ovenbird.process.tasks import first_of
 from ovenbird.process.waiting import wait_event
 
 _log = logging.getLogger(__name__)
@@ -318,15 +319,15 @@ class ActiveBackupTier:
         while True:
             while not await self._northd_may_start():
                 await asyncio.sleep(IDLE_POLL_S if self._lacks_schema else POLL_S)
-            keeping = asyncio.create_task(self.northd.run())
-            try:
-                while self.northd_is_wanted and not keeping.done():
-                    await asyncio.sleep(POLL_S)
-            finally:
-                keeping.cancel()
+            # This waits for a start that is in progress, which `stop` would miss.
+            await first_of(self.northd.run(), self._wait_until_northd_is_unwanted())
             self.northd.forget_failure()
             with suppress(OvenbirdError):
                 await daemon.stop(self.northd.spec)
+
+    async def _wait_until_northd_is_unwanted(self) -> None:
+        while self.northd_is_wanted:
+            await asyncio.sleep(POLL_S)
 
     async def _northd_may_start(self) -> bool:
         """Whether ovn-northd may run.
