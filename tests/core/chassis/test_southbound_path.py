@@ -24,7 +24,7 @@ def test_longer_loss_causes_a_fresh_copy() -> None:
     assert next_step(seen(for_s=LOST_S, relay_filled=True, has_old_copy=True)) is Step.TAKE_COPY
 
 
-def test_has_old_copy_is_served_after_a_restart_without_members() -> None:
+def test_old_copy_is_served_after_a_restart_without_members() -> None:
     assert next_step(seen(has_old_copy=True)) is Step.SERVE_OLD_COPY
     assert next_step(seen()) is Step.STAY, "there is nothing to serve"
 

@@ -343,7 +343,8 @@ def _prepare(lab: Lab) -> None:
     site.settled()
 
 
-SMALL = Topology.of(re.sub(r"  - {name: (c2|c3|g3),.*\n", "", LAB_FILE), prepare=_prepare)
+SMALL_LAB_FILE = re.sub(r"  - {name: (c2|c3|g3),.*\n", "", LAB_FILE)
+SMALL = Topology.of(SMALL_LAB_FILE, prepare=_prepare)
 """Only the hosts on the packet path. This is the topology of a module that names none."""
 FULL = SMALL if FEW_HOSTS else Topology.of(LAB_FILE, prepare=_prepare)
 """Also `CENTRALS` with a quorum, and a gateway without an uplink."""

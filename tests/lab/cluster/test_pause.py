@@ -9,6 +9,7 @@ from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import Degraded, Refused, UserError
 from ovenbird_lab.lab.faults import CrashLoop, Exit, Kill, PowerOff, Stop
+from ovenbird_lab.lab.node import Node
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
@@ -20,6 +21,10 @@ def is_changed(site: Site) -> bool:
     return [row["dhcpv4_options"] for row in site.nb("Logical_Switch_Port", "dhcpv4_options", where=["name=vm4"])] == [
         []
     ]
+
+
+def is_paused(node: Node) -> bool:
+    return "agent.paused" in node.logs()["agent"].read_text().split("agent.resumed")[-1]
 
 
 def is_late_there(site: Site) -> bool:
@@ -60,9 +65,7 @@ def test_paused_host_restarts_the_switch_that_carries_its_address(breakable: Sit
     before = node.daemon(daemon)
     assert site.cli("pause", "--for", "10m", "--reason", "new switch").status == 0
     try:
-        eventually_sync(
-            lambda: "agent.paused" in node.logs()["agent"].read_text().split("agent.resumed")[-1], within_s=10
-        )
+        eventually_sync(lambda: is_paused(node), within_s=10)
         fault(lab=site.lab, node="n1", daemon=daemon).inject()
         eventually_sync(lambda: not before.is_alive and ping(site.workload("vm1"), OUTSIDE), within_s=30)
     finally:
@@ -74,9 +77,7 @@ def test_paused_gateway_keeps_restarting_a_crashing_ovsdb_server(breakable: Site
     site, node = breakable, breakable.lab.node(breakable.standby("r1"))
     assert site.cli("pause", "--for", "10m", "--reason", "new switch").status == 0
     try:
-        eventually_sync(
-            lambda: "agent.paused" in node.logs()["agent"].read_text().split("agent.resumed")[-1], within_s=10
-        )
+        eventually_sync(lambda: is_paused(node), within_s=10)
         fault = CrashLoop(lab=site.lab, node=node.name, daemon="ovsdb-server", times=7)
         fault.inject()
         eventually_sync(lambda: not fault.is_active, within_s=30, every_s=0.5)

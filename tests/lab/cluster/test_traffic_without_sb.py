@@ -20,9 +20,9 @@ from tests.lab.cluster.site import (
     DISTRIBUTED,
     DUAL_PUBLIC,
     FLOATING,
-    LAB_FILE,
     OUTSIDE,
     SMALL,
+    SMALL_LAB_FILE,
     Site,
     own_address6,
     ping,
@@ -376,7 +376,7 @@ def test_last_gateway_forwards_again_after_restarts_and_a_reboot(breakable: Site
     assert working(cases, within_s=15)
 
 
-_CENTRAL_GATEWAYS = re.sub(r"  - {name: (c2|c3|g3),.*\n", "", LAB_FILE).replace("[gateway]", "[central, gateway]")
+_CENTRAL_GATEWAYS = SMALL_LAB_FILE.replace("[gateway]", "[central, gateway]")
 
 
 def _move_conf_db_to_var_lib(site: Site, node: Node) -> None:
