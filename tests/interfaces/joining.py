@@ -140,9 +140,9 @@ def refusal(action: Callable[..., Any], *args: Any) -> str:
 
 
 @contextlib.contextmanager
-def joinable(directory: Path) -> Iterator[Site]:
+def joinable(directory: Path, authority: CertificateAuthority | None = None) -> Iterator[Site]:
     """Run the site; refusals are not delayed."""
-    cluster, authority = describe(1, name="blue"), CertificateAuthority.new("blue")
+    cluster, authority = describe(1, name="blue"), authority or CertificateAuthority.new("blue")
     with Central(directory, cluster) as tier, pytest.MonkeyPatch.context() as patch:
         patch.setattr(join_limits, "REFUSAL_DELAY_S", 0)
         keys = tier.layout("c1").keys

@@ -160,10 +160,11 @@ class ConfigWatcher:
                 times = 0
                 continue
             with suppress(OvenbirdError):
-                is_removed, found = await asyncio.to_thread(
-                    fetch_membership, self._cluster, self._host, self._layout.keys
-                )
+                asked = self._cluster
+                is_removed, found = await asyncio.to_thread(fetch_membership, asked, self._host, self._layout.keys)
                 times = times + 1 if is_removed else 0
+                if self._cluster != asked:  # the database has answered meanwhile, and may be ahead of this response
+                    continue
                 if found is not None and self._save_if_changed(replace(found, declared=True)):
                     return
         self.has_host = False

@@ -130,16 +130,21 @@ def _request_certificate(
 
 
 def fetch_membership(cluster: Cluster, host: str, keys: Path) -> tuple[bool, Cluster | None]:
-    """Ask another central host whether this host has been removed. Return that, and the cluster configuration.
+    """Ask the other central hosts whether this host has been removed. Return that, and the cluster configuration.
 
-    Raises an OvenbirdError.
+    One that is cut off from the database knows neither, so the next one is asked. Raises an OvenbirdError.
     """
-    addresses = [each.address for each in cluster.centrals if each.name != host]
-    response = request_central(
-        cluster.name, addresses, _own_context(keys), "GET", "/v1/authority", None, timeout_s=_RESPONSE_TIMEOUT_S
-    )
-    description = str(response.get("description", ""))
-    return bool(response.get("is_removed")), parse_cluster(description).cluster if description else None
+    context = _own_context(keys)
+    for address in (each.address for each in cluster.centrals if each.name != host):
+        with suppress(OvenbirdError):
+            response = request_central(
+                cluster.name, [address], context, "GET", "/v1/authority", None, timeout_s=_RESPONSE_TIMEOUT_S
+            )
+            if response.get("is_removed"):
+                return True, None
+            if description := response.get("description"):
+                return False, parse_cluster(str(description)).cluster
+    return False, None
 
 
 def post_to_central(cluster: Cluster, central: Host, keys: Path, path: str, body: Mapping[str, Any]) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import shutil
+import signal
 import time
 from collections.abc import Iterator
 from dataclasses import replace
@@ -100,6 +101,27 @@ async def test_database_that_merely_lacks_a_host_does_not_remove_it(site: Site) 
         await asyncio.to_thread(site.remove, late.name)
         await asyncio.wait_for(watcher.run(), 30)
     assert (watcher.has_host, watcher.is_name_free) == (False, True)
+
+
+def test_configuration_comes_only_from_a_central_host_whose_database_responds(site: Site, tmp_path: Path) -> None:
+    """One that returns from a partition would make the others forget the central hosts that were added meanwhile."""
+    host = site.new_host("n1")
+    certify_without_join_id(host, age=timedelta(days=100))
+    with joinable(tmp_path, site.authority) as outdated:
+        first, second = outdated.tier.cluster.hosts[0], replace(site.tier.cluster.hosts[0], name="c2")
+        cluster = replace(site.tier.cluster, hosts=(first, second))
+
+        def source() -> str | None:
+            _, found = fetch_membership(cluster, host.name, host.layout.keys)
+            return found and found.host("c1").address
+
+        eventually_sync(lambda: source() == outdated.address, within_s=20)
+        server = outdated.tier.servers["c1", Database.OVENBIRD]
+        server.send_signal(signal.SIGSTOP)
+        try:
+            assert source() == site.address
+        finally:
+            server.send_signal(signal.SIGCONT)
 
 
 def test_removed_central_host_cannot_renew_itself_into_its_successor(site: Site) -> None:

@@ -76,6 +76,7 @@ WANTED_CENTRALS, WANTED_CENTRALS_ACTIVE_BACKUP = 3, 2
 JOIN_S = 30.0
 LEAVE_S = 60.0
 RETRY_S = 0.5
+CONFIRM_S = 2.0
 
 _log = logging.getLogger(__name__)
 
@@ -150,7 +151,7 @@ class JoinEndpoint:
         if self._service.store.state.cluster is None:
             await self._service.store.ready(0)  # raises the reason, and the caller tries another central host
         cluster, host = self._service.cluster, getattr(request.state, PEER)
-        is_known = bool(host) and self._service.store.synced
+        is_known = bool(host) and await self._service.store.is_current(timeout_s=CONFIRM_S)
         is_removed = is_known and self._is_removed(request)
         is_member = is_known and not is_removed and host in self._service.store.inventory.of_kind("Host")
         return {

@@ -110,7 +110,7 @@ class Authority(Reply):
     """A digest of the NB that `init --adopt` took over; empty in other clusters."""
     is_removed: bool
     description: str
-    """The cluster configuration in YAML; empty unless the caller is a cluster host."""
+    """The cluster configuration in YAML; empty unless the caller is a cluster host and the database responds."""
 
 
 class Credentials(Reply):

@@ -267,6 +267,14 @@ class Store:
             await asyncio.sleep(0)
         # Rows that changed and changed back produce no change set, so the state is up to date.
 
+    async def is_current(self, *, timeout_s: float) -> bool:
+        """Whether the leader confirms the state now. `synced` stays true for the first seconds of a partition."""
+        try:
+            await self.catch_up(timeout_s=timeout_s)
+        except OvsdbError:
+            return False
+        return self.synced
+
     # Changing the desired state. Each method is atomic and may raise Unavailable or Timeout.
 
     async def apply(
