@@ -593,3 +593,9 @@ def test_member_of_another_raft_cluster_is_blamed_on_neither_the_network_nor_a_l
     members = (*view.members[:2], apart)
     seen = listed(members=members, listed=(*members[:2], replace(FORMER, host="c3")))
     assert [one.rule for one in database_rules(seen)] == ["database.two_clusters"]
+
+
+def test_leader_on_a_central_host_that_the_observer_has_missed_is_not_an_election() -> None:
+    view = nb(F, F, F).databases[0]
+    view = replace(view, listed=(*view.members, replace(STRANGER, state=L)))
+    assert [each.rule for each in evaluate_health(healthy(databases=(view,))).reasons] == ["database.member_undeclared"]

@@ -73,7 +73,7 @@ def _quorum(database: DatabaseView, observer: str) -> Iterator[Reason]:
             f"{_hosts(unresponsive)}",
             f"{quorum_hint(database)}; if only {observer} is partitioned, check the status on another central host",
         ).on(observer, *_names(disconnected), *_names(unresponsive))
-    elif connected and not leaders and not unresponsive:
+    elif connected and not leaders and not unresponsive and all(one.state is not MemberState.LEADER for one in voters):
         yield degraded("database.no_leader", name, f"{name} has no leader: an election is in progress")
     if len(leaders) > 1:
         former = min(leaders, key=lambda one: one.term or 0).host
@@ -175,6 +175,8 @@ def _stale_members(database: DatabaseView) -> Iterator[Reason]:
         else:
             message = f"{counts}: the member at {one.remote} is not a central host of this cluster ({one.state.value})"
             hint = f"Run `ovenbird host remove {one.host}` to remove that member"
+            if one.state in (MemberState.LEADER, MemberState.FOLLOWER):
+                hint += ", unless another central host lists its host as central: this one may have missed the change"
             yield degraded("database.member_undeclared", name, message, hint).on(one.host)
 
 
