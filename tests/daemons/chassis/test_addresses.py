@@ -153,6 +153,26 @@ async def test_a_restarted_agent_does_not_confirm_a_move_that_cut_the_host_off(
 
 
 @pytest.mark.long
+@pytest.mark.parametrize(("timeouts", "bridge"), [(1, "br-ext"), (2, "br-phy")])
+async def test_a_move_that_has_worked_gets_a_second_attempt_after_a_boot(
+    host: OneNic, timeouts: int, bridge: str
+) -> None:
+    sh(PLAIN)
+    before, folder = ip_state(), rollback.moves_dir(host.layout) / "eth0"
+    async with running(await host.agent(ext="eth0")):
+        pass
+    sh(f"sh {folder}/rollback.sh; rm -r {folder}")  # what a boot leaves
+    addresses = await host.agent(ext="eth0")
+    for _ in range(timeouts):
+        await addresses.place_own(lambda: None)
+        sh(f"cd {folder}; sh ./watchdog.sh $PWD/*.pending 0")
+    async with running(addresses):
+        await eventually(lambda: addresses.ports == ["eth0"], within_s=30)
+    assert ip_state(bridge) == before
+    assert len(all_abandoned_moves(host.layout)) == timeouts - 1
+
+
+@pytest.mark.long
 async def test_an_agent_that_stopped_before_it_recorded_its_first_move_completes_it(host: OneNic) -> None:
     sh(PLAIN)
     await (await host.agent()).place_own(lambda: None)

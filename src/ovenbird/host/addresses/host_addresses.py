@@ -403,7 +403,8 @@ class HostAddresses:
             own_address=self._host.address if name == self.own else "",
             uses_ra=last.uses_ra or uses_ra(config),
         )
-        await move.begin(moved, [each.address for each in self.cluster.hosts if each.name != self._host.name])
+        peers = [each.address for each in self.cluster.hosts if each.name != self._host.name]
+        await move.begin(moved, peers, has_worked=last.bridge == bridge)
 
     async def _refusal(self, state: KernelState, interface: str, bridge: str) -> str:
         """Return the preflight blockers, if any. An uplink that was added later has not had a preflight check."""

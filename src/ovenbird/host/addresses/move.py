@@ -28,11 +28,12 @@ from ovenbird.plan.chassis.switch import MARK, Datapath
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.command import run
 from ovenbird.process.daemons import daemon
-from ovenbird.process.system.abandoned_moves import AbandonedMove
+from ovenbird.process.system.abandoned_moves import AbandonedMove, read_abandoned_move
 from ovenbird.process.system.links import SYSCTL, read_state, read_sysctls
 
 UNDERLAY_MOVED = "underlay.moved"
 MOVE_CONFIRMED = "underlay.confirmed"
+MOVE_RETRIED = "underlay.retried"
 MOVE_RETURNED = "underlay.returned"
 NOT_RESTORED = "underlay.not_restored"
 _ACCEPT_RA = "ipv6/conf/{}/accept_ra"
@@ -109,8 +110,18 @@ class AddressMove:
         self._rollback.prepare(self._undo(moved), Path(moved.given_up))
         write_atomically(self._rollback.moved, json.dumps(asdict(moved)))
 
-    async def begin(self, moved: Moved, hosts: Sequence[str]) -> None:
-        """Perform the move, or roll it back and record the reason. It stays pending until `confirm` succeeds."""
+    async def begin(self, moved: Moved, hosts: Sequence[str], *, has_worked: bool) -> None:
+        """Perform the move, or roll it back and record the reason. It stays pending until `confirm` succeeds.
+
+        If it `has_worked` in an earlier boot, the first failure in this one is not final: a booting host may be short
+        of CPU, and after a power cut its peers come and go.
+        """
+        first_failure = self._rollback.folder / "first-failure.json"
+        if has_worked and not self._rollback.was_prepared:
+            moved = replace(moved, given_up=str(first_failure))
+        elif failed := read_abandoned_move(first_failure):
+            _log.warning(MOVE_RETRIED, extra={"interface": self.interface, "error": failed.reason})
+            first_failure.unlink()
         moved = replace(
             moved,
             witnesses=await find_responders(self.interface, plan.gateways_of(moved.config), hosts),

@@ -90,6 +90,11 @@ class Rollback:
             await run("sh", "-c", 'setsid --fork "$@" > /dev/null 2>&1', "sh", *command)
 
     @property
+    def was_prepared(self) -> bool:
+        """Whether a move of this interface was begun in this boot."""
+        return self._script.exists()
+
+    @property
     def pending(self) -> Path | None:
         """The file of a move that is not confirmed yet."""
         return next(self.folder.glob("*.pending"), None)

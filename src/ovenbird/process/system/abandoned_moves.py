@@ -1,6 +1,6 @@
 """The files that record which moves of the host's addresses to a bridge were refused or rolled back.
 
-A move is not retried while its file exists, so a failing move disconnects the host at most once.
+A move is not retried while its file exists, so a failing move does not keep disconnecting the host.
 """
 
 from __future__ import annotations
