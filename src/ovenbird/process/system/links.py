@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,8 @@ SYSCTL = Path("/proc/sys/net")
 _NOT_COPIED = {"addr_gen_mode", "stable_secret", "mc_forwarding", "base_reachable_time", "retrans_time", "unres_qlen"}
 """Settings that are read-only, deprecated aliases, or apply only to addresses that are copied anyway."""
 _QUERIES = ("route show table all", "rule show", "neighbour show nud permanent", "neighbour show proxy")
+_SEPARATOR, _SEPARATOR_OUTPUT = "\nlink show dev lo\n", re.compile(r"^1: lo: .*\n", re.MULTILINE)
+"""A batch of ip(8) has no command that only prints text."""
 _TRIES = 5
 
 
@@ -29,13 +32,8 @@ async def read_state() -> KernelState:
     """Return the IP configuration. It is reread if addresses change meanwhile, so that the routes match them."""
     links = await read_links()
     for _ in range(_TRIES):
-        answers = await asyncio.gather(*(_query(family, query) for query in _QUERIES for family in (4, 6)))
-        routes, rules, permanent, proxies = ({4: answers[i], 6: answers[i + 1]} for i in range(0, len(answers), 2))
-        nexthops = {}
-        with suppress(CommandFailed):  # Linux before 5.3
-            if await _query(0, "nexthop show"):
-                nexthops = {family: await _query(family, "nexthop show") for family in (4, 6)}
-                nexthops[0] = await _query(0, "nexthop show groups")
+        ipv4, ipv6, nexthops = await asyncio.gather(_query(4, *_QUERIES), _query(6, *_QUERIES), _read_nexthops())
+        routes, rules, permanent, proxies = ({4: four, 6: six} for four, six in zip(ipv4, ipv6, strict=True))
         before, links = links, await read_links()
         if _addresses(before) == _addresses(links):
             break
@@ -47,10 +45,20 @@ def _addresses(links: dict[str, dict[str, Any]]) -> set[tuple[str, str]]:
     return {(name, one["local"]) for name, link in links.items() for one in link.get("addr_info", ())}
 
 
-async def _query(family: int, query: str) -> str:
+async def _read_nexthops() -> dict[int, str]:
+    with suppress(CommandFailed):  # Linux before 5.3
+        everything, groups = await _query(0, "nexthop show", "nexthop show groups")
+        if everything:
+            return {family: (await _query(family, "nexthop show"))[0] for family in (4, 6)} | {0: groups}
+    return {}
+
+
+async def _query(family: int, *queries: str) -> list[str]:
+    """Return the output of each query. They share a process, because a restarted switch waits for this."""
     if family == 6 and not (SYSCTL / "ipv6").exists():
-        return ""
-    return await run("ip", "-oneline", "-details", *([f"-{family}"] if family else []), *query.split())
+        return [""] * len(queries)
+    options = ("-oneline", "-details", *([f"-{family}"] if family else []))
+    return _SEPARATOR_OUTPUT.split(await run("ip", *options, "-batch", "-", stdin=_SEPARATOR.join(queries) + "\n"))
 
 
 async def has_addresses(state: KernelState, link: str) -> bool:
