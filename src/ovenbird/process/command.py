@@ -14,16 +14,16 @@ OUTPUT_LIMIT = 2000
 
 
 class CommandFailed(Down):
-    """A command exited with a nonzero status; `evidence` is the end of its output."""
+    """A command exited with a nonzero status; `evidence` is the end of its output, and any fatal signal."""
 
     default_code = "command_failed"
 
     def __init__(self, argv: tuple[str, ...], status: int, output: str) -> None:
         self.status = status
         evidence = output.strip()[-OUTPUT_LIMIT:]
-        super().__init__(
-            f"{' '.join(argv)[:300]}: exit status {status}: {evidence}", subject=argv[0], evidence=evidence
-        )
+        end = f"killed by signal {-status}" if status < 0 else f"exit status {status}"
+        message = f"{' '.join(argv)[:300]}: {end}: {evidence}"
+        super().__init__(message, subject=argv[0], evidence=f"{evidence}\n{end}".lstrip() if status < 0 else evidence)
 
 
 async def run(

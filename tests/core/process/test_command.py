@@ -27,6 +27,12 @@ async def test_short_output_is_read_completely() -> None:
     assert (caught.value.status, caught.value.evidence) == (3, "why")
 
 
+async def test_evidence_names_the_signal_that_killed_a_command() -> None:
+    with pytest.raises(CommandFailed) as caught:
+        await run("sh", "-c", "echo why >&2; kill -9 $$")
+    assert caught.value.evidence == "why\nkilled by signal 9"
+
+
 async def test_input_arrives_whole_and_unread_input_logs_nothing(caplog: pytest.LogCaptureFixture) -> None:
     text = "x" * 1_000_000
     assert await run("cat", stdin=text) == text
