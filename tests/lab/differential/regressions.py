@@ -44,6 +44,17 @@ def site(objects: Objects, *, net1: Spec | None = None, net2: Spec | None = None
     return Site({key: base.get(key, {}) | objects.get(key, {}) for key in base | objects}, guests)
 
 
+ECMP_TO_ROUTER = (
+    site(
+        {
+            ("Router", "r1"): router(1, "active-active", external={"snat6": True}),
+            ("Router", "r2"): router(2, "gateway-router", external={"snat6": True}),
+            ("FloatingIP", "fip1"): {"port": "p3"},
+        },
+        net2={"router": "r2", "cidr6": "2001:db8:2::/64"},
+    ),
+    Packet("p1", P1_6, "2001:db8::2", "tcp", 53),
+)
 REGRESSIONS = {
     "replies into a VLAN network pass although the router has a load balancer": (
         site(

@@ -19,7 +19,7 @@ from tests.lab.differential.bench import Bench
 from tests.lab.differential.events import Events
 from tests.lab.differential.probes import generate, most_varied, situations
 from tests.lab.differential.reference import OUTSIDE, Outcome, Packet, Reference, within
-from tests.lab.differential.regressions import REGRESSIONS
+from tests.lab.differential.regressions import ECMP_TO_ROUTER, REGRESSIONS
 from tests.lab.differential.sites import EXTERNAL_PREFIXES, LAB_FILE, PINNED, SPOOFED, Site
 from tests.lab.differential.wire import Seen, Wire
 from tests.lab.labs import Topology
@@ -70,6 +70,22 @@ def test_regression(bench: Bench, site: Site, packets: list[Packet]) -> None:
     model = Reference(site, bench.router_addresses(site))
     with bench.running(model) as wire:
         assert check_packets(bench, wire, model, packets) + check_traces(bench, model, packets) == []
+
+
+def test_ipv6_trace_succeeds_when_only_one_gateway_knows_the_next_router(bench: Bench) -> None:
+    site, packet = ECMP_TO_ROUTER
+    bench.declare_at_once(site)
+    model = Reference(site, bench.router_addresses(site))
+    learn = f"""
+        mac=$(ovn-nbctl get Logical_Router_Port r2_gw_public mac)
+        datapath=$(ovn-sbctl get Port_Binding r1_2_gw_public datapath)
+        ovn-sbctl -- --all destroy MAC_Binding -- create MAC_Binding logical_port=r1_2_gw_public \
+            ip='"{packet.target}"' mac="$mac" datapath="$datapath" timestamp=$(date +%s000)"""
+    with bench.running(model):
+        for _ in range(20):  # ovn-trace chooses the gateway at random
+            bench.central().run(["sh", "-ec", learn], timeout_s=30).checked()
+            traced = trace(bench, packet)
+            assert any(trace_agrees(traced, packet, each) for each in model.outcomes(packet)), traced
 
 
 def disagreements(bench: Bench, site: Site, dice: random.Random) -> list[str]:

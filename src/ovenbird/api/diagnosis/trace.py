@@ -29,7 +29,7 @@ from ovenbird.plan.trace.endpoints import Endpoint, resolve_source, resolve_targ
 from ovenbird.plan.trace.flow import DropReason, Flow, Protocol, flow_of, routed_prefix
 from ovenbird.plan.trace.foreign import as_address, datapath_name
 from ovenbird.plan.trace.gaps import Continuation, Gaps
-from ovenbird.plan.trace.output import Step, parse_trace
+from ovenbird.plan.trace.output import Step, parse_trace, same_path_options
 from ovenbird.plan.trace.path import Bindings, Hop, PacketPath, TraceResult, bindings_of, packet_path
 from ovenbird.plan.workloads.inventory import State
 from ovenbird.process.command import CommandFailed, run
@@ -191,8 +191,10 @@ class Tracer:
 
     async def _steps(self, flow: Flow, earlier: Iterable[Step], *options: str) -> tuple[str, tuple[Step, ...]]:
         """Return the output of ovn-trace, and the earlier tables followed by those that the packet passes."""
+        raw = ""
         for ttl in flow.ttls:
-            raw = await self._run_ovn_trace(flow, ttl, options)
+            # A shorter path would have TTL to spare, with which ovn-trace can recurse until it crashes.
+            raw = await self._run_ovn_trace(flow, ttl, (*options, *same_path_options(raw)))
             steps = (*earlier, *parse_trace(raw))
             if not any(step.is_expired for step in steps):
                 break
@@ -215,8 +217,7 @@ class Tracer:
         except Timeout:
             raise _too_slow(TOOL_S) from None
         except CommandFailed as error:
-            evidence = f"it was killed by signal {-error.status}" if error.status < 0 else error.evidence
-            raise Unavailable("ovn-trace failed", code="tracer_failed", evidence=evidence) from None
+            raise Unavailable("ovn-trace failed", code="tracer_failed", evidence=error.evidence) from None
         finally:
             self._lock.release()
         if found.startswith("unknown port"):
