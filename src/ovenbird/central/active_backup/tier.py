@@ -321,9 +321,8 @@ class ActiveBackupTier:
                 await asyncio.sleep(IDLE_POLL_S if self._lacks_schema else POLL_S)
             # This waits for a start that is in progress, which `stop` would miss.
             await first_of(self.northd.run(), self._wait_until_northd_is_unwanted())
-            self.northd.forget_failure()
             with suppress(OvenbirdError):
-                await daemon.stop(self.northd.spec)
+                await self.northd.retire()
 
     async def _wait_until_northd_is_unwanted(self) -> None:
         while self.northd_is_wanted:

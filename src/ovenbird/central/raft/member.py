@@ -188,7 +188,7 @@ class Member:
             except* _SoleMember:
                 await self._recreate_cluster((await self.status()).cid)
                 is_alone = True
-        self._kept.forget_failure()  # a server that has seen its own removal cannot start again
+        await self._kept.retire()  # a server that has seen its own removal cannot start again
 
     def follow_hosts(self, cluster: Cluster) -> None:
         """Take a configuration with other central hosts."""

@@ -324,9 +324,7 @@ class Southbound:
             self._copy_task.cancel()
             await asyncio.gather(self._copy_task, return_exceptions=True)
             self._copy_task = None
-        await daemon.stop(self._copy.spec)
-        self._copy.up.clear()
-        self._copy.forget_failure()
+        await self._copy.retire()
         self._layout.southbound_copy_served.unlink(missing_ok=True)
         file = self._layout.southbound_copy_file
         with contextlib.suppress(FileNotFoundError):

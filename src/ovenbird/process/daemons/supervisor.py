@@ -122,10 +122,12 @@ class DaemonSupervisor:
         async with self._starting:
             await daemon.stop_or_kill(self.spec)
 
-    def forget_failure(self) -> None:
-        """Stop reporting why the daemon does not run, because it is no longer wanted. Call this after `run` ends."""
+    async def retire(self) -> None:
+        """Stop a daemon that is no longer wanted, and forget its failure. Call it after `run`. Raises `Timeout`."""
         self.failure = ""
         withheld.pop(self.spec.name, None)
+        self.up.clear()
+        await daemon.stop(self.spec)
 
     def _log_restart(self, running: Running) -> None:
         if self._lost is None:
