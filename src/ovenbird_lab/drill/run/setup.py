@@ -25,7 +25,8 @@ from ovenbird_lab.lab.node import restart_agent
 
 READY_S = 90.0
 """How long the cluster may take to become healthy before a drill."""
-POLL_S = 0.1
+STATUS_POLL_S = 1.0
+"""A status costs a TLS handshake with every member. Polling faster would slow the recovery that is being measured."""
 PHYSNET = "ext"
 
 Progress = Callable[[str], None]
@@ -131,7 +132,7 @@ def heal_leftovers(lab: Lab, api: Api, progress: Progress, *, tear_down: bool = 
 
 async def wait_until_healthy(lab: Lab, api: Api, timeout_s: float) -> None:
     """Wait until the cluster reports healthy. Raises `Timeout` with the reasons."""
-    async for _ in async_attempts(timeout_s, 2 * POLL_S):
+    async for _ in async_attempts(timeout_s, STATUS_POLL_S):
         evidence = "the API did not respond"
         with contextlib.suppress(OvenbirdError):
             status = await asyncio.to_thread(api.get, "/v1/status", timeout_s=5.0)
