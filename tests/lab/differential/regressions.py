@@ -53,7 +53,7 @@ ECMP_TO_ROUTER = (
         },
         net2={"router": "r2", "cidr6": "2001:db8:2::/64"},
     ),
-    Packet("p1", P1_6, "2001:db8::2", "tcp", 53),
+    Packet("p3", "2001:db8:1:0:5054:ff:fe00:13", "2001:db8::2", "tcp", 53),
 )
 REGRESSIONS = {
     "replies into a VLAN network pass although the router has a load balancer": (
