@@ -123,6 +123,24 @@ def test_partitioned_member_does_not_keep_raising_its_term(breakable: Site) -> N
     eventually_sync(lambda: status().is_serving, within_s=30)
 
 
+@pytest.mark.quiet  # the agent has 0.4 s between a missed heartbeat and the earliest election
+def test_partitioned_follower_returns_without_an_election(breakable: Site) -> None:
+    lab = breakable.lab
+    leader = breakable.status()["databases"]["nb"]["leader"]
+    follower = lab.node(next(name for name in CENTRALS if name != leader))
+
+    def status() -> RaftStatus:
+        return eventually_sync(lambda: raft_status(follower, "nb"), within_s=20)
+
+    before = status()
+    fault = Partition(lab=lab, nodes=(follower.name,))
+    fault.inject()
+    eventually_sync(lambda: not status().is_serving, within_s=30)
+    fault.heal()
+    eventually_sync(lambda: status().is_serving, within_s=30)
+    assert (status().term, status().leader) == (before.term, before.leader)
+
+
 def northd_states(site: Site) -> dict[str, str]:
     argv = ["ovs-appctl", "-T", "3", "-t", "/run/ovn/ovn-northd.ctl", "status"]
     return {

@@ -80,7 +80,7 @@ async def lacks_committed_entries(cluster: Cluster, host: Host, database: Databa
 
 async def is_partitioned(status: RaftStatus) -> bool:
     """Whether the hosts of a majority of the members cannot be reached. That of a busy, hung or dead server can."""
-    silent = [one.address for one in status.members if not is_in_contact(status, one)]
+    silent = [one.address for one in status.members if one.nickname == status.leader or not is_in_contact(status, one)]
     needed = majority(len(status.members))
     return len(silent) >= needed and sum(await asyncio.gather(*map(_is_unreachable, silent))) >= needed
 

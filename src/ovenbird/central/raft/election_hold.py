@@ -24,15 +24,17 @@ from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.reports.raft_status import RaftStatus
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.raft.election_timer import MAX_HOLD_S, is_in_contact, is_waiting_for_leader
+from ovenbird.plan.raft.election_timer import MAX_HOLD_S, is_in_contact, is_waiting_for_leader, leader_due_s
 from ovenbird.plan.raft.quorum import majority
 from ovenbird.process.agent_state import repair_pause
 from ovenbird.process.daemons import daemon
 from ovenbird.process.tasks import run_together
 
 CANDIDATE_RESTARTED = "database.candidate_restarted"
+FOLLOWER_RESTARTED = "database.follower_restarted"
 POLL_S = 0.25
 """Well below the default timer of 1 s."""
+IDLE_POLL_S = 2.0
 MAX_HOPELESS_ELECTIONS = 5
 """With equal timers, another member wins sooner."""
 HOLD_INTERVAL = 1.25
@@ -58,7 +60,22 @@ class ElectionHold:
 
     async def run(self) -> None:
         """Run until cancelled. Other hosts are queried separately, because that can take longer than a timer."""
-        await run_together(self._watch_member, self._look_for_leader)
+        await run_together(self._watch_member, self._watch_heartbeats, self._look_for_leader)
+
+    async def _watch_heartbeats(self) -> None:
+        """Notice a partition before the follower's first election, so that it can return without any."""
+        while True:
+            due_s = IDLE_POLL_S
+            with suppress(OvsdbError, OSError, OvenbirdError):
+                status = await self._member.status()
+                due_s = leader_due_s(status)
+                if await _is_cut_off(status):
+                    await self._restart_timeout()
+                    await asyncio.sleep(status.election_timer_ms / 1000)
+                    # While it knows a leader, it tells its clients that it is connected to the cluster.
+                    if await _is_cut_off(status := await self._member.status()):
+                        await self._restart(status)
+            await asyncio.sleep(min(due_s, IDLE_POLL_S) if due_s > 0 else POLL_S)
 
     async def _watch_member(self) -> None:
         member, timer_ms = self._member, 0
@@ -110,9 +127,10 @@ class ElectionHold:
                 self._hopeless, self._is_outvoted = 0, True
                 await self._restart(status)
 
-    async def _restart(self, candidate: RaftStatus) -> None:
-        """Make a candidate a follower again. Its supervisor starts the server."""
-        _log.warning(CANDIDATE_RESTARTED, extra={"database": self._member.database.value, "term": candidate.term})
+    async def _restart(self, status: RaftStatus) -> None:
+        """Make the member a follower without a leader. Its supervisor starts the server."""
+        event = CANDIDATE_RESTARTED if status.role == "candidate" else FOLLOWER_RESTARTED
+        _log.warning(event, extra={"database": self._member.database.value, "term": status.term})
         self._held_s = 0.0
         await daemon.stop(self._member.spec)
 
@@ -121,3 +139,8 @@ class ElectionHold:
         await daemon.appctl(self._member.spec, "cluster/failure-test", "delay-election")
         await daemon.appctl(self._member.spec, "cluster/failure-test", "clear")
         self._held_s = time.monotonic()
+
+
+async def _is_cut_off(status: RaftStatus) -> bool:
+    """Whether a follower has missed a heartbeat and cannot reach a majority. A paused cluster is left alone."""
+    return leader_due_s(status) <= 0 and not repair_pause.is_active and await is_partitioned(status)

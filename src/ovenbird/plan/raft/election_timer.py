@@ -13,6 +13,7 @@ A member that joins or returns receives old entries, which the cluster has long 
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
@@ -50,6 +51,8 @@ SILENT_S = 2.0
 """A member's status is read every second, so an older one means that it has no leader or does not respond."""
 MAX_HOLD_S = MAX_TIMER_MS / 1000 / 2
 """Longer than any leader's heartbeat interval, which is a third of its timer."""
+OVERDUE = 0.6
+"""In election timers. A follower has then missed a heartbeat, and does not start an election yet."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,6 +89,14 @@ def is_in_contact(contact: Contact | None, now_s: float) -> bool:
 def is_waiting_for_leader(status: RaftStatus) -> bool:
     """Whether a member has not heard from a leader yet, and will start an election when its own timer expires."""
     return status.status == "cluster member" and status.role == "follower" and not status.is_serving
+
+
+def leader_due_s(status: RaftStatus) -> float:
+    """Return the time until the next message of a follower's leader is overdue; infinity for other members."""
+    silent_ms = next((one.last_message_ms for one in status.members if one.nickname == status.leader), None)
+    if silent_ms is None or not status.is_serving:
+        return math.inf
+    return (OVERDUE * status.election_timer_ms - silent_ms) / 1000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
