@@ -58,7 +58,7 @@ def test_record_that_is_completed_between_two_reads_is_read_whole(tmp_path, monk
 
     def pread_then_write(fd, size_bytes, offset):
         data = pread(fd, size_bytes, offset)
-        if len(data) < size_bytes:
+        if len(data) < size_bytes and offset > len(START):  # within the last record
             (tmp_path / "db").write_bytes(whole)
         return data
 

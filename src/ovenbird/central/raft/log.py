@@ -23,6 +23,7 @@ from ovenbird.process.atomic_file import move_into_place
 
 EID_DIGITS = 8
 _CHUNK_BYTES = 2**20
+_READ_AHEAD_BYTES = 2**16
 _EDGE_BYTES = 4096
 """A longer record is not parsed: the keys besides its data are within this distance of its ends."""
 _FRAME = re.compile(rb"OVSDB CLUSTER (\d{1,12}) ([0-9a-f]{40})\n")
@@ -84,7 +85,8 @@ class RaftLog:
 
     def read_committed(self) -> Iterator[Entry]:
         """Read the new records, and yield the entries that they commit. Like the server, stop at a damaged record."""
-        while not self.replaced_at and (found := self._record_at(self._offset)) is not None:
+        reader = _Reader(self._fd)
+        while not self.replaced_at and (found := reader.record_at(self._offset)) is not None:
             record, offset, size_bytes = found
             if not self._offset:
                 self._read_header(record, offset, size_bytes)
@@ -97,7 +99,7 @@ class RaftLog:
 
     def changes(self, entry: Entry) -> tuple[bool, dict[str, Any]]:
         """Return whether an entry replaces the whole content, and its rows by table and UUID. None deletes a row."""
-        record = json.loads(b"".join(self._chunks(entry.offset, entry.size_bytes)))
+        record = json.loads(b"".join(_Reader(self._fd).chunks(entry.offset, entry.size_bytes)))
         schema, tables = record.get("data") or record.get("prev_data") or (None, None)
         return schema is not None, {name: rows for name, rows in (tables or {}).items() if not name.startswith("_")}
 
@@ -107,13 +109,13 @@ class RaftLog:
 
     def copy_to(self, file: Path, *, uncommit_from: int = 0) -> None:
         """Write a copy, without the records that say that the entry `uncommit_from` or a later one is committed."""
-        temporary, start = file.with_name(f"{file.name}.new"), 0
+        temporary, start, reader = file.with_name(f"{file.name}.new"), 0, _Reader(self._fd)
         temporary.touch(mode=stat.S_IMODE(os.fstat(self._fd).st_mode))
         with temporary.open("wb") as copy:
-            while (found := self._record_at(start)) is not None:
+            while (found := reader.record_at(start)) is not None:
                 record, offset, size_bytes = found
                 if not record.get("commit_index", 0) >= uncommit_from > 0:
-                    copy.writelines(self._chunks(start, offset + size_bytes - start))
+                    copy.writelines(reader.chunks(start, offset + size_bytes - start))
                 start = offset + size_bytes
         move_into_place(temporary, file)
 
@@ -140,14 +142,22 @@ class RaftLog:
         self._spans[-1] = Span(span.term, span.first, entry.number, eid)
         return entry
 
-    def _record_at(self, start: int) -> tuple[dict[str, Any], int, int] | None:
+
+class _Reader:
+    """One pass over a file. It reads ahead, because each system call makes a thread wait for the interpreter lock."""
+
+    def __init__(self, fd: int) -> None:
+        self._fd = fd
+        self._start, self._buffer = 0, b""
+
+    def record_at(self, start: int) -> tuple[dict[str, Any], int, int] | None:
         """Return a record, without its data if that is large, and the offset and size of its JSON."""
-        frame = _FRAME.match(os.pread(self._fd, _FRAME_BYTES, start))
+        frame = _FRAME.match(self._read(start, _FRAME_BYTES))
         if frame is None:
             return None
         offset, size_bytes = start + frame.end(), int(frame[1])
         digest, head, tail = hashlib.sha1(usedforsecurity=False), b"", b""
-        for chunk in self._chunks(offset, size_bytes):
+        for chunk in self.chunks(offset, size_bytes):
             digest.update(chunk)
             head += chunk[: _EDGE_BYTES - len(head)]  # a chunk is short while the server is writing the record
             tail = (tail + chunk[-_EDGE_BYTES:])[-_EDGE_BYTES:]
@@ -159,11 +169,17 @@ class RaftLog:
         edges = head.partition(b"[")[0] + tail.rpartition(b"]")[2] if start else head + tail
         return {key.decode(): json.loads(value) for key, value in _SCALAR.findall(edges)}, offset, size_bytes
 
-    def _chunks(self, offset: int, size_bytes: int) -> Iterator[bytes]:
+    def chunks(self, offset: int, size_bytes: int) -> Iterator[bytes]:
+        """Yield a range of the file, as far as it exists."""
         end = offset + size_bytes
-        while offset < end and (chunk := os.pread(self._fd, min(_CHUNK_BYTES, end - offset), offset)):
+        while offset < end and (chunk := self._read(offset, min(_CHUNK_BYTES, end - offset))):
             offset += len(chunk)
             yield chunk
+
+    def _read(self, offset: int, size_bytes: int) -> bytes:
+        if not self._start <= offset <= self._start + len(self._buffer) - size_bytes:
+            self._start, self._buffer = offset, os.pread(self._fd, max(size_bytes, _READ_AHEAD_BYTES), offset)
+        return self._buffer[offset - self._start : offset - self._start + size_bytes]
 
 
 async def read_log(file: Path) -> RaftLog:
