@@ -19,6 +19,7 @@ import signal
 import subprocess
 import tempfile
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Self
 
@@ -124,12 +125,10 @@ class OvsdbServer:
                 if self._process.returncode is not None:
                     assert self._process.stderr is not None
                     raise RuntimeError((await self._process.stderr.read()).decode())
-                try:
-                    await probe_server(self.unix, timeout_s=2)
-                except OvsdbError:
-                    await asyncio.sleep(0.02)
-                else:
-                    return
+                with suppress(OvsdbError):
+                    if await probe_server(self.unix, timeout_s=2):  # `_Server` is empty in its first main loop pass
+                        return
+                await asyncio.sleep(0.02)
 
     @property
     def process(self) -> asyncio.subprocess.Process:
