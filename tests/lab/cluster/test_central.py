@@ -6,6 +6,7 @@ import contextlib
 import re
 import signal
 import time
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -98,17 +99,21 @@ def test_chassis_reconnects_to_another_member_when_its_member_dies(breakable: Si
     eventually_sync(realised, within_s=60)
 
 
-def test_partitioned_member_does_not_keep_raising_its_term(breakable: Site) -> None:
-    """Without pre-vote, each election that it holds alone can cost the others one when it returns."""
-    lab = breakable.lab
-    leader = breakable.status()["databases"]["nb"]["leader"]
-    follower = lab.node(next(name for name in CENTRALS if name != leader))
+def nb_follower(site: Site) -> tuple[Callable[[], RaftStatus], Partition]:
+    """Return a function that reads a follower's status, and a partition of its host that is not injected yet."""
+    leader = site.status()["databases"]["nb"]["leader"]
+    follower = site.lab.node(next(name for name in CENTRALS if name != leader))
 
     def status() -> RaftStatus:
         return eventually_sync(lambda: raft_status(follower, "nb"), within_s=20)
 
+    return status, Partition(lab=site.lab, nodes=(follower.name,))
+
+
+def test_partitioned_member_does_not_keep_raising_its_term(breakable: Site) -> None:
+    """Without pre-vote, each election that it holds alone can cost the others one when it returns."""
+    status, fault = nb_follower(breakable)
     before = status()
-    fault = Partition(lab=lab, nodes=(follower.name,))
     fault.inject()
     until_s = time.monotonic() + 15 * before.election_timer_ms / 1000
 
@@ -125,15 +130,8 @@ def test_partitioned_member_does_not_keep_raising_its_term(breakable: Site) -> N
 
 @pytest.mark.quiet  # the agent has 0.4 s between a missed heartbeat and the earliest election
 def test_partitioned_follower_returns_without_an_election(breakable: Site) -> None:
-    lab = breakable.lab
-    leader = breakable.status()["databases"]["nb"]["leader"]
-    follower = lab.node(next(name for name in CENTRALS if name != leader))
-
-    def status() -> RaftStatus:
-        return eventually_sync(lambda: raft_status(follower, "nb"), within_s=20)
-
+    status, fault = nb_follower(breakable)
     before = status()
-    fault = Partition(lab=lab, nodes=(follower.name,))
     fault.inject()
     eventually_sync(lambda: not status().is_serving, within_s=30)
     fault.heal()
