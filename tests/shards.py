@@ -150,7 +150,7 @@ OTHERS = (
     replace(_hosts("upgrade", "upgrade"), is_quiet=True),
     _hosts("manual", "manual"),
     _hosts("access", "access"),
-    _hosts("recovery", "databases identity"),
+    _hosts("recovery", "databases reset"),
     _hosts("network", "host_network_address host_network_boot"),
     _hosts("firewall", "host_network_firewall"),
     _hosts("ifupdown", "host_network_managers", "[ifupdown"),

@@ -43,7 +43,6 @@ from ovenbird.api.monitoring.monitors import Monitors, monitor_routes
 from ovenbird.api.monitoring.web_ui import WebUi, web_ui_calls
 from ovenbird.api.objects.address_conflicts import FreeAddresses
 from ovenbird.api.objects.foreign import describe_foreign
-from ovenbird.api.objects.history import history_calls
 from ovenbird.api.objects.objects import (
     describe_object,
     list_response,
@@ -52,7 +51,8 @@ from ovenbird.api.objects.objects import (
     parse_files,
     progress_json,
 )
-from ovenbird.api.objects.reverting import restore, state_from_rows
+from ovenbird.api.objects.rollback import history_calls
+from ovenbird.api.objects.rollback_and_restore import restore, state_from_rows
 from ovenbird.api.objects.schemas import (
     Apply,
     Attach,

@@ -25,7 +25,7 @@ SECTIONS: dict[str, dict[str, Entry]] = {
         "describe": Entry("ovenbird.cli.objects.describe:describe", "Show the details and status of objects."),
         "delete": Entry("ovenbird.cli.objects.delete:delete", "Delete declared objects."),
         "rollback": Entry(
-            "ovenbird.cli.objects.history:rollback", "Return the network objects to an earlier revision."
+            "ovenbird.cli.objects.rollback:rollback", "Return the network objects to an earlier revision."
         ),
         "wait": Entry("ovenbird.cli.status.wait:wait", "Wait until changes are realised or the cluster is healthy."),
         "port": Entry(

@@ -13,7 +13,7 @@ from starlette.requests import Request
 
 from ovenbird.api.http.calls import Call, Permission
 from ovenbird.api.objects.objects import outcome_json
-from ovenbird.api.objects.reverting import state_from_rows
+from ovenbird.api.objects.rollback_and_restore import state_from_rows
 from ovenbird.api.objects.schemas import Outcome, RestoreHosts
 from ovenbird.controller.ovn.backup_seed import has_network_objects
 from ovenbird.controller.service import ControllerService

@@ -22,7 +22,7 @@ from ovenbird.controller.events import (
     STORE_WRONG_CLUSTER,
     Events,
 )
-from ovenbird.controller.store import event_log, history, proposals, reverting
+from ovenbird.controller.store import event_log, history, proposals, rollback_and_restore
 from ovenbird.controller.store.marks import overwrite_marks
 from ovenbird.controller.store.proposals import ApplyOutcome, Guard
 from ovenbird.controller.store.records import CLUSTER_UUID, AttachmentRecord, EventRecord, NodeRecord
@@ -327,11 +327,16 @@ class Store:
         )
 
     async def revert(
-        self, earlier: reverting.EarlierState, *, dry_run: bool, guests: Mapping[str, str], guard: Guard | None
+        self,
+        earlier: rollback_and_restore.EarlierState,
+        *,
+        dry_run: bool,
+        guests: Mapping[str, str],
+        guard: Guard | None,
     ) -> ApplyOutcome:
-        """Return objects and attachments to an earlier state atomically. See `reverting.revert`."""
+        """Return objects and attachments to an earlier state atomically. See `rollback_and_restore.revert`."""
         return await self._change(
-            lambda: reverting.revert(
+            lambda: rollback_and_restore.revert(
                 self.state,
                 self.cluster,
                 earlier,

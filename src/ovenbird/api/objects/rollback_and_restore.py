@@ -10,7 +10,7 @@ from ovenbird.controller.ovn.backup_seed import WireRows, has_network_objects, s
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.proposals import ApplyOutcome, Guard
 from ovenbird.controller.store.records import AttachmentRecord
-from ovenbird.controller.store.reverting import EarlierState
+from ovenbird.controller.store.rollback_and_restore import EarlierState
 from ovenbird.controller.store.state import DeclaredState
 from ovenbird.controller.store.store import Store
 from ovenbird.model.errors import Problem, Refused, UserError

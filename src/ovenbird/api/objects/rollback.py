@@ -12,12 +12,12 @@ from ovenbird.api.http.boundary import NOT_FOUND
 from ovenbird.api.http.calls import Call, Permission
 from ovenbird.api.objects import schemas
 from ovenbird.api.objects.objects import change_json, outcome_json
-from ovenbird.api.objects.reverting import revert
+from ovenbird.api.objects.rollback_and_restore import revert
 from ovenbird.api.objects.schemas import OneRevision, Outcome, RevisionChanges, Rollback, RolledBack
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store import history
 from ovenbird.controller.store.proposals import ApplyOutcome
-from ovenbird.controller.store.reverting import EarlierState, Overtaken
+from ovenbird.controller.store.rollback_and_restore import EarlierState, Overtaken
 from ovenbird.model.errors import Problem, Refused, Unavailable, UserError
 from ovenbird.model.objects.kinds import KINDS
 from ovenbird.ovsdb import OvsdbError

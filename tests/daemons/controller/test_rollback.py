@@ -14,8 +14,8 @@ from tests.controller_bench import CLUSTER, SCHEMAS, databases, documents, netwo
 from tests.daemons.hosts.test_upgrade_schema import schema_1_7
 from tests.waiting import eventually
 
-from ovenbird.api.objects.history import History
-from ovenbird.api.objects.reverting import restore
+from ovenbird.api.objects.rollback import History
+from ovenbird.api.objects.rollback_and_restore import restore
 from ovenbird.api.objects.schemas import OneRevision, Rollback
 from ovenbird.controller.hosts.removal import delete_host
 from ovenbird.controller.service import ControllerService
