@@ -63,3 +63,7 @@ def test_traffic_continues_and_the_network_can_be_changed_again(lab: Lab) -> Non
         plug("new", 13, "n2")
         eventually_sync(lambda: ping(13, 1) == 1, within_s=20)
         assert answered.result() >= PINGS - 2
+
+    # No attachment of n1 has changed since the recovery.
+    ask("port", "detach", "web")
+    eventually_sync(lambda: not lab.node("n1").run(["ip", "netns", "list"]).checked(subject="n1").stdout, within_s=20)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+import math
 import re
 import time
 from collections.abc import Collection, Mapping
@@ -87,7 +88,9 @@ class Attachments:
         where = {"Attachment": [("node", "==", self._node)]}
         try:
             async with Replica(self._client, TABLES, where=where) as replica:
-                async for _ in replica.changes():
+                version = 0
+                while True:
+                    version = await _next_version(replica, version)
                     session = await self._client.session_after(None)
                     rows = dict(replica.table("Attachment"))
                     self._bind(session.server.cid or "", {row["port"] for row in rows.values()})
@@ -295,6 +298,12 @@ class Attachments:
         event = ATTACH_FAILED if status["state"] == "failed" else ATTACHED
         if status["state"] != "pending":
             _log.log(level, event, extra={"port": port, **status})
+
+
+async def _next_version(replica: Replica, version: int) -> int:
+    """Wait for newer content from the connected server, even if no row differs: a recovery changes the cluster ID."""
+    await replica.wait_until(lambda _: replica.synced and replica.version > version, timeout_s=math.inf)
+    return replica.version
 
 
 def _pending(detail: str, address: str = "") -> dict[str, Any]:
