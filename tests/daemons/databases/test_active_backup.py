@@ -76,6 +76,9 @@ class Peers:
     async def set_score(self, score: int | None) -> None:
         self._room.scores[self._host] = score
 
+    async def is_published(self, *_: object) -> bool:
+        return True
+
 
 class Machine:
     """One host: a directory and a loopback address."""

@@ -20,6 +20,7 @@ from tests.hosts.write_monitor import monitor_writes
 from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
+from ovenbird.central.active_backup.promotion import SCORE, STANDING
 from ovenbird.client.client import Client
 from ovenbird.host.chassis.chassis import SWITCH_READY
 from ovenbird.model.errors import OvenbirdError, Unavailable
@@ -198,6 +199,23 @@ def test_host_that_demotes_itself_while_pacemaker_is_busy_for_over_a_minute_is_r
     eventually_sync(lambda: not Host(node).path("/run/ovenbird/databases-active").exists(), within_s=10)
     successor = lab.nodes[eventually_sync(lambda: active(lab), within_s=120, every_s=1)]
     eventually_sync(lambda: lab.spec.address in Host(successor).local_addresses(), within_s=10)
+
+
+@pytest.mark.topology(Topology.of(TWO_HOSTS))
+def test_hosts_can_be_promoted_again_after_pacemaker_has_lost_their_attributes(lab: Lab) -> None:
+    """A peer deletes them from the CIB after a loss of membership, even if the host is already back."""
+    node = lab.nodes[eventually_sync(lambda: active(lab), within_s=60, every_s=1)]
+
+    def is_restored() -> bool:
+        scores = node.run(["cibadmin", "--query", "--scope", "status"]).stdout.count(f'name="{SCORE}"')
+        return scores == 2 and " Promoted " in resources(node) and bool(active(lab))
+
+    eventually_sync(is_restored, within_s=30, every_s=1)
+    assert node.run(["cibadmin", "--delete-all", "--force", "--xpath", "//transient_attributes"]).ok
+    eventually_sync(is_restored, within_s=60, every_s=1)
+    standing = ["attrd_updater", f"--name={STANDING}"]
+    assert node.run([*standing, "--update=lost", "--private"]).ok
+    eventually_sync(lambda: is_restored() and "lost" not in node.run([*standing, "--query"]).stdout, within_s=30)
 
 
 def resources(node: Node) -> str:

@@ -35,13 +35,16 @@ from ovenbird.plan.pacemaker.promotion import (
 )
 from ovenbird.process.atomic_file import move_into_place, read_or_empty, write_atomically
 from ovenbird.process.command import CommandFailed, run
+from ovenbird.process.tasks import run_together
 
 FORMER_KEPT = "databases.former_copy_kept"
 FOLLOWING = "databases.following"
 SCORE_CHANGED = "databases.may_lead"
 LOOK_FAILED = "databases.look_failed"
+ATTRIBUTES_RESTORED = "databases.attributes_restored"
 
 CHECK_INTERVAL_S = 1.0
+AUDIT_INTERVAL_S = 5.0
 MAX_ARCHIVES = 3
 """Number of archived copies kept from terms in which this host was active."""
 SETTLED_S = 30.0
@@ -131,6 +134,16 @@ class PeerAttributes:
         """Set this host's promotion score, or delete it to forbid promotion. Raises `OvenbirdError`."""
         await run("attrd_updater", f"--name={SCORE}", *(("--delete",) if score is None else (f"--update={score}",)))
 
+    async def is_published(self, host: str, step: PromotionDecision) -> bool:
+        """Whether pacemaker-attrd has a host's state, and the CIB has its score. Raises `OvenbirdError`."""
+        query = ("--query", f"--node={host}", "--lifetime=reboot", f"--name={SCORE}", "--default=-", "--quiet")
+        score, standings = (await run("crm_attribute", *query)).strip(), await self.standings()
+        return score == ("-" if step.score is None else str(step.score)) and standings.get(host) == step.status
+
+    async def refresh_cib(self) -> None:
+        """Write the attributes to the CIB again, which an unchanged value does not. Raises `OvenbirdError`."""
+        await run("attrd_updater", "--refresh")
+
 
 async def _set_private_attribute(name: str, value: str) -> None:
     """Set a private node attribute. Unlike a normal attribute, it does not trigger Pacemaker's scheduler."""
@@ -157,6 +170,8 @@ class Promotion:
         self._begun = 0
         self._is_idle: bool | None = None
         """Whether no host was active when the revision was last published; None: it must be published."""
+        self._is_lost = False
+        """Whether Pacemaker lacks what this host has published."""
         self._together: tuple[frozenset[str], float] = frozenset(), time.monotonic()
 
     @property
@@ -166,9 +181,25 @@ class Promotion:
 
     async def run(self) -> None:
         """Check periodically until cancelled. Survives restarts of Pacemaker."""
+        await run_together(self._keep_checking, self._audit_attributes)
+
+    async def _audit_attributes(self) -> None:
+        """Notice that Pacemaker has lost this host's attributes. A slow CIB must not delay the other checks.
+
+        After a short loss of membership, a peer can delete them from the CIB when this host is already back. A restart
+        of pacemaker-attrd between two checks drops them too.
+        """
+        while True:
+            step = self._step
+            await asyncio.sleep(AUDIT_INTERVAL_S)
+            with suppress(OvenbirdError):
+                if step is not None and not await self._peers.is_published(self._host, step):
+                    self._is_lost = self._step == step
+
+    async def _keep_checking(self) -> None:
         last_error = ""
         while True:
-            self._step = self._is_idle = None
+            self._step, self._begun, self._is_idle = None, 0, None
             await self._announce()
             try:
                 while True:
@@ -203,6 +234,9 @@ class Promotion:
             self._is_idle = is_idle
 
     async def _check(self) -> None:
+        is_lost, self._is_lost = self._is_lost, False
+        if is_lost:
+            self._begun, self._is_idle = 0, None
         before = read_or_empty(self._layout.term_file)
         # Check this first: it corrects `followed`, and the peers' state read afterwards explains a failure.
         replicates = await self._replicate()
@@ -236,7 +270,7 @@ class Promotion:
             active = next(name for name, one in others.items() if one.is_active and one.term.number == step.follow)
             await self._follow(step.follow, active)
         if _write_term_if_unchanged(self._layout.term_file, before, step.status.term):
-            await self._publish(step)
+            await self._publish(step, is_lost=is_lost)
         if step.score is not None and not others and not has_majority:
             await self._peers.cancel_wait_for_all()
 
@@ -281,8 +315,8 @@ class Promotion:
         extra = {"term": record.number, "files": f"*.{mark}", "changes_lost": count, "objects": lost}
         (_log.warning if count != 0 else _log.info)(FORMER_KEPT, extra=extra)
 
-    async def _publish(self, step: PromotionDecision) -> None:
-        last, self._step = self._step, step
+    async def _publish(self, step: PromotionDecision, *, is_lost: bool) -> None:
+        last, self._step = None if is_lost else self._step, step
         if last is None or last.why != step.why:
             write_atomically(self._layout.databases_held, step.why)
         try:
@@ -291,6 +325,9 @@ class Promotion:
             if last is None or last.score != step.score:
                 await self._peers.set_score(step.score)
                 _log.info(SCORE_CHANGED, extra={"score": step.score, "why_not": step.why})
+            if is_lost:
+                await self._peers.refresh_cib()
+                _log.warning(ATTRIBUTES_RESTORED)
         except OvenbirdError:
             self._step = None  # publish again at the next check
             raise
