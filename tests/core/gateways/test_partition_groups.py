@@ -2,17 +2,27 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
+from tests.core.nb_memory import NbMemory
 from tests.core.samples import CONTEXT, PUBLIC, R1, SAMPLE
 
+from ovenbird.controller.events import Events
 from ovenbird.controller.gateways.partition import barred_gateways, watched_networks, with_partitions
+from ovenbird.controller.gateways.scheduler import GatewayScheduler, Observation
+from ovenbird.controller.store.state import DeclaredState
+from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import Refused
+from ovenbird.model.objects.kinds import Router, RouterGateways
 from ovenbird.plan.gateways.failback import Cause, FailbackState, Gateways, RouterState, decide
 from ovenbird.plan.gateways.moves import single_move
 from ovenbird.plan.gateways.partition import PairFault, Partition
 from ovenbird.plan.gateways.placement import RouterNeed, schedule
+from ovenbird.plan.gateways.rebalance import Move
 from ovenbird.plan.northbound.bfd_watch import BFD_WATCH
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
+from ovenbird.plan.northbound.diff import audit
 from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.objects.rows import PARTITIONED_KEY, VACANT, Gateway, Placement
 
@@ -84,6 +94,29 @@ def test_single_member_group_gets_a_placeholder_and_bfd_keeps_running():
     assert watched_networks(inventory, before, placement) == {PUBLIC.key, BFD_WATCH}
     assert watched_networks(inventory, placement, placement) == frozenset()
     assert len(compile_object(PUBLIC.key, inventory, CompileContext(placement=before))) == len(rows) - len(watched) - 2
+
+
+def test_new_controller_keeps_bfd_running_for_a_failback_that_was_waiting():
+    """The previous controller had ended the partition, but had not yet returned g1 to the router's group."""
+    preempting = replace(R1, spec=Router(external=R1.spec.external, gateways=RouterGateways(failback="preempt")))
+    gateway = {"roles": frozenset({Role.GATEWAY}), "uplinks": {"ext": "eth1"}}
+    cluster = Cluster(name="test", hosts=tuple(Host(name=f"g{n}", address=f"10.0.0.{n}", **gateway) for n in (1, 2)))
+    state, nb = DeclaredState(), NbMemory()
+    state.inventory = Inventory((PUBLIC, preempting))
+    left = Placement(
+        routers={"r1": (("g2", 90),)}, preferred={"r1": "g1"}, vacant=frozenset({"r1"}), watched={"ext": ("g1", "g2")}
+    )
+    nb.execute(audit(state.inventory, CompileContext(placement=left), nb.index))
+    scheduler = GatewayScheduler(cluster, Events("c1"))
+    observed = Observation(Gateways(healthy_since_s={"g1": 0.0, "g2": 0.0}), {"r1": "g2"}, now_s=100.0)
+    scheduler.take_over(state, nb.index, observed)
+    assert list(scheduler.waiting_moves.moves) == [Move("r1", "g2", "g1")]
+    assert scheduler.placement.watched == left.watched
+    scheduler.reevaluate(state, replace(observed, has_waiting_moves=True))
+    assert scheduler.placement.watched == left.watched
+    scheduler.take_waiting_moves()
+    assert PUBLIC.key in scheduler.reevaluate(state, observed)
+    assert not scheduler.placement.watched
 
 
 def test_no_reordering_while_a_third_host_sees_the_first_gateway():

@@ -5,8 +5,11 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
+from itertools import combinations
+from typing import Any
 
 from ovenbird.controller.events import GATEWAYS_APART, GATEWAYS_TOGETHER, Events
+from ovenbird.model.cluster import ChassisNames
 from ovenbird.model.objects.kinds import ExternalNetwork, Key
 from ovenbird.plan.gateways import partition
 from ovenbird.plan.gateways.hysteresis import HoldDown
@@ -87,12 +90,22 @@ def watched_networks(inventory: InventoryView, before: Placement, after: Placeme
 
 def partitions_in_nb(inventory: InventoryView, index: NbIndex) -> frozenset[str]:
     """Return the partitions recorded in NB, in the text format of `ovenbird.plan.gateways.partition`."""
-    found: set[str] = set()
-    for owner in (BFD_WATCH, *(Key("ExternalNetwork", name) for name in inventory.of_kind("ExternalNetwork"))):
-        for row in index.rows_of(owner):
-            if row.table == "HA_Chassis_Group":
-                found.update(text for text in row.columns["external_ids"].get(PARTITIONED_KEY, "").split("; ") if text)
+    recorded = (group["external_ids"].get(PARTITIONED_KEY, "") for group in _watch_groups(inventory, index))
+    return frozenset(text for texts in recorded for text in texts.split("; ") if text)
+
+
+def watched_pairs_in_nb(inventory: InventoryView, index: NbIndex, names: ChassisNames) -> frozenset[Pair]:
+    """Return the pairs of gateways between which the BFD watch rows in NB keep a session."""
+    found: set[Pair] = set()
+    for group in _watch_groups(inventory, index):
+        rows = (index.row("HA_Chassis", uuid) for uuid in group.get("ha_chassis", ()))
+        found.update(map(frozenset, combinations((names.host(row.columns["chassis_name"]) for row in rows if row), 2)))
     return frozenset(found)
+
+
+def _watch_groups(inventory: InventoryView, index: NbIndex) -> list[Mapping[str, Any]]:
+    owners = (BFD_WATCH, *(Key("ExternalNetwork", name) for name in inventory.of_kind("ExternalNetwork")))
+    return [row.columns for owner in owners for row in index.rows_of(owner) if row.table == "HA_Chassis_Group"]
 
 
 # Tracks gateway partitions in the active controller (`plan.gateways.partition`).

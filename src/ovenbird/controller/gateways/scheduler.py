@@ -17,7 +17,13 @@ from functools import partial
 
 from ovenbird.controller.events import PLACEMENT_CHANGED, Events
 from ovenbird.controller.gateways.next_hops import BoundPorts, DeadHops, observed_workload_state
-from ovenbird.controller.gateways.partition import barred_gateways, partitions_in_nb, watched_networks, with_partitions
+from ovenbird.controller.gateways.partition import (
+    barred_gateways,
+    partitions_in_nb,
+    watched_networks,
+    watched_pairs_in_nb,
+    with_partitions,
+)
 from ovenbird.controller.gateways.waiting_moves import WaitingMoves
 from ovenbird.controller.store.problems import ObjectProblem
 from ovenbird.controller.store.records import NodeRecord
@@ -123,7 +129,9 @@ class GatewayScheduler:
         self.waiting_moves.clear()
         self.placement = placement_in_nb(state.inventory, index, self._cluster.chassis_names)
         self._dead_hops.restore(self.placement.unreachable_hops)
-        self.update(state, observed)
+        # The previous controller may have had a move waiting. Only the next evaluation knows whether this one has.
+        self._recovered = watched_pairs_in_nb(state.inventory, index, self._cluster.chassis_names)
+        self.update(state, replace(observed, has_waiting_moves=True))
 
     def cause(self, router: str, gateway: str, now_s: float) -> Cause | None:
         """Return why a router was recently moved to a gateway, or None. Each cause is returned only once."""
