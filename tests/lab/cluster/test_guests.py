@@ -11,6 +11,8 @@ from tests.lab.cluster.site import ADDRESS as OTHERS
 from tests.lab.cluster.site import COMPUTES, Site, ping, ping_output
 from tests.waiting import eventually_sync
 
+from ovenbird.plan.chassis.guests import MAX_REPORTED
+
 pytestmark = pytest.mark.lab
 
 ADDRESS, MAC = "192.168.1.70", "52:54:00:00:00:70"
@@ -142,6 +144,24 @@ def test_status_reports_duplicate_claims_unknown_ports_and_wrong_mac_addresses(
         site.lab.node("n1").run(
             ["sh", "-c", "ovs-vsctl del-port typo -- del-port wbe2; ip link del wbe2"], timeout_s=10
         )
+
+
+def test_metadata_ports_do_not_hide_a_guest_without_a_port(site: Site) -> None:
+    """Neutron plugs in a localport for each network, which is never bound. A host reports only a few unbound ports."""
+    names, host = [f"meta{number}" for number in range(MAX_REPORTED)], site.lab.node("n1")
+    nbctl = ["ovn-nbctl", "--no-leader-only", "--timeout=10"]
+    declare = "".join(f" -- lsp-add neutron {name} -- lsp-set-type {name} localport" for name in names)
+    plug_in = "-- add-port br-int {0} -- set Interface {0} type=internal external_ids:iface-id={0} "
+    site.central().run([*nbctl, "ls-add", "neutron", *declare.split()], timeout_s=20).checked()
+    try:
+        host.run(["ovs-vsctl", *"".join(map(plug_in.format, (*names, "wbe1"))).split()], timeout_s=30).checked()
+        expected = "on n1 has no network: it is plugged in as wbe1, but no Port has"
+        eventually_sync(lambda: expected in site.cli("status").out, within_s=30, every_s=1)
+        assert "meta" not in site.cli("status").out
+    finally:
+        unplug_all = "".join(f"-- --if-exists del-port {name} " for name in (*names, "wbe1"))
+        host.run(["ovs-vsctl", *unplug_all.split()], timeout_s=30)
+        site.central().run([*nbctl, "ls-del", "neutron"], timeout_s=20)
 
 
 def test_plan_names_the_guest_that_would_keep_its_mtu(site_with_guest: Site) -> None:

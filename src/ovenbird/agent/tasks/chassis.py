@@ -41,7 +41,7 @@ def workload_section(
     cluster: Cluster, host: Host, layout: Layout, chassis: Chassis, objects: ObjectWatch, southbound: Client
 ) -> Section:
     """Return the tasks and their report."""
-    hops, strays = WorkloadHops(chassis, objects, cluster.underlay_mtu), UnboundGuests(chassis)
+    hops, strays = WorkloadHops(chassis, objects, cluster.underlay_mtu), UnboundGuests(chassis, southbound)
     attachments = Attachments(cluster, host.name, chassis, objects, layout)
     migrations = MigrationCopier(host.name, chassis, layout, southbound, objects.client)
     vlans = VlanChecks(host, chassis, southbound)

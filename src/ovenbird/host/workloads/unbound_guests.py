@@ -26,6 +26,7 @@ from ovenbird.process.daemons import daemon
 _log = logging.getLogger(__name__)
 
 POLL_S = 1.0
+QUERY_S = 2.0
 INSTALLED, INSTALLED_AT = "ovn-installed", "ovn-installed-ts"
 """ovn-controller sets both when it binds an interface, and removes only the first when it releases it."""
 
@@ -33,9 +34,11 @@ INSTALLED, INSTALLED_AT = "ovn-installed", "ovn-installed-ts"
 class UnboundGuests:
     """Polls the switch. `ports`, `macs` and `report` are for the host report."""
 
-    def __init__(self, chassis: Chassis) -> None:
+    def __init__(self, chassis: Chassis, southbound: Client) -> None:
         self._chassis = chassis
+        self._southbound = southbound
         self._guests: Mapping[str, Guest] = {}
+        self._is_localport: Mapping[str, bool] = {}
         self.ports: tuple[str, ...] = ()
         self.macs: Mapping[str, str] = {}
         self.report: WorkloadsReport | None = None
@@ -46,20 +49,22 @@ class UnboundGuests:
         while True:
             replica, before = self._chassis.replica, (self.ports, self.macs, self.report)
             if replica is not None and replica.synced:
-                self._update(plugged_in(replica), time.monotonic())
+                await self._update(plugged_in(replica), time.monotonic())
             else:
                 self.report = None
             if before != (self.ports, self.macs, self.report):
                 self._chassis.news.set()
             await asyncio.sleep(POLL_S)
 
-    def _update(self, interfaces: Iterable[Row], now_s: float) -> None:
+    async def _update(self, interfaces: Iterable[Row], now_s: float) -> None:
         ids, stale = _by_port(interfaces)
         installed_at = {port: one.get(INSTALLED_AT, "") if INSTALLED in one else "" for port, one in ids.items()}
         self._guests = guests = update_guests(self._guests, installed_at, now_s)
         self.macs = {port: one["attached-mac"] for port, one in ids.items() if "attached-mac" in one}
         unstable = [port for port, guest in guests.items() if guest.is_unstable(now_s)]
-        # Neutron's metadata ports are never bound, and must not crowd out real guests.
+        if len(unstable) > MAX_REPORTED:
+            unstable = await self._without_localports(unstable)
+        # If SB cannot be asked, ports that look like guests come first.
         unstable.sort(key=lambda port: (INSTALLED_AT not in ids[port], port not in self.macs, port))
         self.ports = tuple(sorted(unstable[:MAX_REPORTED]))
         self.report = WorkloadsReport(
@@ -68,6 +73,17 @@ class UnboundGuests:
             once_bound=tuple(port for port in self.ports if INSTALLED_AT in ids[port]),
             stopped=tuple(sorted(stale - ids.keys()))[:MAX_REPORTED],
         )
+
+    async def _without_localports(self, ports: list[str]) -> list[str]:
+        """Omit ports that are never bound, such as Neutron's metadata ports, so that they do not crowd out guests."""
+        if self._southbound.connected and not self._is_localport.keys() >= set(ports):
+            query = Transaction()
+            query.select("Port_Binding", where=[("type", "==", "localport")], columns=["logical_port"])
+            with suppress(OvsdbError):  # the next poll retries
+                rows = (await self._southbound.transact(query, timeout_s=QUERY_S)).rows(0)
+                localports = {row["logical_port"] for row in rows}
+                self._is_localport = {port: port in localports for port in ports}
+        return [port for port in ports if not self._is_localport.get(port)]
 
 
 def _by_port(interfaces: Iterable[Row]) -> tuple[dict[str, Mapping[str, str]], set[str]]:
