@@ -21,7 +21,7 @@ from ovenbird.model.objects.kinds import Key, Spec
 from ovenbird.model.records.marks import OPERATIONS_MARK
 from ovenbird.model.records.operations import Activity, Kind, Operation, State, read_operations, with_operation
 from ovenbird.model.replies import Error, OperationInfo
-from ovenbird.model.reports.heartbeat import is_reporting, is_silent
+from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S, is_reporting, is_silent
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.admission.hosts import HOST_KINDS
 from ovenbird.plan.operations.conflicts import conflict_error, conflicting, overtaking_change, superseded
@@ -34,8 +34,10 @@ from ovenbird.plan.operations.progress import (
     preflight_problems,
     stuck_reason,
 )
+from ovenbird.process.waiting import async_attempts
 
 READY_S = 4.0
+HEARTBEAT_POLL_S = 0.1
 POLL_S = 1.0
 _CHANGES_DATABASES = (Kind.UPGRADE, Kind.ENCRYPT, Kind.CONVERT, Kind.REMOVE_HOST, Kind.REPLACE_HOST)
 
@@ -74,6 +76,17 @@ class Records:
     def is_reporting(self, host: str) -> bool:
         """Whether a host's agent is alive."""
         return is_reporting(self._service.realisation.heartbeat_age_s(host))
+
+    async def await_heartbeat(self, host: str) -> bool:
+        """Wait for a host's next heartbeat. An agent that has just stopped counts as reporting, but sends none."""
+        began_s = time.monotonic()
+        async for _ in async_attempts(HEARTBEAT_STALE_S, HEARTBEAT_POLL_S):
+            age_s = self._service.realisation.heartbeat_age_s(host)
+            if host == self._service.node or is_reporting(age_s, time.monotonic() - began_s):
+                return True
+            if not is_reporting(age_s):
+                break
+        return False
 
     def is_silent(self, host: str) -> bool:
         """Whether a host's agent is known not to report. After an outage of the database, neither is known at first."""

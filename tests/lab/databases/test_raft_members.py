@@ -91,6 +91,23 @@ def test_command_waits_for_a_starting_agent_and_reports_a_stopped_one(cluster: L
     assert "systemctl status ovenbird" in without.stderr
 
 
+@pytest.mark.parametrize("command", ["apply", "remove"])
+def test_leader_whose_agent_has_just_stopped_stays_central(cluster: Lab, command: str) -> None:
+    """Nothing would transfer its leadership, and clients connect only to central hosts."""
+    databases = ask(cluster, "c1", "status", "-o", "json").json["databases"]
+    leader = cluster.node(databases["ovenbird"]["leader"])
+    other = next(name for name in ("c1", "c2") if name != leader.name)
+    demoted = f"{{kind: Host, name: {leader.name}, spec: {{address: {leader.address}, roles: [compute]}}}}"
+    words = ("apply", "-f", "-") if command == "apply" else ("host", "remove", leader.name)
+    leader.agent.signal(signal.SIGSTOP)
+    try:
+        done = ask(cluster, other, *words, "-o", "json", given=demoted)
+    finally:
+        leader.agent.signal(signal.SIGCONT)
+    assert done.json.get("error", {}).get("code") == "no_agent", done
+    eventually_sync(lambda: is_healthy(cluster), within_s=60)
+
+
 def test_cluster_is_recovered_from_the_last_host(cluster: Lab) -> None:
     declare(cluster, "c3", 3)
     make_fault(cluster, "disk-replaced", ["c2", "c3"]).inject()

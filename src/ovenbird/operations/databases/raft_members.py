@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 
 from ovenbird.central.databases.probes import (
@@ -94,19 +94,18 @@ class RaftMembers:
             await self.check_can_transfer_leadership(host, removals)
         return tuple(warnings)
 
-    async def check_can_transfer_leadership(self, host: Host, databases: Iterable[Database]) -> None:
+    async def check_can_transfer_leadership(self, host: Host, databases: Collection[Database]) -> None:
         """Raise Refused if the host leads a database and its agent, which must transfer leadership, is down."""
-        if self._records.is_reporting(host.name):
-            return
-        for database in databases:
-            if (await probe_member(self._service.cluster, database, host)).state is MemberState.LEADER:
-                raise Refused(
-                    f"{host.name} is the leader of {database.short} and cannot transfer leadership because its "
-                    "agent is not reporting",
-                    code="no_agent",
-                    subject=host.name,
-                    hint=f"run `systemctl start ovenbird` on {host.name} or power it off, then repeat the command",
-                )
+        members = await asyncio.gather(*(probe_member(self._service.cluster, each, host) for each in databases))
+        led = [each.short for each, one in zip(databases, members, strict=True) if one.state is MemberState.LEADER]
+        if led and not await self._records.await_heartbeat(host.name):
+            raise Refused(
+                f"{host.name} is the leader of {', '.join(led)} and cannot transfer leadership because its agent is "
+                "not reporting",
+                code="no_agent",
+                subject=host.name,
+                hint=f"run `systemctl start ovenbird` on {host.name} or power it off, then repeat the command",
+            )
 
     async def remove(self, database: Database, sid: str) -> None:
         """Repeat the quorum check, have the leader remove a member, and wait for the commit."""
