@@ -17,7 +17,7 @@ from pathlib import Path
 
 from tests.waiting import eventually_sync
 
-from ovenbird.host.addresses.host_addresses import HostAddresses
+from ovenbird.host.host_network.host_addresses import HostAddresses
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.layout import Layout
 from ovenbird.plan.chassis.switch import Datapath

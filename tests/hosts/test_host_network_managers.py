@@ -15,7 +15,7 @@ from tests.hosts.network_managers import ADDRESS, LEASE_S, MANAGERS, Lease, Mana
 from tests.hosts.trio import HEALTHY_S, PACKAGE
 from tests.waiting import eventually_sync
 
-from ovenbird.host.addresses.move import UNDERLAY_MOVED
+from ovenbird.host.host_network.move import UNDERLAY_MOVED
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
 

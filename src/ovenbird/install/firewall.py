@@ -10,7 +10,7 @@ from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Interface, ip_address
 from typing import Any
 
-from ovenbird.install.address_moves import future_bridges
+from ovenbird.install.host_network import future_bridges
 from ovenbird.install.programs import output_of
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.plan.firewall.findings import Attachment, Finding, Move, Severity, findings

@@ -12,8 +12,8 @@ from dataclasses import replace
 from typing import Any
 from uuid import uuid4
 
-from ovenbird.install.address_moves import is_userspace
 from ovenbird.install.encryption import uses_cluster_file
+from ovenbird.install.host_network import is_userspace
 from ovenbird.install.this_host import ThisHost, host_problems
 from ovenbird.model.cluster import KEY_FILES, Access, Cluster, Role
 from ovenbird.model.errors import Problem, Refused, UserError, preflight_error

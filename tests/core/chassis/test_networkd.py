@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ovenbird.host.addresses.networkd import matched_by_accident
+from ovenbird.host.host_network.networkd import matched_by_accident
 
 LINKS = ["br-int", "br-ext", "w-*"]
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from ovenbird.cli.shell.output import say, visible
 from ovenbird.host.adoption import existing_ovn, take_over
-from ovenbird.install.address_moves import future_bridges, is_userspace
+from ovenbird.install.host_network import future_bridges, is_userspace
 from ovenbird.install.this_host import ThisHost
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import Problem, UserError, preflight_error

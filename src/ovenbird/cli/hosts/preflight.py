@@ -9,8 +9,8 @@ from typing import Any
 
 from ovenbird.cli.shell.output import say
 from ovenbird.install import programs
-from ovenbird.install.address_moves import move_problems
 from ovenbird.install.firewall import check_host, check_witness
+from ovenbird.install.host_network import move_problems
 from ovenbird.install.join import check_joinable, first_cluster
 from ovenbird.install.system_setup import installs_packages, is_tested, os_release
 from ovenbird.install.this_host import ThisHost

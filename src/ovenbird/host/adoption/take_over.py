@@ -14,9 +14,9 @@ import time
 from pathlib import Path
 from typing import Any
 
-from ovenbird.host.addresses import networkd
 from ovenbird.host.adoption import existing_ovn
 from ovenbird.host.adoption.existing_ovn import OVN_DATABASES
+from ovenbird.host.host_network import networkd
 from ovenbird.host.wire.openflow import ANY_OPENFLOW
 from ovenbird.model.cluster import Database
 from ovenbird.model.layout import Layout

@@ -12,11 +12,11 @@ import logging
 import time
 from collections.abc import Iterator, Mapping
 
-from ovenbird.host.addresses import networkd
-from ovenbird.host.addresses.host_addresses import HostAddresses
 from ovenbird.host.chassis.pause_exception import suspend_pause_without_switch
 from ovenbird.host.chassis.provider_ports import ProviderPorts
 from ovenbird.host.chassis.startup_gate import StartupGate
+from ovenbird.host.host_network import networkd
+from ovenbird.host.host_network.host_addresses import HostAddresses
 from ovenbird.host.switch import daemons
 from ovenbird.host.switch.database import (
     DATABASE,

@@ -5,10 +5,10 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import replace
 
-from ovenbird.host.addresses.move import AddressMove
-from ovenbird.host.addresses.rollback import moves_dir
 from ovenbird.host.chassis.southbound import copy_spec, relay_spec
 from ovenbird.host.chassis.startup_gate import KEY as FLOW_RESTORE_WAIT
+from ovenbird.host.host_network.move import AddressMove
+from ovenbird.host.host_network.rollback import moves_dir
 from ovenbird.host.switch.daemons import ovn_controller
 from ovenbird.model.cluster import INTEGRATION_BRIDGE, Cluster
 from ovenbird.model.errors import OvenbirdError

@@ -16,9 +16,9 @@ from dataclasses import asdict, dataclass, replace
 from functools import lru_cache
 from pathlib import Path
 
-from ovenbird.host.addresses import link_services
-from ovenbird.host.addresses.move import AddressMove, Moved, permanent_config
-from ovenbird.host.addresses.rollback import moves_dir
+from ovenbird.host.host_network import link_services
+from ovenbird.host.host_network.move import AddressMove, Moved, permanent_config
+from ovenbird.host.host_network.rollback import moves_dir
 from ovenbird.host.switch.link import is_given_to_userspace, watch_ip_config
 from ovenbird.host.switch.underlay import Underlay, own_interface, read_underlay, write_underlay
 from ovenbird.install.firewall import check_host

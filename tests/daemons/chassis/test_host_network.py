@@ -15,11 +15,11 @@ import pytest
 from tests.daemons.one_nic import ADDRESS, MAC, OneNic, answers, ip_state, link_state, one_nic, sh
 from tests.waiting import eventually
 
-from ovenbird.host.addresses import link_services, rollback
-from ovenbird.host.addresses.host_addresses import HostAddresses
+from ovenbird.host.host_network import link_services, rollback
+from ovenbird.host.host_network.host_addresses import HostAddresses
 from ovenbird.host.switch.link import give_to_userspace
 from ovenbird.host.switch.underlay import find_interface, was_moved
-from ovenbird.install.address_moves import move_problems
+from ovenbird.install.host_network import move_problems
 from ovenbird.model.cluster import Host
 from ovenbird.model.errors import Down
 from ovenbird.model.reports.facts import State

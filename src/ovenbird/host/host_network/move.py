@@ -13,9 +13,9 @@ from dataclasses import asdict, dataclass, field, replace
 from functools import lru_cache
 from pathlib import Path
 
-from ovenbird.host.addresses import link_services
-from ovenbird.host.addresses.reachability import Responders, find_responders, unresponsive
-from ovenbird.host.addresses.rollback import CONFIRM_TIMEOUT_S, Rollback, script_of
+from ovenbird.host.host_network import link_services
+from ovenbird.host.host_network.reachability import Responders, find_responders, unresponsive
+from ovenbird.host.host_network.rollback import CONFIRM_TIMEOUT_S, Rollback, script_of
 from ovenbird.host.switch.daemons import vswitchd
 from ovenbird.host.switch.link import NFT_TABLE, give_to_userspace, has_checksum_offload
 from ovenbird.model.cluster import UNDERLAY_BRIDGE
