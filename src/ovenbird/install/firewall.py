@@ -13,7 +13,7 @@ from typing import Any
 from ovenbird.install.host_network import future_bridges
 from ovenbird.install.programs import output_of
 from ovenbird.model.cluster import Cluster, Host
-from ovenbird.plan.firewall.findings import Attachment, Finding, Move, Severity, findings
+from ovenbird.plan.firewall.findings import Attachment, FirewallProblem, Move, Severity, findings
 from ovenbird.plan.firewall.frontends import Firewall, Firewalld, Ufw
 from ovenbird.plan.firewall.iptables import parse_iptables
 from ovenbird.plan.firewall.nftables import parse_nftables
@@ -21,7 +21,7 @@ from ovenbird.plan.firewall.ports import Group, groups_of
 from ovenbird.plan.firewall.ruleset import Ruleset
 
 
-def check_host(host: Host, cluster: Cluster, *, is_new: bool) -> list[Finding]:
+def check_host(host: Host, cluster: Cluster, *, is_new: bool) -> list[FirewallProblem]:
     """Return the firewall findings for a host. `cluster` contains the other hosts that are known so far."""
     others = [other for other in cluster.hosts if other.name != host.name]
     members = {other.address: groups_of(other.roles, is_active_backup=cluster.is_active_backup) for other in others}
@@ -39,21 +39,23 @@ def check_host(host: Host, cluster: Cluster, *, is_new: bool) -> list[Finding]:
     return _check([own, *_bgp_links(host)])
 
 
-def check_witness(addresses: Sequence[str], centrals: Sequence[str]) -> list[Finding]:
+def check_witness(addresses: Sequence[str], centrals: Sequence[str]) -> list[FirewallProblem]:
     """Return the firewall findings for a witness, using the first of these addresses that this machine has."""
     found = (_attachment(address, {Group.WITNESS}, {Group.ACTIVE_BACKUP: centrals}) for address in addresses)
     own = next(filter(None, found), None)
     return _check([own]) if own else []
 
 
-def _check(attachments: Sequence[Attachment]) -> list[Finding]:
+def _check(attachments: Sequence[Attachment]) -> list[FirewallProblem]:
     if os.geteuid() != 0:  # reported elsewhere
         return []
-    found: list[Finding] = []
+    found: list[FirewallProblem] = []
     for firewall in _firewalls([move.bridge for move in attachments[0].moves]):
         if firewall is None:
             hint = "install nftables, or compare them with `ovenbird docs requirements#firewall-ports`"
-            found.append(Finding(Severity.WARNING, "firewalld is running, but its rules cannot be read", hint=hint))
+            found.append(
+                FirewallProblem(Severity.WARNING, "firewalld is running, but its rules cannot be read", hint=hint)
+            )
         else:
             found += [finding for attachment in attachments for finding in findings(firewall, attachment)]
     return found

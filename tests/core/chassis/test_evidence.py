@@ -7,10 +7,17 @@ from dataclasses import replace
 import pytest
 
 from ovenbird.model.cluster import Host, Role
-from ovenbird.model.reports.facts import DaemonReport, Finding, GatewayHealthReport, HostFacts, SouthboundReport, State
+from ovenbird.model.reports.facts import (
+    CheckResult,
+    DaemonReport,
+    GatewayHealthReport,
+    HostFacts,
+    SouthboundReport,
+    State,
+)
 from ovenbird.plan.chassis.evidence import Grace, missing_evidence
 
-OK, RUNS = Finding(State.OK), DaemonReport(pid=1, alive=True)
+OK, RUNS = CheckResult(State.OK), DaemonReport(pid=1, alive=True)
 COMPUTE = Host(name="n1", address="10.0.0.1", roles=frozenset({Role.COMPUTE}), uplinks={"ext": "eth1"})
 GATEWAY = replace(COMPUTE, roles=frozenset({Role.GATEWAY}))
 COMPLETE = HostFacts(
@@ -30,7 +37,7 @@ COMPLETE = HostFacts(
         (COMPUTE, {"daemons": {"ovs-vswitchd": DaemonReport(pid=1)}}, {"ovs-vswitchd"}),
         (COMPUTE, {"controller": "unknown"}, {"ovn-controller"}),
         (COMPUTE, {"switch": {}}, {"flows", "uplink of ext"}),
-        (COMPUTE, {"switch": {"flows": OK, "uplink of ext": Finding(State.BAD)}}, set()),
+        (COMPUTE, {"switch": {"flows": OK, "uplink of ext": CheckResult(State.BAD)}}, set()),
         (GATEWAY, {"fitness": GatewayHealthReport()}, {"uplink of ext", "bridge of ext"}),
         (GATEWAY, {"southbound": None}, {"failover without the central hosts"}),
     ],

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ovenbird.model.reports.facts import Finding, State
+from ovenbird.model.reports.facts import CheckResult, State
 from ovenbird.plan.gateways.health import (
     OVN_CONTROLLER,
     UPLINK,
@@ -21,7 +21,7 @@ from ovenbird.plan.gateways.health import (
 )
 from ovenbird.plan.gateways.hysteresis import FAST_PROBES_AFTER_FAILURE, NORMAL_INTERVAL_S, SLOW_INTERVAL_S, ProbeState
 
-OK, BAD, UNKNOWN = Finding(State.OK), Finding(State.BAD, "evidence"), Finding(State.UNKNOWN)
+OK, BAD, UNKNOWN = CheckResult(State.OK), CheckResult(State.BAD, "evidence"), CheckResult(State.UNKNOWN)
 HOP = "next hop of public"
 ROUTE = "route via 172.16.0.50 in public"
 NEED = Requirements(physnets=frozenset({"ext"}), next_hops=frozenset({HOP}))
@@ -129,7 +129,7 @@ def test_next_hop_that_returns_moves_nothing_although_gateways_notice_it_at_diff
 
 def test_next_hop_that_answers_for_the_first_time_moves_nothing():
     timeline = Timeline()
-    gateways = corroborated([measured("g1", hop=Finding(State.UNKNOWN, unanswered_probes=5)), measured("g2")])
+    gateways = corroborated([measured("g1", hop=CheckResult(State.UNKNOWN, unanswered_probes=5)), measured("g2")])
     assert timeline.at(0, *gateways) == set()
     assert timeline.at(SLOW_INTERVAL_S, *gateways) == set()
     assert timeline.at(1.5, *gateways) == {"g1"}, "its uplink is miswired"
@@ -365,8 +365,8 @@ def test_next_hop_that_never_replied_fails_only_if_it_replies_to_another_gateway
         ]
         return corroborated(seen)[0].physnets["ext"]["next hop of public"].state
 
-    unanswered = Finding(State.UNKNOWN, "never answered", unanswered_probes=5)
-    assert states(unanswered, Finding(State.OK)) is State.BAD
+    unanswered = CheckResult(State.UNKNOWN, "never answered", unanswered_probes=5)
+    assert states(unanswered, CheckResult(State.OK)) is State.BAD
     assert states(unanswered, unanswered) is State.UNKNOWN
-    assert states(unanswered, Finding(State.OK), is_fresh=False) is State.UNKNOWN
-    assert states(Finding(State.UNKNOWN, "just started"), Finding(State.OK)) is State.UNKNOWN
+    assert states(unanswered, CheckResult(State.OK), is_fresh=False) is State.UNKNOWN
+    assert states(CheckResult(State.UNKNOWN, "just started"), CheckResult(State.OK)) is State.UNKNOWN

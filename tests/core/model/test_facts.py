@@ -23,7 +23,7 @@ from ovenbird.controller.store.records import read_node
 from ovenbird.controller.store.store import Store
 from ovenbird.model import untrusted_json
 from ovenbird.model.cluster import Database
-from ovenbird.model.reports.facts import NO_FACTS, ClaimReport, Finding, HostFacts, State, read_facts
+from ovenbird.model.reports.facts import NO_FACTS, CheckResult, ClaimReport, HostFacts, State, read_facts
 from ovenbird.model.reports.sections import Flap
 from ovenbird.plan.gateways.bfd import bfd_timers, warnings
 from ovenbird.plan.status.outage_estimate import FailoverEvidence, estimate
@@ -141,7 +141,7 @@ def test_claim_keeps_its_valid_fields() -> None:
 def test_host_wide_findings_apply_to_every_physnet() -> None:
     fitness = {"host": {"bridge": {"state": "ok"}}, "physnets": {"ext": {"uplink": {"state": "fine"}}, "lab": 3}}
     assert parsed({"fitness": fitness}).fitness.by_physnet() == {
-        "ext": {"bridge": Finding(State.OK), "uplink": Finding(State.UNKNOWN)}
+        "ext": {"bridge": CheckResult(State.OK), "uplink": CheckResult(State.UNKNOWN)}
     }
 
 

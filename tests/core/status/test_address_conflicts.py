@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.reports.address_conflicts import AddressConflict, AddressesReport, Unchecked
-from ovenbird.model.reports.facts import Finding, GatewayHealthReport, HostFacts, State, read_facts
+from ovenbird.model.reports.facts import CheckResult, GatewayHealthReport, HostFacts, State, read_facts
 from ovenbird.plan.status.observation import Report, Snapshot
 from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Reason
 from ovenbird.plan.status.rules.address_conflicts import address_rules
@@ -48,5 +48,5 @@ def test_gateway_that_does_not_probe_is_unknown_unless_a_fault_explains_it() -> 
     assert reasons_for(g1=unchecked(UNKNOWN_GRACE_S - 1)) == []
     (reason,) = reasons_for(g1=unchecked(UNKNOWN_GRACE_S + 1))
     assert (reason.rule, reason.subject, reason.is_unknown) == ("address.unchecked", "g1", True)
-    broken = GatewayHealthReport(physnets={"ext": {"uplink": Finding(State.BAD)}})
+    broken = GatewayHealthReport(physnets={"ext": {"uplink": CheckResult(State.BAD)}})
     assert reasons_for(g1=replace(unchecked(60), fitness=broken)) == []

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.reports.facts import (
     CertificateReport,
-    Finding,
+    CheckResult,
     GatewayHealthReport,
     HostFacts,
     State,
@@ -186,7 +186,7 @@ def reporting(**facts):
 
 
 def unanswered(for_s, needed="next hop of public"):
-    finding = Finding(State.UNKNOWN, "it has never answered", 100.0 - for_s)
+    finding = CheckResult(State.UNKNOWN, "it has never answered", 100.0 - for_s)
     seen = reporting(fitness=GatewayHealthReport(physnets={"ext": {"next hop of public": finding}}))
     return replace(seen, routers=(router(measured=frozenset({needed})),))
 
@@ -202,11 +202,11 @@ TRIGGERS = {
     "agent.task_failed": (reporting(tasks={"switch": TaskReport(error="no such device")}), HealthStatus.DEGRADED),
     "agent.task_stuck": (reporting(tasks={"switch": TaskReport(waits_for="bridges")}), HealthStatus.DEGRADED),
     "host.unknown": (reporting(unknown={"flows": "not measured"}), HealthStatus.DEGRADED),
-    "host.no_flows": (reporting(switch={"flows": Finding(State.BAD)}), HealthStatus.DEGRADED),
-    "host.switch_setting": (reporting(switch={"OpenFlow version": Finding(State.BAD)}), HealthStatus.DEGRADED),
-    "host.switch_limit": (reporting(switch={"drops": Finding(State.BAD)}), HealthStatus.DEGRADED),
-    "host.move_given_up": (reporting(switch={"move of eth0": Finding(State.BAD)}), HealthStatus.DEGRADED),
-    "host.uplink": (reporting(switch={"uplink of ext": Finding(State.BAD)}), HealthStatus.DEGRADED),
+    "host.no_flows": (reporting(switch={"flows": CheckResult(State.BAD)}), HealthStatus.DEGRADED),
+    "host.switch_setting": (reporting(switch={"OpenFlow version": CheckResult(State.BAD)}), HealthStatus.DEGRADED),
+    "host.switch_limit": (reporting(switch={"drops": CheckResult(State.BAD)}), HealthStatus.DEGRADED),
+    "host.move_given_up": (reporting(switch={"move of eth0": CheckResult(State.BAD)}), HealthStatus.DEGRADED),
+    "host.uplink": (reporting(switch={"uplink of ext": CheckResult(State.BAD)}), HealthStatus.DEGRADED),
     "host.certificate_rejected": (healthy(contacts={"n2": Contact(reach=Reach.REJECTED)}), HealthStatus.DEGRADED),
     "host.no_upstream": (
         healthy(cut_off=(CutOffFloatingIP(host="n2", floating_ip="web", evidence="silent"),)),
@@ -286,14 +286,14 @@ NEAR_MISSES = {
     "database.two_members": healthy(databases=(replace(database(states=(L, F)), is_active_backup=True),)),
     "agent.task_failed": reporting(tasks={"switch": TaskReport(waits_for="bridges")}),
     "agent.task_stuck": reporting(tasks={"switch": TaskReport(error="no such device")}),
-    "host.unknown": reporting(switch={"flows": Finding(State.UNKNOWN)}),
-    "host.no_flows": reporting(switch={"uplink of ext": Finding(State.BAD)}),
-    "host.switch_setting": reporting(switch={"flows": Finding(State.BAD)}),
-    "host.switch_limit": reporting(switch={"flows": Finding(State.BAD)}),
-    "host.move_given_up": reporting(switch={"move of eth0": Finding(State.UNKNOWN)}),
-    "host.uplink": reporting(switch={"uplink of ext": Finding(State.OK)}),
+    "host.unknown": reporting(switch={"flows": CheckResult(State.UNKNOWN)}),
+    "host.no_flows": reporting(switch={"uplink of ext": CheckResult(State.BAD)}),
+    "host.switch_setting": reporting(switch={"flows": CheckResult(State.BAD)}),
+    "host.switch_limit": reporting(switch={"flows": CheckResult(State.BAD)}),
+    "host.move_given_up": reporting(switch={"move of eth0": CheckResult(State.UNKNOWN)}),
+    "host.uplink": reporting(switch={"uplink of ext": CheckResult(State.OK)}),
     "host.certificate_rejected": healthy(contacts={"n2": Contact(reach=Reach.REACHABLE)}),
-    "host.no_upstream": reporting(upstream={"next hop of public": Finding(State.BAD)}),
+    "host.no_upstream": reporting(upstream={"next hop of public": CheckResult(State.BAD)}),
     "gateway.unknown": unanswered(UNKNOWN_GRACE_S - 1),
     "database.no_quorum": nb(L, F, A),
     "database.cut_off": nb(D, F, U),
@@ -389,7 +389,10 @@ def test_upstream_network_is_not_blamed_for_announcements_that_the_bridge_reject
         )
         return {one.rule for one in evaluate_health(replace(reporting(switch=switch), unlearned=unlearned)).reasons}
 
-    assert rules(**{"OpenFlow version": Finding(State.BAD)}) ^ rules() == {"host.switch_setting", "gateway.not_learnt"}
+    assert rules(**{"OpenFlow version": CheckResult(State.BAD)}) ^ rules() == {
+        "host.switch_setting",
+        "gateway.not_learnt",
+    }
 
 
 def test_unused_next_hop_may_stay_unknown():

@@ -20,7 +20,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.pacemaker.status import own_addresses
 from ovenbird.pki.join_client import JoinClient
 from ovenbird.pki.tokens import Token
-from ovenbird.plan.firewall.findings import Finding, Severity
+from ovenbird.plan.firewall.findings import FirewallProblem, Severity
 from ovenbird.plan.pacemaker.site import site_on
 
 _USUAL_CENTRALS = 3
@@ -99,7 +99,7 @@ class Preflight:
             problems += move_problems(found.interface, host, cluster.datapath)
         self._enforce(check_host(host, cluster, is_new=True), problems)
 
-    def _enforce(self, findings: Sequence[Finding], others: Iterable[Problem] = ()) -> None:
+    def _enforce(self, findings: Sequence[FirewallProblem], others: Iterable[Problem] = ()) -> None:
         refused = [finding for finding in findings if finding.severity not in self._ignored]
         for finding in findings:
             if finding not in refused:
@@ -114,7 +114,7 @@ class Preflight:
                 error.hint = "pass --ignore-firewall to proceed despite blocked ports"
             raise error
 
-    def _warn_about(self, finding: Finding) -> None:
+    def _warn_about(self, finding: FirewallProblem) -> None:
         line = Problem(message=finding.message, hint=finding.hint).render()
         self._warn("\n      ".join([f"{line}; to fix this, run:" if finding.commands else line, *finding.commands]))
 

@@ -18,7 +18,7 @@ from ovenbird.host.bgp import links as routed_links
 from ovenbird.model.cluster import Bgp, Cluster, Host
 from ovenbird.model.errors import OvenbirdError, Refused, Unavailable
 from ovenbird.model.layout import Layout
-from ovenbird.model.reports.facts import BgpReport, DaemonReport, Finding, State
+from ovenbird.model.reports.facts import BgpReport, CheckResult, DaemonReport, State
 from ovenbird.plan.bgp.bird import Session, configuration, read_sessions, uplink_finding
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.daemons import cpu_priority, daemon, unit
@@ -116,7 +116,7 @@ class Bird:
         self._was_up = False
         self._has_answered = False
         self.sessions: tuple[Session, ...] = ()
-        self.finding = Finding(State.UNKNOWN, "BIRD has not been queried yet")
+        self.finding = CheckResult(State.UNKNOWN, "BIRD has not been queried yet")
 
     def report(self) -> tuple[BgpReport, ...]:
         """Return the sessions for the host report."""
@@ -171,7 +171,7 @@ class Bird:
                 _log.info(CHANGED, extra={"state": self.finding.state.value, "evidence": self.finding.evidence})
             await asyncio.sleep(POLL_S)
 
-    async def _check_sessions(self) -> Finding:
+    async def _check_sessions(self) -> CheckResult:
         try:
             lines = await send_command(self._control, PROTOCOLS, timeout_s=QUERY_TIMEOUT_S)
         except OvenbirdError:
@@ -182,15 +182,15 @@ class Bird:
         found = uplink_finding(self.sessions)
         self._was_up = self._was_up or found.state is State.OK
         if found.state is State.BAD and not self._was_up and time.monotonic() - self._began_s < STARTUP_GRACE_S:
-            return Finding(State.UNKNOWN, f"{found.evidence}; BIRD has just started")
+            return CheckResult(State.UNKNOWN, f"{found.evidence}; BIRD has just started")
         return found
 
-    def _no_response_finding(self) -> Finding:
+    def _no_response_finding(self) -> CheckResult:
         if shutil.which(PROGRAM) is None:
-            return Finding(State.BAD, "BIRD is not installed (package bird2)")
+            return CheckResult(State.BAD, "BIRD is not installed (package bird2)")
         runs = daemon.find(self._kept.spec) is not None
         starts = not self._has_answered and time.monotonic() - self._began_s < STARTUP_GRACE_S
-        return Finding(State.UNKNOWN if starts else State.BAD, f"BIRD is not {'responding' if runs else 'running'}")
+        return CheckResult(State.UNKNOWN if starts else State.BAD, f"BIRD is not {'responding' if runs else 'running'}")
 
 
 async def stop_leftover(layout: Layout) -> None:

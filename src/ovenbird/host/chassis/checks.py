@@ -15,7 +15,7 @@ from ovenbird.host.wire.openflow import Change, Connection
 from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host, Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
-from ovenbird.model.reports.facts import Finding, State
+from ovenbird.model.reports.facts import CheckResult, State
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.chassis.evidence import DROPS, FLOWS, OPENFLOW_VERSION, TLS_KEYS, uplink_name
 from ovenbird.plan.chassis.switch import OPENFLOW, Datapath, usable_protocols, vlan_bridge
@@ -49,10 +49,10 @@ class SwitchDrops:
         self._counts: dict[str, int] = {}
         self._last = -math.inf, ""
 
-    def report(self) -> dict[str, Finding]:
+    def report(self) -> dict[str, CheckResult]:
         """Return a finding while the last drop is recent."""
         at_s, evidence = self._last
-        return {DROPS: Finding(State.BAD, evidence)} if time.monotonic() - at_s < MEMORY_S else {}
+        return {DROPS: CheckResult(State.BAD, evidence)} if time.monotonic() - at_s < MEMORY_S else {}
 
     async def run(self) -> None:
         """Poll until cancelled."""
@@ -108,14 +108,14 @@ class SwitchChecks:
         """None while they cannot be read."""
         self._empty_since_s = 0.0
 
-    def report(self) -> dict[str, Finding]:
+    def report(self) -> dict[str, CheckResult]:
         """Return the results for the host report."""
         found = {FLOWS: self._flows_finding(), **self._chassis.addresses.report(), **self.drops.report()}
         for physnet, interface in self._uplinks.items():
             link = carrier(interface)
             bridge = bridge_port(self._chassis.replica, self._host, physnet, interface)
             found[uplink_name(physnet)] = bridge if link.state is State.OK else link
-        return found | {name: Finding(State.BAD, why) for name, why in self._harmful_settings()}
+        return found | {name: CheckResult(State.BAD, why) for name, why in self._harmful_settings()}
 
     def _harmful_settings(self) -> Iterator[tuple[str, str]]:
         replica, tls = self._chassis.replica, tls_of(self._chassis.cluster)
@@ -129,14 +129,14 @@ class SwitchChecks:
             if tls is not None and row["private_key"] != str(tls.private_key):
                 yield TLS_KEYS, f"Open vSwitch's SSL table makes ovn-controller use the key {row['private_key']}"
 
-    def _flows_finding(self) -> Finding:
+    def _flows_finding(self) -> CheckResult:
         if self._flows is None:
-            return Finding(State.UNKNOWN, f"{INTEGRATION_BRIDGE} does not respond to OpenFlow requests")
+            return CheckResult(State.UNKNOWN, f"{INTEGRATION_BRIDGE} does not respond to OpenFlow requests")
         if self._flows:
-            return Finding(State.OK)
+            return CheckResult(State.OK)
         if time.monotonic() - self._empty_since_s < EMPTY_S:
-            return Finding(State.UNKNOWN, f"{INTEGRATION_BRIDGE} has no flows yet")
-        return Finding(State.BAD, f"{INTEGRATION_BRIDGE} has none of OVN's flows, so it drops every packet")
+            return CheckResult(State.UNKNOWN, f"{INTEGRATION_BRIDGE} has no flows yet")
+        return CheckResult(State.BAD, f"{INTEGRATION_BRIDGE} has none of OVN's flows, so it drops every packet")
 
     async def run(self) -> None:
         """Monitor the flows until cancelled, across restarts of ovs-vswitchd."""

@@ -9,7 +9,7 @@ import asyncio
 import logging
 from collections.abc import Callable
 
-from ovenbird.model.reports.facts import Finding, State
+from ovenbird.model.reports.facts import CheckResult, State
 from ovenbird.process.agent_state import POLL_S, repair_pause
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec
@@ -30,9 +30,9 @@ async def suspend_pause_without_switch(
     """
     detector = HangDetector(vswitchd)
 
-    async def check() -> tuple[str, Finding]:
+    async def check() -> tuple[str, CheckResult]:
         if database is not None and daemon.find(database) is None:
-            return database.name, Finding(State.BAD, "it is not running")
+            return database.name, CheckResult(State.BAD, "it is not running")
         return vswitchd.name, await detector.check()
 
     try:

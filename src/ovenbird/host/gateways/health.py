@@ -20,7 +20,7 @@ from ovenbird.host.switch.uplinks import bridge_port, carrier
 from ovenbird.host.wire.arp_probe import Target
 from ovenbird.host.wire.next_hops import NextHops
 from ovenbird.model.cluster import Host
-from ovenbird.model.reports.facts import Finding, GatewayHealthReport, State
+from ovenbird.model.reports.facts import CheckResult, GatewayHealthReport, State
 from ovenbird.ovsdb import Client, Replica
 from ovenbird.plan.gateway_host.next_hops import Upstream
 from ovenbird.plan.gateways.health import BRIDGE, NEXT_HOP, OVN_CONTROLLER, OVS_VSWITCHD, ROUTE, UPLINK
@@ -60,7 +60,7 @@ class GatewayHealthChecks:
             OVN_CONTROLLER: HangDetector(chassis.controller_spec),
         }
         self._next_hops = {physnet: NextHops(host.bridge(physnet)) for physnet in host.uplinks}
-        self._found: dict[tuple[str, str], Finding] = {}
+        self._found: dict[tuple[str, str], CheckResult] = {}
         """(physical network, or "" for the host; measurement) -> result."""
         self._hops: dict[str, dict[str, Hop]] = {}
         """Physical network -> measurement -> the next hop that it probes."""
@@ -74,8 +74,8 @@ class GatewayHealthChecks:
 
     def report(self) -> GatewayHealthReport:
         """Return the results for the host report."""
-        physnets: dict[str, dict[str, Finding]] = {physnet: {} for physnet in sorted(self._host.physnets)}
-        host: dict[str, Finding] = {}
+        physnets: dict[str, dict[str, CheckResult]] = {physnet: {} for physnet in sorted(self._host.physnets)}
+        host: dict[str, CheckResult] = {}
         for (physnet, what), finding in sorted(self._found.items()):
             (physnets[physnet] if physnet else host)[what] = finding
         upstream, neighbors = {}, dict[str, dict[str, str]]()
@@ -105,12 +105,12 @@ class GatewayHealthChecks:
     @property
     def hangs(self) -> bool:
         """Whether ovn-controller is known not to respond, so that querying it would only waste time."""
-        return self._found.get(("", OVN_CONTROLLER), Finding(State.OK)).state is not State.OK
+        return self._found.get(("", OVN_CONTROLLER), CheckResult(State.OK)).state is not State.OK
 
     @property
     def controller_is_bad(self) -> bool:
         """Whether ovn-controller is known to have failed, so that its flows are stale."""
-        return self._found.get(("", OVN_CONTROLLER), Finding(State.OK)).state is State.BAD
+        return self._found.get(("", OVN_CONTROLLER), CheckResult(State.OK)).state is State.BAD
 
     async def run(self) -> None:
         """Run the checks until cancelled."""
@@ -126,9 +126,9 @@ class GatewayHealthChecks:
             for probes in self._next_hops.values():
                 probes.close()
 
-    def _note(self, physnet: str, what: str, finding: Finding) -> None:
+    def _note(self, physnet: str, what: str, finding: CheckResult) -> None:
         """Store a result, and report it immediately if its state or evidence changed."""
-        before = self._found.get((physnet, what), Finding())
+        before = self._found.get((physnet, what), CheckResult())
         if (physnet, what) in self._found and replace(before, since_s=0.0) == finding:
             return
         since_s = before.since_s if before.state is finding.state and before.since_s else time.time()
@@ -214,10 +214,10 @@ class GatewayHealthChecks:
             self._note("", name, finding)
             await asyncio.sleep(DAEMON_POLL_S)
 
-    def _fail_if_repeated(self, finding: Finding) -> Finding:
+    def _fail_if_repeated(self, finding: CheckResult) -> CheckResult:
         recent = [at_s for at_s in self._killed_s if time.monotonic() - at_s < REPEATED_S]
         if finding.state is State.OK and len(recent) > 1:
-            return Finding(State.BAD, f"hung {len(recent)} times within {REPEATED_S:.0f} s")
+            return CheckResult(State.BAD, f"hung {len(recent)} times within {REPEATED_S:.0f} s")
         return finding
 
 

@@ -23,7 +23,7 @@ from ovenbird.model.addresses import derived_mac
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
-from ovenbird.model.reports.facts import Finding, State
+from ovenbird.model.reports.facts import CheckResult, State
 from ovenbird.plan.gateway_host.pair import PROBE_INTERVAL_MS, PairState, Phase, Round, next_state
 from ovenbird.plan.gateways.health import NEXT_HOP, UPLINK
 from ovenbird.process.daemons import daemon
@@ -169,7 +169,7 @@ class PeerWatch:
                 uplink.close()
 
 
-def _is_connected(findings: Mapping[str, Finding]) -> bool:
+def _is_connected(findings: Mapping[str, CheckResult]) -> bool:
     """Return whether a physical network has a carrier, and not only dead next hops."""
     hops = {finding.state for name, finding in findings.items() if name.startswith(NEXT_HOP)}
-    return findings.get(UPLINK, Finding()).state is State.OK and hops != {State.BAD}
+    return findings.get(UPLINK, CheckResult()).state is State.OK and hops != {State.BAD}

@@ -25,7 +25,7 @@ from ovenbird.install.firewall import check_host
 from ovenbird.model.cluster import UNDERLAY_BRIDGE, Cluster, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
-from ovenbird.model.reports.facts import Finding, State
+from ovenbird.model.reports.facts import CheckResult, State
 from ovenbird.plan.chassis import links as plan
 from ovenbird.plan.chassis.evidence import MOVE
 from ovenbird.plan.chassis.links import (
@@ -263,15 +263,15 @@ class HostAddresses:
 
         return replace(wanted, bridges=tuple(map(adjusted, wanted.bridges)))
 
-    def report(self) -> dict[str, Finding]:
+    def report(self) -> dict[str, CheckResult]:
         """Return the failed and the unconfirmed moves, for the host report."""
         found = {}
         for name in self._moves:
             if failed := self._given_up(name):
-                found[MOVE + name] = Finding(State.BAD, "; ".join(each.message for each in failed))
+                found[MOVE + name] = CheckResult(State.BAD, "; ".join(each.message for each in failed))
             elif name in self._addressed and not self._is_done(name):
                 why = f"the move of the addresses of {name} to {self.bridge_for(name)} is not confirmed yet"
-                found[MOVE + name] = Finding(State.UNKNOWN, why)
+                found[MOVE + name] = CheckResult(State.UNKNOWN, why)
         return found
 
     async def take_over(self) -> None:

@@ -8,38 +8,38 @@ from functools import cache
 from ovenbird.host.switch.database import per_version
 from ovenbird.host.switch.link import SYSFS
 from ovenbird.model.cluster import Host, provider_bridge
-from ovenbird.model.reports.facts import Finding, State
+from ovenbird.model.reports.facts import CheckResult, State
 from ovenbird.ovsdb import Replica
 from ovenbird.process.daemons.daemon import read_small_file
 
 
-def bridge_port(replica: Replica | None, host: Host, physnet: str, interface: str) -> Finding:
+def bridge_port(replica: Replica | None, host: Host, physnet: str, interface: str) -> CheckResult:
     """Check that the interface is a port of the provider bridge, and that the bridge is mapped for OVN."""
     if replica is None or not replica.synced:
-        return Finding(State.UNKNOWN, "the Open vSwitch database cannot be read")
+        return CheckResult(State.UNKNOWN, "the Open vSwitch database cannot be read")
     return _bridge_check(physnet, host.bridge(physnet), interface)(replica)
 
 
 @cache
-def _bridge_check(physnet: str, bridge: str, interface: str) -> Callable[[Replica], Finding]:
+def _bridge_check(physnet: str, bridge: str, interface: str) -> Callable[[Replica], CheckResult]:
     return per_version(lambda replica: _bridge(replica, physnet, bridge, interface))
 
 
-def _bridge(replica: Replica, physnet: str, bridge: str, interface: str) -> Finding:
+def _bridge(replica: Replica, physnet: str, bridge: str, interface: str) -> CheckResult:
     there = next((row for row in replica.table("Bridge").values() if row["name"] == bridge), None)
     if there is None:
-        return Finding(State.BAD, f"{bridge} does not exist")
+        return CheckResult(State.BAD, f"{bridge} does not exist")
     ports = {row["name"]: row for uuid in there["ports"] if (row := replica.table("Port").get(uuid)) is not None}
     if interface not in ports:
-        return Finding(State.BAD, f"{bridge} has no port {interface}")
+        return CheckResult(State.BAD, f"{bridge} has no port {interface}")
     errors = (row["error"] for uuid in ports[interface]["interfaces"] if (row := replica.table("Interface").get(uuid)))
     if error := next((str(error) for error in errors if error), ""):
-        return Finding(State.BAD, error)
+        return CheckResult(State.BAD, error)
     root = next(iter(replica.table("Open_vSwitch").values()), None)
     mappings = root["external_ids"].get("ovn-bridge-mappings", "").split(",") if root is not None else []
     if f"{physnet}:{bridge}" not in mappings:
-        return Finding(State.BAD, f"{physnet} is not mapped to {bridge}")
-    return Finding(State.OK)
+        return CheckResult(State.BAD, f"{physnet} is not mapped to {bridge}")
+    return CheckResult(State.OK)
 
 
 def in_other_bridges(replica: Replica | None) -> frozenset[str]:
@@ -55,12 +55,12 @@ def _in_other_bridges(replica: Replica) -> frozenset[str]:
     return frozenset(interfaces[uuid]["name"] for uuid in members)
 
 
-def carrier(interface: str) -> Finding:
+def carrier(interface: str) -> CheckResult:
     """Check that an interface exists, is up and has a carrier."""
     try:
         carrier = read_small_file(f"{SYSFS}/{interface}/carrier").strip()
     except FileNotFoundError:
-        return Finding(State.BAD, f"{interface} does not exist")
+        return CheckResult(State.BAD, f"{interface} does not exist")
     except OSError:  # EINVAL: the interface is administratively down
-        return Finding(State.BAD, f"{interface} is administratively down")
-    return Finding(State.OK, interface) if carrier == "1" else Finding(State.BAD, f"{interface} has no carrier")
+        return CheckResult(State.BAD, f"{interface} is administratively down")
+    return CheckResult(State.OK, interface) if carrier == "1" else CheckResult(State.BAD, f"{interface} has no carrier")

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from ovenbird.host.wire.arp_probe import BROADCAST, ArpSocket, Target
-from ovenbird.model.reports.facts import Finding, State
+from ovenbird.model.reports.facts import CheckResult, State
 from ovenbird.plan.gateways.hysteresis import FAILURE_THRESHOLD, FAST_INTERVAL_S, NORMAL_INTERVAL_S, ProbeState
 
 EARLY_S = 0.005
@@ -83,7 +83,7 @@ class NextHops:
         probings = (hop.probing for hop in self._hops.values())
         return any(each.state is not State.BAD and 0 < each.missed < FAILURE_THRESHOLD for each in probings)
 
-    def tick(self, *, count_misses: bool, switch_alive_s: float) -> dict[str, Finding]:
+    def tick(self, *, count_misses: bool, switch_alive_s: float) -> dict[str, CheckResult]:
         """Read the replies, send the probes that are due, and return the results. Call it every `pause_s`.
 
         `switch_alive_s` is the latest time (monotonic) after which ovs-vswitchd is known to have run. After a first
@@ -97,7 +97,7 @@ class NextHops:
         except OSError as error:
             # The bridge is missing or was recreated. No probe could be sent, so the next hop's state is unknown.
             self.close()
-            return {name: Finding(State.UNKNOWN, f"{self._bridge}: {error.strerror}") for name in self._hops}
+            return {name: CheckResult(State.UNKNOWN, f"{self._bridge}: {error.strerror}") for name in self._hops}
         return {name: _finding(hop) for name, hop in self._hops.items()}
 
     def _exchange(self, *, count_misses: bool, switch_alive_s: float) -> None:
@@ -123,14 +123,14 @@ class NextHops:
             hop.is_pending, hop.sent_s, hop.due_s = True, now_s, now_s + hop.probing.pause_s
 
 
-def _finding(hop: _NextHop) -> Finding:
+def _finding(hop: _NextHop) -> CheckResult:
     address = hop.target.address
     how = "neighbor solicitations" if hop.target.is_ipv6 else "ARP"
     match hop.probing.state:
         case State.OK:
-            return Finding(State.OK, address)
+            return CheckResult(State.OK, address)
         case State.BAD:
-            return Finding(State.BAD, f"{address} does not answer {how}")
+            return CheckResult(State.BAD, f"{address} does not answer {how}")
         case _:
             unanswered = FAILURE_THRESHOLD if hop.probing.missed >= FAILURE_THRESHOLD else None
-            return Finding(State.UNKNOWN, f"{address} has never answered {how}", unanswered_probes=unanswered)
+            return CheckResult(State.UNKNOWN, f"{address} has never answered {how}", unanswered_probes=unanswered)

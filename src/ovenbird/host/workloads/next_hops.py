@@ -17,7 +17,7 @@ from ovenbird.host.wire.arp_probe import Target
 from ovenbird.host.wire.next_hops import NextHops
 from ovenbird.host.workloads.declared_port import ObjectReader, ObjectWatch, follow_ports, port_settings
 from ovenbird.model.ipv6 import derived_address6
-from ovenbird.model.reports.facts import Finding, State
+from ovenbird.model.reports.facts import CheckResult, State
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.gateways.hysteresis import FAILURE_THRESHOLD, NORMAL_INTERVAL_S
@@ -46,7 +46,7 @@ class WorkloadHops:
         """Port -> its interface and its prober."""
         self._gone_s: dict[str, float] = {}
         """Port -> when its interface disappeared (monotonic)."""
-        self.report: Mapping[str, Finding] = {}
+        self.report: Mapping[str, CheckResult] = {}
 
     async def run(self) -> None:
         """Probe until cancelled."""
@@ -95,8 +95,8 @@ class WorkloadHops:
             if port in self._probers:
                 self._probers[port][1].set_targets({port: target})
 
-    def _finding(self, port: str, *, late: bool) -> Finding:
-        before = self.report.get(port, Finding())
+    def _finding(self, port: str, *, late: bool) -> CheckResult:
+        before = self.report.get(port, CheckResult())
         if port in self._local:
             self._gone_s.pop(port, None)
             hops = self._probers[port][1]
@@ -104,13 +104,13 @@ class WorkloadHops:
             found = hops.tick(count_misses=not late, switch_alive_s=time.monotonic())[port]
             # For the same reason, a workload that has never replied counts as dead, unlike an external next hop.
             is_dead = found.state is State.UNKNOWN and hops.missed(port) >= FAILURE_THRESHOLD
-            return Finding(State.BAD, found.evidence) if is_dead else found
+            return CheckResult(State.BAD, found.evidence) if is_dead else found
         gone_s = time.monotonic() - self._gone_s.setdefault(port, time.monotonic())
         if gone_s < GONE_S:
             return before
-        return Finding(State.BAD, "its interface no longer exists")
+        return CheckResult(State.BAD, "its interface no longer exists")
 
-    def _set_report(self, found: Mapping[str, Finding]) -> None:
+    def _set_report(self, found: Mapping[str, CheckResult]) -> None:
         if found != self.report:
             self.report = found
             self._chassis.news.set()

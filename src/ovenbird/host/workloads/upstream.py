@@ -16,7 +16,7 @@ from ovenbird.host.wire.next_hops import NextHops
 from ovenbird.host.workloads.declared_port import ObjectReader, ObjectWatch
 from ovenbird.model.cluster import Host
 from ovenbird.model.objects.kinds import Key
-from ovenbird.model.reports.facts import Finding
+from ovenbird.model.reports.facts import CheckResult
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.gateways.hysteresis import SLOW_INTERVAL_S
@@ -30,7 +30,7 @@ class UpstreamProber:
     """Probes the next hops of the external networks that OVN connected to this host. `report` has the results."""
 
     def __init__(self, host: Host, chassis: Chassis, objects: ObjectWatch) -> None:
-        self.report: dict[str, Finding] = {}
+        self.report: dict[str, CheckResult] = {}
         self._chassis = chassis
         self._networks = ObjectReader(objects)
         self._probes = {physnet: NextHops(host.bridge(physnet)) for physnet in host.uplinks}
@@ -47,7 +47,7 @@ class UpstreamProber:
                 probes.close()
 
     async def _probe(self) -> None:
-        ports, found = self._chassis.logical_ports(), dict[str, Finding]()
+        ports, found = self._chassis.logical_ports(), dict[str, CheckResult]()
         connected = {name for port in ports if localnet_port(name := port.rpartition("_")[0]) == port}
         with suppress(OvsdbError):  # while the database is unreachable, probe the networks that are known
             await self._networks.read({Key("ExternalNetwork", name) for name in connected}, SLOW_INTERVAL_S)

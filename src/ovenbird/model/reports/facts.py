@@ -139,7 +139,7 @@ class State(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Finding:
+class CheckResult:
     """The result of one check on a host, with its evidence."""
 
     state: State = State.UNKNOWN
@@ -154,15 +154,15 @@ class Finding:
 class GatewayHealthReport:
     """The health checks of a gateway's external connectivity."""
 
-    host: Mapping[str, Finding] = field(default_factory=dict)
+    host: Mapping[str, CheckResult] = field(default_factory=dict)
     """Findings that apply to all physical networks."""
-    physnets: Mapping[str, Mapping[str, Finding]] = field(default_factory=dict)
+    physnets: Mapping[str, Mapping[str, CheckResult]] = field(default_factory=dict)
     next_hops: Mapping[str, str] = field(default_factory=dict)
     """ExternalNetwork -> MAC address of its upstream router."""
     neighbors: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     """ExternalNetwork -> IP address of a next hop -> its MAC address."""
 
-    def by_physnet(self) -> dict[str, dict[str, Finding]]:
+    def by_physnet(self) -> dict[str, dict[str, CheckResult]]:
         """Return the findings for each physical network, including the host-wide ones."""
         return {physnet: {**self.host, **found} for physnet, found in self.physnets.items()}
 
@@ -354,7 +354,7 @@ class HostFacts:
     """Present only while flow counters are requested."""
     logs: LogReport | None = None
     """Present only while logs are requested."""
-    workload_hops: Mapping[str, Finding] = field(default_factory=dict)
+    workload_hops: Mapping[str, CheckResult] = field(default_factory=dict)
     """Port of a workload that is a next hop -> whether it answers probes."""
     stray_guests: tuple[str, ...] = field(default_factory=tuple)
     """Ports that a guest is plugged into, but that are not bound on this host or keep losing their binding."""
@@ -374,9 +374,9 @@ class HostFacts:
     """The tasks that keep failing or are stuck, keyed by name."""
     unknown: Mapping[str, str] = field(default_factory=dict)
     """Required measurement that has been missing for longer than the grace period -> why."""
-    switch: Mapping[str, Finding] = field(default_factory=dict)
+    switch: Mapping[str, CheckResult] = field(default_factory=dict)
     """Checks of the flows in br-int and, on a host that is not a gateway, of the uplinks."""
-    upstream: Mapping[str, Finding] = field(default_factory=dict)
+    upstream: Mapping[str, CheckResult] = field(default_factory=dict)
     """The next hops of external networks, as probed from a host that has uplinks and is not a gateway."""
     vlans: Mapping[str, bool] = field(default_factory=dict)
     """`PHYSNET:VLAN` of a VLAN network that is connected to this host -> whether it hears another host there."""

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from ovenbird.model.cluster import Bfd, Bgp
-from ovenbird.model.reports.facts import Finding, State
+from ovenbird.model.reports.facts import CheckResult, State
 from ovenbird.plan.bgp.routes import PROTOCOL, TABLE
 
 ESTABLISHED = "Established"
@@ -115,12 +115,12 @@ def read_sessions(answer: Iterable[tuple[str, str]]) -> tuple[Session, ...]:
     return tuple(found)
 
 
-def uplink_finding(sessions: Iterable[Session]) -> Finding:
+def uplink_finding(sessions: Iterable[Session]) -> CheckResult:
     """Check that at least one neighbor has an established session and sends a default route."""
     sessions = tuple(sessions)
     if working := [each.address for each in sessions if each.is_up and each.imported]:
-        return Finding(State.OK, f"BGP with {', '.join(working)}")
-    return Finding(State.BAD, "; ".join(_session_problem(each) for each in sessions) or "BIRD has no BGP neighbor")
+        return CheckResult(State.OK, f"BGP with {', '.join(working)}")
+    return CheckResult(State.BAD, "; ".join(_session_problem(each) for each in sessions) or "BIRD has no BGP neighbor")
 
 
 def _session_problem(session: Session) -> str:

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
 from ovenbird.model.cluster import Host, Role
-from ovenbird.model.reports.facts import NORTHD, Finding, HostFacts, State
+from ovenbird.model.reports.facts import NORTHD, CheckResult, HostFacts, State
 from ovenbird.plan.gateways.health import BRIDGE, OVN_CONTROLLER, OVS_VSWITCHD, UPLINK
 
 FLOWS = "flows"
@@ -18,7 +18,7 @@ OPENFLOW_VERSION, TLS_KEYS = "OpenFlow version", "TLS keys"
 """Findings that are reported only if they are bad."""
 MOVE = "move of "
 """The name prefix of the finding about an interface whose addresses belong on a bridge."""
-NOT_MEASURED = Finding(State.UNKNOWN, "not measured yet")
+NOT_MEASURED = CheckResult(State.UNKNOWN, "not measured yet")
 
 
 def missing_evidence(host: Host, facts: HostFacts) -> dict[str, str]:

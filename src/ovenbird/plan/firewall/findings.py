@@ -31,7 +31,7 @@ class Severity(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Finding:
+class FirewallProblem:
     """One problem that the firewall would cause."""
 
     severity: Severity
@@ -70,7 +70,7 @@ class Attachment:
         return self.address.network if self.address.network.prefixlen < 31 else ANYWHERE
 
 
-def findings(firewall: Firewall, host: Attachment) -> list[Finding]:
+def findings(firewall: Firewall, host: Attachment) -> list[FirewallProblem]:
     """Return all problems that the firewall would cause. Their commands must be run in this order."""
     bridges = {move.interface: move.bridge for move in host.moves}
     lost = {
@@ -88,13 +88,15 @@ def findings(firewall: Firewall, host: Attachment) -> list[Finding]:
     return found
 
 
-def _unbound(name: str, bridges: Mapping[str, str], lost: Mapping[str, set[int]], commands: tuple[str, ...]) -> Finding:
+def _unbound(
+    name: str, bridges: Mapping[str, str], lost: Mapping[str, set[int]], commands: tuple[str, ...]
+) -> FirewallProblem:
     moves = " and ".join(f"from {interface} to {bridge}" for interface, bridge in bridges.items())
     message = f"this host's addresses will move {moves}, for which {name} has different rules"
     if lost:
         message += f": that would lock out TCP {', '.join(port_ranges(set[int]().union(*lost.values())))}"
     hint = "" if commands else "give the bridge the same rules as the interface, in the same order"
-    return Finding(Severity.LOCKOUT if lost else Severity.BLOCKER, message, commands, hint)
+    return FirewallProblem(Severity.LOCKOUT if lost else Severity.BLOCKER, message, commands, hint)
 
 
 def _locked_out_ports(ruleset: Ruleset, move: Move, listening: Collection[int]) -> set[int]:
@@ -129,7 +131,9 @@ def _edges(ruleset: Ruleset, address_field: str, within: range) -> set[int]:
     return edges
 
 
-def _closed(firewall: Firewall, host: Attachment, interface: str, chain: str, *, is_optional: bool) -> list[Finding]:
+def _closed(
+    firewall: Firewall, host: Attachment, interface: str, chain: str, *, is_optional: bool
+) -> list[FirewallProblem]:
     """Return the blocked ports of one direction, with one finding for each network of peers."""
     blocked: dict[IPv4Network, list[tuple[Service, Packet]]] = defaultdict(list)
     for service in SERVICES:
@@ -172,7 +176,7 @@ def _candidates(ruleset: Ruleset, host: Attachment, subnet: IPv4Network, address
 
 def _finding(
     firewall: Firewall, severity: Severity, peers: IPv4Network, samples: list[tuple[Service, Packet]]
-) -> Finding:
+) -> FirewallProblem:
     named: dict[tuple[str, str], list[int]] = defaultdict(list)
     alike: dict[tuple[str, str], list[Packet]] = defaultdict(list)
     for service, packet in samples:
@@ -192,4 +196,6 @@ def _finding(
     remote = str(peers).removesuffix("/32") if peers.prefixlen else "any address"
     is_outgoing = samples[0][1].chain == OUTPUT
     message = f"{firewall.name} blocks {ports} {'to' if is_outgoing else 'from'} {remote}"
-    return Finding(severity, message, tuple(dict.fromkeys(commands)), "; ".join(dict.fromkeys(hints)), is_outgoing)
+    return FirewallProblem(
+        severity, message, tuple(dict.fromkeys(commands)), "; ".join(dict.fromkeys(hints)), is_outgoing
+    )

@@ -15,7 +15,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from ovenbird.model.cluster import GatewayTimes
-from ovenbird.model.reports.facts import Finding, State
+from ovenbird.model.reports.facts import CheckResult, State
 from ovenbird.plan.gateways.hysteresis import HoldDown
 
 OVN_CONTROLLER = "ovn-controller"
@@ -46,7 +46,7 @@ class Measurements:
     name: str
     is_fresh: bool
     """Whether its agent has a recent heartbeat. Otherwise the results are ignored."""
-    physnets: Mapping[str, Mapping[str, Finding]] = field(default_factory=dict)
+    physnets: Mapping[str, Mapping[str, CheckResult]] = field(default_factory=dict)
     """Physical network -> measurement -> result. Host-wide measurements appear under every network."""
 
 
@@ -125,7 +125,7 @@ class HealthStatus:
 HealthKey = tuple[str, Requirements]
 """(gateway, requirements)"""
 HealthStatuses = Mapping[HealthKey, HealthStatus]
-Findings = Mapping[str, Mapping[str, Finding]]
+Findings = Mapping[str, Mapping[str, CheckResult]]
 """Gateway -> relevant measurement -> result. Empty for a gateway without a recent heartbeat."""
 _HEALTHY = HealthStatus()
 
@@ -144,12 +144,12 @@ def corroborated(gateways: Sequence[Measurements]) -> tuple[Measurements, ...]:
         if gateway.is_fresh and finding.state is State.OK
     }
 
-    def judged(physnet: str, what: str, finding: Finding) -> Finding:
+    def judged(physnet: str, what: str, finding: CheckResult) -> CheckResult:
         if finding.unanswered_probes is None or (physnet, what) not in answered:
             return finding
         return replace(finding, state=State.BAD, evidence=f"{finding.evidence}, but answers {answered[physnet, what]}")
 
-    def of(gateway: Measurements) -> dict[str, dict[str, Finding]]:
+    def of(gateway: Measurements) -> dict[str, dict[str, CheckResult]]:
         return {
             net: {what: judged(net, what, one) for what, one in all_.items()} for net, all_ in gateway.physnets.items()
         }
@@ -215,9 +215,9 @@ def is_waiting(statuses: HealthStatuses, now_s: float, policy: HealthPolicy) -> 
     )
 
 
-def _relevant_findings(gateway: Measurements, need: Requirements) -> dict[str, Finding]:
+def _relevant_findings(gateway: Measurements, need: Requirements) -> dict[str, CheckResult]:
     """Return the relevant results. If a measurement exists on several physical networks, return the worst."""
-    found: dict[str, Finding] = {}
+    found: dict[str, CheckResult] = {}
     for physnet in sorted(need.physnets) if gateway.is_fresh else ():
         findings = gateway.physnets.get(physnet, {})
         for what in need.measured & findings.keys():
@@ -226,7 +226,7 @@ def _relevant_findings(gateway: Measurements, need: Requirements) -> dict[str, F
     return found
 
 
-def _failing(findings: Mapping[str, Finding]) -> list[str]:
+def _failing(findings: Mapping[str, CheckResult]) -> list[str]:
     return [what for what, finding in findings.items() if finding.state is State.BAD]
 
 
@@ -258,13 +258,13 @@ def _evaluate_all(
 
 
 def _update_timestamps(
-    status: HealthStatus, findings: Mapping[str, Finding], now_s: float, policy: HealthPolicy, *, is_no_worse: bool
+    status: HealthStatus, findings: Mapping[str, CheckResult], now_s: float, policy: HealthPolicy, *, is_no_worse: bool
 ) -> HealthStatus:
     """Record since when each check has failed, and since when an unhealthy gateway has been as good as the others."""
     seen = {what: status.failing_since_s.get(what, now_s) for what in _failing(findings)}
     failures_s = tuple(at_s for at_s in status.failures_s if at_s > now_s - policy.hold_down.memory_s)
     # A measurement that no longer exists (its network was deleted) counts as recovered; an unknown one does not.
-    cause = findings.get(status.cause, Finding(State.OK))
+    cause = findings.get(status.cause, CheckResult(State.OK))
     recovering = not status.is_healthy and bool(findings) and is_no_worse and cause.state is not State.UNKNOWN
     since_s = (now_s if status.recovered_since_s is None else status.recovered_since_s) if recovering else None
     return replace(status, failing_since_s=seen, failures_s=failures_s, recovered_since_s=since_s)
@@ -284,12 +284,12 @@ def _shared_until_s(status: HealthStatus, reported: Findings, need: Requirements
 
 
 def _recover(
-    status: HealthStatus, findings: Mapping[str, Finding], now_s: float, policy: HealthPolicy, *, is_best: bool
+    status: HealthStatus, findings: Mapping[str, CheckResult], now_s: float, policy: HealthPolicy, *, is_best: bool
 ) -> HealthStatus:
     """Mark a gateway healthy after its hold-down, or immediately if all others are worse."""
     if status.is_healthy or not findings:
         return status
-    known = findings.get(status.cause, Finding(State.OK)).state is not State.UNKNOWN
+    known = findings.get(status.cause, CheckResult(State.OK)).state is not State.UNKNOWN
     hold_down_s = policy.hold_down.duration_s(status.failures_s, now_s)
     persistent = status.recovered_since_s is not None and now_s - status.recovered_since_s >= hold_down_s
     if persistent or (is_best and known and OVN_CONTROLLER not in _failing(findings)):
@@ -319,12 +319,12 @@ def _mark_unhealthy(
     return found
 
 
-def _reason(need: Requirements, persistent: Sequence[str], other: Mapping[str, Finding]) -> str:
+def _reason(need: Requirements, persistent: Sequence[str], other: Mapping[str, CheckResult]) -> str:
     """Return the worst failed check that passes on another gateway, or "" if that gateway is no better."""
     bad = _failing(other)
     if OVN_CONTROLLER in bad or _score(need, bad) >= _score(need, persistent):
         return ""
-    better = [what for what in persistent if other.get(what, Finding()).state is State.OK]
+    better = [what for what in persistent if other.get(what, CheckResult()).state is State.OK]
     return min(better, key=lambda what: _order(need, what), default="")
 
 

@@ -11,7 +11,7 @@ import os
 import signal
 from dataclasses import dataclass
 
-from ovenbird.model.reports.facts import Finding, State
+from ovenbird.model.reports.facts import CheckResult, State
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.process.agent_state import repair_pause
 from ovenbird.process.daemons import daemon
@@ -43,12 +43,12 @@ class HangDetector:
         self.spec = spec
         self._last: _CheckState | None = None
 
-    async def check(self) -> Finding:
+    async def check(self) -> CheckResult:
         """Check the daemon once; this takes at most half a second."""
         running = daemon.find(self.spec)
         if running is None:
             self._last = None
-            return Finding(State.BAD, "it is not running")
+            return CheckResult(State.BAD, "it is not running")
         state, ticks = _process(running)
         last = self._last if self._last is not None and self._last.running == running else _CheckState(running, ticks)
         self._last = last
@@ -65,7 +65,7 @@ class HangDetector:
             last.ticks = now
             return self._unresponsive(last, "no response on its control socket", TRIES)
         self._last = _CheckState(running, ticks)
-        return Finding(State.OK)
+        return CheckResult(State.OK)
 
     @property
     def hung(self) -> Running | None:
@@ -97,12 +97,12 @@ class HangDetector:
         return True
 
     @staticmethod
-    def _unresponsive(last: _CheckState, what: str, tries: int) -> Finding:
+    def _unresponsive(last: _CheckState, what: str, tries: int) -> CheckResult:
         if last.idle >= tries:
-            return Finding(State.BAD, f"it is hung: {what}, pid {last.running.pid}")
+            return CheckResult(State.BAD, f"it is hung: {what}, pid {last.running.pid}")
         if last.silent >= MAX_BUSY_CHECKS:
-            return Finding(State.BAD, f"it has been too busy to respond for a long time, pid {last.running.pid}")
-        return Finding(State.UNKNOWN, what)
+            return CheckResult(State.BAD, f"it has been too busy to respond for a long time, pid {last.running.pid}")
+        return CheckResult(State.UNKNOWN, what)
 
 
 def _process(running: Running) -> tuple[str, int]:
