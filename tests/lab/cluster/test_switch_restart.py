@@ -10,6 +10,7 @@ from tests.lab.cluster.site import GATEWAYS, Site
 from tests.lab.cluster.test_failover import STREAMS, flows, outages_ms, traffic
 from tests.waiting import eventually_sync
 
+from ovenbird.process.daemons.supervisor import DAEMON_RETURNED
 from ovenbird_lab.lab.faults import Kill, Partition
 
 pytestmark = pytest.mark.lab
@@ -41,6 +42,23 @@ def test_vswitchd_restarted_by_its_monitor_is_held_and_released(breakable: Site)
         eventually_sync(lambda: " MARK " in node.run(["ovs-appctl", "ovs/route/show"]).stdout, within_s=10)
     print("outages_ms", outages)  # noqa: T201 - `pytest -rP` shows it
     assert all(outage < limit_ms for outage in outages.values()), outages
+
+
+def test_vswitchd_that_is_adopted_before_it_has_a_datapath_accepts_small_fragments(breakable: Site) -> None:
+    """Its monitor restarts it at once, but it creates the datapath only when it has read conf.db."""
+    site, node = breakable, breakable.lab.node(breakable.standby("r1"))
+    if site.facts(node.name)["datapath"] != "netdev":
+        pytest.skip("the kernel datapath has no such limit")
+    database, log = node.daemon("ovsdb-server"), node.logs()["agent"]
+    returns = log.read_text().count(DAEMON_RETURNED)
+    database.signal(signal.SIGSTOP)
+    try:
+        Kill(lab=site.lab, node=node.name, daemon="vswitchd", number_of_signal=signal.SIGSEGV).inject()
+        eventually_sync(lambda: log.read_text().count(DAEMON_RETURNED) > returns, within_s=20, every_s=0.1)
+    finally:
+        database.signal(signal.SIGCONT)
+    status = ["ovs-appctl", "dpctl/ipf-get-status"]
+    eventually_sync(lambda: "min v4 frag size: 400" in node.run(status).stdout, within_s=5)
 
 
 def controller(site: Site, node: str) -> str:

@@ -18,11 +18,14 @@ from ovenbird.plan.chassis.switch import Datapath
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.command import run
 from ovenbird.process.daemons import daemon
+from ovenbird.process.waiting import async_attempts
 
 KEPT = "datapath.kept"
 SMALL_FRAGMENTS_DROPPED = "datapath.small_fragments_dropped"
 MIN_FRAGMENT_BYTES = 400
 """The lowest limit that Open vSwitch accepts. Its default, 1200, drops all fragments of networks with a smaller MTU."""
+CREATION_S, POLL_S = 3.0, 0.05
+"""How long a new ovs-vswitchd may take to create its datapath."""
 KERNEL_MODULE = Path("/sys/module/openvswitch")
 
 _log = logging.getLogger(__name__)
@@ -45,11 +48,20 @@ def remember_datapath(datapath: Datapath, layout: Layout) -> None:
 
 
 async def accept_small_fragments(vswitchd: daemon.DaemonSpec) -> None:
-    """Let the userspace connection tracker reassemble small IPv4 fragments. ovs-vswitchd forgets this on restart."""
-    try:
-        await daemon.appctl(vswitchd, "dpctl/ipf-set-min-frag", "netdev@ovs-netdev", "v4", str(MIN_FRAGMENT_BYTES))
-    except (OvsdbError, OSError) as error:  # not worth keeping the host out of service
-        _log.warning(SMALL_FRAGMENTS_DROPPED, extra={"error": str(error)})
+    """Let the userspace connection tracker reassemble small IPv4 fragments. ovs-vswitchd forgets this on restart.
+
+    One that its monitor has just restarted rejects the command until it has created the datapath.
+    """
+    words = ("dpctl/ipf-set-min-frag", "netdev@ovs-netdev", "v4", str(MIN_FRAGMENT_BYTES))
+    async for _ in async_attempts(CREATION_S, POLL_S):
+        try:
+            await daemon.appctl(vswitchd, *words)
+            return
+        except (OvsdbError, OSError) as error:
+            why = str(error)
+        if daemon.find(vswitchd) is None:
+            break
+    _log.warning(SMALL_FRAGMENTS_DROPPED, extra={"error": why})  # not worth keeping the host out of service
 
 
 def _file(layout: Layout) -> Path:
