@@ -6,6 +6,7 @@ Skipped unless Pacemaker is installed, which scripts/test does. `OVENBIRD_FAILOV
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import time
 from collections.abc import Callable
@@ -23,6 +24,7 @@ from tests.waiting import eventually_sync
 from ovenbird.central.active_backup.promotion import SCORE, STANDING
 from ovenbird.client.client import Client
 from ovenbird.host.chassis.chassis import SWITCH_READY
+from ovenbird.install.system_setup import OCF_AGENT
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird_lab.lab.faults import DiskFull, Fault, Kill, MoveLeader, Partition, PowerOff, StandStill, Stop
 from ovenbird_lab.lab.lab import Lab
@@ -83,6 +85,10 @@ SLOW_RESOURCE = """
 </primitive>
 """
 """Another application's resource, whose start takes longer than the `failure-timeout` of the databases."""
+ACTIVE = "/run/ovenbird/databases-active"
+TAKEOVER_DELAY_S = 6.25
+DETECTION_S = 2.5
+"""Corosync needs longer for its token and consensus timeouts."""
 OUTAGE_LIMIT_S = 5.0
 """Generous for a busy machine, but less than a failover of the databases and the controller."""
 
@@ -190,13 +196,47 @@ def test_host_without_database_servers_does_not_delay_a_failover_and_is_a_standb
     eventually_sync(lambda: f"Unpromoted {broken.name}" in resources(survivor), within_s=10, every_s=1)
 
 
+@pytest.mark.topology(Topology.of(THREE_HOSTS))
+def test_takeover_delay_runs_while_pacemaker_is_slow_to_schedule_the_promotion(lab: Lab) -> None:
+    first = eventually_sync(lambda: active(lab), within_s=60, every_s=1)
+    survivors = [node for name, node in lab.nodes.items() if name != first]
+    assert survivors[0].run(["crm_attribute", "--name=transition-delay", "--update=3s"]).ok
+    scheduled = re.compile(f"Promot(ing|ed) ({'|'.join(node.name for node in survivors)})")
+    off_s = time.monotonic()
+    PowerOff(lab=lab, node=first, limit_s=120).inject()
+    scheduled_s = time_of(lambda: scheduled.search(resources(survivors[0])))
+    promoted_s = time_of(lambda: any(Host(node).path(ACTIVE).exists() for node in survivors))
+    assert off_s + DETECTION_S + TAKEOVER_DELAY_S < promoted_s < scheduled_s + TAKEOVER_DELAY_S - 1
+
+
+@pytest.mark.topology(Topology.of(THREE_HOSTS))
+def test_takeover_delay_does_not_run_without_a_quorum(lab: Lab) -> None:
+    """The test takes Pacemaker's part. As after a late vote of a witness, the quorum returns without a new ring."""
+    first = eventually_sync(lambda: active(lab), within_s=60, every_s=1)
+    other, survivor = (node for name, node in lab.nodes.items() if name != first)
+    assert survivor.run(["crm_attribute", "--name=maintenance-mode", "--update=true"]).ok
+    for name in (first, other.name):
+        PowerOff(lab=lab, node=name, limit_s=120).inject()
+    lost_s = time_of(lambda: survivor.run(["crm_node", "--quorum"]).stdout.strip() == "0")
+    quorate_s = time_of(lambda: time.monotonic() - lost_s > TAKEOVER_DELAY_S)
+    assert survivor.run(["corosync-quorumtool", "-e", "1"]).ok
+    assert survivor.run(["env", f"OCF_RESKEY_CRM_meta_on_node={survivor.name}", str(OCF_AGENT), "promote"]).ok
+    assert time.monotonic() - quorate_s > TAKEOVER_DELAY_S
+
+
+def time_of(condition: Callable[[], object]) -> float:
+    """Wait for a condition, and return the time at which it was first seen."""
+    eventually_sync(condition, within_s=60, every_s=0.1)
+    return time.monotonic()
+
+
 @pytest.mark.topology(Topology.of(TWO_HOSTS))
 def test_host_that_demotes_itself_while_pacemaker_is_busy_for_over_a_minute_is_replaced(lab: Lab) -> None:
     node = lab.nodes[eventually_sync(lambda: active(lab), within_s=60, every_s=1)]
     assert node.run(["cibadmin", "--create", "--scope", "resources", "--xml-text", SLOW_RESOURCE]).ok
     eventually_sync(lambda: "Starting" in resources(node), within_s=30, every_s=0.5)
     assert node.run(["nft", "flush", "set", "inet", "ovenbird_lease", "held"]).ok
-    eventually_sync(lambda: not Host(node).path("/run/ovenbird/databases-active").exists(), within_s=10)
+    eventually_sync(lambda: not Host(node).path(ACTIVE).exists(), within_s=10)
     successor = lab.nodes[eventually_sync(lambda: active(lab), within_s=120, every_s=1)]
     eventually_sync(lambda: lab.spec.address in Host(successor).local_addresses(), within_s=10)
 
