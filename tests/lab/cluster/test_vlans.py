@@ -100,7 +100,7 @@ def test_full_size_frames_pass_everywhere_without_a_tunnel(racks: Site) -> None:
 
 def test_routed_traffic_between_hosts_uses_the_chassis_mac(racks: Site) -> None:
     web1 = vm(racks, "rack-web1")
-    eventually_sync(lambda: ping(web1, DB1), within_s=30)
+    eventually_sync(lambda: ping(web1, DB1) and ping(web1, WEB2), within_s=30)  # the switches learn from the replies
     with (
         racks.capture("outside", "eth0", "icmp or (vlan and icmp)") as flooded,
         racks.capture("n2", "eth1", "vlan and icmp") as seen,
