@@ -36,6 +36,7 @@ from tests.waiting import eventually_sync
 
 from ovenbird.host.wire.neighbor_flows import BINDING_TABLE, COOKIE, LEASE_S, LOCAL_COOKIE, SHARED_COOKIE
 from ovenbird.plan.chassis.neighbors import LIFETIME_S, REPEAT_S
+from ovenbird.process.system.reserve import BLOCK_BYTES, MIN_BYTES
 from ovenbird_lab.lab.faults import DiskFull, Kill, Partition, PowerOff
 from ovenbird_lab.lab.faults.daemons import control_socket
 from ovenbird_lab.lab.lab import Lab
@@ -385,6 +386,20 @@ def _move_conf_db_to_var_lib(site: Site, node: Node) -> None:
     node.run(["sh", "-ec", f"{script}; sync -f /var/lib"]).checked(subject="conf.db")
     reboot(site, node.name)
     site.settled()
+
+
+def _has_reserve(node: Node) -> bool:
+    shown = node.run(["stat", "--dereference", "--format=%b %s", "/etc/openvswitch/conf.db"]).stdout
+    blocks, size = map(int, shown.split())
+    return blocks * BLOCK_BYTES - size >= MIN_BYTES
+
+
+def test_reserve_of_conf_db_is_refilled_soon_after_ovsdb_server_has_freed_it(whole: Site) -> None:
+    """A compaction frees it, and so does the first write after a start."""
+    node = whole.lab.node("n2")
+    for _ in range(3):
+        node.run(["ovs-appctl", "--target=ovsdb-server", "ovsdb-server/compact"]).checked(subject="conf.db")
+        eventually_sync(lambda: _has_reserve(node), within_s=2)
 
 
 @pytest.mark.topology(Topology.of(_CENTRAL_GATEWAYS, prepare=SMALL.prepare))

@@ -77,7 +77,7 @@ SB_TIMEOUT_S = 30.0
 SB_POLL_S = 0.1
 SETTLE_TIMEOUT_S = 30.0
 FILTER_POLL_S = 2.0
-RESERVE_POLL_S = 10.0
+RESERVE_POLL_S = 1.0
 REPAIR_PAUSE_S = 1.0
 """Minimum interval between repairs, so that a conflict with another writer does not become a busy loop."""
 

@@ -26,7 +26,7 @@ _log = logging.getLogger(__name__)
 
 
 class Reserve:
-    """The reserve of one file. Writes consume it, and compaction creates a new file that has none."""
+    """The reserve of one file. Writes consume it. A compaction frees it, and so does a server's first write."""
 
     def __init__(self, file: Path) -> None:
         self._file = file
