@@ -43,6 +43,7 @@ OVERLAP_S = 1.0
 """A host cannot lose the active role and regain it within this time, so a shorter gap means that both were active."""
 KEEPALIVE_S = 30
 NB_PORT = 6641
+_TIMEOUT_S = 0.5
 _KEYS = "/etc/ovenbird/tls"
 _NEW_NET = 0x40000000  # CLONE_NEWNET, setns(2)
 _CHANGE = {"op": "mutate", "table": "NB_Global", "where": [], "mutations": [["nb_cfg", "+=", 0]]}
@@ -123,7 +124,8 @@ def await_change(machine: MonitoredHost, address: str, *, is_encrypted: bool = T
     """Send writes from a machine to an address until one is acknowledged, and return that time."""
 
     def taken() -> bool:
-        with suppress(OSError), _connect(machine, address, is_encrypted=is_encrypted) as connection:
+        # The machine accepts at once if it has the address. Waiting for an earlier SYN would add to the result.
+        with suppress(OSError), _connect(machine, address, is_encrypted=is_encrypted, syn_s=0.01) as connection:
             connection.sendall(_REQUEST)
             return b'"count"' in connection.recv(65536)
         return False
@@ -136,13 +138,16 @@ def await_change(machine: MonitoredHost, address: str, *, is_encrypted: bool = T
         return thread.submit(tried).result()
 
 
-def _connect(machine: MonitoredHost, address: str, *, is_encrypted: bool = True) -> socket.socket:
+def _connect(
+    machine: MonitoredHost, address: str, *, is_encrypted: bool = True, syn_s: float = _TIMEOUT_S
+) -> socket.socket:
     """Connect from the machine's network namespace, without using its processes, which may be frozen."""
     process = machine.path("").parent
     with Path(process, "ns", "net").open() as namespace:
         if _LIBC.setns(namespace.fileno(), _NEW_NET):
             raise OSError(ctypes.get_errno(), "setns")
-    plain = socket.create_connection((address, NB_PORT), timeout=0.5)
+    plain = socket.create_connection((address, NB_PORT), timeout=syn_s)
+    plain.settimeout(_TIMEOUT_S)
     # An expired lease can drop the server's FIN. Probe only when any late response would have arrived.
     plain.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_S)
