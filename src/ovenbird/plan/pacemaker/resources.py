@@ -44,7 +44,8 @@ DATABASE_META = {"failure-timeout": "60s", "priority": "1", "resource-stickiness
 CLONE_META = {"promotable": "true", "promoted-max": "1", "interleave": "true"}
 ADDRESS_META = {"failure-timeout": "60s"}
 
-PROPERTIES = {"no-quorum-policy": "stop", "stonith-enabled": "false"}
+# Without a delay, a new DC can find its own CIB updates pending, and then sleeps for a second before the failover.
+PROPERTIES = {"no-quorum-policy": "stop", "stonith-enabled": "false", "transition-delay": "100ms"}
 """Default cluster properties of a Pacemaker that runs only Ovenbird. Values set by operators are kept."""
 
 
