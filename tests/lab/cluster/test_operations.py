@@ -32,7 +32,8 @@ def newest(node: Node) -> dict[str, Any]:
 @contextmanager
 def held_halfway(executor: Node, target: Node, words: tuple[str, ...]) -> Iterator[subprocess.Popen[bytes]]:
     """Start an operation, and keep it waiting for its target by suspending that host's agent."""
-    earlier, agent = newest(executor)["id"], target.daemon("agent")
+    earlier = eventually_sync(lambda: newest(executor), within_s=10)["id"]  # its agent may have just been restarted
+    agent = target.daemon("agent")
     agent.signal(signal.SIGSTOP)
     command = executor.popen(["ovenbird", *words, target.name], start_new_session=True, stderr=subprocess.DEVNULL)
     try:
