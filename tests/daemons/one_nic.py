@@ -82,6 +82,10 @@ class OneNic:
         """Run ovs-vsctl."""
         return sh(f"ovs-vsctl --timeout=20 --db={self.layout.ovs_socket} {words}").strip()
 
+    def appctl(self, words: str) -> str:
+        """Send a command to ovs-vswitchd."""
+        return sh(f"OVS_RUNDIR={self.layout.ovs_run} ovs-appctl --timeout=20 {words}")
+
     def plug(self) -> None:
         """Create the links and bridges."""
         for number, mac in enumerate((MAC, "02:00:00:00:01:02")):
@@ -134,8 +138,7 @@ def one_nic(root: Path) -> Iterator[OneNic]:
         eventually_sync(lambda: Path(f"/proc/{far}/comm").read_text() == "sleep\n", within_s=20, every_s=0.01)
         host = OneNic(layout, far)
         host.vsctl("--retry --no-wait init")
-        stack.enter_context(
-            _process("ovs-vswitchd", "-vconsole:off", "--disable-system", layout.ovs_socket, rundir=run)
-        )
+        switch = ("ovs-vswitchd", "-vconsole:off", f"--pidfile={run}/ovs-vswitchd.pid", "--disable-system")
+        stack.enter_context(_process(*switch, layout.ovs_socket, rundir=run))
         host.plug()
         yield host

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
+import select
 import shutil
 import socket
+import sys
 import tempfile
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -199,6 +202,41 @@ async def test_configuration_added_later_by_the_network_manager_is_moved_too(hos
     host.vsctl(f"add-br br-ext -- set Bridge br-ext datapath_type=netdev other_config:hwaddr={MAC}")
     await addresses.place_own(lambda: None)
     assert ip_state() == moved, "a recreated bridge gets the whole configuration"
+
+
+@pytest.mark.long
+async def test_no_traffic_stays_blocked_after_the_address_was_on_the_interface_again(host: OneNic) -> None:
+    """A network manager puts it there when the carrier returns. Each IP protocol has a datapath flow of its own."""
+    protocols = range(150, 200)
+
+    def send(address: str, *numbers: int) -> None:
+        script = f"for each in {numbers}: socket(AF_INET, SOCK_RAW, each).sendto(bytes(8), ({address!r}, 0))"
+        host.far(f'{sys.executable} -Sc "from socket import *\n{script}"')
+
+    def dropping_flows() -> int:
+        return len(re.findall(r"in_port\(eth0\).*ipv4.*actions:drop", host.appctl("dpctl/dump-flows --names")))
+
+    def all_arrive() -> bool:
+        send(ADDRESS, *protocols)
+        return answers(GATEWAY) and len(select.select(receivers, [], [], 0)[0]) == len(receivers)
+
+    sh(PLAIN)
+    async with running(await host.agent()) as addresses:
+        host.vsctl("set Open_vSwitch . other_config:max-idle=600000")  # as if the peers kept sending
+        tunnel = f"type=geneve options:remote_ip={GATEWAY} bfd:enable=true"
+        host.vsctl(f"add-port br-ext tunnel -- set Interface tunnel {tunnel}")
+    host.far(f"ip neighbour replace {ADDRESS} lladdr {MAC} dev far0")
+    host.far("ip neighbour replace 10.0.0.9 lladdr 02:00:00:00:00:09 dev far0")
+    host.appctl("revalidator/purge")
+    send("10.0.0.9", 149)  # the widest mask comes first in lookups
+    send(ADDRESS, *protocols)
+    sh(f"ip address add {ADDRESS}/24 dev eth0")
+    await eventually(lambda: dropping_flows() >= len(protocols), within_s=10)
+    send(ADDRESS, 149)  # its flow overlaps the others
+    with ExitStack() as stack:
+        async with running(addresses):
+            receivers = [stack.enter_context(socket.socket(type=socket.SOCK_RAW, proto=each)) for each in protocols]
+            await eventually(all_arrive, within_s=5)
 
 
 @pytest.mark.long

@@ -182,10 +182,11 @@ class AddressMove:
         return True
 
     async def _purge_datapath_flows(self) -> None:
-        """Delete the flows that were cached before the bridge had its address.
+        """Delete the flows that were cached while the interface was a port and had an address.
 
-        A precaution: Open vSwitch 3.1.0 can apply a change to an overlapping flow (upstream fix: 21410ff800cc), and a
-        wrong flow stays for as long as packets match it.
+        Tunnel packets then enter the bridge at that port, so it learns the host's MAC address there and drops frames
+        for it. In Open vSwitch 3.1.0, a flow that overlaps another can keep that `drop` for as long as packets match it
+        (upstream fix: 21410ff800cc).
         """
         with suppress(OvsdbError, OSError):  # a restarted ovs-vswitchd has no flows
             await daemon.appctl(vswitchd(self._layout, Datapath.NETDEV), "revalidator/purge")
@@ -247,9 +248,10 @@ class AddressMove:
             ]
         )
         await self._verify(moved, errors)
-        await _run_all(
-            list(plan.removals(fresh, self.interface))
-        )  # last, because an item that the bridge rejects may not be restorable
+        # Last, because an item that the bridge rejects may not be restorable.
+        await _run_all(list(plan.removals(fresh, self.interface)))
+        if self._in_userspace and plan.movable(fresh) and not self.is_pending:  # otherwise, `confirm` does it
+            await self._purge_datapath_flows()
         await link_services.after_move(self.interface, moved.bridge, self._layout)
         if addresses := plan.addresses_of(added):
             _log.info(UNDERLAY_MOVED, extra={"interface": self.interface, "to": moved.bridge, "addresses": addresses})
