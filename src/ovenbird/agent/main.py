@@ -10,7 +10,6 @@ import asyncio
 import importlib
 import logging
 import os
-import signal
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import nullcontext
@@ -97,17 +96,13 @@ class Agent:
         self._certificate: CertificateRenewer | None = None
         self.encryption: TlsEnrollment | None = None
 
-    async def run(self) -> ExitReason:
-        """Run until SIGTERM or SIGINT, or until the cluster configuration changes.
+    async def run(self, ended: asyncio.Event) -> ExitReason:
+        """Run until `ended` is set, or until the cluster configuration changes.
 
         Raises `Refused` if this host does not match the configuration.
         """
         began = time.monotonic()
         cpu_priority.set_session_niceness(os.getpid(), cpu_priority.AGENT)
-        ended = asyncio.Event()
-        loop = asyncio.get_running_loop()
-        for number in (signal.SIGTERM, signal.SIGINT):
-            loop.add_signal_handler(number, ended.set)
         try:
             await check_address(self._cluster, self._host, self._layout.state_dir / "underlay.json")
         except Refused as error:

@@ -1,4 +1,4 @@
-"""The agent as a process: its log format, its event loop, and systemd's watchdog."""
+"""The agent as a process: its log format, its event loop, its signals, and systemd's watchdog."""
 
 from __future__ import annotations
 
@@ -9,12 +9,13 @@ import logging
 import math
 import os
 import random
+import signal
 import socket
 import sys
 from collections.abc import Callable, Coroutine, Mapping
 from contextvars import Context
 from datetime import UTC, datetime
-from typing import Any, TypeVar
+from typing import Any, Self, TypeVar
 
 _STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 
@@ -65,6 +66,35 @@ class CoalescingLoop(asyncio.SelectorEventLoop):
         if delay >= LONG_S:
             when_s = self._phase_s + TICK_S * math.ceil((when_s - EARLY_S - self._phase_s) / TICK_S)
         return self.call_at(when_s, callback, *args, context=context)
+
+
+class StopSignals:
+    """Catches SIGTERM and SIGINT across event loops. A loop's own handler loses a signal when that loop closes."""
+
+    def __init__(self) -> None:
+        self.has_received = False
+        self._notify: Callable[[], object] = lambda: None
+
+    def __enter__(self) -> Self:
+        self._previous = {number: signal.signal(number, self._receive) for number in (signal.SIGTERM, signal.SIGINT)}
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        for number, handler in self._previous.items():
+            signal.signal(number, handler)
+
+    def event(self, loop: asyncio.AbstractEventLoop) -> asyncio.Event:
+        """Return an event for this loop that a signal sets, even an earlier one."""
+        received = asyncio.Event()
+        self._notify = lambda: loop.call_soon_threadsafe(received.set)
+        if self.has_received:
+            received.set()
+        return received
+
+    def _receive(self, *_: object) -> None:
+        self.has_received = True
+        with contextlib.suppress(RuntimeError):  # the loop is closed
+            self._notify()
 
 
 # Sends systemd watchdog keep-alives (sd_notify(3)), so that systemd restarts an agent whose event loop hangs.

@@ -37,7 +37,7 @@ def agent(cluster_file: Path | None, node: str, root: Path, verbose: bool) -> No
     from ovenbird.agent.hosts.removal import leave
     from ovenbird.agent.identity import agent_lock, find_host, node_name
     from ovenbird.agent.main import Agent, ExitReason
-    from ovenbird.agent.runtime import CoalescingLoop, run_with_watchdog, start_logging
+    from ovenbird.agent.runtime import CoalescingLoop, StopSignals, run_with_watchdog, start_logging
     from ovenbird.model.layout import Layout
     from ovenbird.process.daemons.pidfd import require_pidfd
     from ovenbird.process.system.keys import restrict_old_files
@@ -56,15 +56,17 @@ def agent(cluster_file: Path | None, node: str, root: Path, verbose: bool) -> No
     for warning in config.warnings:
         logging.getLogger(__name__).warning("cluster_file.warning", extra={"problem": warning.render()})
 
-    def run_once() -> ExitReason:
+    def run_once(signals: StopSignals) -> ExitReason:
         host = find_host(config.cluster, name)
         with asyncio.Runner(loop_factory=CoalescingLoop if host.is_compute_only else None) as runner:
-            return runner.run(run_with_watchdog(Agent(config.cluster, host, layout).run()))
+            ended = signals.event(runner.get_loop())
+            return runner.run(run_with_watchdog(Agent(config.cluster, host, layout).run(ended)))
 
     with agent_lock(layout.agent_pidfile):
-        while (reason := run_once()) is ExitReason.CONFIG_CHANGED:
-            config = read_cluster_config(layout, cluster_file)
-        if reason is not ExitReason.REQUESTED:
+        with StopSignals() as signals:
+            while (reason := run_once(signals)) is ExitReason.CONFIG_CHANGED and not signals.has_received:
+                config = read_cluster_config(layout, cluster_file)
+        if reason in (ExitReason.HOST_REMOVED, ExitReason.INSTALLATION_REMOVED) and not signals.has_received:
             config = read_cluster_config(layout, cluster_file)  # with the changes that were applied in place
             host, deletes_rows = find_host(config.cluster, name), reason is ExitReason.HOST_REMOVED
             asyncio.run(run_with_watchdog(leave(config.cluster, host, layout, deletes_rows=deletes_rows)))
