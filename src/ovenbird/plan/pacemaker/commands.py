@@ -23,7 +23,7 @@ def pcs(site: Site, *, agent: str = r.AGENT, alone: bool) -> list[str]:
             ["constraint", "order", "promote", r.CLONE, "then", "start", r.ADDRESS, f"id={r.AFTER_ACTIVE}"],
         ]
     if alone:
-        words.append(["property", "set", *_settings(r.PROPERTIES)])
+        words.append(["property", "set", *_settings(r.PROPERTIES), "--force"])  # only pcs rejects the unit ms
     return [shlex.join(["pcs", *each]) for each in words]
 
 
