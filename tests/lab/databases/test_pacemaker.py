@@ -242,6 +242,36 @@ def test_host_that_demotes_itself_while_pacemaker_is_busy_for_over_a_minute_is_r
 
 
 @pytest.mark.topology(Topology.of(TWO_HOSTS))
+def test_pacemaker_does_not_stall_when_a_replaced_host_thaws(lab: Lab) -> None:
+    """Whichever host wins the elections, in one of three rounds another DC has started the thawed host's monitor."""
+
+    def freeze_until_replaced(former: Node, successor: Node) -> None:
+        fault = StandStill(lab=lab, node=former.name, limit_s=120)
+        fault.inject()
+        eventually_sync(lambda: f"Started {successor.name}" in resources(successor), within_s=30, every_s=0.5)
+        lease = ["nft", "get", "element", "inet", "ovenbird_lease", "held", "{ tcp }"]
+        eventually_sync(lambda: not former.run(lease).ok, within_s=10, every_s=0.5)
+        fault.heal()
+        settled = (f"Unpromoted {former.name}", f"Promoted {successor.name}", f"Started {successor.name}")
+        eventually_sync(lambda: all(map(resources(successor).count, settled)), within_s=15, every_s=1)
+
+    for _ in range(3):
+        first = eventually_sync(lambda: active(lab), within_s=60, every_s=1)
+        freeze_until_replaced(lab.nodes[first], next(node for name, node in lab.nodes.items() if name != first))
+
+
+@pytest.mark.topology(Topology.of(TWO_HOSTS))
+def test_only_host_is_promoted_again_before_its_failure_expires(lab: Lab) -> None:
+    node = lab.nodes[eventually_sync(lambda: active(lab), within_s=60, every_s=1)]
+    (standby,) = set(lab.nodes) - {node.name}
+    PowerOff(lab=lab, node=standby, limit_s=300).inject()
+    eventually_sync(lambda: standby not in Host(node).path("/var/lib/ovenbird/term").read_text(), within_s=60)
+    assert node.run(["nft", "flush", "set", "inet", "ovenbird_lease", "held"]).ok
+    eventually_sync(lambda: not Host(node).path(ACTIVE).exists(), within_s=10)
+    eventually_sync(Host(node).path(ACTIVE).exists, within_s=8)
+
+
+@pytest.mark.topology(Topology.of(TWO_HOSTS))
 def test_hosts_can_be_promoted_again_after_pacemaker_has_lost_their_attributes(lab: Lab) -> None:
     """A peer deletes them from the CIB after a loss of membership, even if the host is already back."""
     node = lab.nodes[eventually_sync(lambda: active(lab), within_s=60, every_s=1)]
