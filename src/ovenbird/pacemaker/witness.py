@@ -31,6 +31,7 @@ _QNETD_PACKAGE, _QDEVICE_PACKAGE = "corosync-qnetd", "corosync-qdevice"
 """Package names."""
 _WITNESS = Path("/etc/corosync/qnetd/nssdb")
 _DEVICE = Path("/etc/corosync/qdevice/net/nssdb")
+_EXPORTED = _DEVICE / "qdevice-net-node.p12"
 _STEP_S = 60.0
 _TOOL = "corosync-qdevice-net-certutil"
 
@@ -61,7 +62,7 @@ async def create_request(authority: str, cluster: str) -> str:
 
 async def import_certificate(shared: SharedSecrets, address: str, authority: str, certificate: str) -> SharedSecrets:
     """Import the certificate on the host that created the request, and return the secrets for all central hosts."""
-    proof = await _run_for_file(_TOOL, "-M", _DEVICE / "qdevice-net-node.p12", certificate)
+    proof = await _run_for_file(_TOOL, "-M", _EXPORTED, certificate)
     return replace(shared, witness=address, authority=authority, proof=proof)
 
 
@@ -71,8 +72,11 @@ async def install_credentials(shared: SharedSecrets) -> None:
     if done.exists() and done.read_text("ascii") == mark:
         return
     await run("systemctl", "stop", DEVICE, timeout_s=_STEP_S)
-    await _trust(shared.authority)
-    await _run_with_input(_TOOL, "-m", base64.b64decode(shared.proof))
+    credentials = base64.b64decode(shared.proof)
+    # The host that exported them has them. An import takes seconds of CPU time, and a joining host waits for it.
+    if not _EXPORTED.exists() or _EXPORTED.read_bytes() != credentials:
+        await _trust(shared.authority)
+        await _run_with_input(_TOOL, "-m", credentials)
     write_atomically(done, mark)
 
 
