@@ -121,17 +121,20 @@ class Trio:
     def no_packet_loss(self, workload: str = "vm1", address: str = "192.168.2.13", *, but: int = 1) -> Iterator[None]:
         """Send ten pings a second during the block, and check that at most `but` of them are lost."""
         machine = self.machines[WORKLOADS[workload]]
-        command = f"ip netns exec {workload} ping -q -i 0.1 {address} > /run/sent 2>&1 & echo $!"
+        command = f"ip netns exec {workload} ping -D -O -i 0.1 {address} > /run/sent 2>&1 & echo $!"
         pid = machine.do("sh", "-c", command).strip()
         yield
         machine.do("kill", "-INT", pid)
         counts = r"(\d+) packets transmitted, (\d+) received"
-        eventually_sync(lambda: re.search(counts, machine.do("cat", "/run/sent")), within_s=10)
-        found = re.search(counts, machine.do("cat", "/run/sent"))
+        found = eventually_sync(lambda: re.search(counts, machine.do("cat", "/run/sent")), within_s=10)
         assert found is not None
         sent, received = map(int, found.groups())
         assert sent > 10
-        assert sent - received <= but, f"{sent - received} of {sent} packets were lost"  # the last one may be in flight
+        late = re.findall(r"\[(\S+)\] no answer yet for (icmp_seq=\d+)", found.string)
+        lost_s = {int(float(at_s)) for at_s, sequence in late if f"{sequence} ttl" not in found.string}
+        times = " ".join(time.strftime("%T", time.gmtime(at_s)) for at_s in sorted(lost_s))
+        message = f"{sent - received} of {sent} pings from {workload} to {address} were lost, at {times} UTC"
+        assert sent - received <= but, message  # the last one may be in flight
 
     def daemons(self, machine: Machine) -> dict[str, str]:
         """Return the program name of each OVS, OVN and BIRD process on a machine, by pid."""
