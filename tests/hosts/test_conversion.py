@@ -14,6 +14,7 @@ from tests.hosts.trio import Trio
 from tests.hosts.wires import OUTSIDE, UNDERLAY, Wires
 from tests.waiting import eventually_sync
 
+from ovenbird.host.chassis.southbound import COPY_LEFT
 from ovenbird.model.cluster import JOIN_PORT
 
 pytestmark = [pytest.mark.lab, pytest.mark.pacemaker, pytest.mark.timeout(3600)]
@@ -71,6 +72,8 @@ def test_databases_are_converted_to_active_backup_and_back(site: Trio) -> None:
             first.do("systemctl", "kill", "--kill-who=main", "--signal=KILL", "ovenbird")
             waits = "waiting for Corosync to start on h2 or h3"
             eventually_sync(lambda: waits in first.run("ovenbird", "status").stdout, within_s=300, every_s=2)
+            for gateway in site.all:  # without a copy of SB, it could neither fail over nor keep its next hops
+                assert COPY_LEFT in gateway.do("journalctl", "--unit=ovenbird", "--no-pager")
             first.do("ovn-nbctl", "--timeout=30", "set", "NB_Global", ".", "external_ids:test=written")
         first.do(*to_backups, timeout_s=CHANGE_S)  # joins the operation, which the restarted agent has resumed
     site.await_healthy()

@@ -13,7 +13,12 @@ def seen(path: Path = Path.MEMBERS, **known: object) -> SouthboundState:
 
 
 def test_working_members_are_kept() -> None:
-    assert next_step(seen(members=True, relay_filled=True, has_old_copy=True)) is Step.STAY
+    assert next_step(seen(members=True, relay_filled=True)) is Step.STAY
+
+
+def test_unused_copy_is_kept_until_the_relay_has_current_data() -> None:
+    assert next_step(seen(members=True, has_old_copy=True)) is Step.STAY
+    assert next_step(seen(members=True, relay_filled=True, has_old_copy=True)) is Step.DISCARD_COPY
 
 
 def test_short_loss_of_the_members_causes_no_switch() -> None:

@@ -219,8 +219,14 @@ class Southbound:
 
     async def _run_relay(self, members: Client) -> None:
         """Start the relay once a member responds. A relay that finds no member reconnects with a growing backoff."""
-        if daemon.find(self._relay.spec) is None:
+        if (running := daemon.find(self._relay.spec)) is None:
             await members.session_after(None)
+        elif self._cluster.is_active_backup and self.on_members and not daemon.matches_spec(self._relay.spec, running):
+            # The restart empties it, and after a conversion, SB is unavailable until Pacemaker has started.
+            try:
+                await self._make_copy()
+            except (OvenbirdError, OvsdbError, OSError) as error:
+                _log.error(COPY_FAILED, extra={"error": str(error)})
         await self._relay.run()
 
     async def _step(self, group: asyncio.TaskGroup, client: Client) -> None:
@@ -243,8 +249,8 @@ class Southbound:
                     await self._serve_copy(group)
                 case Step.LEAVE_COPY:
                     await self._leave_copy()
-                case Step.STAY:
-                    pass
+                case Step.DISCARD_COPY:
+                    self._discard_copy()
         except (OvenbirdError, OvsdbError, TimeoutError) as error:
             _log.error(COPY_FAILED, extra={"error": str(error)})
             await asyncio.sleep(RETRY_S)
@@ -325,11 +331,14 @@ class Southbound:
             await asyncio.gather(self._copy_task, return_exceptions=True)
             self._copy_task = None
         await self._copy.retire()
+        self._discard_copy()
+        _log.info(COPY_LEFT)
+
+    def _discard_copy(self) -> None:
         self._layout.southbound_copy_served.unlink(missing_ok=True)
         file = self._layout.southbound_copy_file
         with contextlib.suppress(FileNotFoundError):
             rename(file, file.with_suffix(".last"))
-        _log.info(COPY_LEFT)
 
     def _switch_to(self, path: Path) -> None:
         self._path = path

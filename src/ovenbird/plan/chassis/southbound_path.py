@@ -38,6 +38,8 @@ class Step(Enum):
     SERVE_OLD_COPY = "serve old copy"
     """Serve the existing copy, because this host or its agent restarted while the central hosts were unreachable."""
     LEAVE_COPY = "leave copy"
+    DISCARD_COPY = "discard copy"
+    """Set aside a copy that was not needed, so that it is not served in a later outage."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,7 +64,7 @@ def next_step(seen: SouthboundState) -> Step:
     if seen.path is Path.COPY:
         return Step.LEAVE_COPY if seen.members and seen.for_s >= BACK_S and not seen.needs_copy else Step.STAY
     if not seen.needs_copy and (seen.members or seen.for_s < LOST_S):
-        return Step.STAY
+        return Step.DISCARD_COPY if seen.members and seen.relay_filled and seen.has_old_copy else Step.STAY
     if seen.relay_filled:
         return Step.TAKE_COPY
     return Step.SERVE_OLD_COPY if seen.has_old_copy else Step.STAY
