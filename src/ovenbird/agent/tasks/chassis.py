@@ -18,6 +18,7 @@ from ovenbird.host.conntrack.table import Conntrack
 from ovenbird.host.switch.link import possible_uplinks, watch_links
 from ovenbird.host.switch.uplinks import in_other_bridges
 from ovenbird.host.tunnels.checks import TunnelProbes
+from ovenbird.host.tunnels.next_hops import correct_tunnel_neighbors
 from ovenbird.host.workloads.attachments import Attachments
 from ovenbird.host.workloads.bridged_redirect import restore_bridged_redirects
 from ovenbird.host.workloads.declared_port import ObjectWatch
@@ -78,7 +79,10 @@ def workload_section(
 def tunnel_section(cluster: Cluster, host: Host, layout: Layout, chassis: Chassis) -> Section:
     """Return the tasks and their report."""
     probes = TunnelProbes(host, chassis, layout, cluster.underlay_mtu)
-    return Section({"tunnel-probes": probes.run}, lambda facts: replace(facts, tunnels=probes.report()))
+    return Section(
+        {"tunnel-probes": probes.run, "silent-tunnels": lambda: correct_tunnel_neighbors(chassis, probes.is_silent)},
+        lambda facts: replace(facts, tunnels=probes.report()),
+    )
 
 
 async def follow_changes(southbound: Client, layout: Layout, chassis: Chassis) -> None:

@@ -38,7 +38,7 @@ from ovenbird.host.switch.link import (
     replaced_interfaces,
 )
 from ovenbird.host.switch.rebuilt import has_sb_global
-from ovenbird.host.switch.underlay import interfaces_with_address
+from ovenbird.host.switch.underlay import announce_address, interfaces_with_address
 from ovenbird.model.cluster import INTEGRATION_BRIDGE, Cluster, Database, Host, Role
 from ovenbird.model.layout import Layout
 from ovenbird.model.lenient_json import NOT_KNOWN
@@ -289,11 +289,14 @@ class Chassis:
                 if interface_indexes(self._host.uplinks.values()) != self._uplinks:
                     await self._set_links_up()
                 is_changed = changes.has_changed()
-                await provider_ports.reconcile(is_filtered=not is_changed)
+                has_answered_arp = await provider_ports.reconcile(is_filtered=not is_changed)
                 if self.datapath is Datapath.NETDEV:
                     if is_changed and (lost := await keep_in_userspace(*filter(has_interface, self._taken()))):
                         _log.warning(FILTER_RESTORED, extra={"interfaces": lost})
+                        has_answered_arp = True
                     await self._reopen_ports(replaced_interfaces(self._taken()))
+                if has_answered_arp:
+                    await announce_address(self._host.address)
                 await asyncio.sleep(FILTER_POLL_S)
 
     def _taken(self) -> Iterator[str]:
@@ -428,6 +431,8 @@ class Chassis:
     async def _set_links_up(self) -> None:
         # The health checks report a missing uplink. It must not keep the rest of the host out of service.
         uplinks = interface_indexes(self._host.uplinks.values())
+        if uplinks != self._uplinks:
+            await announce_address(self._host.address)
         up = [*map(self._host.bridge, self.addresses.host.physnets), *uplinks]
         if up:
             await run("ip", "-batch", "-", stdin="".join(f"link set {name} up\n" for name in up))

@@ -32,21 +32,23 @@ class ProviderPorts:
         self._closed: tuple[str, ...] | None = None
         self._table = ManagedTable("inet", "ovenbird")
 
-    async def reconcile(self, *, is_filtered: bool) -> None:
-        """Filter the bridges that have no address. Raises `OvenbirdError`.
+    async def reconcile(self, *, is_filtered: bool) -> bool:
+        """Filter the bridges that have no address, and return whether one had answered ARP. Raises `OvenbirdError`.
 
         `is_filtered` means that the nftables ruleset has not changed since the last call.
         """
         closed = tuple(name for name in self._bridges if not _has_address(name, self._own))
+        has_answered = False
         for name in closed:
             setting = Path(ARP_IGNORE.format(name))
             with suppress(FileNotFoundError):  # ovs-vswitchd is down; it recreates userspace ports when it starts
                 if setting.read_text(encoding="ascii").strip() == "0":
                     setting.write_text("1\n", encoding="ascii")
-        if not self._bridges or (is_filtered and closed == self._closed):
-            return
-        await self._table.ensure(_chains(closed))
-        self._closed = closed
+                    has_answered = True
+        if self._bridges and not (is_filtered and closed == self._closed):
+            await self._table.ensure(_chains(closed))
+            self._closed = closed
+        return has_answered
 
 
 def _chains(bridges: Iterable[str]) -> str:

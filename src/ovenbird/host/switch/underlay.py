@@ -8,12 +8,14 @@ from __future__ import annotations
 import json
 import logging
 from collections.abc import Mapping, Sequence
+from contextlib import closing, suppress
 from dataclasses import asdict, dataclass
 from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Any
 
 from ovenbird.host.switch.link import first_address
+from ovenbird.host.wire.arp_probe import ArpSocket, Target
 from ovenbird.model.cluster import UNDERLAY_BRIDGE, Host
 from ovenbird.model.errors import Refused
 from ovenbird.process.atomic_file import write_atomically
@@ -58,6 +60,18 @@ def was_moved(address: str, remembered: Path) -> bool:
 async def interfaces_with_address(address: str) -> tuple[str, ...]:
     """Return the interfaces that have this address."""
     return tuple(name for name, link in (await read_links()).items() if address in _addresses(link))
+
+
+async def announce_address(address: str) -> None:
+    """Send a gratuitous ARP for this host's IPv4 address from the interface that has it.
+
+    Linux answers ARP for the address on every interface. If an uplink is on the underlay's segment, other hosts may
+    therefore send to the uplink's MAC address, which stops working when the agent takes the uplink.
+    """
+    for name, link in (await read_links()).items():
+        if ":" not in address and address in _addresses(link) and link["link_type"] == "ether":
+            with suppress(OSError), closing(ArpSocket(name)) as interface:  # it is down
+                interface.send(Target(address), sender=address)
 
 
 async def find_interface(address: str, remembered: Path) -> str:

@@ -76,6 +76,10 @@ class TunnelProbes:
             faults=self._faults if now_s - self._round_s <= UNKNOWN_GRACE_S else (),
         )
 
+    def is_silent(self, peer: str) -> bool:
+        """Return whether all of the last probes to a host were lost."""
+        return peer in self._tunnels and self._tunnels[peer].silences > 0
+
     async def run(self) -> None:
         """Probe until cancelled. While Open vSwitch is down, retry every round."""
         await self._chassis.settled.wait()

@@ -10,16 +10,15 @@ from __future__ import annotations
 import asyncio
 import random
 import re
-import socket
-import struct
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
+from dataclasses import dataclass
 
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.switch.database import remote_address
-from ovenbird.host.wire.arp_probe import BROADCAST, ETH_P_ARP, ArpSocket
-from ovenbird.ovsdb import OvsdbError, UnixctlError
+from ovenbird.host.switch.database import per_version, remote_address, remote_chassis
+from ovenbird.host.wire.arp_probe import BROADCAST, ArpSocket, Target
+from ovenbird.ovsdb import OvsdbError, Replica, UnixctlError
 from ovenbird.plan.chassis.switch import Datapath
 from ovenbird.plan.northbound.dns import PACKET_MARK
 from ovenbird.process.daemons import daemon
@@ -51,6 +50,17 @@ RESOLVED_S = 10.0
 """While all next hops are resolved, ovs-vswitchd is asked only this often, or when it or the tunnels change."""
 MAX_REQUESTS = 16
 """ARP requests per round, whatever the size of the cluster."""
+VERIFY_EVERY_S, VERIFY_REPLY_S = 3.0, 1.0
+_NEIGHBOR = re.compile(r"^(\S+) +([0-9a-f:]{17}) +\S+$", re.MULTILINE)
+"""An entry of `tnl/neigh/show` that is neither stale nor incomplete."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _NextHop:
+    address: str
+    bridge: str
+    source: str
+    """This host's address on the bridge."""
 
 
 async def keep_tunnel_neighbors(chassis: Chassis) -> None:
@@ -73,45 +83,77 @@ async def keep_tunnel_neighbors(chassis: Chassis) -> None:
         await asyncio.sleep(EVERY_S)
 
 
-def _remotes(chassis: Chassis) -> set[str]:
-    """Return the remote IPv4 addresses of the tunnels."""
-    ports = chassis.replica.table("Port").values() if chassis.replica is not None else ()
-    return {remote for remote in map(remote_address, ports) if remote and ":" not in remote}
+async def correct_tunnel_neighbors(chassis: Chassis, is_silent: Callable[[str], bool]) -> None:
+    """Verify the next hops of the hosts whose tunnels are silent, until cancelled; not with the kernel datapath.
+
+    Sending refreshes an entry, so ovs-vswitchd keeps a wrong MAC address for as long as BFD or a workload keeps trying.
+    """
+    while chassis.datapath is Datapath.NETDEV:
+        await asyncio.sleep(VERIFY_EVERY_S)
+        if silent := [remote for remote, name in _remotes(chassis).items() if is_silent(chassis.host_of(name))]:
+            with suppress(OvsdbError, OSError):
+                await _verify(chassis.vswitchd_spec, silent)
+
+
+def _remotes(chassis: Chassis) -> Mapping[str, str]:
+    """Return the remote IPv4 addresses of the tunnels, each with its chassis."""
+    return _remotes_in(chassis.replica) if chassis.replica is not None else {}
+
+
+@per_version
+def _remotes_in(replica: Replica) -> Mapping[str, str]:
+    found = {remote_address(port): remote_chassis(port) for port in replica.table("Port").values()}
+    return {remote: name for remote, name in found.items() if remote and ":" not in remote}
 
 
 async def _resolve(vswitchd: daemon.DaemonSpec, next_hops: dict[str, str]) -> bool:
     """Resolve the next hops that are not cached, record them by remote address, and return whether none was missing."""
-    shown = await daemon.appctl(vswitchd, "tnl/neigh/show") if next_hops else ""
-    cached = {line.split()[0] for line in shown.splitlines() if line.strip() and "STALE" not in line}
+    cached = await _cached_macs(vswitchd) if next_hops else {}
     missing = [remote for remote, hop in next_hops.items() if hop not in cached]
-    wanted: dict[str, dict[str, str]] = {}  # bridge -> next hop -> own address
-    # Choose at random, so that hosts that are down do not starve the others.
-    for remote in random.sample(missing, min(len(missing), MAX_REQUESTS)):
-        with suppress(UnixctlError, KeyError):  # no route
-            words = (await daemon.appctl(vswitchd, "ovs/route/lookup", remote)).split()
-            route = dict(zip(words[::2], words[1::2], strict=False))
-            hop = next_hops[remote] = remote if route["gateway"] == "::" else route["gateway"]
-            if hop not in cached:
-                wanted.setdefault(route["dev"], {})[hop] = route["src"]
-    for bridge, senders in wanted.items():
-        # ovs-vswitchd snoops replies too, but not those that match a cached datapath flow.
-        for hop, mac in (await _arp_resolve(bridge, senders)).items():
-            await daemon.appctl(vswitchd, "tnl/neigh/set", bridge, hop, mac)
+    found = await _look_up(vswitchd, missing)
+    next_hops.update({remote: hop.address for remote, hop in found.items()})
+    await _learn(vswitchd, {hop for hop in found.values() if hop.address not in cached})
     return not missing
 
 
-async def _arp_resolve(bridge: str, senders: Mapping[str, str]) -> dict[str, str]:
-    """Return the MAC address of each next hop that replies."""
-    with closing(ArpSocket(bridge)) as replies:
-        for hop, sender in senders.items():
-            _request(bridge, sender, hop)
-        await asyncio.sleep(REPLY_S)
-        return {who.address: mac.hex(":") for who, mac in replies.answers() if who.address in senders}
+async def _verify(vswitchd: daemon.DaemonSpec, remotes: Sequence[str]) -> None:
+    """Ask the cached MAC address first, as the kernel does. Several interfaces of a host may answer a broadcast."""
+    cached = await _cached_macs(vswitchd)
+    hops = {hop: cached[hop.address] for hop in (await _look_up(vswitchd, remotes)).values() if hop.address in cached}
+    await _learn(vswitchd, hops.keys() - await _ask(hops, VERIFY_REPLY_S))
 
 
-def _request(interface: str, sender: str, target: str) -> None:
-    """Broadcast one ARP request. Not a probe from 0.0.0.0: a booting host would see an address conflict."""
-    with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as link:
-        link.bind((interface, 0))
-        addresses = link.getsockname()[4] + socket.inet_aton(sender) + bytes(6) + socket.inet_aton(target)
-        link.sendto(struct.pack("!HHBBH", 1, 0x0800, 6, 4, 1) + addresses, (interface, ETH_P_ARP, 0, 0, BROADCAST))
+async def _cached_macs(vswitchd: daemon.DaemonSpec) -> dict[str, bytes]:
+    entries = _NEIGHBOR.findall(await daemon.appctl(vswitchd, "tnl/neigh/show"))
+    return {address: bytes.fromhex(mac.replace(":", "")) for address, mac in entries}
+
+
+async def _look_up(vswitchd: daemon.DaemonSpec, remotes: Sequence[str]) -> dict[str, _NextHop]:
+    """Return the next hops of some remote addresses, chosen at random so that hosts that are down starve no others."""
+    found = {}
+    for remote in random.sample(remotes, min(len(remotes), MAX_REQUESTS)):
+        with suppress(UnixctlError, KeyError):  # no route
+            words = (await daemon.appctl(vswitchd, "ovs/route/lookup", remote)).split()
+            route = dict(zip(words[::2], words[1::2], strict=False))
+            address = remote if route["gateway"] == "::" else route["gateway"]
+            found[remote] = _NextHop(address=address, bridge=route["dev"], source=route["src"])
+    return found
+
+
+async def _learn(vswitchd: daemon.DaemonSpec, hops: Iterable[_NextHop]) -> None:
+    # ovs-vswitchd snoops replies too, but not those that match a cached datapath flow.
+    for hop, mac in (await _ask(dict.fromkeys(hops, BROADCAST), REPLY_S)).items():
+        await daemon.appctl(vswitchd, "tnl/neigh/set", hop.bridge, hop.address, mac.hex(":"))
+
+
+async def _ask(destinations: Mapping[_NextHop, bytes], wait_s: float) -> dict[_NextHop, bytes]:
+    """Send an ARP request for each next hop to a MAC address, and return the MAC addresses of those that reply."""
+    found: dict[_NextHop, bytes] = {}
+    for bridge in {hop.bridge for hop in destinations}:
+        hops = {hop.address: hop for hop in destinations if hop.bridge == bridge}
+        with closing(ArpSocket(bridge)) as link:
+            for hop in hops.values():  # not a probe from 0.0.0.0: a booting host would see an address conflict
+                link.send(Target(hop.address), destinations[hop], sender=hop.source)
+            await asyncio.sleep(wait_s)
+            found |= {hops[who.address]: mac for who, mac in link.answers() if who.address in hops}
+    return found
