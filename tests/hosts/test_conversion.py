@@ -14,7 +14,7 @@ from tests.hosts.trio import Trio
 from tests.hosts.wires import OUTSIDE, UNDERLAY, Wires
 from tests.waiting import eventually_sync
 
-from ovenbird.host.chassis.southbound import COPY_LEFT
+from ovenbird.host.chassis.southbound import COPY_LEFT, COPY_TAKEN, RELAY_SAVED
 from ovenbird.model.cluster import JOIN_PORT
 
 pytestmark = [pytest.mark.lab, pytest.mark.pacemaker, pytest.mark.timeout(3600)]
@@ -63,6 +63,11 @@ def without_corosync_key(site: Trio) -> Iterator[None]:
         machine.do("nft", "delete table inet test")
 
 
+def copies_of_sb(site: Trio) -> list[int]:
+    journals = (gateway.do("journalctl", "--unit=ovenbird", "--no-pager") for gateway in site.all)
+    return [journal.count(COPY_TAKEN) + journal.count(RELAY_SAVED) for journal in journals]
+
+
 def test_databases_are_converted_to_active_backup_and_back(site: Trio) -> None:
     first, before = site.all[0], content(site)
     to_backups = ("ovenbird", "databases", "active-backup", "--address", ADDRESS)
@@ -80,8 +85,10 @@ def test_databases_are_converted_to_active_backup_and_back(site: Trio) -> None:
     assert ADDRESS in first.do("ip", "-brief", "-4", "address")
     assert (content(site), counted(site)) == (before, {(3, 3)})
 
+    copies = copies_of_sb(site)
     with site.no_packet_loss(), site.no_packet_loss("vm2", OUTSIDE):
         first.do("ovenbird", "databases", "raft", timeout_s=CHANGE_S)
+    assert all(now > earlier for now, earlier in zip(copies_of_sb(site), copies, strict=True))
     site.await_healthy()
     eventually_sync(lambda: counted(site) == {(3, 3)}, within_s=60)
     assert ADDRESS not in first.do("ip", "-brief", "-4", "address")

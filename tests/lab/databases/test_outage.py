@@ -1,4 +1,4 @@
-"""An outage of the Ovenbird database is no evidence about the hosts that report through it."""
+"""An outage of the only central host is no evidence about other hosts, and leaves a gateway with a copy of SB."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
 from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S
-from ovenbird_lab.lab.faults import Partition, PowerOff, Stop
+from ovenbird_lab.lab.faults import Kill, Partition, PowerOff, Stop
 from ovenbird_lab.lab.lab import Lab
 
 pytestmark = [
@@ -28,6 +28,7 @@ pytestmark = [
 ]
 OUTAGE_S = HEARTBEAT_STALE_S + 5
 SB = ("unix:/run/ovn/ovnsb_db.sock", "OVN_Southbound")
+RELAY, COPY = "unix:/run/ovn/ovnsb_relay.sock", "unix:/run/ovn/ovnsb_copy.sock"
 CLIENT = """
 import select, socket, sys, time
 port, until = int(sys.argv[2]), time.monotonic() + float(sys.argv[3])
@@ -98,6 +99,25 @@ def test_target_is_not_set_offline_by_a_central_host_that_was_away(lab: Lab, is_
     fault.heal()
     await_healthy(lab)
     assert log.read_text().count("load_balancer.targets_lost") == before
+
+
+@pytest.mark.usefixtures("balanced")
+def test_gateway_serves_a_copy_of_sb_that_failed_while_its_agent_was_down(lab: Lab) -> None:
+    def output(*words: str) -> str:
+        return lab.node("g1").run(words).stdout
+
+    def is_relay_disconnected() -> bool:
+        return "false" in output("ovsdb-client", "dump", RELAY, "_Server", "Database", "connected")
+
+    agent, central = Kill(lab=lab, node="g1", daemon="agent"), PowerOff(lab=lab, node="c1")
+    agent.inject()
+    central.inject()
+    eventually_sync(is_relay_disconnected, within_s=90, every_s=1)
+    agent.heal()
+    eventually_sync(lambda: COPY in output("ovs-vsctl", "get", "Open", ".", "external_ids:ovn-remote"), within_s=30)
+    assert VIP in output("ovn-sbctl", f"--db={COPY}", "list", "Load_Balancer")
+    central.heal()
+    await_healthy(lab)
 
 
 @pytest.mark.destructive

@@ -36,6 +36,7 @@ from ovenbird.process.system.keys import tls_of, tls_options
 from ovenbird.process.waiting import wait_event
 
 COPY_TAKEN = "southbound.copy_taken"
+RELAY_SAVED = "southbound.relay_saved"
 COPY_LEFT = "southbound.copy_left"
 COPY_FAILED = "southbound.copy_failed"
 COPY_NOT_SAVED = "southbound.copy_not_saved"
@@ -130,9 +131,11 @@ class Southbound:
         self._is_gateway = is_gateway
         self._rebuilt = RebuiltSouthbound(served)
         self._news = news
-        self._relay = DaemonSupervisor(relay_spec(cluster, layout))
+        self._relay = DaemonSupervisor(relay_spec(cluster, layout), before_renewal=self._save_relay)
         self._copy = DaemonSupervisor(copy_spec(layout), before_start=self._load_saved_copy)
         self._copy_task: asyncio.Task[None] | None = None
+        self._stepping = asyncio.Lock()
+        """Keeps `_save_relay` from replacing a file that a step writes or begins to serve."""
         self._path = Path.MEMBERS
         self._members: Client | None = None
         self._relayed: Client
@@ -207,7 +210,8 @@ class Southbound:
             stack.push_async_callback(self._restore_peer)
             while True:
                 self._woken.clear()
-                await self._step(group, members)
+                async with self._stepping:
+                    await self._step(group, members)
                 await wait_event(self._woken, IDLE_POLL_S if self._had_members and not self._is_gateway else POLL_S)
 
     async def _restore_peer(self) -> None:
@@ -221,13 +225,29 @@ class Southbound:
         """Start the relay once a member responds. A relay that finds no member reconnects with a growing backoff."""
         if (running := daemon.find(self._relay.spec)) is None:
             await members.session_after(None)
-        elif self._cluster.is_active_backup and self.on_members and not daemon.matches_spec(self._relay.spec, running):
-            # The restart empties it, and after a conversion, SB is unavailable until Pacemaker has started.
-            try:
-                await self._make_copy()
-            except (OvenbirdError, OvsdbError, OSError) as error:
-                _log.error(COPY_FAILED, extra={"error": str(error)})
+        elif await self._relay_has_rows():  # SB may have failed while the agent was down
+            self._filled = running
         await self._relay.run()
+
+    async def _relay_has_rows(self) -> bool:
+        """Return whether the relay holds SB. `Client` cannot tell: it refuses a relay that has lost its source."""
+        relay = f"unix:{self._layout.southbound_relay}.sock"
+        try:
+            answer = await run(
+                "ovsdb-client", "--no-leader-only", "query", relay, SB_GLOBAL_QUERY, timeout_s=COPY_TIMEOUT_S
+            )
+        except OvenbirdError:
+            return False
+        return "nb_cfg" in answer
+
+    async def _save_relay(self) -> None:
+        """Make a copy before a restart empties the relay: the new members may not respond for a long time."""
+        async with self._stepping:
+            if self._copy_task is None and self._filled is not None and self._filled == daemon.find(self._relay.spec):
+                try:
+                    _log.info(RELAY_SAVED, extra=await self._make_copy())
+                except (OvenbirdError, OSError) as error:
+                    _log.error(COPY_FAILED, extra={"error": str(error)})
 
     async def _step(self, group: asyncio.TaskGroup, client: Client) -> None:
         members = client.connected and await self._members_usable(client)
@@ -243,7 +263,7 @@ class Southbound:
                 await self._omit(self.failed_peer)
             match next_step(seen):
                 case Step.TAKE_COPY:
-                    await self._make_copy()
+                    _log.warning(COPY_TAKEN, extra=await self._make_copy())
                     await self._serve_copy(group)
                 case Step.SERVE_OLD_COPY:
                     await self._serve_copy(group)
@@ -278,8 +298,8 @@ class Southbound:
 
     # The local copy.
 
-    async def _make_copy(self) -> None:
-        """Write the relay's contents to the file atomically, and save them for a reboot if the disk allows."""
+    async def _make_copy(self) -> dict[str, int]:
+        """Write the relay's contents to the file, and to disk for a reboot if there is room. Return figures to log."""
         file = self._layout.southbound_copy_served
         unfinished = file.with_suffix(".unfinished")
         began = time.monotonic()
@@ -293,8 +313,7 @@ class Southbound:
             await asyncio.to_thread(copy_atomically, file, self._layout.southbound_copy_file)
         except OSError as error:
             _log.warning(COPY_NOT_SAVED, extra={"error": str(error)})
-        took_ms = round(1000 * (time.monotonic() - began))
-        _log.warning(COPY_TAKEN, extra={"bytes": file.stat().st_size, "took_ms": took_ms})
+        return {"bytes": file.stat().st_size, "took_ms": round(1000 * (time.monotonic() - began))}
 
     async def _load_saved_copy(self) -> None:
         served = self._layout.southbound_copy_served

@@ -49,7 +49,8 @@ class DaemonSupervisor:
     """Supervises one daemon.
 
     `before_start` runs before every start, but not before an adoption. `on_up` runs after every start or adoption,
-    before `up` is set. While `is_withheld` is true, the daemon is adopted but not started.
+    before `up` is set. While `is_withheld` is true, the daemon is adopted but not started. `before_renewal` runs before
+    a daemon is stopped because its arguments have changed.
     """
 
     def __init__(
@@ -57,6 +58,7 @@ class DaemonSupervisor:
         spec: DaemonSpec,
         *,
         before_start: Callable[[], Awaitable[None]] | None = None,
+        before_renewal: Callable[[], Awaitable[None]] | None = None,
         on_up: Callable[[], Awaitable[None]] | None = None,
         is_withheld: Callable[[], bool] = lambda: False,
     ) -> None:
@@ -65,6 +67,7 @@ class DaemonSupervisor:
         self.running: Running | None = None
         self._outdated = asyncio.Event()
         self._before_start = before_start
+        self._before_renewal = before_renewal
         self._on_up = on_up
         self._delay_s = 0.0
         self._is_withheld = is_withheld
@@ -147,6 +150,8 @@ class DaemonSupervisor:
         running = daemon.find(self.spec)
         if running is not None and self.spec.restart_on_change and not daemon.matches_spec(self.spec, running):
             _log.info(DAEMON_RENEWED, extra={"daemon": self.spec.name, "pid": running.pid})
+            if self._before_renewal is not None:
+                await self._before_renewal()
             with suppress(Timeout):  # if it hangs, adopt it as it is
                 await daemon.stop(self.spec)
             running = daemon.find(self.spec)
