@@ -284,7 +284,7 @@ class Api:
 def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
     """Return all endpoints that a central host serves on its Unix socket."""
     api, layout, events = Api(service, monitors), monitors.reporter.layout, EventCalls(service)
-    one, tracer = "/v1/objects/{kind}/{name}", Tracer(service)
+    one, tracer = "/v1/objects/{kind}/{name}", Tracer(service, layout)
     get = partial(Call, right=Permission.READ, timeout_s=READ_S)
     post = partial(Call, right=Permission.OPERATE, timeout_s=WRITE_S, method="POST")
     calls = [

@@ -81,9 +81,3 @@ def test_loop_through_a_gateway_router_ends_although_each_continuation_has_a_new
             steps = (*onward[0].steps, *turn)
     assert not onward
     assert packet_path(steps, found.flow, Bindings({}), found.view).why.rule == "loop"
-
-
-def test_ipv6_starts_with_the_smallest_ttl_that_passes_a_router() -> None:
-    """A TTL of 64 makes ovn-trace run for hours if a neighbor is unresolved."""
-    flow = gaps("vm2", "8.8.8.8").flow
-    assert (len(flow.ttls), replace(flow, target="2001:db8::7").ttls[0]) == (1, 2)

@@ -197,6 +197,14 @@ def test_workloads_get_their_addresses_by_slaac(dual: Site) -> None:
 
 
 @pytest.mark.ci
+def test_ping_of_a_router_from_an_unresolved_neighbor_can_be_traced(dual: Site) -> None:
+    """The router solicits the sender for its reply, which has a hop limit of 255."""
+    assert dual.cli("wait").status == 0
+    answer = dual.api.get("/v1/trace", query={"from": "2001:db8::dead", "to": RACK6}, timeout_s=60)
+    assert answer["verdict"] == "arrives"
+
+
+@pytest.mark.ci
 def test_routed_floating_and_snat_traffic_passes(dual: Site) -> None:
     inside = address6(dual, "vm61")
     reaches(workload(dual, "vm61"), OUTSIDE6)

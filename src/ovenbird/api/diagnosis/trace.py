@@ -8,32 +8,35 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Iterator
+from contextlib import nullcontext
 from dataclasses import replace
 
 from starlette.requests import Request
 
 from ovenbird.api.diagnosis import schemas
 from ovenbird.api.diagnosis.schemas import Packet, Trace
+from ovenbird.api.diagnosis.trace_proxy import without_solicitations
 from ovenbird.api.objects.foreign import foreign_networks
 from ovenbird.api.objects.load_balancers import usable_targets
 from ovenbird.api.objects.workloads import attachment_json, where_bound
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import bracketed
 from ovenbird.model.errors import Timeout, Unavailable, UserError
+from ovenbird.model.layout import Layout
 from ovenbird.model.objects.kinds import Port
 from ovenbird.ovsdb import OvsdbError, Transaction
 from ovenbird.plan.objects.gateway_ports import gateway_ports_of
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.trace.drops import listeners_at
 from ovenbird.plan.trace.endpoints import Endpoint, resolve_source, resolve_target
-from ovenbird.plan.trace.flow import DropReason, Flow, Protocol, flow_of, routed_prefix
+from ovenbird.plan.trace.flow import MAX_ROUTERS, DropReason, Flow, Protocol, flow_of, routed_prefix
 from ovenbird.plan.trace.foreign import as_address, datapath_name
 from ovenbird.plan.trace.gaps import Continuation, Gaps
-from ovenbird.plan.trace.output import Step, parse_trace, same_path_options
+from ovenbird.plan.trace.output import Step, parse_trace
 from ovenbird.plan.trace.path import Bindings, Hop, PacketPath, TraceResult, bindings_of, packet_path
 from ovenbird.plan.workloads.inventory import State
 from ovenbird.process.command import CommandFailed, run
-from ovenbird.process.system.keys import tls_options
+from ovenbird.process.system.keys import tls_of, tls_options
 
 TOOL_S = 20.0
 QUEUE_TIMEOUT_S = 10.0
@@ -56,8 +59,9 @@ OUTSIDE = "192.0.2.1"
 class Tracer:
     """Traces packets, one at a time."""
 
-    def __init__(self, service: ControllerService) -> None:
+    def __init__(self, service: ControllerService, layout: Layout) -> None:
         self._service = service
+        self._layout = layout
         self._lock = asyncio.Lock()
 
     async def trace(self, request: Request, query: Packet) -> Trace:
@@ -191,16 +195,10 @@ class Tracer:
 
     async def _steps(self, flow: Flow, earlier: Iterable[Step], *options: str) -> tuple[str, tuple[Step, ...]]:
         """Return the output of ovn-trace, and the earlier tables followed by those that the packet passes."""
-        raw = ""
-        for ttl in flow.ttls:
-            # A shorter path would have TTL to spare, with which ovn-trace can recurse until it crashes.
-            raw = await self._run_ovn_trace(flow, ttl, (*options, *same_path_options(raw)))
-            steps = (*earlier, *parse_trace(raw))
-            if not any(step.is_expired for step in steps):
-                break
-        return raw, steps
+        raw = await self._run_ovn_trace(flow, options)
+        return raw, (*earlier, *parse_trace(raw))
 
-    async def _run_ovn_trace(self, flow: Flow, ttl: int, options: Iterable[str]) -> str:
+    async def _run_ovn_trace(self, flow: Flow, options: Iterable[str]) -> str:
         """Return the output of ovn-trace."""
         remote = self._service.sb.client.remote
         if not remote:
@@ -211,9 +209,12 @@ class Tracer:
         except TimeoutError:
             message = f"{self._service.node} is busy with other traces"
             raise Unavailable(message, code="too_many_requests", hint="try again") from None
-        argv = ("ovn-trace", f"--db={remote}", "--no-leader-only", *tls_options(self._service.cluster), *NEW)
+        cluster = self._service.cluster
+        arguments = ("--no-leader-only", *tls_options(cluster), *NEW, *options, flow.microflow(MAX_ROUTERS + 1))
+        proxy = without_solicitations(remote, tls_of(cluster), self._layout.ovn_run)
         try:
-            found = await run(*argv, *options, flow.microflow(ttl), timeout_s=TOOL_S, most_bytes=MAX_OUTPUT_BYTES)
+            async with proxy if ":" in flow.target else nullcontext(remote) as db:
+                found = await run("ovn-trace", f"--db={db}", *arguments, timeout_s=TOOL_S, most_bytes=MAX_OUTPUT_BYTES)
         except Timeout:
             raise _too_slow(TOOL_S) from None
         except CommandFailed as error:

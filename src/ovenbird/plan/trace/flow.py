@@ -67,15 +67,6 @@ class Flow:
     target: str
     protocol: Protocol
 
-    @property
-    def ttls(self) -> range:
-        """The TTLs to trace with, until one does not expire.
-
-        ovn-trace lets routers forward a neighbor solicitation as if it were the IPv6 packet, which takes time that is
-        exponential in the remaining TTL.
-        """
-        return range(2 if ":" in self.target else MAX_ROUTERS + 1, MAX_ROUTERS + 2)
-
     def microflow(self, ttl: int) -> str:
         """Return the packet as a microflow for ovn-trace(8)."""
         is_ipv6 = ":" in self.target

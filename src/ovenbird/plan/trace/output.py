@@ -13,7 +13,6 @@ _STEP = re.compile(r"\s*\d+\. (\w+)(?: \([^)]*\))?: (.*?)(?:, priority \d+, uuid
 _RULER = re.compile(r"\s*-{3,}$")
 _NEIGHBOR_REQUESTS = ("arp", "nd_ns")
 """Headings for the ARP request or neighbor solicitation that a router sends instead. They end the packet's path."""
-_SELECTED = re.compile(r"^select: \S+ = (\d+)", re.MULTILINE)
 _ACTION = re.compile(r"\s{4,}\S")
 
 
@@ -71,11 +70,6 @@ def parse_trace(text: str) -> list[Step]:
             actions.append(line.strip())
     finish()
     return found
-
-
-def same_path_options(text: str) -> tuple[str, ...]:
-    """Return the options with which ovn-trace takes the ECMP route of this output again, instead of a random one."""
-    return (f"--select-id={found[1]}",) if (found := _SELECTED.search(text)) else ()
 
 
 def _without_rulers(lines: Iterable[str]) -> Iterable[str]:
