@@ -57,6 +57,9 @@ def save_journals(folder: Path, machines: Iterable[Machine] = _MACHINES) -> bool
         with suppress(OvenbirdError, AssertionError):  # it is frozen, or not up yet
             journal = machine.run("journalctl", "--no-pager", "--output=short-iso-precise", timeout_s=20).stdout
             (folder / f"{machine.name}.log").write_text(journal, encoding="utf-8")
+            files = "/var/log/ovn/ovn-controller.log", "/var/log/openvswitch/ovs-vswitchd.log"
+            daemons = machine.run("tail", "--lines=5000", *files, timeout_s=20).stdout  # Debian's units log only there
+            (folder / f"{machine.name}-daemons.log").write_text(daemons, encoding="utf-8")
     return bool(running)
 
 
