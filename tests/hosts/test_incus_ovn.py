@@ -72,6 +72,8 @@ def test_manual_creates_a_network_whose_container_is_reachable(site: Site) -> No
 @pytest.mark.before("third_chassis")
 def test_power_loss_with_only_two_gateways(site: Site, wires: Wires) -> None:
     foreign_routers.lose_power(site, wires, FORWARD)
+    history = site["h1"].do("ovenbird", "gateway", "history", "-o", "json")
+    assert '"resumed"' not in history, "h3 released the router when Incus started on h2"
 
 
 @pytest.mark.usefixtures("third_chassis")

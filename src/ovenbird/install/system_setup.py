@@ -60,6 +60,7 @@ LOGROTATE = Path("/etc/logrotate.d/ovenbird")
 OCF_AGENT = Path("/usr/lib/ocf/resource.d/ovenbird/databases")
 AGENT = "ovenbird.service"
 START_SWITCH = "ovenbird-switch.conf"
+_LEFT_ALONE, _WAIT_FOR_PEER = "ovenbird.conf", "ovenbird-peer.conf"
 _SYSTEMD = Path("/run/systemd/system")
 _STEP_S = 120
 _SCRIPT_S = 400
@@ -84,7 +85,7 @@ class MissingSetup:
     def steps(self) -> list[str]:
         """Return the steps that `apply_setup` will take, as text."""
         drop_ins = list(filter(_is_drop_in, self.files))
-        left_alone = sorted(path.parent.name.partition(".")[0] for path in drop_ins if path.name != START_SWITCH)
+        left_alone = sorted(path.parent.name.partition(".")[0] for path in drop_ins if path.name == _LEFT_ALONE)
         steps = {
             "install Debian packages:": self.packages,
             "keep these distribution units from starting while Ovenbird runs their daemons:": left_alone,
@@ -92,6 +93,7 @@ class MissingSetup:
             "write": [str(path) for path in self.files if path in (NEEDRESTART, LOGROTATE, OCF_AGENT)],
             f"write to {WHEEL_HOME}/bin:": [path.name for path in self.files if path.is_relative_to(WHEEL_HOME)],
             "start Open vSwitch with": [path.parent.stem for path in drop_ins if path.name == START_SWITCH],
+            "at boot, wait for BFD before": [path.parent.stem for path in drop_ins if path.name == _WAIT_FOR_PEER],
             "enable at boot:": self.units,
         }
         return [f"{what} {', '.join(names)}" for what, names in steps.items() if names]
@@ -165,6 +167,7 @@ def files(python: str, home: Path = WHEEL_HOME, units: Path = UNITS) -> dict[Pat
     source = _source()
     found = {home / "bin" / path.name: path for path in sorted(source.iterdir()) if path.is_file() and not path.suffix}
     found |= {units / path.name: path for path in sorted(source.glob("*.service"))}
+    found[units / "incus.service.d" / _WAIT_FOR_PEER] = source / "incus.conf"
     texts = {path: _relocated(origin.read_text("utf-8"), python, home) for path, origin in found.items()}
     template = (source / "daemon.unit").read_text("utf-8")
     for line in (source / "daemon.units").read_text("utf-8").splitlines():
@@ -173,7 +176,7 @@ def files(python: str, home: Path = WHEEL_HOME, units: Path = UNITS) -> dict[Pat
     left_alone = (source / "left-alone.conf").read_text("utf-8")
     for line in (source / "left-alone.units").read_text("utf-8").splitlines():
         unit, marker = line.split()
-        texts[units / f"{unit}.service.d" / "ovenbird.conf"] = left_alone.replace("@FILE@", marker)
+        texts[units / f"{unit}.service.d" / _LEFT_ALONE] = left_alone.replace("@FILE@", marker)
     for unit in ("multi-user.target", "ovs-vswitchd.service"):
         texts[units / f"{unit}.d" / START_SWITCH] = (source / "start-switch.conf").read_text("utf-8")
     texts[OCF_AGENT] = texts.pop(home / "bin" / "ocf-databases")
