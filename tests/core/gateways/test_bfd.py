@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from ovenbird.model.cluster import Bfd, Cluster, Timers
 from ovenbird.model.reports.sections import CpuPressureReport, Flap
-from ovenbird.plan.gateways.bfd import WAITS_MS, bfd_timers, wait_class, warnings
+from ovenbird.plan.gateways.bfd import WAITS_MS, bfd_timers, step_towards, wait_class, warnings
 
 FAST = Cluster(name="c", hosts=(), timers=Timers.FAST)
 NOW_S = 1_000_000.0
@@ -70,3 +70,15 @@ def test_longer_waits_never_give_faster_timers(one_ms: float, other_ms: float) -
     assert wait_class(less) in WAITS_MS
     slow, slower = (bfd_timers(FAST, busy(g1=wait_class(each)), NOW_S) for each in (less, more))
     assert slow.detect_ms <= slower.detect_ms
+
+
+INTERVALS = st.integers(10, 60_000)
+TIMERS = st.builds(Bfd, min_rx_ms=INTERVALS, min_tx_ms=INTERVALS, mult=st.integers(1, 255))
+
+
+@given(wanted=TIMERS, current=TIMERS)
+def test_timers_are_reached_in_steps_whose_interval_is_below_the_last_detection_time(wanted: Bfd, current: Bfd) -> None:
+    for _ in range(25):
+        before, current = current, step_towards(wanted, current)
+        assert before.mult == 1 or max(current.min_rx_ms, current.min_tx_ms) < before.detect_ms
+    assert current == wanted

@@ -213,6 +213,18 @@ async def test_bfd_timers_are_written_without_touching_other_options(
     await eventually(written, within_s=10)
 
 
+@pytest.mark.usefixtures("service")
+async def test_bfd_timers_are_slowed_down_in_steps(dbs: Databases) -> None:
+    fast = ("options:bfd-min-rx=50", "options:bfd-min-tx=50", "options:bfd-mult=3")
+    await dbs.nbctl("init", "--", "set", "NB_Global", ".", *fast)
+    for interval_ms in (125, 200):
+
+        async def is_written(interval_ms: int = interval_ms) -> bool:
+            return f'"{interval_ms}"' in await dbs.nbctl("get", "NB_Global", ".", "options:bfd-min-rx")
+
+        await eventually(is_written, within_s=10)
+
+
 async def test_deleting_used_or_attached_objects_is_refused(service: ControllerService) -> None:
     store = service.store
     await store.apply(documents(BLUE, port("vm1", "blue")))

@@ -28,7 +28,7 @@ from ovenbird.controller.reconcile.audit import differing, drift, whole_plan
 from ovenbird.controller.reconcile.load_balancers import Holders
 from ovenbird.controller.reconcile.migration import Arrivals
 from ovenbird.controller.reconcile.realisation import Realisation
-from ovenbird.controller.reconcile.steps import add_steps, missing_options, write_options
+from ovenbird.controller.reconcile.steps import add_steps, current_bfd, missing_options, write_options
 from ovenbird.controller.reconcile.worklist import Worklist, halves
 from ovenbird.controller.store.fence import is_transient
 from ovenbird.controller.store.problems import ObjectProblem, Problems
@@ -38,7 +38,7 @@ from ovenbird.model.cluster import Bfd
 from ovenbird.model.objects.kinds import Key
 from ovenbird.model.records.clients import NEUTRON, read_clients
 from ovenbird.ovsdb import NotConnected, OvsdbError, SchemaError, Transaction, TransactionError
-from ovenbird.plan.gateways.bfd import bfd_timers
+from ovenbird.plan.gateways.bfd import STEP_S, bfd_timers, step_towards
 from ovenbird.plan.gateways.failback import Cause
 from ovenbird.plan.gateways.hysteresis import HoldDown
 from ovenbird.plan.gateways.partition import PairFault, parse_partitions
@@ -91,7 +91,7 @@ class Reconciler:
         self._connection_copy = ConnectionCopy(store, leadership, gateways, events)
         self.gateway_health = fitness
         self.partition_watch = PartitionWatch(events, realisation.prompt, HoldDown.of(store.cluster.gateways))
-        self._checked_s = -math.inf
+        self._checked_s = self._bfd_written_s = -math.inf
         self._placing = GatewayScheduler(store.cluster, events)
         self._foreign = ForeignScheduler(store.cluster, gateways.foreign)
         self._work = Worklist()
@@ -107,7 +107,11 @@ class Reconciler:
         leadership.on_change(self._woken.set)
 
     def _bfd(self) -> Bfd:
-        return bfd_timers(self._store.cluster, self._gateways.cpu_pressure(), time.time())
+        wanted = bfd_timers(self._store.cluster, self._gateways.cpu_pressure(), time.time())
+        if (current := current_bfd(self._nb.replica)) is None:
+            return wanted
+        is_early = wanted.detect_ms > current.detect_ms and time.monotonic() - self._bfd_written_s < STEP_S
+        return current if is_early else step_towards(wanted, current)
 
     # Collecting changes.
 
@@ -356,6 +360,8 @@ class Reconciler:
         comment = f"{self._leadership.name} epoch {self._leadership.epoch} revision {revision}"
         await self._leadership.commit(comment, fill, rows=len(plan.steps) + len(edits), revision=revision)
         self._foreign.note_written(edits, time.monotonic())
+        if options:
+            self._bfd_written_s = time.monotonic()
         self._leadership.watchdog.mark()
         took_ms = round(1000 * (time.monotonic() - started_s))
         self._events.emit(NB_COMMITTED, revision=revision, steps=len(plan.steps) + len(edits), took_ms=took_ms)

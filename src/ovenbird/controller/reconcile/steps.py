@@ -6,6 +6,7 @@ It must never reorder or add steps.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import suppress
 
 from ovenbird.model.cluster import Bfd
 from ovenbird.ovsdb import Replica, Transaction
@@ -60,6 +61,15 @@ TABLE = "NB_Global"
 def wanted_options(bfd: Bfd) -> dict[str, str]:
     """Return the keys that Ovenbird manages, with their values (ovn-nb(5), NB_Global, BFD)."""
     return {"bfd-min-rx": str(bfd.min_rx_ms), "bfd-min-tx": str(bfd.min_tx_ms), "bfd-mult": str(bfd.mult)}
+
+
+def current_bfd(replica: Replica) -> Bfd | None:
+    """Return the timers in NB; None unless all are set to usable values."""
+    for row in replica.table(TABLE).values():
+        with suppress(KeyError, ValueError):
+            min_rx_ms, min_tx_ms, mult = (int(row["options"][key]) for key in wanted_options(Bfd()))
+            return Bfd(min_rx_ms=min_rx_ms, min_tx_ms=min_tx_ms, mult=mult) if min(min_rx_ms, min_tx_ms) > 1 else None
+    return None
 
 
 def missing_options(replica: Replica, bfd: Bfd) -> dict[str, dict[str, str]]:

@@ -34,6 +34,15 @@ _CHANGES = "changes.json"
 """The changes of the preview: ovs-vsctl commands, and the operations for the copies of NB and SB."""
 _VSCTL_S = 30
 _RELOAD_NETWORKD = "! systemctl --quiet is-active systemd-networkd || networkctl reload"
+_SLOW_DOWN_BFD = """\
+# If two ovn-controllers returned to OVN's slower default at the same moment, their session could expire.
+set --
+for tunnel in $({vsctl} --bare --columns=name find Interface type=geneve bfd:enable=true); do
+    set -- "$@" -- --if-exists set Interface "$tunnel" bfd:min_rx=1000 bfd:mult=15
+done
+[ $# = 0 ] || {vsctl} "$@"
+"""
+"""See `plan.gateways.bfd.step_towards`. ovn-controller then sets the timers of the old NB."""
 _OWN_UNITS = ("ovn-controller", "ovn-northd", "ovnnb_db", "ovnsb_db", "ovenbird_db", "ovnsb_relay", "ovnsb_copy")
 _TABLES = ("inet ovenbird_central", "inet ovenbird", "inet ovenbird_tunnels", "netdev ovenbird")
 
@@ -167,6 +176,8 @@ def _rollback(subject: Subject, layout: Layout, units: list[str]) -> str:
         lines += [] if file.exists() else [clear]
         lines.append(f"if [ -e {before} ]; then {clear}; mv {before} {name}; fi")
     lines += switch_rollback(subject, layout)
+    if subject.host.is_chassis:
+        lines.append(_SLOW_DOWN_BFD.format(vsctl=shlex.join(_vsctl(layout))))
     unmanaged = shlex.quote(str(layout.root / networkd.FILE))
     lines.append(f"if [ -e {unmanaged} ]; then rm {unmanaged}; {_RELOAD_NETWORKD}; fi")
     lines += ["sync", shlex.join(["rm", "-f", str(layout.managed_flag), _PENDING])]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from ovenbird.model.cluster import Bfd, Cluster
 from ovenbird.model.reports.sections import CpuPressureReport, Flap
@@ -22,6 +22,8 @@ MAX_SLOWDOWN = 4
 """
 WAITS_MS = (0, 25, 50, 75, 150, 300, 750)
 """Waits are rounded up to these buckets, so that the host report does not change with every sample."""
+STEP_S = 3.0
+"""How long the hosts get to apply timers before the next step."""
 RECENT_S = 600.0
 """How long a flap causes a warning."""
 
@@ -45,6 +47,17 @@ def bfd_timers(cluster: Cluster, pressures: Mapping[str, CpuPressureReport], now
         if timers.detect_ms >= worst_ms:
             break
     return timers
+
+
+def step_towards(wanted: Bfd, current: Bfd) -> Bfd:
+    """Return the timers to use next, on the way from the current to the wanted ones.
+
+    If both ends slow down at the same moment, Open vSwitch may skip one's poll sequence. The next packet then follows
+    at the new interval, but must arrive within the old detection time.
+    """
+    interval_ms = max(current.min_rx_ms, current.min_tx_ms)
+    limit_ms = max(interval_ms * min(current.mult, wanted.mult) - interval_ms // 2, interval_ms * 3 // 2)
+    return replace(wanted, min_rx_ms=min(wanted.min_rx_ms, limit_ms), min_tx_ms=min(wanted.min_tx_ms, limit_ms))
 
 
 def _needed_ms(pressure: CpuPressureReport, now_s: float) -> int:
