@@ -50,6 +50,8 @@ def written_age_s(lab: Lab) -> float:
 
 def ages_s(lab: Lab, central: str) -> dict[str, float | None]:
     seen = json.loads(ovenbird(lab.node(central), "status", "-o", "json").stdout)
+    if "chassis" not in seen:
+        pytest.fail(f"no status on {central}: {seen}")
     return {each["name"]: each["heartbeat_age_s"] for each in seen["chassis"]}
 
 
