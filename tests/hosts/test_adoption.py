@@ -244,6 +244,11 @@ def test_adopted_standby_that_boots_claims_no_router_of_a_gateway_that_is_not_ad
 ) -> None:
     """The active gateway has the other SB, so it would not notice the claim, nor announce its addresses again."""
     standby = site["h3"]
+
+    def claims() -> int:
+        return standby.read("/var/log/ovn/ovn-controller.log").count("cr-outer-port: Claiming")
+
+    before = claims()  # the OVN that was built by hand may have claimed it while BFD first came up
     standby.do("ovenbird", "init", "--adopt", timeout_s=300)
     with pinging(wires, "reboots of the standby", FLOATING) as (pings,):
         for _ in range(3):  # the order in which BFD sessions come up is random
@@ -251,5 +256,5 @@ def test_adopted_standby_that_boots_claims_no_router_of_a_gateway_that_is_not_ad
             boot(standby)
             eventually_sync(lambda: standby.do("ovs-appctl", "bfd/show").count("Forwarding: true") == 2, within_s=90)
             standby.do("ovenbird", "db", "exec", "ovn-nbctl", "--timeout=60", "--wait=sb", "sync", timeout_s=90)
-            assert "cr-outer-port: Claiming" not in standby.read("/var/log/ovn/ovn-controller.log")
+            assert claims() == before
     assert pings.outage_s <= MAX_OUTAGE_S
