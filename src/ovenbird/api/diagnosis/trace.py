@@ -203,15 +203,15 @@ class Tracer:
         remote = self._service.sb.client.remote
         if not remote:
             raise Unavailable("no SB member is reachable", code="no_southbound", hint="see `ovenbird status`")
+        cluster = self._service.cluster
+        arguments = ("--no-leader-only", *tls_options(cluster), *NEW, *options, flow.microflow(MAX_ROUTERS + 1))
+        proxy = without_solicitations(remote, tls_of(cluster), self._layout.ovn_run)
         try:
             async with asyncio.timeout(QUEUE_TIMEOUT_S):
                 await self._lock.acquire()
         except TimeoutError:
             message = f"{self._service.node} is busy with other traces"
             raise Unavailable(message, code="too_many_requests", hint="try again") from None
-        cluster = self._service.cluster
-        arguments = ("--no-leader-only", *tls_options(cluster), *NEW, *options, flow.microflow(MAX_ROUTERS + 1))
-        proxy = without_solicitations(remote, tls_of(cluster), self._layout.ovn_run)
         try:
             async with proxy if ":" in flow.target else nullcontext(remote) as db:
                 found = await run("ovn-trace", f"--db={db}", *arguments, timeout_s=TOOL_S, most_bytes=MAX_OUTPUT_BYTES)

@@ -132,6 +132,7 @@ class Southbound:
         self._rebuilt = RebuiltSouthbound(served)
         self._news = news
         self._relay = DaemonSupervisor(relay_spec(cluster, layout), before_renewal=self._save_relay)
+        self._relay_remote = f"unix:{layout.southbound_relay}.sock"
         self._copy = DaemonSupervisor(copy_spec(layout), before_start=self._load_saved_copy)
         self._copy_task: asyncio.Task[None] | None = None
         self._stepping = asyncio.Lock()
@@ -194,14 +195,13 @@ class Southbound:
     async def run(self) -> None:
         """Manage the SB connection until cancelled."""
         remotes = self._cluster.remotes(Database.SB)
-        relay = f"unix:{self._layout.southbound_relay}.sock"
         name = Database.SB.value
         async with contextlib.AsyncExitStack() as stack:
             self._members = members = self.shared
             if self._is_gateway:
                 own = Client(name, remotes, tls=tls_of(self._cluster), leader_only=False, probe_interval_ms=PROBE_MS)
                 self._members = members = await stack.enter_async_context(own)
-                self._relayed = await stack.enter_async_context(Client(name, [relay], leader_only=False))
+                self._relayed = await stack.enter_async_context(Client(name, [self._relay_remote], leader_only=False))
             group = await stack.enter_async_context(asyncio.TaskGroup())
             if self._is_gateway:
                 group.create_task(self._run_relay(members))
@@ -231,11 +231,9 @@ class Southbound:
 
     async def _relay_has_rows(self) -> bool:
         """Return whether the relay holds SB. `Client` cannot tell: it refuses a relay that has lost its source."""
-        relay = f"unix:{self._layout.southbound_relay}.sock"
+        query = ("ovsdb-client", "--no-leader-only", "query", self._relay_remote, SB_GLOBAL_QUERY)
         try:
-            answer = await run(
-                "ovsdb-client", "--no-leader-only", "query", relay, SB_GLOBAL_QUERY, timeout_s=COPY_TIMEOUT_S
-            )
+            answer = await run(*query, timeout_s=COPY_TIMEOUT_S)
         except OvenbirdError:
             return False
         return "nb_cfg" in answer
@@ -303,8 +301,7 @@ class Southbound:
         file = self._layout.southbound_copy_served
         unfinished = file.with_suffix(".unfinished")
         began = time.monotonic()
-        relay = f"unix:{self._layout.southbound_relay}.sock"
-        await write_snapshot(relay, Database.SB.value, unfinished, timeout_s=COPY_TIMEOUT_S)
+        await write_snapshot(self._relay_remote, Database.SB.value, unfinished, timeout_s=COPY_TIMEOUT_S)
         answer = await run("ovsdb-tool", "query", str(unfinished), SB_GLOBAL_QUERY, timeout_s=COPY_TIMEOUT_S)
         if "nb_cfg" not in answer:
             raise OvenbirdError("the SB relay is empty", code="empty_southbound", evidence=answer[:200])
