@@ -101,6 +101,10 @@ class Database(Enum):
         return {Database.NB: "nb", Database.SB: "sb", Database.OVENBIRD: "ovenbird"}[self]
 
 
+BFD_KEYS = ("bfd-min-rx", "bfd-min-tx", "bfd-mult")
+"""The keys of the timers in `NB_Global.options` (ovn-nb(5))."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Bfd:
     """BFD timers. Failure detection takes about `min_rx_ms * mult`."""
@@ -113,6 +117,11 @@ class Bfd:
     def detect_ms(self) -> int:
         """The time that BFD needs to detect the failure of a gateway."""
         return max(self.min_rx_ms, self.min_tx_ms) * self.mult
+
+    @property
+    def options(self) -> dict[str, str]:
+        """The timers as `NB_Global.options`."""
+        return dict(zip(BFD_KEYS, map(str, (self.min_rx_ms, self.min_tx_ms, self.mult)), strict=True))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import suppress
 
-from ovenbird.model.cluster import Bfd
+from ovenbird.model.cluster import BFD_KEYS, Bfd
 from ovenbird.ovsdb import Replica, Transaction
 from ovenbird.plan.objects.rows import Delete, Insert, Mutate, Step, Update
 
@@ -58,23 +58,18 @@ def add_steps(txn: Transaction, steps: Iterable[Step]) -> list[int]:
 TABLE = "NB_Global"
 
 
-def wanted_options(bfd: Bfd) -> dict[str, str]:
-    """Return the keys that Ovenbird manages, with their values (ovn-nb(5), NB_Global, BFD)."""
-    return {"bfd-min-rx": str(bfd.min_rx_ms), "bfd-min-tx": str(bfd.min_tx_ms), "bfd-mult": str(bfd.mult)}
-
-
 def current_bfd(replica: Replica) -> Bfd | None:
     """Return the timers in NB; None unless all are set to usable values."""
     for row in replica.table(TABLE).values():
         with suppress(KeyError, ValueError):
-            min_rx_ms, min_tx_ms, mult = (int(row["options"][key]) for key in wanted_options(Bfd()))
+            min_rx_ms, min_tx_ms, mult = (int(row["options"][key]) for key in BFD_KEYS)
             return Bfd(min_rx_ms=min_rx_ms, min_tx_ms=min_tx_ms, mult=mult) if min(min_rx_ms, min_tx_ms) > 1 else None
     return None
 
 
 def missing_options(replica: Replica, bfd: Bfd) -> dict[str, dict[str, str]]:
     """Return the options that differ, by row. If there is no row yet, ovn-northd creates it when it starts."""
-    wanted = wanted_options(bfd)
+    wanted = bfd.options
     found = {}
     for uuid, row in replica.table(TABLE).items():
         if different := {key: value for key, value in wanted.items() if row["options"].get(key) != value}:

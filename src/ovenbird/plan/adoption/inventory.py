@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from enum import Enum
 from functools import cached_property
 
-from ovenbird.model.cluster import INTEGRATION_BRIDGE, UNDERLAY_BRIDGE, Cluster, Host, Role
+from ovenbird.model.cluster import BFD_KEYS, INTEGRATION_BRIDGE, UNDERLAY_BRIDGE, Cluster, Host, Role
 from ovenbird.model.errors import Problem
 from ovenbird.plan.adoption.ovsdb_settings import FLOWS, NAME, ROOT, Setting, Values
 from ovenbird.plan.chassis.switch import (
@@ -31,7 +31,6 @@ from ovenbird.plan.chassis.switch import (
 
 DIGEST_KEY = "ovenbird-adopted"
 """external_ids key of NB_Global in an adopted cluster: the `content_digest` of the NB that it began with."""
-BFD_KEYS = ("bfd-min-rx", "bfd-min-tx", "bfd-mult")
 _IDS = "Open_vSwitch.external_ids"
 _PLAIN_SWITCHING = re.compile(r"(cookie=\w+, )?(reset_counts )?(priority=\d+ )?actions=NORMAL")
 
@@ -133,8 +132,7 @@ def _fail_mode(setting: Setting, subject: Subject) -> str | None:
 
 
 def _bfd(setting: Setting, subject: Subject) -> str:
-    bfd = subject.cluster.bfd
-    return str(dict(zip(BFD_KEYS, (bfd.min_rx_ms, bfd.min_tx_ms, bfd.mult), strict=True))[setting.key])
+    return subject.cluster.bfd.options[setting.key]
 
 
 def _is_true(_setting: Setting, value: str, _subject: Subject) -> bool:

@@ -9,12 +9,12 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from ovenbird.model.cluster import INTEGRATION_BRIDGE, SB_PROBE_MS, Bfd, Cluster, Host, Role, provider_bridge
+from ovenbird.model.cluster import BFD_KEYS, INTEGRATION_BRIDGE, SB_PROBE_MS, Bfd, Cluster, Host, Role, provider_bridge
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.names import NAME_PATTERN
 from ovenbird.model.objects.cluster import MAX_TIMER_MS
-from ovenbird.plan.adoption.inventory import BFD_KEYS, Subject, refusals
+from ovenbird.plan.adoption.inventory import Subject, refusals
 from ovenbird.plan.adoption.ovsdb_settings import NAME, ROOT, Setting, Values
 from ovenbird.plan.chassis.switch import KEEP_FLOWS, MAPPINGS, Datapath, parse_mappings
 

@@ -11,6 +11,7 @@ from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from ovenbird.model.cluster import BFD_KEYS
 from ovenbird.model.errors import Problem
 from ovenbird.model.problems import first_few
 from ovenbird.model.versions import is_older
@@ -43,7 +44,7 @@ RESTORING_KEY = "ovenbird-restoring"
 MAC_PREFIX = "mac_prefix"
 _MAC_OPTIONS = frozenset({MAC_PREFIX, "svc_monitor_mac"})
 """A new ovn-northd chooses these at random, and would then give every dynamic port another MAC address."""
-_LOCAL_OPTIONS = frozenset({"bfd-min-rx", "bfd-min-tx", "bfd-mult", "max_tunid", "northd_internal_version"})
+_LOCAL_OPTIONS = frozenset({*BFD_KEYS, "max_tunid", "northd_internal_version"})
 """These describe the running cluster. The controller and ovn-northd write them."""
 
 

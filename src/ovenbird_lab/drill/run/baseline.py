@@ -12,14 +12,13 @@ import time
 from collections import Counter
 from collections.abc import Mapping
 
-from ovenbird.model.cluster import Database, Role
+from ovenbird.model.cluster import BFD_KEYS, Database, Role
 from ovenbird.model.errors import OvenbirdError, Timeout
 from ovenbird.process.system.keys import command_options
 from ovenbird.process.waiting import attempts
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node
 
-BFD_KEYS = ("bfd-min-rx", "bfd-min-tx", "bfd-mult")
 TIMERS_S, RETRY_S = 40.0, 0.3
 STEADY_S = 4.0
 """How long the BFD sessions must stay up with the new timers. If a session fails, two gateways alternate claims."""
