@@ -8,7 +8,7 @@ import pytest
 
 from ovenbird.host.wire.neighbor_flows import COOKIE, is_known_layout
 from ovenbird.plan.chassis import neighbors as plan
-from ovenbird.plan.chassis.neighbors import Neighbor, RouterPort, due, to_share
+from ovenbird.plan.chassis.neighbors import Neighbor, RouterPort, due, to_keep, to_restore, to_share
 from ovenbird.plan.gateways.neighbors import MacBinding
 
 OWN_MAC, MAC = "02:00:00:00:00:01", "02:00:00:00:00:09"
@@ -74,3 +74,21 @@ def test_table_that_holds_anything_but_mac_bindings_is_refused():
 """
     assert is_known_layout(known)
     assert not is_known_layout(known + " cookie=0x1, table=66, priority=0,metadata=0x3 actions=resubmit(,67)\n")
+
+
+def test_of_another_system_only_bindings_from_the_outage_are_kept():
+    declared, old, new = binding(at_ms=1), binding(port="lrp-1", at_ms=99), binding(port="lrp-2", at_ms=100)
+    assert to_keep([declared, old, new], PORTS, 100) == [new, declared]
+
+
+@pytest.mark.parametrize(
+    ("stored", "expected"),
+    [
+        pytest.param(binding(port="r2_public"), ([binding()], []), id="missing"),
+        pytest.param(binding(mac=OWN_MAC, at_ms=99), ([binding()], []), id="changed-during-the-outage"),
+        pytest.param(binding(mac=OWN_MAC, at_ms=101), ([], []), id="changed-after-the-outage"),
+        pytest.param(binding(at_ms=101), ([], [binding()]), id="unchanged"),
+    ],
+)
+def test_binding_is_restored_unless_sb_has_it_or_a_newer_one(stored, expected):
+    assert to_restore([binding()], [stored]) == expected

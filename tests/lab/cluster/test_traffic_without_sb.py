@@ -245,11 +245,37 @@ def test_known_neighbors_stay_reachable_if_sb_returns_to_a_compute_host_before_t
     eventually_sync(has_lost_bindings, within_s=30)
     assert ping(vm1, OUTSIDE) and ping(vm1, known.address)
 
+    # The next outage: the agent's flows have expired, and no packet has made OVN resolve the neighbors.
     delay.heal()
-    eventually_sync(
-        lambda: not any(_agent_flows(site, node) for node in ("n1", "n2", "g1", "g2")), within_s=40, every_s=1
-    )
-    assert ping(vm1, OUTSIDE) and ping(vm1, known.address), "OVN resolves them again"
+    eventually_sync(lambda: not _agent_flows(site, "n1"), within_s=40, every_s=1)
+    eventually_sync(lambda: {OUTSIDE, known.address} <= _stored_macs(site).keys(), within_s=15)
+    Partition(lab=site.lab, nodes=("c1",)).inject()
+    assert ping(vm1, OUTSIDE) and ping(vm1, known.address)
+
+
+def _stored_macs(site: Site) -> dict[str, str]:
+    return {row["ip"]: row["mac"] for row in site.sb("MAC_Binding", "ip", "mac")}
+
+
+def test_sb_gets_the_neighbors_that_were_learned_after_a_failover_without_it(
+    breakable: Site, machines: Callable[[], Machine]
+) -> None:
+    site, vm1, changed, new = breakable, breakable.workload("vm1"), machines(), machines()
+    active = site.active("r1")
+    assert working({"before": partial(ping, vm1, changed.address)})
+    old_mac = _stored_macs(site)[changed.address]
+    lose_databases(site)
+    PowerOff(lab=site.lab, node=active).inject()
+    assert working({"new": partial(ping, vm1, new.address)})
+    changed.replace()
+    changed.announce()
+    assert working({"changed": partial(ping, vm1, changed.address)})
+    for machine in (changed, new):
+        machine.remove()  # so that OVN cannot learn them again
+    site.lab.power_on("c1")
+    eventually_sync(lambda: not _uses_copy(site.lab.node("g2" if active == "g1" else "g1")), within_s=30)
+    eventually_sync(lambda: new.address in _stored_macs(site), within_s=15)
+    assert _stored_macs(site)[changed.address] != old_mac
 
 
 def test_changed_neighbors_are_learned_unless_they_stay_silent(

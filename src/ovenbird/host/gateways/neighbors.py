@@ -1,7 +1,7 @@
 """Sends the other hosts the MAC bindings of this gateway while it uses its local copy of SB (ADR 0041).
 
-It also corrects the bindings of next hops in the copy, as the active controller does in SB. The decisions are in
-`plan.chassis.neighbors` and `plan.gateways.neighbors`.
+It also corrects the bindings of next hops in the copy, as the active controller does in SB, and restores the copy's
+bindings in SB after the outage. The decisions are in `plan.chassis.neighbors` and `plan.gateways.neighbors`.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import asyncio
 import logging
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound import Southbound
@@ -22,12 +23,14 @@ from ovenbird.model.cluster import INTEGRATION_BRIDGE, Database
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Transaction
-from ovenbird.plan.chassis.neighbors import TICK_S, Neighbor, RouterPort, due, to_share
+from ovenbird.plan.chassis.neighbors import LIFETIME_S, TICK_S, Neighbor, RouterPort, due, to_keep, to_restore, to_share
 from ovenbird.plan.gateways.neighbors import MacBinding, corrections
 from ovenbird.plan.objects.names import network_of_router_port
 from ovenbird.plan.objects.rows import OWNER
+from ovenbird.process.waiting import async_attempts
 
 CORRECTED = "neighbors.corrected_in_copy"
+RESTORED = "neighbors.restored_in_sb"
 IDLE_POLL_S = 1.0
 WRITE_S = 5.0
 TABLES = {
@@ -57,25 +60,34 @@ class NeighborSharing:
         """Run until cancelled."""
         while True:
             if not self._southbound.on_members:
-                await self._share()
-            elif self._southbound.is_alive:
-                self._since_ms = round(1000 * time.time())
-            await asyncio.sleep(IDLE_POLL_S)
+                await self._restore(await self._share())
+            else:
+                self._note_use_of_sb()
+                await asyncio.sleep(IDLE_POLL_S)
 
-    async def _share(self) -> None:
+    def _note_use_of_sb(self) -> None:
+        if self._southbound.is_alive:
+            self._since_ms = round(1000 * time.time())
+
+    async def _share(self) -> list[MacBinding]:
+        """Send bindings until the copy is left, and return those to restore."""
         remotes = [f"unix:{self._layout.southbound_copy}.sock"]
         seen: object = None
         neighbors: list[Neighbor] = []
+        kept: list[MacBinding] = []
+        was_outage = False  # the copy is also used without one, when the only other gateway fails
         async with (
             Client(Database.SB.value, remotes, leader_only=False) as client,
             Replica(client, TABLES, where=WHERE) as copy,
         ):
             while not self._southbound.on_members:
+                was_outage |= not self._southbound.shared.connected
                 next_hops = self._health.report().neighbors
                 try:
                     if copy.synced and (state := (copy.version, next_hops)) != seen:
-                        bindings = _bindings(copy)
-                        neighbors = to_share(bindings, _active_ports(copy, self._chassis.name), self._since_ms)
+                        bindings, ports = _bindings(copy), _active_ports(copy, self._chassis.name)
+                        neighbors = to_share(bindings, ports, self._since_ms)
+                        kept = to_keep((one for one in bindings if one.port in ports), _declared(copy), self._since_ms)
                         self._sent_s = {one: self._sent_s[one] for one in neighbors if one in self._sent_s}
                         await _correct(client, copy, bindings, next_hops)
                         seen = state
@@ -83,6 +95,26 @@ class NeighborSharing:
                 except (OSError, EOFError, OvenbirdError, OvsdbError):
                     await asyncio.sleep(IDLE_POLL_S)  # a daemon is restarting, which its supervisor reports
                 await asyncio.sleep(TICK_S)
+        return kept if was_outage else []
+
+    async def _restore(self, kept: list[MacBinding]) -> None:
+        """Write each binding to SB at most once. OVN does not resolve a neighbor while a shared binding stands in."""
+        if not kept:
+            return
+        client = self._southbound.shared
+        seen: object = None
+        async with Replica(client, TABLES, where=WHERE) as sb:
+            async for _ in async_attempts(LIFETIME_S, TICK_S):
+                if not kept or not self._southbound.on_members:
+                    return
+                self._note_use_of_sb()
+                if sb.synced and (version := sb.version) != seen:
+                    ports = _active_ports(sb, self._chassis.name)
+                    needed, waiting = to_restore((one for one in kept if one.port in ports), _bindings(sb))
+                    with suppress(OvsdbError):
+                        await _store(client, sb, needed)
+                        # After a failover during the outage, SB learns only now that a port is active here.
+                        kept, seen = waiting + [one for one in kept if one.port not in ports], version
 
     async def _send(self, neighbors: list[Neighbor]) -> None:
         ports = [port.number for port in tunnel_ports(self._chassis).values() if port.number] if neighbors else []
@@ -93,17 +125,17 @@ class NeighborSharing:
             self._sent_s |= dict.fromkeys(batch, now_s)
 
 
-def _bindings(copy: Replica) -> list[MacBinding]:
+def _bindings(replica: Replica) -> list[MacBinding]:
     return [
         MacBinding(uuid=uuid, port=row["logical_port"], address=row["ip"], mac=row["mac"], at_ms=row["timestamp"])
-        for uuid, row in copy.table("MAC_Binding").items()
+        for uuid, row in replica.table("MAC_Binding").items()
     ]
 
 
-def _active_ports(copy: Replica, chassis: str) -> dict[str, RouterPort]:
+def _active_ports(replica: Replica, chassis: str) -> dict[str, RouterPort]:
     """Return the distributed gateway ports that are active here. A gateway router's bindings concern no other host."""
-    own = {uuid for uuid, row in copy.table("Chassis").items() if row["name"] == chassis}
-    rows, datapaths = copy.table("Port_Binding").values(), copy.table("Datapath_Binding")
+    own = {uuid for uuid, row in replica.table("Chassis").items() if row["name"] == chassis}
+    rows, datapaths = replica.table("Port_Binding").values(), replica.table("Datapath_Binding")
     names = {row["options"].get("distributed-port") for row in rows if row["type"] == CLAIMED and row["chassis"] in own}
     return {
         row["logical_port"]: RouterPort(
@@ -116,12 +148,31 @@ def _active_ports(copy: Replica, chassis: str) -> dict[str, RouterPort]:
     }
 
 
+def _declared(replica: Replica) -> set[str]:
+    return {row["logical_port"] for row in replica.table("Port_Binding").values() if OWNER in row["external_ids"]}
+
+
+async def _store(client: Client, sb: Replica, bindings: list[MacBinding]) -> None:
+    """Write new rows, because ovn-northd may be about to delete the old ones. This fails if a newer one has arrived."""
+    if not bindings:
+        return
+    datapaths = {row["logical_port"]: row["datapath"] for row in sb.table("Port_Binding").values()}
+    stored = {(one.port, one.address): one for one in _bindings(sb)}
+    txn, now_ms = Transaction("MAC bindings from an outage of SB"), round(1000 * time.time())
+    for one in bindings:
+        if old := stored.get((one.port, one.address)):
+            txn.delete("MAC_Binding", where=[("_uuid", "==", old.uuid), ("mac", "==", old.mac)])
+        row = {"logical_port": one.port, "ip": one.address, "mac": one.mac}
+        txn.insert("MAC_Binding", {**row, "datapath": datapaths[one.port], "timestamp": now_ms})
+    await client.transact(txn, timeout_s=WRITE_S)
+    _log.info(RESTORED, extra={"bindings": len(bindings)})
+
+
 async def _correct(
     client: Client, copy: Replica, bindings: list[MacBinding], next_hops: Mapping[str, Mapping[str, str]]
 ) -> None:
     """Write the probed MAC addresses of next hops, also for standby routers, which may become active here."""
-    ports = (row["logical_port"] for row in copy.table("Port_Binding").values() if OWNER in row["external_ids"])
-    probed = {port: next_hops.get(network_of_router_port(port), {}) for port in ports}
+    probed = {port: next_hops.get(network_of_router_port(port), {}) for port in _declared(copy)}
     now_ms = round(1000 * time.time())
     if changed := [one for one in corrections(bindings, probed, now_ms) if one.has_changed]:
         txn = Transaction("MAC bindings of next hops")

@@ -1,13 +1,13 @@
 """Decides which MAC bindings a gateway sends to the other hosts while SB is unreachable, and when (ADR 0041). Pure.
 
 The active gateway learns a router's neighbors, but the host of the workload needs them, because it routes the packet.
-Normally SB carries them from one to the other.
+Normally SB carries them from one to the other, so the gateway restores them there when SB is back.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from itertools import islice
@@ -79,3 +79,25 @@ def due(neighbors: Sequence[Neighbor], sent_s: Mapping[Neighbor, float], hosts: 
     most = max(1, min(BINDINGS_PER_TICK, PACKETS_PER_TICK // max(1, hosts)))
     waiting = [one for one in neighbors[: most * _ROUND_TICKS] if now_s - sent_s.get(one, -math.inf) >= REPEAT_S]
     return sorted(waiting, key=lambda one: sent_s.get(one, -math.inf))[:most]
+
+
+def to_keep(bindings: Iterable[MacBinding], declared: Container[str], since_ms: int) -> list[MacBinding]:
+    """Return the bindings of the copy that SB should get back. `declared` has the ports of Ovenbird's own routers.
+
+    Another system deletes bindings on purpose, and one that came back might never age out.
+    """
+    wanted = (one for one in bindings if one.port in declared or one.at_ms >= since_ms)
+    return sorted(wanted, key=lambda one: -one.at_ms)[:MAX_BINDINGS]
+
+
+def to_restore(kept: Iterable[MacBinding], stored: Iterable[MacBinding]) -> tuple[list[MacBinding], list[MacBinding]]:
+    """Return the kept bindings that SB needs now, and those that it has but ovn-northd may still age out."""
+    in_sb = {(one.port, one.address): one for one in stored}
+    needed, waiting = [], []
+    for one in kept:
+        other = in_sb.get((one.port, one.address))
+        if other is not None and other.mac == one.mac:
+            waiting.append(one)
+        elif other is None or other.at_ms < one.at_ms:
+            needed.append(one)
+    return needed, waiting
