@@ -17,12 +17,15 @@ import pytest
 from tests.lab.cluster.site import CENTRALS, FULL, R1, Capture, Site, seconds_of
 from tests.lab.cluster.test_failover import outages_ms, passed, traffic
 from tests.measuring import not_measured
-from tests.waiting import eventually, eventually_sync
+from tests.waiting import complete_lines, eventually, eventually_sync
 
+from ovenbird.controller.events import GATEWAY_UNFIT
 from ovenbird.host.gateways.announcer import SUPPRESS_S
 from ovenbird.host.gateways.bridge_rules import LIFETIME_S, STEERED
+from ovenbird.host.gateways.health import HEALTH_CHANGED
 from ovenbird.model.cluster import Database
 from ovenbird.ovsdb import Client, Replica, Transaction
+from ovenbird.plan.gateways.health import OVN_CONTROLLER, HealthPolicy
 from ovenbird.plan.objects.rows import row_uuid
 from ovenbird_lab.lab.faults import Kill, PowerOff
 from ovenbird_lab.lab.node import Node, start_agent
@@ -207,6 +210,39 @@ def test_each_router_fails_back_according_to_its_own_policy(site: Site) -> None:
     finally:
         for router in ("r2", "r3"):
             declared_with(site, router, "failback_delay_s: 5")
+
+
+@contextlib.contextmanager
+def without_sb(site: Site, node: Node) -> Iterator[None]:
+    rule = f"ip saddr {node.address} tcp dport {Database.SB.client_port} reject with tcp reset"
+    table = f"table ip block {{ chain in {{ type filter hook input priority 0; {rule}; }}; }}"
+    with contextlib.ExitStack() as stack:
+        for central in map(site.lab.node, CENTRALS):
+            central.run(["nft", table]).checked()
+            stack.callback(central.run, ["nft", "delete table ip block"])
+        yield
+
+
+def test_gateway_that_starts_ovn_controller_late_has_not_failed(site: Site) -> None:
+    wait_healthy(site, "g1", "g2")
+    node = site.lab.node(site.standby("r1"))
+
+    def failures() -> int:
+        return sum(site.lab.node(name).logs()["agent"].read_text().count(GATEWAY_UNFIT) for name in CENTRALS)
+
+    def has_waited() -> bool:
+        lines = (line for line in complete_lines(node.logs()["agent"])[known:] if HEALTH_CHANGED in line)
+        if not checked_s and any(OVN_CONTROLLER in line for line in lines):
+            checked_s.append(time.monotonic())
+        return any(time.monotonic() - at_s > 3 * HealthPolicy().grace_s[OVN_CONTROLLER] for at_s in checked_s)
+
+    site.lab.power_off(node.name)
+    before, known, checked_s = failures(), len(complete_lines(node.logs()["agent"])), []
+    with without_sb(site, node):  # the agent starts ovn-controller when SB responds
+        site.lab.power_on(node.name)
+        eventually_sync(has_waited, within_s=30, every_s=0.3)
+    wait_healthy(site, node.name)
+    assert failures() == before
 
 
 def history(site: Site, router: str = "r1") -> list[dict[str, Any]]:

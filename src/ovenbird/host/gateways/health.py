@@ -29,7 +29,7 @@ from ovenbird.plan.gateways.next_hops import Hop, hops_to_probe
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.hang_detector import HangDetector
 from ovenbird.process.tasks import task_health
-from ovenbird.process.waiting import wait_event
+from ovenbird.process.waiting import async_attempts, wait_event
 
 if TYPE_CHECKING:
     from ovenbird.host.bgp.bird import Bird
@@ -41,6 +41,9 @@ REPEATED_S = 30.0
 """An ovn-controller that hung twice within this time is reported as failed."""
 SETTLE_S = 5.0
 """Checks start after this time even if the switch is not set up, because that is when they matter most."""
+START_S = 20.0
+"""How long the first ovn-controller may take to start. Meanwhile, the startup gate keeps routers off this gateway."""
+STARTING = CheckResult(State.UNKNOWN, "it has not been started yet")
 NETWORKS = {"Object": ("kind", "name", "spec")}
 
 _log = logging.getLogger(__name__)
@@ -109,8 +112,9 @@ class GatewayHealthChecks:
 
     @property
     def controller_is_bad(self) -> bool:
-        """Whether ovn-controller is known to have failed, so that its flows are stale."""
-        return self._found.get(("", OVN_CONTROLLER), CheckResult(State.OK)).state is State.BAD
+        """Whether ovn-controller is known to have failed or not to have started, so that any flows are stale."""
+        found = self._found.get(("", OVN_CONTROLLER), CheckResult(State.OK))
+        return found.state is State.BAD or found.evidence == STARTING.evidence
 
     async def run(self) -> None:
         """Run the checks until cancelled."""
@@ -203,6 +207,8 @@ class GatewayHealthChecks:
 
     async def _watch_daemon(self, name: str) -> None:
         working = self._daemons[name]
+        if name == OVN_CONTROLLER:
+            await self._wait_for_controller()
         while True:
             with task_health.step(f"the check of {name}"):
                 finding = await working.check()
@@ -213,6 +219,13 @@ class GatewayHealthChecks:
                 finding = self._fail_if_repeated(finding)
             self._note("", name, finding)
             await asyncio.sleep(DAEMON_POLL_S)
+
+    async def _wait_for_controller(self) -> None:
+        """Keep a slow boot from counting as a failure, which would start a hold-down."""
+        async for _ in async_attempts(START_S, DAEMON_POLL_S):
+            if self._chassis.held is False or daemon.find(self._chassis.controller_spec) is not None:
+                return
+            self._note("", OVN_CONTROLLER, STARTING)
 
     def _fail_if_repeated(self, finding: CheckResult) -> CheckResult:
         recent = [at_s for at_s in self._killed_s if time.monotonic() - at_s < REPEATED_S]
