@@ -249,8 +249,13 @@ def test_known_neighbors_stay_reachable_if_sb_returns_to_a_compute_host_before_t
     delay.heal()
     eventually_sync(lambda: not _agent_flows(site, "n1"), within_s=40, every_s=1)
     eventually_sync(lambda: {OUTSIDE, known.address} <= _stored_macs(site).keys(), within_s=15)
-    Partition(lab=site.lab, nodes=("c1",)).inject()
+    outage = Partition(lab=site.lab, nodes=("c1",))
+    outage.inject()
     assert ping(vm1, OUTSIDE) and ping(vm1, known.address)
+    outage.heal()
+    hosts = ("n1", "n2", "g1", "g2")
+    eventually_sync(lambda: not any(_agent_flows(site, name) for name in hosts), within_s=40, every_s=1)
+    assert ping(vm1, OUTSIDE) and ping(vm1, known.address), "OVN resolves them again"
 
 
 def _stored_macs(site: Site) -> dict[str, str]:
