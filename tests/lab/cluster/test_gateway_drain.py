@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import Any
 
 import pytest
+from tests.lab.blocking import blocked_port
 from tests.lab.cluster.site import CENTRALS, FULL, R1, Capture, Site, seconds_of
 from tests.lab.cluster.test_failover import outages_ms, passed, traffic
 from tests.measuring import not_measured
@@ -214,12 +215,9 @@ def test_each_router_fails_back_according_to_its_own_policy(site: Site) -> None:
 
 @contextlib.contextmanager
 def without_sb(site: Site, node: Node) -> Iterator[None]:
-    rule = f"ip saddr {node.address} tcp dport {Database.SB.client_port} reject with tcp reset"
-    table = f"table ip block {{ chain in {{ type filter hook input priority 0; {rule}; }}; }}"
     with contextlib.ExitStack() as stack:
         for central in map(site.lab.node, CENTRALS):
-            central.run(["nft", table]).checked()
-            stack.callback(central.run, ["nft", "delete table ip block"])
+            stack.enter_context(blocked_port(central, Database.SB.client_port, source=node, resets=True))
         yield
 
 

@@ -8,6 +8,7 @@ import re
 from collections.abc import Callable, Iterator
 
 import pytest
+from tests.lab.blocking import blocked_port
 from tests.lab.cluster.site import ADDRESS as OTHERS
 from tests.lab.cluster.site import OUTSIDE, Site, ping
 from tests.lab.connections import Streams
@@ -168,15 +169,11 @@ def test_arrival_outlasts_the_controller_and_ends_when_the_guest_stops(site: Sit
 def test_status_warns_before_the_guest_moves_if_a_firewall_blocks_the_copy(
     site: Site, migration: LiveMigration, streams: Streams
 ) -> None:
-    chain = "add table ip block; add chain ip block in { type filter hook input priority 0; }"
-    site.lab.node("n1").run(["nft", f"{chain}; add rule ip block in tcp dport {MIGRATION_PORT} drop"]).checked()
-    try:
+    with blocked_port(site.lab.node("n1"), MIGRATION_PORT):
         declare_hosts(site, "n1", "n2")
         migration.begin()
         warning = f"not copied from n1: cannot connect to its TCP port {MIGRATION_PORT}"
         eventually_sync(lambda: any(warning in each for each in site.status()["warnings"]), within_s=15, every_s=0.5)
-    finally:
-        site.lab.node("n1").run(["nft", "delete table ip block"]).checked()
     eventually_sync(lambda: not any(warning in each for each in site.status()["warnings"]), within_s=15, every_s=0.5)
     migration.switch()
     assert streams.silent(within_s=10) == []

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from functools import partial
 
 import pytest
+from tests.lab.blocking import blocked_port
 from tests.lab.hosts.test_join import ovenbird
 from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
@@ -35,7 +36,6 @@ from ovenbird_lab.lab.lab import Lab
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300), pytest.mark.topology(Topology.of(LAB_FILE))]
 
 COUNT = 30
-BLOCK = f"add table ip block; add chain ip block in {{ type filter hook input priority 0; }}; add rule ip block in tcp dport {REPLICATION_PORT} drop"  # noqa: E501
 
 
 @pytest.fixture(scope="module")
@@ -135,14 +135,10 @@ def test_connections_survive_the_handover_before_a_shutdown(site: Site) -> None:
 def test_drain_goes_ahead_and_warns_if_the_target_is_unreachable(site: Site) -> None:
     site.set_replication("planned")
     source, target = site.active(), site.lab.node(site.standby())
-    target.run(["nft", BLOCK]).checked()
-    try:
-        with site.endpoints() as endpoints:
-            endpoints["vm1"].open("idle", UPSTREAM, 3, first_port=10_000)
-            site.move("drain", node=source)
-            await_warning(site, f"moved from {source} to {target.name} without all connections", "TCP port 6665")
-    finally:
-        target.run(["nft", "delete table ip block"]).checked()
+    with blocked_port(target, REPLICATION_PORT), site.endpoints() as endpoints:
+        endpoints["vm1"].open("idle", UPSTREAM, 3, first_port=10_000)
+        site.move("drain", node=source)
+        await_warning(site, f"moved from {source} to {target.name} without all connections", "TCP port 6665")
 
 
 def test_only_gateways_with_their_host_certificates_are_served(site: Site) -> None:

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 from tests.core.pki.test_external_ca import RSA_KEY, pem, site
+from tests.lab.blocking import blocked_port
 from tests.lab.labs import Topology
 from tests.waiting import complete_lines, eventually_sync
 
@@ -470,14 +471,12 @@ def test_last_central_host_recovers_and_the_abandoned_hosts_leave_automatically(
         return {one["rule"] for one in status(cluster).get("reasons", ())}
 
     eventually_sync(lambda: all(is_shut_out(cluster, node) for node in lost), within_s=30, every_s=0.5)
-    chain = "chain input { type filter hook input priority 0; tcp dport 6660 reject with tcp reset; }"
-    first.run(["nft", f"table inet no_answers {{ {chain}; }}"]).checked(subject="nft")
-    for node in lost:
-        cluster.power_on(node.name)
-        start_agent(node)
-    eventually_sync(lambda: "host.second_cluster" in rules(), within_s=40, every_s=1)
-    assert all(node.path("/etc/ovenbird/tls/ca-key.pem").exists() for node in lost), "a refusal is not an answer"
-    first.run(["nft", "delete", "table", "inet", "no_answers"]).checked(subject="nft")
+    with blocked_port(first, 6660, resets=True):
+        for node in lost:
+            cluster.power_on(node.name)
+            start_agent(node)
+        eventually_sync(lambda: "host.second_cluster" in rules(), within_s=40, every_s=1)
+        assert all(node.path("/etc/ovenbird/tls/ca-key.pem").exists() for node in lost), "a refusal is not an answer"
     for node in lost:
         await_left(node)
     eventually_sync(lambda: is_healthy(cluster, 2), within_s=60, every_s=1)
