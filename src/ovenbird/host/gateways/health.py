@@ -114,7 +114,7 @@ class GatewayHealthChecks:
     def controller_is_bad(self) -> bool:
         """Whether ovn-controller is known to have failed or not to have started, so that any flows are stale."""
         found = self._found.get(("", OVN_CONTROLLER), CheckResult(State.OK))
-        return found.state is State.BAD or found.evidence == STARTING.evidence
+        return found.state is State.BAD or replace(found, since_s=0.0) == STARTING
 
     async def run(self) -> None:
         """Run the checks until cancelled."""

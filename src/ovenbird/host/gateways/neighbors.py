@@ -10,7 +10,6 @@ import asyncio
 import logging
 import time
 from collections.abc import Mapping
-from contextlib import suppress
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound import Southbound
@@ -31,6 +30,7 @@ from ovenbird.process.waiting import async_attempts
 
 CORRECTED = "neighbors.corrected_in_copy"
 RESTORED = "neighbors.restored_in_sb"
+NOT_RESTORED = "neighbors.not_restored_in_sb"
 IDLE_POLL_S = 1.0
 WRITE_S = 5.0
 TABLES = {
@@ -87,9 +87,10 @@ class NeighborSharing:
                     if copy.synced and (state := (copy.version, next_hops)) != seen:
                         bindings, ports = _bindings(copy), _active_ports(copy, self._chassis.name)
                         neighbors = to_share(bindings, ports, self._since_ms)
-                        kept = to_keep((one for one in bindings if one.port in ports), _declared(copy), self._since_ms)
+                        declared = _declared(copy)
+                        kept = to_keep((one for one in bindings if one.port in ports), declared, self._since_ms)
                         self._sent_s = {one: self._sent_s[one] for one in neighbors if one in self._sent_s}
-                        await _correct(client, copy, bindings, next_hops)
+                        await _correct(client, declared, bindings, next_hops)
                         seen = state
                     await self._send(neighbors)
                 except (OSError, EOFError, OvenbirdError, OvsdbError):
@@ -103,18 +104,24 @@ class NeighborSharing:
             return
         client = self._southbound.shared
         seen: object = None
+        failure = ""
         async with Replica(client, TABLES, where=WHERE) as sb:
             async for _ in async_attempts(LIFETIME_S, TICK_S):
                 if not kept or not self._southbound.on_members:
-                    return
+                    break
                 self._note_use_of_sb()
                 if sb.synced and (version := sb.version) != seen:
-                    ports = _active_ports(sb, self._chassis.name)
-                    needed, waiting = to_restore((one for one in kept if one.port in ports), _bindings(sb))
-                    with suppress(OvsdbError):
-                        await _store(client, sb, needed)
-                        # After a failover during the outage, SB learns only now that a port is active here.
-                        kept, seen = waiting + [one for one in kept if one.port not in ports], version
+                    ports, stored = _active_ports(sb, self._chassis.name), _bindings(sb)
+                    needed, waiting = to_restore((one for one in kept if one.port in ports), stored)
+                    try:
+                        await _store(client, sb, needed, stored)
+                    except OvsdbError as error:
+                        failure = str(error)
+                        continue
+                    # After a failover during the outage, SB learns only now that a port is active here.
+                    kept, seen, failure = waiting + [one for one in kept if one.port not in ports], version, ""
+        if failure:
+            _log.warning(NOT_RESTORED, extra={"error": failure})
 
     async def _send(self, neighbors: list[Neighbor]) -> None:
         ports = [port.number for port in tunnel_ports(self._chassis).values() if port.number] if neighbors else []
@@ -152,15 +159,15 @@ def _declared(replica: Replica) -> set[str]:
     return {row["logical_port"] for row in replica.table("Port_Binding").values() if OWNER in row["external_ids"]}
 
 
-async def _store(client: Client, sb: Replica, bindings: list[MacBinding]) -> None:
+async def _store(client: Client, sb: Replica, bindings: list[MacBinding], stored: list[MacBinding]) -> None:
     """Write new rows, because ovn-northd may be about to delete the old ones. This fails if a newer one has arrived."""
     if not bindings:
         return
     datapaths = {row["logical_port"]: row["datapath"] for row in sb.table("Port_Binding").values()}
-    stored = {(one.port, one.address): one for one in _bindings(sb)}
+    in_sb = {(one.port, one.address): one for one in stored}
     txn, now_ms = Transaction("MAC bindings from an outage of SB"), round(1000 * time.time())
     for one in bindings:
-        if old := stored.get((one.port, one.address)):
+        if old := in_sb.get((one.port, one.address)):
             txn.delete("MAC_Binding", where=[("_uuid", "==", old.uuid), ("mac", "==", old.mac)])
         row = {"logical_port": one.port, "ip": one.address, "mac": one.mac}
         txn.insert("MAC_Binding", {**row, "datapath": datapaths[one.port], "timestamp": now_ms})
@@ -169,10 +176,10 @@ async def _store(client: Client, sb: Replica, bindings: list[MacBinding]) -> Non
 
 
 async def _correct(
-    client: Client, copy: Replica, bindings: list[MacBinding], next_hops: Mapping[str, Mapping[str, str]]
+    client: Client, declared: set[str], bindings: list[MacBinding], next_hops: Mapping[str, Mapping[str, str]]
 ) -> None:
     """Write the probed MAC addresses of next hops, also for standby routers, which may become active here."""
-    probed = {port: next_hops.get(network_of_router_port(port), {}) for port in _declared(copy)}
+    probed = {port: next_hops.get(network_of_router_port(port), {}) for port in declared}
     now_ms = round(1000 * time.time())
     if changed := [one for one in corrections(bindings, probed, now_ms) if one.has_changed]:
         txn = Transaction("MAC bindings of next hops")
