@@ -153,7 +153,7 @@ def _connect(
     plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_S)
     if not is_encrypted:
         return plain
-    context = ssl.create_default_context()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # loading the system CAs would add to the measured outage
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     context.load_cert_chain(machine.path(f"{_KEYS}/host.pem"), machine.path(f"{_KEYS}/host-key.pem"))
     return context.wrap_socket(plain)
