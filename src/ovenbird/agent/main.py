@@ -102,7 +102,8 @@ class Agent:
         Raises `Refused` if this host does not match the configuration.
         """
         began = time.monotonic()
-        cpu_priority.set_session_niceness(os.getpid(), cpu_priority.AGENT)
+        if not self._host.is_chassis:  # a chassis does this when its tunnels are open
+            cpu_priority.set_session_niceness(os.getpid(), cpu_priority.AGENT)
         try:
             await check_address(self._cluster, self._host, self._layout.state_dir / "underlay.json")
         except Refused as error:

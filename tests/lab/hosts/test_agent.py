@@ -133,14 +133,15 @@ def restart_agent(lab: Lab, node: str) -> None:
     lab.up()
 
 
+def session_niceness(pid: int) -> int:
+    return int(Path(f"/proc/{pid}/autogroup").read_text().split()[-1])
+
+
 async def test_daemons_and_agent_have_cpu_priority_also_after_adoption(lab: Lab):
     def precedence(node: str) -> dict[str, tuple[int, int]]:
         """Return each daemon's niceness: that of its autogroup (among sessions) and its own (within the session)."""
         return {
-            name: (
-                int(Path(f"/proc/{one.pid}/autogroup").read_text().split()[-1]),
-                os.getpriority(os.PRIO_PROCESS, one.pid),
-            )
+            name: (session_niceness(one.pid), os.getpriority(os.PRIO_PROCESS, one.pid))
             for name, one in lab.node(node).pids().items()
         }
 
@@ -363,10 +364,12 @@ async def test_restarted_gateway_attracts_no_traffic_before_it_has_flows(lab: La
             await eventually(lambda: "actions=drop" in gateway.run(shut).stdout, within_s=5)
             assert ping_host(lab, "g1", address_of(lab, "c1"))  # but the underlay works
             assert len(events(lab, "g1", "switch.released")) == before
+            assert session_niceness(gateway.daemon("agent").pid) == -7, "traffic waits for the agent"
         finally:
             held.signal(signal.SIGCONT)  # unless the agent has replaced it already
         await eventually(lambda: len(events(lab, "g1", "switch.released")) > before, within_s=15)
         assert "actions=drop" not in gateway.run(shut).stdout
+        await eventually(lambda: session_niceness(gateway.daemon("agent").pid) == -2, within_s=10)
 
 
 async def test_tunnels_stay_blocked_while_a_booting_gateway_is_slow_to_set_up_its_links(lab: Lab):
@@ -384,6 +387,7 @@ async def test_tunnels_stay_blocked_while_a_booting_gateway_is_slow_to_set_up_it
     try:
         start_agent(gateway)
         await eventually(is_blocked, within_s=READY_S)
+        assert session_niceness(gateway.daemon("agent").pid) == -7, "traffic waits for the agent"
         await eventually(lambda: not is_blocked() or logged(SWITCH_READY), within_s=60)
         assert logged(SWITCH_READY), "the tunnels opened before the links were set up"
         assert logged(SWITCH_READY)[0]["took_ms"] > 1000 * (LIFETIME_S + 1)

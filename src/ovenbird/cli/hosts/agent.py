@@ -28,10 +28,15 @@ def agent(cluster_file: Path | None, node: str, root: Path, verbose: bool) -> No
     The agent starts or adopts the daemons for the host's roles, and supervises them. They keep running when the agent
     stops. Normally systemd runs this command as ovenbird.service.
     """
+    import os
+
+    from ovenbird.process.daemons import cpu_priority
+
+    cpu_priority.set_session_niceness(os.getpid(), cpu_priority.AGENT_STARTING)  # before the slow imports
+
     import asyncio
     import faulthandler
     import logging
-    import os
 
     from ovenbird.agent.cluster_config import read_cluster_config
     from ovenbird.agent.hosts.removal import leave

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import time
 from collections.abc import Iterator, Mapping
 
@@ -57,7 +58,7 @@ from ovenbird.plan.chassis.switch import (
 )
 from ovenbird.process.agent_state import repair_pause
 from ovenbird.process.command import run
-from ovenbird.process.daemons import daemon
+from ovenbird.process.daemons import cpu_priority, daemon
 from ovenbird.process.daemons.daemon import DaemonSpec, Running
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
 from ovenbird.process.system.keys import tls_of
@@ -418,6 +419,8 @@ class Chassis:
     def _expect_flows(self, *, are_there: bool) -> None:
         if self._has_flows is not are_there:
             self._has_flows = are_there
+            niceness = cpu_priority.AGENT if are_there else cpu_priority.AGENT_STARTING
+            cpu_priority.set_session_niceness(os.getpid(), niceness)
             self._request_reconcile()
 
     async def _ensure_links(self) -> None:

@@ -38,6 +38,8 @@ AGENT = -2
 
 It announces moved addresses and restarts daemons.
 """
+AGENT_STARTING = GATEWAY
+"""For the agent's session while it starts itself or ovs-vswitchd: the tunnels are closed until it has finished."""
 REALTIME = 1
 """For latency-critical threads: the lowest real-time priority (sched(7)), which still preempts all normal threads."""
 WATCHER = 4
