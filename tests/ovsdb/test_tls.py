@@ -50,6 +50,16 @@ async def test_mutual_authentication(tls_server, tmp_path, authority):
     assert await probe_server(tls_server.remote, tls=mine, timeout_s=5)
 
 
+async def test_closed_connections_leave_no_warning_in_the_servers_log(tls_server, tmp_path, authority):
+    mine = identity(tmp_path / "client", authority, "client")
+    assert await probe_server(tls_server.remote, tls=mine, timeout_s=5)
+    async with Client(tls_server.database, [tls_server.remote], tls=mine) as client:
+        await client.wait_connected(timeout_s=5)
+    async with Client(tls_server.database, [tls_server.remote], tls=mine) as client:
+        await client.wait_connected(timeout_s=5)  # by now, the server has seen the others close
+        assert [line for line in tls_server.log.read_text().splitlines() if "|WARN|ssl:" in line] == []
+
+
 async def test_abandoned_handshake_does_not_fail_a_drill(tls_server):
     socket.create_connection((tls_server.host, tls_server.port), timeout=5).close()
     await eventually(lambda: "SSL_accept" in tls_server.log.read_text(), within_s=15)

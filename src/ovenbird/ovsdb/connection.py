@@ -145,6 +145,8 @@ class Connection:
 
     def drop(self, reason: str) -> None:
         """Start closing immediately. `close` then only has to wait, and nothing leaks if that wait is interrupted."""
+        if not self._writer.is_closing():
+            self._writer.close()  # sends TLS's close_notify, without which the server logs warnings
         self.abort(reason)
         current = asyncio.current_task()
         for task in self._tasks:
