@@ -7,6 +7,7 @@ import dataclasses
 import os
 import signal
 import subprocess
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,7 @@ from tests.waiting import eventually_sync
 
 from ovenbird_lab.drill.catalogue.all import BY_NAME
 from ovenbird_lab.drill.judge.judge import Outcome, judge
+from ovenbird_lab.drill.load import adaptive_rate
 from ovenbird_lab.drill.run import fault, runner
 from ovenbird_lab.lab import faults
 from ovenbird_lab.lab.faults.daemons import Kill
@@ -42,6 +44,17 @@ def test_run_whose_fault_has_no_effect_is_invalid(breakable: Site, monkeypatch: 
     assert verdict.outcome is Outcome.INVALID
     assert any("could not verify" in reason for reason in verdict.reasons)
     assert verdict.measurements.outage_ms is None
+
+
+def test_every_write_is_a_new_one_after_the_load_was_reduced(breakable: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(adaptive_rate, "MIN_IDLE", 2.0)  # no machine is that idle
+    drill = dataclasses.replace(BY_NAME["noop"], spacing_ms=20, writes_per_s=5)
+    record = asyncio.run(runner.run(breakable.lab, drill, progress=lambda _line: None))
+    acked = [write for write in record.writes if write.outcome == "acked"]
+    consecutive = [(one, later) for one, later in pairwise(acked) if one.answered_ns < later.sent_ns]
+    assert record.streams[0].interval_ms == 40
+    assert consecutive
+    assert [later.number for one, later in consecutive if later.revision <= one.revision] == []
 
 
 @pytest.mark.quiet  # a drill's load starves the other lab

@@ -5,15 +5,17 @@ from __future__ import annotations
 import json
 import os
 import signal
+import statistics
 import subprocess
 import sys
 from collections.abc import Iterator
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
 from tests.waiting import complete_lines, eventually_sync
 
-from ovenbird_lab.drill.load import load, probe
+from ovenbird_lab.drill.load import adaptive_rate, load, probe
 
 pytestmark = pytest.mark.lab
 
@@ -136,3 +138,26 @@ def test_probe_resumes_after_a_long_outage_of_its_host(monkeypatch: pytest.Monke
         host.failures = 2**32 // load.GENERATION + 1
         os.killpg(*running.pids().values(), signal.SIGKILL)
         eventually_sync(lambda: running.received("icmp")[-1][0] // load.GENERATION == 1, within_s=30)
+
+
+@pytest.fixture
+def busy() -> Iterator[None]:
+    """Keep every CPU busy."""
+    endless = [sys.executable, "-c", "while True: pass"]
+    spinning = [subprocess.Popen(endless) for _processor in range(os.cpu_count() or 1)]
+    yield
+    for process in spinning:
+        process.kill()
+        process.wait()
+
+
+@pytest.mark.ci
+def test_load_slows_down_without_a_restart_while_the_machine_is_saturated(busy: None) -> None:
+    stream, said = load.Stream(name="tcp", kind="tcp", node="h1", workload="", target="127.0.0.1"), []
+    with load.Load(Flaky(), [stream], interval_ms=adaptive_rate.SLOWEST_MS) as running:
+        assert adaptive_rate.ramp_up(running, 10.0, said.append) == ()
+        (record,), _writes = running.stop()
+    intervals_ms = [(later - earlier) / 1e6 for (_, earlier), (_, later) in pairwise(record.sent)]
+    assert [line.split()[-2] for line in said] == ["20", "40"]
+    assert statistics.median(intervals_ms) < 30 < statistics.median(intervals_ms[-10:])
+    assert (record.interval_ms, list(record.breaks)) == (40, [])

@@ -1,4 +1,4 @@
-"""Starts a drill's load at a packet rate that leaves enough CPU time for the cluster.
+"""Gives a drill's load a packet rate that leaves enough CPU time for the cluster.
 
 All hosts of a lab share one machine. On a small or slow machine, a high packet rate can use all CPU time. The databases
 and agents then stall, and the drill measures the machine instead of the cluster.
@@ -6,7 +6,6 @@ and agents then stall, and the drill measures the machine instead of the cluster
 
 from __future__ import annotations
 
-import contextlib
 import os
 import time
 from collections.abc import Callable
@@ -22,22 +21,18 @@ SAMPLE_S = 1.0
 FLOW_TIMEOUT_S = 30.0
 
 
-def start_load(
-    stack: contextlib.ExitStack, make: Callable[[float], Load], spacing_ms: float, progress: Callable[[str], None]
-) -> tuple[Load, tuple[str, ...]]:
-    """Start the load and return it, together with the streams that got no reply in time. `stack` stops the load.
+def ramp_up(load: Load, spacing_ms: float, progress: Callable[[str], None]) -> tuple[str, ...]:
+    """Speed up a load that was started at `SLOWEST_MS`, and return the streams that got no reply in time.
 
-    While the machine has too little idle time, the load is restarted at half the packet rate.
+    The probes have real-time priority, so a rate that is too high starves this process. It is therefore tried only when
+    the streams are flowing, and halved without a restart while the machine has too little idle time.
     """
-    while True:
-        with contextlib.ExitStack() as own:
-            load = own.enter_context(make(spacing_ms))
-            silent = load.wait_flowing(timeout_s=FLOW_TIMEOUT_S)
-            if spacing_ms >= SLOWEST_MS or idle_share(SAMPLE_S) >= MIN_IDLE:
-                stack.push(own.pop_all())
-                return load, silent
-        spacing_ms *= 2
-        progress(f"the load saturates this machine; reducing it to one packet every {spacing_ms:g} ms")
+    silent = load.wait_flowing(timeout_s=FLOW_TIMEOUT_S)
+    load.set_interval(spacing_ms)
+    while idle_share(SAMPLE_S) < MIN_IDLE and load.interval_ms < SLOWEST_MS:  # queues drain during the last sample
+        load.set_interval(2 * load.interval_ms)
+        progress(f"the load saturates this machine; reducing it to one packet every {load.interval_ms:g} ms")
+    return silent
 
 
 def idle_share(during_s: float) -> float:

@@ -172,6 +172,14 @@ class Load:
         """Return the current pid, which is also the process group id, of each place's probe."""
         return {one.place: one.process.pid for one in self._probes if one.process is not None}
 
+    def set_interval(self, interval_ms: float) -> None:
+        """Change the packet interval of all streams. Their connections stay open."""
+        self.interval_ms = interval_ms
+        for one in self._probes:
+            if one.process is not None and one.process.stdin is not None:
+                with contextlib.suppress(OSError, ValueError):  # the probe has died; its successor gets the interval
+                    os.write(one.process.stdin.fileno(), f"{interval_ms}\n".encode())
+
     def wait_flowing(self, *, timeout_s: float) -> tuple[str, ...]:
         """Wait until every allowed stream has had a reply, and return the streams that timed out."""
         for _ in attempts(timeout_s, POLL_S):

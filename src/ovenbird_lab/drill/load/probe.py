@@ -10,7 +10,8 @@ TCP), "is_first" (whether to use real-time priority) and "streams": [{"name", "k
 
 It writes one JSON object per line to stdout: {"flowing": name} on the first reply of a stream, and every second the new
 data as {"name", "sent": [[seq, unix_ns], ...], "received": [...], "breaks": [[unix_ns, why], ...]}, so that the data of
-a killed probe is kept. It exits when its stdin closes, which happens when its parent finishes or dies.
+a killed probe is kept. It exits when its stdin closes, which happens when its parent finishes or dies. A line on
+stdin sets a new "interval_ms".
 """
 
 from __future__ import annotations
@@ -419,18 +420,17 @@ def run(config: dict[str, Any]) -> None:
     """Send, receive and reply until the duration is over or stdin closes."""
     raise_priority(is_first=bool(config.get("is_first")))
     selector = selectors.DefaultSelector()
-    ended = False
 
-    def end(_events: int) -> None:
-        nonlocal ended
-        ended = True
+    def read_stdin(_events: int) -> None:
+        lines = os.read(sys.stdin.fileno(), 4096).split()
+        config.update({"interval_ms": float(lines[-1])} if lines else {"duration_s": 0})
 
-    selector.register(sys.stdin, selectors.EVENT_READ, end)
+    selector.register(sys.stdin, selectors.EVENT_READ, read_stdin)
     responder = Responder(selector) if config.get("responds", True) else None
     streams = make_streams(config["streams"], selector)
     start_s = due_s = flush_s = time.monotonic()
     sequence = int(config["first_sequence"])
-    while not ended and due_s - start_s < float(config["duration_s"]):
+    while due_s - start_s < float(config["duration_s"]):
         now_s = time.monotonic()
         if now_s >= due_s:
             for stream in streams:

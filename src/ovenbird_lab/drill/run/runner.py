@@ -21,7 +21,7 @@ from ovenbird.process.daemons import cpu_priority
 from ovenbird_lab.drill.catalogue.script import Detector, Drill
 from ovenbird_lab.drill.load import modes, sessions
 from ovenbird_lab.drill.load import testbed as testbeds
-from ovenbird_lab.drill.load.adaptive_rate import start_load
+from ovenbird_lab.drill.load.adaptive_rate import SLOWEST_MS, ramp_up
 from ovenbird_lab.drill.load.load import Load, Stream
 from ovenbird_lab.drill.load.many_routers import more_routers
 from ovenbird_lab.drill.load.testbed import Api
@@ -201,13 +201,9 @@ async def _measure(
                 await wait_for_normal_bfd(api, lab.spec.cluster().bfd.detect_ms)
         limit_ms = stock.detect_limit_ms if stock else detect_limit_ms(lab, drill, await _status(api))
         writes_per_s = 0.0 if stock else drill.writes_per_s
-
-        def load_of(spacing_ms: float) -> Load:
-            return Load(lab, (*streams, *more), writes_per_s, interval_ms=spacing_ms)
-
-        with contextlib.ExitStack() as loads:
+        with Load(lab, (*streams, *more), writes_per_s, interval_ms=SLOWEST_MS) as load:
             with phases.measure("warm up"):
-                load, silent = await asyncio.to_thread(start_load, loads, load_of, drill.spacing_ms, progress)
+                silent = await asyncio.to_thread(ramp_up, load, drill.spacing_ms, progress)
             async with (
                 enlarged_queues(lab),
                 contextlib.nullcontext() if stock else status_sampled(load, api, script.events),
