@@ -23,6 +23,9 @@ import click
 from tests.measuring import NOT_MEASURED
 from tests.shards import BY_NAME, CI, CI_PACKAGES, HOST_PACKAGES, OTHERS, Shard
 
+from ovenbird_lab.lab.state import StateFile
+from ovenbird_lab.lab.state import names as lab_names
+
 ROOT = Path(__file__).parents[1]
 REPORTS = Path("reports/tests")
 LIMIT_S = 25 * 60
@@ -91,6 +94,11 @@ def commit() -> str:
     return done.stdout.strip() or "no commit"
 
 
+def running_labs() -> list[str]:
+    found = {name: StateFile(name).processes() or (None, {}) for name in lab_names()}
+    return [name for name, (_keeper, inits) in found.items() if any(init.is_alive for init in inits.values())]
+
+
 def minutes(seconds: float) -> str:
     return f"{round(seconds) // 60}:{round(seconds) % 60:02}"
 
@@ -126,6 +134,8 @@ class Run:
         return sum(not other.is_extra for other, _ in self._running.values()) < self._parallel
 
     def _start(self, job: Job) -> None:
+        if job.is_alone and (labs := ", ".join(running_labs())):
+            click.echo(f"{job.name}: other labs disturb it; remove them with `ovenbird lab down`: {labs}", err=True)
         REPORTS.mkdir(parents=True, exist_ok=True)
         job.junit.unlink(missing_ok=True)
         with job.log.open("wb") as log:

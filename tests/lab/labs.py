@@ -212,9 +212,8 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     LABS.wanted = topology_of(item)
 
 
-@pytest.hookimpl(trylast=True)
-def pytest_sessionfinish() -> None:
-    """An interrupted test has no teardown."""
+def pytest_unconfigure() -> None:
+    """An interrupted test has no teardown. Unlike `pytest_sessionfinish`, this also runs if a fixture's end fails."""
     LABS.remove()
 
 

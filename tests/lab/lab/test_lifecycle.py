@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 from tests.lab.conftest import small
 from tests.lab.labs import machine, unique_name
+from tests.run_shards import ROOT, Job, Run
 from tests.waiting import eventually_sync
 
 import ovenbird
@@ -279,3 +280,39 @@ def test_interrupted_test_run_removes_its_lab(tmp_path: Path) -> None:
     done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, timeout=120, check=False)
     assert done.returncode == pytest.ExitCode.INTERRUPTED
     assert not Path((tmp_path / "directory").read_text()).exists()
+
+
+INTERRUPTED_TEST = """
+import pathlib, pytest
+from tests.lab.labs import BARE
+
+@pytest.fixture(scope="module")
+def fails_at_its_end(shared_lab):
+    pathlib.Path("name").write_text(shared_lab.name)
+    yield
+    raise RuntimeError
+
+@pytest.mark.topology(BARE)
+def test(fails_at_its_end):
+    raise KeyboardInterrupt
+"""
+
+
+def test_interrupted_test_leaves_no_lab_even_if_a_fixture_fails(tmp_path: Path) -> None:
+    (tmp_path / "test_sample.py").write_text(INTERRUPTED_TEST)
+    command = [sys.executable, "-m", "pytest", "-p", "tests.lab.labs", "-p", "no:schemathesis"]
+    subprocess.run(command, cwd=tmp_path, env={**os.environ, "PYTHONPATH": str(ROOT)}, check=False, timeout=120)
+    assert not remove((tmp_path / "name").read_text())
+
+
+def test_shard_that_must_be_alone_names_a_running_lab(tmp_path: Path, monkeypatch, capsys) -> None:
+    monkeypatch.chdir(tmp_path)
+    name = unique_name()
+    try:
+        Lab.create(small(name), agents=False)
+        Run(parallel=1).run([Job("shared", ["true"]), Job("quiet", ["true"], is_alone=True)])
+    finally:
+        remove(name)
+    (warning,) = capsys.readouterr().err.splitlines()
+    assert warning.startswith("quiet: ")
+    assert name in warning
