@@ -24,6 +24,7 @@ from ovenbird.plan.raft.election_timer import (
     next_contact,
     next_election_timer_ms,
     northd_probe_changes,
+    read_sample,
     reconnect_ms,
     wanted_timer_ms,
 )
@@ -46,6 +47,28 @@ def test_upstream_growth_raises_the_timer(coming_bytes: int, timer_ms: int):
 def test_timer_is_at_least_three_times_the_busy_time():
     needed = needed_ms(0, [Sample(at_s=1, busy_ms=5000), Sample(at_s=2, busy_ms=1100)])
     assert wanted_timer_ms(needed, 1000, 1000) == 16_000
+
+
+FROZEN = "00001|timeval(log_fsync3)|WARN|Unreasonably long 10264ms poll interval (0ms user, 0ms system)"
+SLOW_DISK = "00002|timeval|WARN|Unreasonably long 1200ms poll interval (4ms user, 9ms system)"
+WORKING = "00003|timeval|WARN|Unreasonably long 5000ms poll interval (900ms user, 100ms system)"
+
+
+@pytest.mark.parametrize(
+    ("logged", "timer_ms"),
+    [
+        ({1: FROZEN}, 1000),
+        ({1: f"{FROZEN}\n{FROZEN}"}, 1000),
+        ({1: FROZEN, 1.5: FROZEN}, 2000),
+        ({1: FROZEN, 60: FROZEN}, 32_000),
+        ({1: FROZEN, 60: SLOW_DISK}, 4000),
+        ({1: SLOW_DISK, 2.5: SLOW_DISK}, 4000),
+        ({1: f"{FROZEN}\n{WORKING}"}, 16_000),
+    ],
+)
+def test_work_raises_the_timer_at_once_and_a_stall_only_if_it_recurs(logged, timer_ms):
+    samples = [read_sample(at_s, lines) for at_s, lines in logged.items()]
+    assert wanted_timer_ms(needed_ms(0, samples), 1000, 1000) == timer_ms
 
 
 def test_timer_decreases_with_hysteresis():

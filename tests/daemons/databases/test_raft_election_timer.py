@@ -6,6 +6,8 @@ The inactivity timeout of clients increases with them. A member that joins or re
 from __future__ import annotations
 
 import asyncio
+import re
+import subprocess
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
@@ -25,6 +27,18 @@ from ovenbird.plan.raft.election_timer import CATCH_UP_S
 pytestmark = [pytest.mark.daemons, pytest.mark.long]
 BYTES = 1_500_000
 """The growth of an upstream log caused by 10,000 ports."""
+FREEZE = """
+for _ in $(seq 5000); do
+    kill -STOP $0
+    until read -r call _ < /proc/$0/syscall; [ "$call" != running ]; do :; done
+    [ "$call" = -1 ] && break
+    kill -CONT $0
+    sleep 0.003
+done
+sleep 3
+kill -CONT $0
+"""
+"""Freezes a server outside a system call (proc(5)). One that was frozen in poll(2) notices nothing."""
 
 
 @pytest.fixture
@@ -70,6 +84,36 @@ async def test_timer_increases_before_a_large_change_and_decreases_afterwards(
     finally:
         tending.cancel()
         await asyncio.gather(tending, return_exceptions=True)
+
+
+async def test_frozen_server_gets_a_long_timer_only_after_the_second_time(site: Site) -> None:
+    site.start()
+    await eventually(site.is_whole, within_s=30)
+    layout, pid = site.layout("c1"), site.pids("c1")[DAEMONS[2]]
+    log = Member(site.cluster, site.cluster.hosts[0], Database.OVENBIRD, layout).spec.log
+    query = Transaction()
+    for _ in range(500):
+        query.select("Node", columns=["name"])
+
+    def stalls() -> int:
+        return sum(int(ms) >= 3000 for ms in re.findall(r"Unreasonably long (\d+)ms", log.read_text()))
+
+    async def freeze(client: Client) -> bool:
+        before = stalls()
+        with subprocess.Popen(site.enter("sh", "-c", FREEZE, str(pid))) as frozen:
+            while frozen.poll() is None:
+                await asyncio.gather(*(client.transact(query, timeout_s=30) for _ in range(10)))
+        await client.transact(query, timeout_s=30)
+        return stalls() > before
+
+    async with Client(Database.OVENBIRD.value, [f"unix:{layout.database_run(Database.OVENBIRD)}.sock"]) as client:
+        await client.wait_connected(timeout_s=30)
+        await eventually(lambda: freeze(client), within_s=40)
+        await _stays(lambda: _no_long_timer(site, "c1"), for_s=election_timer.QUERY_INTERVAL_S + 2)
+        await eventually(lambda: freeze(client), within_s=40)
+    await eventually(
+        lambda: [e for e in site.events("c1", "election_timer.changed") if e["to_ms"] >= 16_000], within_s=10
+    )
 
 
 async def test_member_that_joins_or_returns_changes_neither_timer_nor_leader(tmp_path: Path) -> None:

@@ -21,12 +21,12 @@ from ovenbird.model.reports.raft_status import RaftStatus
 from ovenbird.ovsdb import DeadlineExceeded, OvsdbError
 from ovenbird.plan.raft.election_timer import (
     MEMORY_S,
-    MIN_UPSTREAM_BYTES,
     UPSTREAM,
     Sample,
     is_caught_up,
     needed_ms,
     next_election_timer_ms,
+    read_sample,
     reconnect_ms,
     wanted_timer_ms,
 )
@@ -40,8 +40,6 @@ CHECK_INTERVAL_S = 0.5
 QUERY_INTERVAL_S = 5.0
 STEP_S = 0.02
 STEP_TIMEOUT_S = 10.0
-_BUSY = re.compile(r"Unreasonably long (\d+)ms poll interval")
-"""The log message of ovsdb-server for an event loop iteration of one second or more."""
 _CELLS = re.compile(r"\bcells:(\d+)")
 
 _log = logging.getLogger(__name__)
@@ -82,17 +80,11 @@ class ElectionTimer:
         sizes = {file: _size(file) for file, member in self._upstream.items() if is_caught_up(member.contact, now_s)}
         grown = max((size - self._sizes.get(file, size) for file, size in sizes.items()), default=0)
         self._sizes = sizes
-        busy_ms = self._busy_ms()
-        if not self._member.ready.is_set():  # it is joining again
-            busy_ms = 0
-        if not busy_ms and grown < MIN_UPSTREAM_BYTES:
-            return False
-        self._samples.append(Sample(at_s=now_s, busy_ms=busy_ms, upstream_bytes=grown))
-        return True
-
-    def _busy_ms(self) -> int:
-        """Return the longest poll interval that the server has logged since the last check."""
-        return max(map(int, _BUSY.findall(self._log.appended())), default=0)
+        logged = self._log.appended()
+        sample = read_sample(now_s, logged if self._member.ready.is_set() else "", grown)  # or it is joining again
+        if sample.shows_load:
+            self._samples.append(sample)
+        return sample.shows_load
 
     async def _adjust(self) -> None:
         """If this member is the leader, move the timer to the needed value, one committed step at a time."""

@@ -9,13 +9,16 @@ client downloads after an election; and recent writes to upstream databases, whi
 for similar reasons. The timer must never go below the configured value.
 
 A member that joins or returns receives old entries, which the cluster has long processed. They predict nothing.
+Nor does a single stall, in which a server did not run at all, such as the pause of a virtual machine.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping
+import re
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import combinations
 
 from ovenbird.model.cluster import Database
 from ovenbird.model.reports.raft_status import RaftStatus
@@ -24,6 +27,8 @@ UPSTREAM = {Database.OVENBIRD: (), Database.NB: (Database.OVENBIRD,), Database.S
 """The databases from which each database's content is derived."""
 BUSY_FACTOR = 3
 """A leader sends three heartbeats per timer, and on a busy machine the followers are delayed too."""
+MIN_CPU_SHARE = 0.1
+"""A server that blocked with less CPU time than this has stalled: it was frozen, or waited for its disk or a CPU."""
 CELLS_PER_MS = 250
 """Stored values per millisecond of the timer."""
 UPSTREAM_BYTES_PER_MS = 100
@@ -53,6 +58,8 @@ MAX_HOLD_S = MAX_TIMER_MS / 1000 / 2
 """Longer than any leader's heartbeat interval, which is a third of its timer."""
 OVERDUE = 0.6
 """In election timers. A follower has then missed a heartbeat, and does not start an election yet."""
+_BLOCKED = re.compile(r"Unreasonably long (\d+)ms poll interval \((\d+)ms user, (\d+)ms system\)")
+"""The log message of ovsdb-server for an event loop iteration of one second or more, in any thread."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -105,14 +112,38 @@ class Sample:
 
     at_s: float
     busy_ms: int = 0
-    """The longest time that the server blocked since the previous sample."""
+    """The longest time that work blocked the server since the previous sample."""
+    stalled_ms: int = 0
+    """Its longest stall since the previous sample."""
     upstream_bytes: int = 0
     """Growth of an upstream log since the previous sample."""
 
+    @property
+    def shows_load(self) -> bool:
+        """Whether the sample can affect the timer."""
+        return bool(self.busy_ms or self.stalled_ms) or self.upstream_bytes >= MIN_UPSTREAM_BYTES
 
-def needed_ms(cells: int, samples: Iterable[Sample]) -> float:
+
+def read_sample(at_s: float, log: str, upstream_bytes: int = 0) -> Sample:
+    """Return the sample for the lines that a server has logged since the previous one."""
+    busy, stalled = [0], [0]
+    for blocked_ms, user_ms, system_ms in (map(int, found) for found in _BLOCKED.findall(log)):
+        (busy if user_ms + system_ms >= MIN_CPU_SHARE * blocked_ms else stalled).append(blocked_ms)
+    return Sample(at_s=at_s, busy_ms=max(busy), stalled_ms=max(stalled), upstream_bytes=upstream_bytes)
+
+
+def _repeated_stall_ms(samples: Sequence[Sample]) -> int:
+    """Return the longest time for which a server has stalled twice.
+
+    Each thread logs a stall separately, so the second one counts only from the end of the first.
+    """
+    pairs = combinations((sample for sample in samples if sample.stalled_ms), 2)
+    return round(max((min(a.stalled_ms, b.stalled_ms, 1000 * (b.at_s - a.at_s)) for a, b in pairs), default=0))
+
+
+def needed_ms(cells: int, samples: Sequence[Sample]) -> float:
     """Return the election timer that a server needs, given its number of stored values and its recent samples."""
-    busy_ms = upstream_bytes = 0
+    busy_ms, upstream_bytes = _repeated_stall_ms(samples), 0
     for sample in samples:
         busy_ms, upstream_bytes = max(busy_ms, sample.busy_ms), max(upstream_bytes, sample.upstream_bytes)
     upstream_ms = upstream_bytes / UPSTREAM_BYTES_PER_MS if upstream_bytes >= MIN_UPSTREAM_BYTES else 0.0
