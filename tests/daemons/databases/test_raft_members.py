@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import hashlib
+import json
 import subprocess
+import uuid
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -13,6 +16,7 @@ from tests.waiting import eventually
 
 from ovenbird.model.cluster import Database
 from ovenbird.model.manifests.cluster_file import render_cluster
+from ovenbird.model.reports.facts import MemberReport, read_facts
 
 pytestmark = pytest.mark.daemons
 WHOLE_WITHIN_S = 20
@@ -114,6 +118,38 @@ async def members(site: Site, name: str) -> dict[Database, int]:
     """Return the member count of each database according to this host."""
     found = {database: await site.status(name, database) for database in Database}
     return {database: len(status.members) for database, status in found.items() if status is not None}
+
+
+@pytest.mark.long
+async def test_join_that_was_interrupted_after_the_snapshot_starts_again_without_an_error(site: Site) -> None:
+    def run(*words: str) -> str:
+        return subprocess.run(site.enter(*words), check=True, timeout=30, capture_output=True, text=True).stdout
+
+    async def has_two_members() -> bool:
+        return await members(site, "c2") == dict.fromkeys(Database, 2)
+
+    def has_leader_reported() -> bool:
+        remote = f"unix:{site.layout('c1').database_run(Database.OVENBIRD)}.sock"
+        query = json.dumps([Database.OVENBIRD.value, {"op": "select", "table": "Node", "where": []}])
+        rows = json.loads(run("ovsdb-client", "--no-leader-only", "query", remote, query))[0]["rows"]
+        return any(read_facts(row["facts"]).databases.get("sb", MemberReport()).is_leader for row in rows)
+
+    site.start("c1", "c2")
+    await eventually(has_two_members, within_s=WHOLE_WITHIN_S)
+    await eventually(has_leader_reported, within_s=WHOLE_WITHIN_S)
+    file = site.layout("c3").database_file(Database.SB)
+    file.parent.mkdir(parents=True)
+    own = site.cluster.raft_remote(site.cluster.hosts[2], Database.SB)
+    # c2's first record is the snapshot that it received while it joined.
+    header = json.loads(site.layout("c2").database_file(Database.SB).read_bytes().splitlines()[1])
+    header |= {"server_id": str(uuid.uuid4()), "local_address": own}
+    record = json.dumps(header).encode() + b"\n"
+    file.write_bytes(f"OVSDB CLUSTER {len(record)} {hashlib.sha1(record).hexdigest()}\n".encode() + record)
+
+    site.start("c3")
+    await eventually(site.is_whole, within_s=40)
+    assert [event["error"][-40:] for event in site.events("c3", "daemon.start_failed")] == []
+    assert [event["database"] for event in site.events("c3", "database.archived")] == [Database.SB.value]
 
 
 @pytest.mark.long

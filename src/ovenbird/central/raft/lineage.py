@@ -118,6 +118,10 @@ class LineageWatch:
         """Return the lineage for the host report. The member's file has all of it, even after a power cut."""
         return (self._reported.lineage or None) if self._reported.sid == sid else None
 
+    async def is_half_joined(self) -> bool:
+        """Whether the file that `check_before_start` has read is that of an interrupted join."""
+        return self._log is not None and await asyncio.to_thread(self._log.is_half_joined)
+
     async def check_before_start(self) -> None:
         """Raise `Unavailable` if the member must not start. Hosts that do not answer at once are not considered."""
         async with self._lock:

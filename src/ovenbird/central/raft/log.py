@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import json
+import mmap
 import os
 import re
 import stat
@@ -78,6 +79,13 @@ class RaftLog:
         """Whether the file has been neither replaced nor shortened."""
         now = self._file.stat()
         return os.path.samestat(now, os.fstat(self._fd)) and now.st_size >= self._offset
+
+    def is_half_joined(self) -> bool:
+        """Whether the stopped member has a snapshot, but no configuration that lists it. Its server cannot start."""
+        if self.snapshot is None:
+            return False
+        with mmap.mmap(self._fd, 0, access=mmap.ACCESS_READ) as content:
+            return content.find(f'"{self.sid}":'.encode()) < 0  # only a configuration has server IDs as keys
 
     def advance(self) -> None:
         """Read the new records."""

@@ -316,6 +316,8 @@ class Member:
             full = no_room(self._file.parent)
             raise Unavailable(full.why, code="no_room", subject=self.database.value, hint=full.hint)
         await self._lineage.check_before_start()
+        if await self._lineage.is_half_joined() and await self._is_removed():
+            raise _Rejoin
         await self._reserve.refill()
         if self._cluster.access is Access.BY_ROLE:
             await self.listening.prepare()
@@ -326,7 +328,7 @@ class Member:
             await daemon.appctl(self.spec, "ovsdb-server/memory-trim-on-compaction", "on")
 
     async def _watch_join(self) -> None:
-        """Set `ready`, and restart a server whose join is stuck. It keeps its file and server ID."""
+        """Set `ready`, and restart a server whose join is stuck. It keeps its file, if it can start with it."""
         began = since = time.monotonic()
         timeout_s = JOIN_DEADLINE_S
         while True:
