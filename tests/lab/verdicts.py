@@ -16,7 +16,8 @@ MACHINE = re.compile(r"this machine is too busy|the machine stalled|, in a gap o
 
 def require_pass(outcome: str, reasons: Sequence[str], record: RunRecord) -> None:
     """Fail unless the run has passed, or the machine has invalidated it. Two answering gateways always fail."""
-    assert [violation.what for violation in check(record, ["one-gateway-answers"])] == []
+    overlaps = [violation.what for violation in check(record, ["one-gateway-answers"])]
+    assert not overlaps, overlaps
     if outcome == "invalid" and any(map(MACHINE.search, reasons)):
         not_measured("; ".join(reasons))
     assert outcome == "pass", reasons

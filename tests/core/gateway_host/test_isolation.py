@@ -146,3 +146,16 @@ def test_host_with_a_live_tunnel_is_never_blocked_and_only_briefly_restricted(
         assert not known.blocked or alone
         sees = 0 if alone else sees + 1
         assert sees <= MAX_RECOVERY_S or not known.restricted
+
+
+def test_flapping_gateway_stays_muted_for_what_it_claimed_between_two_failures():
+    down, partly = {"g2": False, "n1": False}, {"g2": False, "n1": True}
+    own, both = frozenset({"distributed"}), frozenset({"distributed", "router"})
+    checks = [(0, down, own), (1, down, own), (2, partly, both), (2.5, down, both), (3, down, both), (4, partly, both)]
+    # If it still serves the router long after the last failure, the controller has given it to this gateway.
+    checks += [(5, down, both), (7.5, down, both), (8, down, both)]
+    state, addresses, found = Isolation(), frozenset(), []
+    for now_s, sessions, served in checks:
+        state = evaluate(sessions, {"g2"}, True, state, now_s)
+        found.append(addresses := muted(both, served, addresses, state))
+    assert found == [set(), *[{"router"}] * 7, set()]

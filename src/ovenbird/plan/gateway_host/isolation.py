@@ -29,6 +29,8 @@ SETTLED_S = 0.5
 """How long all gateways must be visible. ovn-controller recomputes after it sees the last one."""
 MAX_RECOVERY_S = 3.0
 """The maximum wait after the first tunnel recovers. If all gateways were isolated at once, no other one answers."""
+RELAPSE_S = ALONE_S + WORKS_S
+"""If the tunnels fail again during a recovery, how long ovn-controller may take to release what it has claimed."""
 
 STALE_AFTER_S = 0.7
 """How long another gateway must have claimed an address. The senders have switched to it by then."""
@@ -44,6 +46,8 @@ class Isolation:
     """Whether all of OVN's traffic to the provider networks must be blocked."""
     restricted: bool = False
     """Whether the addresses that it did not serve while isolated must be muted."""
+    relapsed: bool = False
+    """Whether a recovery has just failed, so that its flows may still answer for other gateways' addresses."""
     alone_since_s: float | None = None
     works_since_s: float | None = None
     fails_since_s: float | None = None
@@ -86,8 +90,14 @@ def evaluate(
         blocked = False
     elif fails_since_s is not None and now_s - alone_since_s >= ALONE_S and now_s - fails_since_s >= FAILS_S:
         blocked = True
+    is_recent = alone_since_s is not None and now_s - alone_since_s < RELAPSE_S
     now = replace(
-        before, blocked=blocked, alone_since_s=alone_since_s, works_since_s=works_since_s, fails_since_s=fails_since_s
+        before,
+        blocked=blocked,
+        relapsed=is_recent and (before.recovering or before.relapsed),
+        alone_since_s=alone_since_s,
+        works_since_s=works_since_s,
+        fails_since_s=fails_since_s,
     )
     if alone_since_s is not None:
         restricted = before.restricted or now_s - alone_since_s >= ALONE_S
@@ -116,7 +126,8 @@ def muted(known: frozenset[T], served: frozenset[T], before: frozenset[T], state
         return frozenset()
     if state.recovering:
         return before & known
-    return known if state.blocked else known - served
+    trusted = served - before if state.relapsed else served
+    return known if state.blocked else known - trusted
 
 
 def stale_addresses(
