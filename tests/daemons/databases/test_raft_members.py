@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
 import subprocess
 import uuid
@@ -11,6 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from tests.core.raft.test_raft_log import framed
 from tests.daemons.site import Site, cluster_of
 from tests.waiting import eventually
 
@@ -143,8 +143,7 @@ async def test_join_that_was_interrupted_after_the_snapshot_starts_again_without
     # c2's first record is the snapshot that it received while it joined.
     header = json.loads(site.layout("c2").database_file(Database.SB).read_bytes().splitlines()[1])
     header |= {"server_id": str(uuid.uuid4()), "local_address": own}
-    record = json.dumps(header).encode() + b"\n"
-    file.write_bytes(f"OVSDB CLUSTER {len(record)} {hashlib.sha1(record).hexdigest()}\n".encode() + record)
+    file.write_bytes(framed(header))
 
     site.start("c3")
     await eventually(site.is_whole, within_s=40)

@@ -161,3 +161,10 @@ def test_load_slows_down_without_a_restart_while_the_machine_is_saturated(busy: 
     assert [line.split()[-2] for line in said] == ["20", "40"]
     assert statistics.median(intervals_ms) < 30 < statistics.median(intervals_ms[-10:])
     assert (record.interval_ms, list(record.breaks)) == (40, [])
+
+
+def test_ramp_up_names_a_stream_without_replies(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(adaptive_rate, "FLOW_TIMEOUT_S", 1.0)
+    stream = load.Stream(name="silent one", node="h1", workload="", target="192.0.2.1")  # its namespace has no route
+    with load.Load(Flaky(), [stream]) as running:
+        assert adaptive_rate.ramp_up(running, adaptive_rate.SLOWEST_MS, print) == ("silent one",)

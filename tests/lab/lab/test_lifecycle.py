@@ -272,17 +272,20 @@ def test_interrupted(lab):
 """
 
 
+def run_sample(folder: Path, text: str) -> int:
+    (folder / "test_sample.py").write_text(text)
+    command = [sys.executable, "-m", "pytest", "-p", "tests.lab.labs", "-p", "tests.lifetime", "-p", "no:schemathesis"]
+    environment = {**os.environ, "PYTHONPATH": str(ROOT)}
+    return subprocess.run(command, cwd=folder, env=environment, timeout=120, check=False).returncode
+
+
 @pytest.mark.ci
 def test_interrupted_test_run_removes_its_lab(tmp_path: Path) -> None:
-    (tmp_path / "test_sample.py").write_text(INTERRUPTED)
-    command = [sys.executable, "-m", "pytest", "-p", "tests.lab.labs", "-p", "tests.lifetime", "-p", "no:schemathesis"]
-    environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[3])}
-    done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, timeout=120, check=False)
-    assert done.returncode == pytest.ExitCode.INTERRUPTED
+    assert run_sample(tmp_path, INTERRUPTED) == pytest.ExitCode.INTERRUPTED
     assert not Path((tmp_path / "directory").read_text()).exists()
 
 
-INTERRUPTED_TEST = """
+FAILING_TEARDOWN = """
 import pathlib, pytest
 from tests.lab.labs import BARE
 
@@ -299,9 +302,7 @@ def test(fails_at_its_end):
 
 
 def test_interrupted_test_leaves_no_lab_even_if_a_fixture_fails(tmp_path: Path) -> None:
-    (tmp_path / "test_sample.py").write_text(INTERRUPTED_TEST)
-    command = [sys.executable, "-m", "pytest", "-p", "tests.lab.labs", "-p", "no:schemathesis"]
-    subprocess.run(command, cwd=tmp_path, env={**os.environ, "PYTHONPATH": str(ROOT)}, check=False, timeout=120)
+    run_sample(tmp_path, FAILING_TEARDOWN)
     assert not remove((tmp_path / "name").read_text())
 
 
