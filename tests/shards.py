@@ -94,7 +94,8 @@ _DATABASES = _files("lab", "access/clients databases/conversion hosts/upgrade da
 _LABS = _files(
     "lab",
     "hosts/agent hosts/cluster_file drill/faults drill/faults_daemons lab/faults lab/command lab/join lab/lifecycle"
-    " lab/nodes hosts/one_card lab/outside drill/probe lab/bgp drill/soak gateways/uplink_listener lab/volume",
+    " lab/members lab/nodes hosts/one_card lab/outside drill/probe lab/bgp drill/soak gateways/uplink_listener"
+    " lab/volume",
 )
 _DIFFERENTIAL = ("tests/lab/differential/",)
 _DRILLS = _files("lab", "drill/catalogue")

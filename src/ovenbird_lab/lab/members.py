@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Any
 
 from ovenbird.client.client import Client
-from ovenbird.model.cluster import Cluster, Role
+from ovenbird.model.cluster import Cluster, Database, Role
 from ovenbird.model.errors import OvenbirdError, Timeout, Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.model.manifests.cluster_file import render_cluster
@@ -79,12 +79,12 @@ def online_members(lab: Lab) -> list[set[str]]:
     """Return the hosts with an online member of each database, as reported by a host with quorum, or [] if none has.
 
     A member that is configured but not online appears as "?". A partitioned host cannot see the others, so its report
-    is ignored.
+    is ignored. So is that of a host that omits a database, because its own member did not respond.
     """
     with suppress(Unavailable):
         for response in Client(lab.central_sockets()).get_each("/v1/hosts", timeout_s=REQUEST_TIMEOUT_S):
             databases = response["databases"].values()
-            if all(2 * each["living"] > each["counted"] for each in databases):
+            if len(databases) == len(Database) and all(2 * each["living"] > each["counted"] for each in databases):
                 return [
                     {one["host"] if one["life"] == "lives" else "?" for one in each["members"]} for each in databases
                 ]
