@@ -5,7 +5,6 @@ The tests provide each procedure's prerequisites and inject its failure.
 
 from __future__ import annotations
 
-import hashlib
 import json
 import re
 from collections.abc import Iterator
@@ -20,6 +19,7 @@ from tests.hosts.machine import Machine
 from tests.hosts.manual import CENTRAL, INSTALL, RELEASE, Site
 from tests.hosts.pair import packages_of
 from tests.hosts.wires import Wires
+from tests.raft_file import framed, records_in
 from tests.waiting import eventually_sync
 
 from ovenbird.pki.ca import new_key, request
@@ -174,13 +174,10 @@ def test_database_with_two_inconsistent_members_is_recovered(site: Site) -> None
 
 def make_entry_inapplicable(file: Path, switch: str) -> None:
     """Make the log entry that created a switch also delete a row that does not exist, with valid checksums."""
-    records = [json.loads(line) for line in file.read_bytes().split(b"\n")[1:-1:2]]
+    records = records_in(file)
     entry = next(record for record in records if f'"{switch}"' in json.dumps(record))
     entry["data"][1]["Logical_Switch"]["00000000-0000-4000-8000-000000000001"] = None
-    lines = [f"{json.dumps(record)}\n" for record in records]
-    file.write_text(
-        "".join(f"OVSDB CLUSTER {len(line)} {hashlib.sha1(line.encode()).hexdigest()}\n{line}" for line in lines)
-    )
+    file.write_bytes(framed(*records))
 
 
 def test_host_with_an_expired_certificate_rejoins(with_compute_host: Site) -> None:

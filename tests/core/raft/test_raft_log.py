@@ -1,21 +1,15 @@
 """Reading a clustered database file: what counts as committed, and what shows that it was replaced."""
 
-import hashlib
-import json
 import os
 
 import pytest
+from tests.raft_file import framed
 
 from ovenbird.central.raft.log import RaftLog
 from ovenbird.plan.raft.lineage import lineage_text
 
 EID = "abcdef01-0000-4000-8000-000000000000"
 LARGE = [None, {"Table": {str(number): {"index": 77, "term": 77} for number in range(1000)}}]
-
-
-def framed(*records):
-    lines = [f"{json.dumps(one, separators=(',', ':'))}\n".encode() for one in records]
-    return b"".join(b"OVSDB CLUSTER %d %s\n%s" % (len(x), hashlib.sha1(x).hexdigest().encode(), x) for x in lines)
 
 
 def entry(index, term):

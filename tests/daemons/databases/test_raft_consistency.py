@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
 import time
 from collections.abc import AsyncIterator
@@ -13,6 +12,7 @@ from tests.daemons.databases.test_raft_members import end
 from tests.daemons.databases.test_raft_recovery import add_switch, recover, switches
 from tests.daemons.hosts.test_moved import ask, leader, trading_pair
 from tests.daemons.site import Site, cluster_of
+from tests.raft_file import framed, records_in
 from tests.waiting import eventually
 
 from ovenbird.central.backups.backups import Backups
@@ -43,16 +43,13 @@ async def corrupt_log(site: Site, database: Database, table: str, *hosts: str, i
     await eventually(lambda: all(b'"skipped"' in file.read_bytes() for file in files), within_s=WITHIN_S)
     for host, file in zip(hosts, files, strict=True):
         end(site, host)
-        records = [json.loads(line) for line in file.read_bytes().split(b"\n")[1:-1:2]]
+        records = records_in(file)
         place = next(place for place, one in enumerate(records) if '"skipped"' in json.dumps(one))
         records[place]["data"][1][table][NO_ROW] = None
         records = records[: place + 1] if is_last else records
-        lines = [f"{json.dumps(one)}\n" for one in records]
         site.layout(host).member_position(database).unlink()  # or a shortened log would be refused as outdated
         file.unlink()  # its server may still be exiting
-        file.write_text(
-            "".join(f"OVSDB CLUSTER {len(line)} {hashlib.sha1(line.encode()).hexdigest()}\n{line}" for line in lines)
-        )
+        file.write_bytes(framed(*records))
     site.start(*hosts)
 
 

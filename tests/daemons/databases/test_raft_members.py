@@ -10,8 +10,8 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests.core.raft.test_raft_log import framed
 from tests.daemons.site import Site, cluster_of
+from tests.raft_file import framed, records_in
 from tests.waiting import eventually
 
 from ovenbird.model.cluster import Database
@@ -141,7 +141,7 @@ async def test_join_that_was_interrupted_after_the_snapshot_starts_again_without
     file.parent.mkdir(parents=True)
     own = site.cluster.raft_remote(site.cluster.hosts[2], Database.SB)
     # c2's first record is the snapshot that it received while it joined.
-    header = json.loads(site.layout("c2").database_file(Database.SB).read_bytes().splitlines()[1])
+    header = records_in(site.layout("c2").database_file(Database.SB))[0]
     header |= {"server_id": str(uuid.uuid4()), "local_address": own}
     file.write_bytes(framed(header))
 
