@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager
 import pytest
 from tests.ovsdb.servers import OvsdbServer
 from tests.ports import free_port
+from tests.waiting import eventually
 
 from ovenbird.ovsdb import Client, ConnectionLost
 
@@ -19,13 +20,18 @@ class Address:
 
     def __init__(self, server: OvsdbServer) -> None:
         self.server = server
+        self.flowing: list[asyncio.Event] = []
+        """One event per connection. Its data is delayed while the event is clear."""
 
     async def lead(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        server = self.server
+        server, flowing = self.server, asyncio.Event()
+        flowing.set()
+        self.flowing.append(flowing)
         there, here = await asyncio.open_connection(server.host, server.port)
 
         async def pass_on(source: asyncio.StreamReader, target: asyncio.StreamWriter) -> None:
             while data := await source.read(65536):
+                await flowing.wait()
                 if self.server is server:
                     target.write(data)
 
@@ -71,5 +77,19 @@ async def test_a_server_that_is_only_busy_is_kept() -> None:
         _, late = await asyncio.wait([waiting], timeout=2)
         assert late
         server.resume()
+        await waiting
+        assert client.session is session
+
+
+async def test_a_server_that_answers_new_connections_first_is_kept() -> None:
+    """A server reads a large request in parts, and serves its other clients in between."""
+    async with OvsdbServer() as server, connected(address := Address(server)) as client:
+        session, delayed = client.session, list(address.flowing)
+        for connection in delayed:
+            connection.clear()
+        waiting = asyncio.create_task(client.echo(timeout_s=30))
+        await eventually(lambda: waiting.done() or len(address.flowing) >= len(delayed) + 3, within_s=8)
+        for connection in delayed:
+            connection.set()
         await waiting
         assert client.session is session

@@ -6,7 +6,7 @@ This module is pure except for `probe_server`, which does a single read.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ovenbird.ovsdb.connection import Connection
@@ -35,6 +35,8 @@ class ServerDatabase:
     """Index of the server's Raft log, or None if the database is not clustered."""
     has_schema: bool
     """False while a member has not finished joining."""
+    row_uuid: str | None = field(default=None, compare=False)
+    """Identifies the server process, even of a standalone database: `_Server` is neither stored nor replicated."""
 
 
 ServerInfo = ServerDatabase
@@ -50,6 +52,8 @@ def read_row(wire: Mapping[str, Any], old: ServerDatabase | None = None) -> Serv
     for column in ("cid", "sid", "index"):
         if column in wire:
             new[column] = _optional(wire[column])
+    if "_uuid" in wire:
+        new["row_uuid"] = str(_optional(wire["_uuid"]))
     if "schema" in wire:
         new["has_schema"] = _optional(wire["schema"]) is not None
     for column, kind in _TYPES.items():
@@ -97,8 +101,8 @@ async def probe_server(remote: str, *, tls: Tls | None = None, timeout_s: float)
     except OSError as error:
         raise NotConnected(f"{remote}: {describe(error)}") from error
     try:
-        # The schemas would be most of the reply.
-        select = {"op": "select", "table": "Database", "where": [], "columns": list({*SERVER_COLUMNS} - {"schema"})}
+        columns = list({"_uuid", *SERVER_COLUMNS} - {"schema"})  # the schemas would be most of the reply
+        select = {"op": "select", "table": "Database", "where": [], "columns": columns}
         joined = select | {"where": [["schema", "!=", ["set", []]]], "columns": ["name"]}
         answer = await connection.call("transact", ["_Server", select, joined], timeout_s=timeout_s)
     finally:

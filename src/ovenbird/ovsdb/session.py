@@ -49,7 +49,6 @@ class Session:
         self._judge = judge
         self._accepted = False
         self._updated = Signal()
-        self._row_uuid: str | None = None
 
     @classmethod
     async def open(  # noqa: PLR0913
@@ -204,21 +203,20 @@ class Session:
         except CallError as error:  # before OVS 2.9: no `_Server`, and every database is standalone
             log.debug("%s has no _Server database: %s", connection.remote.text, error)
             return
-        if self._row_uuid is None:
+        if self.server.row_uuid is None:
             raise NotConnected(f"does not serve database {self.database}")
 
     async def _on_first_rows(self, tables: Any) -> None:
         for uuid, change in tables.get("Database", {}).items():
             wire = change["initial"]
             if wire.get("name") == self.database:
-                self._row_uuid = uuid
-                self.server = read_row(wire)
+                self.server = read_row({**wire, "_uuid": uuid})
 
     async def _on_notification(self, method: str, params: list[Any]) -> None:
         if method == "monitor_canceled":
             self.end("the server canceled its own monitor")
             return
-        change = params[1].get("Database", {}).get(self._row_uuid)
+        change = params[1].get("Database", {}).get(self.server.row_uuid)
         if change is None:
             return
         wire = change.get("modify")

@@ -32,7 +32,7 @@ LOOK_S = 0.2
 LATE_S = 0.5
 """If a request has no reply for this long, check whether the address has moved."""
 TURN_S = 0.2
-"""A server that was only busy responds to all its clients within this time."""
+"""Interval of that check, and the last chance of a server that shares its address with others behind a proxy."""
 
 
 async def watch_for_successor(
@@ -62,7 +62,7 @@ async def watch_for_successor(
         if session.polls_index and await _is_alive(session, stay_s + random.uniform(0, echo_s)):
             continue  # the queries of many clients at once would stall the election
         while session.connection.silent_s >= time.monotonic() - silent_since_s and not session.ended.done():
-            queries = (_leads(remote, session.database, tls, judge, ASK_S * echo_s / ECHO_S) for remote in others)
+            queries = (_usable(remote, session.database, tls, judge, ASK_S * echo_s / ECHO_S) for remote in others)
             leaders = await asyncio.gather(*queries)
             if successor := next((remote for remote, leads in zip(others, leaders, strict=True) if leads), None):
                 # Do not wait for late replies. Outstanding requests fail now with an unknown outcome.
@@ -90,7 +90,9 @@ async def watch_for_move(session: Session, tls: Tls | None, judge: Callable[[Ser
         if not connection.awaits_reply or await _is_alive(session, LATE_S):
             continue
         while connection.silent_s >= LATE_S and not session.ended.done():
-            if not await _leads(connection.remote, session.database, tls, judge):
+            found = await _usable(connection.remote, session.database, tls, judge)
+            # The same server answers a new connection while it still reads a large request on this one.
+            if found is None or found.row_uuid == session.server.row_uuid:
                 await asyncio.sleep(TURN_S)
             elif not await _is_alive(session, TURN_S):
                 session.abort(
@@ -106,14 +108,12 @@ async def _is_alive(session: Session, within_s: float = ECHO_S) -> bool:
     return True
 
 
-async def _leads(
+async def _usable(
     remote: Remote, database: str, tls: Tls | None, judge: Callable[[ServerDatabase], None], timeout_s: float = ASK_S
-) -> bool:
-    try:
+) -> ServerDatabase | None:
+    with suppress(OvsdbError):
         for row in await probe_server(remote.text, tls=tls, timeout_s=timeout_s):
             if row.name == database:
                 judge(row)
-                return True
-    except OvsdbError:
-        return False
-    return False
+                return row
+    return None
