@@ -5,7 +5,7 @@ from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.faults import Stop
-from ovenbird_lab.lab.faults.fault import VERIFY_TIMEOUT_S
+from ovenbird_lab.lab.faults.fault import Fault, NoEffect
 from ovenbird_lab.lab.faults.hosts import CentralRole
 from ovenbird_lab.lab.members import online_members
 
@@ -21,6 +21,8 @@ def test_all_databases_are_listed_if_a_member_on_the_first_host_hangs(lab):
 def test_central_role_is_verified_if_a_new_member_stalls_after_its_join(lab):
     role = CentralRole(lab=lab, nodes=("g1", "n1"))
     role.inject()
-    Stop(lab=lab, node="n1", daemon="ovnsb_db", limit_s=2 * VERIFY_TIMEOUT_S).inject()
-    assert not role.took_effect()
+    for daemon in ("agent", "ovnsb_db"):  # the agent would restart the member
+        Stop(lab=lab, node="n1", daemon=daemon, limit_s=3 * Fault.verify_timeout_s).inject()
+    with pytest.raises(NoEffect, match="within 1 s"):
+        role.verify_injected(timeout_s=1)
     role.verify_injected()

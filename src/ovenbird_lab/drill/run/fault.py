@@ -15,7 +15,6 @@ from typing import Any, Protocol
 from ovenbird.model.errors import OvenbirdError, UserError
 from ovenbird_lab.lab.faults import KINDS, Kill
 from ovenbird_lab.lab.faults import fault as lab_fault
-from ovenbird_lab.lab.faults.fault import VERIFY_TIMEOUT_S
 from ovenbird_lab.lab.lab import Lab
 
 LIMIT_S = 180.0
@@ -63,7 +62,7 @@ class Fault(Protocol):
     def inject(self) -> None:
         """Inject the fault. Raises `Refused` if it is not available."""
 
-    def verify_injected(self, *, timeout_s: float = VERIFY_TIMEOUT_S) -> None:
+    def verify_injected(self, *, timeout_s: float | None = None) -> None:
         """Verify that the fault took effect. Raises `NoEffect`."""
 
     @property
@@ -123,7 +122,7 @@ class Composite:
         lab_fault.inject(self.faults)
         self.injected_ns = min((fault.injected_ns or 0 for fault in self.faults), default=self.injected_ns)
 
-    def verify_injected(self, *, timeout_s: float = VERIFY_TIMEOUT_S) -> None:
+    def verify_injected(self, *, timeout_s: float | None = None) -> None:
         """Verify that each fault took effect."""
         for fault in self.faults:
             fault.verify_injected(timeout_s=timeout_s)

@@ -22,8 +22,6 @@ from ovenbird.process.waiting import attempts
 from ovenbird_lab.lab.faults import keeper
 from ovenbird_lab.lab.lab import Lab
 
-VERIFY_TIMEOUT_S = 5.0
-
 
 class NoEffect(OvenbirdError):
     """An injected fault had no effect, so any measurement of it is invalid."""
@@ -40,6 +38,8 @@ class Fault(ABC):
     """Whether the keeper process must run `keep` while the fault is active."""
     looked_at_after_s: ClassVar[float] = 0.0
     """How long a drill delays the verification, if verifying would take CPU time from the failover."""
+    verify_timeout_s: ClassVar[float] = 5.0
+    """How long the verification waits for the effect, unless the caller gives a timeout."""
     stored: ClassVar[tuple[str, ...]] = ()
     """Fields that the state file stores for healing. Their values must be JSON values or tuples of them."""
 
@@ -117,8 +117,9 @@ class Fault(ABC):
         """Inject the fault. Raises `Refused` if it is not available."""
         inject([self])
 
-    def verify_injected(self, *, timeout_s: float = VERIFY_TIMEOUT_S) -> None:
+    def verify_injected(self, *, timeout_s: float | None = None) -> None:
         """Verify that the fault took effect. Raises `NoEffect`."""
+        timeout_s = self.verify_timeout_s if timeout_s is None else timeout_s
         if not any(self.took_effect() for _ in attempts(timeout_s, 0.02)):
             raise NoEffect(f"{self.describe()}: no effect within {timeout_s:g} s", subject=self.lab.name)
 

@@ -13,7 +13,7 @@ from ovenbird.model.cluster import Cluster, Database, Role
 from ovenbird.model.errors import OvenbirdError, Timeout
 from ovenbird.model.layout import Layout
 from ovenbird.process.waiting import retry
-from ovenbird_lab.lab.faults.fault import VERIFY_TIMEOUT_S, Fault
+from ovenbird_lab.lab.faults.fault import Fault
 from ovenbird_lab.lab.faults.wires import PowerOff
 from ovenbird_lab.lab.members import (
     MEMBERS_S,
@@ -25,25 +25,17 @@ from ovenbird_lab.lab.members import (
     online_members,
 )
 
-
-class _MembershipChange(Fault):
-    """A fault whose effect shows in the list of online members."""
-
-    def verify_injected(self, *, timeout_s: float = VERIFY_TIMEOUT_S) -> None:
-        """Wait as long as for the change itself: a new member that is busy for a second is not listed as online."""
-        super().verify_injected(timeout_s=max(timeout_s, MEMBERS_S))
-
-
 # Temporarily adds central hosts as an operator would: with `ovenbird apply`, or by editing every cluster file.
 #
 # This is not a failure. It is recorded as a fault so that healing the lab also removes the role.
 
 
 @dataclass(kw_only=True)
-class CentralRole(_MembershipChange):
+class CentralRole(Fault):
     """Give nodes the central role so that they join the databases; healing removes them again."""
 
     kind: ClassVar[str] = "central-role"
+    verify_timeout_s: ClassVar[float] = MEMBERS_S  # a member that is busy for a second is not listed as online
     stored: ClassVar[tuple[str, ...]] = ("nodes",)
     nodes: tuple[str, ...]
 
@@ -119,10 +111,11 @@ class CentralRole(_MembershipChange):
 
 
 @dataclass(kw_only=True)
-class NewAddress(_MembershipChange):
+class NewAddress(Fault):
     """Power-cycle a central node with a new underlay address; healing restores the old one."""
 
     kind: ClassVar[str] = "new-address"
+    verify_timeout_s: ClassVar[float] = MEMBERS_S
     stored: ClassVar[tuple[str, ...]] = ("node",)
     node: str
 
