@@ -39,7 +39,9 @@ wait = partial(eventually_sync, within_s=60, every_s=0.5)
 def select(node: Node, table: str) -> list[dict[str, Any]]:
     query = json.dumps(["Ovenbird", {"op": "select", "table": table, "where": []}])
     words = ["ovsdb-client", "--timeout=5", "query", "unix:/run/ovenbird/db.sock", query]
-    return json.loads(node.run(words).stdout)[0].get("rows", [])
+    done = node.run(words)
+    assert done.ok, done.stderr  # a schema conversion disconnects ovsdb-client; `wait` then polls again
+    return json.loads(done.stdout)[0].get("rows", [])
 
 
 def in_map(node: Node) -> dict[str, str]:
