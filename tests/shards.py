@@ -150,7 +150,7 @@ OTHERS = (
     _hosts("install", "fencing_packages other_systems pacemaker_commands package_upgrade take_over wheel"),
     replace(_hosts("upgrade", "upgrade"), is_quiet=True),
     _hosts("manual", "manual"),
-    _hosts("access", "access"),
+    _hosts("access", "access machine"),
     _hosts("recovery", "databases reset"),
     _hosts("network", "host_network_address host_network_boot"),
     _hosts("firewall", "host_network_firewall"),

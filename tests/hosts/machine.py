@@ -88,6 +88,7 @@ class Machine:
         self._seen = dict(seen or {})
         self._process: subprocess.Popen[bytes] | None = None
         self._cgroups: list[Path] = []
+        self._netns = Path()
         _MACHINES.add(self)
         self.replace_disk()
 
@@ -137,7 +138,8 @@ class Machine:
         """
         namespace = self._wires.plug(self._number)
         options = [f"--directory={self._directory}/root", f"--machine={self.name}"]
-        options.append(f"--network-namespace-path=/run/netns/{namespace}")
+        self._netns = Path("/run/netns", namespace)
+        options.append(f"--network-namespace-path={self._netns}")
         options += [f"--bind-ro={folder}:{place}" for folder, place in self._seen.items()]
         self._cgroups = [tree / namespace for tree in _CGROUPS if (tree / "cgroup.procs").exists()]
         enter = ["sh", "-c", _ENTER, "sh", " ".join(map(str, self._cgroups))]
@@ -279,7 +281,11 @@ class Machine:
         pid = self._process.pid if self._process is not None else None
         for _generation in range(2):
             pid = _child(pid) if pid is not None else None
-        return pid
+        # Early in a boot, this is a helper in this host's network namespace. Traffic from there would leave the test.
+        with suppress(OSError):
+            if pid is not None and self._netns.samefile(f"/proc/{pid}/ns/net"):
+                return pid
+        return None
 
     def _console_tail(self) -> str:
         return (self._directory / "console.log").read_text(encoding="utf-8", errors="replace")[-2000:]

@@ -155,8 +155,9 @@ def _connect(
         return plain
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # loading the system CAs would add to the measured outage
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    context.load_cert_chain(machine.path(f"{_KEYS}/host.pem"), machine.path(f"{_KEYS}/host-key.pem"))
-    return context.wrap_socket(plain)
+    with plain:  # the keys are missing if the machine has lost power
+        context.load_cert_chain(machine.path(f"{_KEYS}/host.pem"), machine.path(f"{_KEYS}/host-key.pem"))
+        return context.wrap_socket(plain)
 
 
 def _read_response(connection: socket.socket, machine: MonitoredHost, stop: Event) -> str:
