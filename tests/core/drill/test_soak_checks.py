@@ -1,12 +1,21 @@
 """The soak test's checks: each finds its violation, and stays silent in the documented cases."""
 
+import json
+import os
 from dataclasses import replace
+from pathlib import Path as FilePath
 
 import pytest
 
+from ovenbird_lab.drill.soak import run
 from ovenbird_lab.drill.soak.checks import Change, ReportedLoss, Sample, Undo, Watch, check_changes, check_limits
+from ovenbird_lab.drill.soak.inspection import Inspection
 from ovenbird_lab.drill.soak.paths import Damage, Impact, Path
 from ovenbird_lab.drill.soak.repair import Suggestion, suggestions
+from ovenbird_lab.drill.soak.replicas import Replicas
+from ovenbird_lab.drill.soak.schedule import Step
+from ovenbird_lab.drill.soak.site import Site
+from ovenbird_lab.drill.soak.timeline import Timeline
 
 SNAT = Path(hosts=frozenset({"n1"}), gateway=True)
 EAST_WEST = Path(hosts=frozenset({"n1", "n2"}))
@@ -136,11 +145,64 @@ def test_lost_write_is_accepted_only_if_a_member_forgot_data_and_exactly_that_ch
 
     forked = [CREATE, replace(CREATE, port="q", host="c2")]
     assert checks(forked, {"q"}, (5, "p")) == []
-    assert checks(forked, {"q"}) == checks(forked, {"q"}, (4, "p")) == ["lost-write", "split-brain"]
+    assert checks(forked, {"q"}) == ["lost-write", "split-brain"]
+    assert checks(forked, {"q"}, (4, "p")) == ["lost-write", "lost-write", "split-brain"]
+    assert checks(forked, {"q"}, (5, "p"), (6, "Router/x")) == ["lost-write"], "nobody made that change"
     assert checks(forked, {"q"}, (5, "p"), was_provoked=False) == ["lost-write", "split-brain"]
     assert checks(forked, {"q"}, (5, "p"), (5, "q")) == ["lost-write"], "q was not lost"
     assert checks([CREATE, DELETE], {"p"}, (6, "p")) == checks([CREATE, DELETE], set(), (5, "p"), (6, "p")) == []
     assert checks([CREATE, DELETE], set(), (6, "p")) == ["lost-write"], "the deletion was not lost"
+
+
+def survives_round(step, log, *, shape="seven", error=None, received=("other",)):
+    """Return whether a round passes although `CREATE` is missing. h1 logs an event, and h2 has `received` ports."""
+
+    def fault(*_):
+        if error:
+            raise error
+
+    unused = dict.fromkeys(("lab", "testbed", "terminal", "guest", "guest_address", "snapshots"))
+    site = Site(shape=shape, timeline=Timeline(FilePath(os.devnull), str), replicas=Replicas(None, ()), **unused)
+    site.replicas.note("h2", received)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setitem(run.FAULTS, step.do, fault)
+        run._run_step(site, step)
+    assert not list(Inspection(site)._agent_log("h1", json.dumps(log)))
+    return not list(check_changes([CREATE], site.undos, (), {}, site.loss))
+
+
+@pytest.mark.parametrize(
+    ("do", "how", "host", "error", "passes"),
+    [
+        ("disk-reverted", "recent", "c2", None, True),
+        ("db-damage", "ovenbird/truncate", "c2", None, True),
+        ("disk-reverted", "recent", "n1", None, False),
+        ("disk-reverted", "recent", "c2", OSError("skipped"), False),
+        ("db-damage", "sb/truncate", "c2", None, False),
+        ("db-damage", "ovenbird/delete", "c2", None, False),
+        ("kill", "ovenbird", "c2", None, False),
+    ],
+)
+def test_loss_needs_an_effective_fault_on_a_member_of_its_database(do, how, host, error, passes):
+    log = {"event": "changes.lost", "text": "", "is_recorded": True, "revisions": {"5": ["Port/p"]}}
+    assert survives_round(Step(do=do, how=how, host=host), log, error=error) is passes
+
+
+def test_pair_may_lose_only_what_the_survivor_of_a_fault_had_not_received():
+    log = {"event": "databases.former_copy_kept", "changes_lost": None, "at": "2026-01-01T00:00:00+00:00"}
+    for step, event in ((Step(do="power-off", host="h1"), log), (Step(do="disk-reverted", how="first", host="h1"), {})):
+        assert survives_round(step, event, shape="pair")
+        assert not survives_round(step, event, shape="pair", received=("p",))
+    assert not survives_round(Step(do="kill", how="northd", host="h1"), log, shape="pair")
+
+
+def test_deletion_that_the_survivor_has_received_must_stay():
+    replicas = Replicas(None, ())
+    for ports in ({"p", "q"}, ()):
+        replicas.note("c1", ports)
+    assert replicas.undo_beyond("c1").covers(DELETE)
+    replicas.note("c1", {"q"})
+    assert not replicas.undo_beyond("c1").covers(DELETE)
 
 
 def test_usage_above_a_limit_is_reported_with_its_subject():

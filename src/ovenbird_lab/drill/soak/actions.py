@@ -15,8 +15,6 @@ CHASSIS, ANY = (Role.GATEWAY, Role.COMPUTE), tuple(Role)
 RAFT = (THREE, SEVEN)
 DATA, SPARE_MACHINE, MACHINE, GUEST = "data", "spare", "machine", "guest"
 """What only one step of a round may use. `MACHINE` is per host. `DATA` is the loss or reversion of a member's data."""
-FORGETS = ("disk-reverted", "db-damage")
-"""The faults after which a Raft member may vote without entries that it has acknowledged."""
 DISCARDS_DISK = ("disk-replaced", "disk-reverted", "remove")
 
 

@@ -23,6 +23,8 @@ LIMITS = {"memory_mb": 400, "descriptors": 500, "log_kb_per_s": 50, "extra_rows"
 LOST_WRITE, SPLIT_BRAIN, TWO_GATEWAYS = "lost-write", "split-brain", "two-gateways"
 TRAFFIC, DENIED, STATUS, CONVERGENCE = "traffic", "denied-traffic", "status", "convergence"
 CRASH, GROWTH = "crash", "growth"
+OPERATORS_KINDS = ("Host/", "Cluster/")
+"""The objects that steps and repairs change. The clients change only ports."""
 RECENT_S = 2.0
 """A stream whose last reply is this recent is flowing."""
 
@@ -123,9 +125,9 @@ class ReportedLoss:
     """The changes that `changes.lost` has named in a round of a Raft cluster."""
 
     named: frozenset[tuple[int, str]] = frozenset()
-    """Revision and port."""
+    """Revision and port, or `KIND/NAME` of another object."""
     was_provoked: bool = False
-    """Whether the round has made a member forget data. Nothing else may cause a loss."""
+    """Whether a fault has made a member of the Ovenbird database forget data. Nothing else may cause a loss."""
 
     def names(self, change: Change) -> bool:
         """Return whether an acknowledged change is reported as lost."""
@@ -148,9 +150,13 @@ class Undo:
     only_deletes: bool = False
     forks: bool = False
     """Whether the history may have forked, so that revision numbers repeat."""
+    kept: Collection[tuple[str, bool]] = ()
+    """The `port` and `is_delete` of the changes that the surviving member has received. They must not be lost."""
 
     def covers(self, change: Change) -> bool:
         """Return whether a change may have been undone."""
+        if (change.port, change.is_delete) in self.kept:
+            return False
         is_later = change.outcome != "acked" or change.revision > self.after_revision
         return change.sent_s <= self.until_s and is_later and (change.is_delete or not self.only_deletes)
 
@@ -187,7 +193,19 @@ def check_changes(
         if nb_rows.get(port, 0) != (port in declared):
             state = "declared" if port in declared else "not declared"
             yield Violation(LOST_WRITE, f"{port} is {state}, but has {nb_rows.get(port, 0)} rows in NB")
+    yield from _check_names(changes, undos, loss)
     yield from check_forks(changes, undos, loss)
+
+
+def _check_names(changes: Sequence[Change], undos: Sequence[Undo], loss: ReportedLoss) -> Iterator[Violation]:
+    """Find changes that are reported as lost, although nobody has made them."""
+    acknowledged = {(one.revision, one.port) for one in changes if one.outcome == "acked"}
+    # The clients do not know the revisions of requests without a response, of rollbacks and of restores.
+    reverts = [undo for undo in undos if not undo.forks]
+    unknown = {one.port for one in changes if one.outcome == "unknown" or any(undo.covers(one) for undo in reverts)}
+    for revision, name in sorted(loss.named - acknowledged):
+        if name not in unknown and not name.startswith(OPERATORS_KINDS):
+            yield Violation(LOST_WRITE, f"{name} is reported as lost in revision {revision}, but nobody changed it")
 
 
 def check_forks(changes: Sequence[Change], undos: Sequence[Undo], loss: ReportedLoss = NO_LOSS) -> Iterator[Violation]:

@@ -22,7 +22,7 @@ from ovenbird_lab.drill.load import writer
 from ovenbird_lab.drill.run.contents import MemberContent, wait_until_equal
 from ovenbird_lab.drill.run.final import nb_writes
 from ovenbird_lab.drill.soak import checks
-from ovenbird_lab.drill.soak.checks import Change, Undo, Violation
+from ovenbird_lab.drill.soak.checks import Change, Violation
 from ovenbird_lab.drill.soak.shapes import hosts_with
 from ovenbird_lab.drill.soak.site import Site
 
@@ -121,7 +121,8 @@ class Inspection:
                 yield Violation(checks.CRASH, f"the agent on {host} logged a traceback: {last[-300:]}")
             elif FORMER_KEPT in line and (event := json.loads(line))["changes_lost"] != 0:
                 self._site.timeline.show(f"{host} reports changes that a failover has lost")
-                self._site.undos.append(Undo(until_s=datetime.fromisoformat(event["at"]).timestamp(), forks=True))
+                if self._site.may_fail_over and host in self._site.hosts:
+                    self._site.give_up_data(host, datetime.fromisoformat(event["at"]).timestamp())
             elif f'"event": "{CHANGES_LOST}"' in line:
                 self._note_loss(host, json.loads(line))
 

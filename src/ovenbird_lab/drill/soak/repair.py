@@ -15,7 +15,7 @@ from typing import Any
 
 from ovenbird.model.cluster import Role
 from ovenbird.model.errors import OvenbirdError
-from ovenbird_lab.drill.soak.checks import CONVERGENCE_S, Undo
+from ovenbird_lab.drill.soak.checks import CONVERGENCE_S
 from ovenbird_lab.drill.soak.shapes import PAIR, SPARE, hosts_with
 from ovenbird_lab.drill.soak.site import Site
 from ovenbird_lab.drill.soak.terminal import has_leaders
@@ -191,8 +191,9 @@ class Repair:
 
     def _follow(self, suggestion: Suggestion) -> None:
         host, (program, *words) = suggestion.host, suggestion.words
-        if self._site.shape == PAIR and words[:2] in (["host", "reset"], ["db", "recover"]):  # gives up one host's data
-            self._site.undos.append(Undo(until_s=time.time(), forks=True))
+        if self._site.shape == PAIR and words[:2] in (["host", "reset"], ["db", "recover"]):
+            for lost in {*(_WITHOUT.findall(" ".join(words)) or [host])} & {*self._site.hosts}:
+                self._site.give_up_data(lost, time.time())
         if program == "ovenbird" and words[0] != "join":
             self._terminal.run(host, *words)
         elif host not in self._site.hosts:

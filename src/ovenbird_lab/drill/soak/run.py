@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from ovenbird.model.cluster import Role
@@ -16,12 +16,13 @@ from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird_lab.drill.load import testbed
 from ovenbird_lab.drill.run.lab_api import LabApi
 from ovenbird_lab.drill.soak import checks, guest
-from ovenbird_lab.drill.soak.actions import DISCARDS_DISK, FORGETS
-from ovenbird_lab.drill.soak.checks import ReportedLoss, Undo, Violation
+from ovenbird_lab.drill.soak.actions import DISCARDS_DISK
+from ovenbird_lab.drill.soak.checks import ReportedLoss, Violation
 from ovenbird_lab.drill.soak.clients import Clients
 from ovenbird_lab.drill.soak.inspection import Inspection
 from ovenbird_lab.drill.soak.monitor import Monitor
 from ovenbird_lab.drill.soak.repair import Repair
+from ovenbird_lab.drill.soak.replicas import Replicas
 from ovenbird_lab.drill.soak.schedule import MAX_CONCURRENT, Round, Schedule, Step, render
 from ovenbird_lab.drill.soak.shapes import PAIR, SPARE, hosts_with, lab_spec
 from ovenbird_lab.drill.soak.site import Effect, Site
@@ -128,6 +129,7 @@ def _build(shape: str, lab: Lab, timeline: Timeline, snapshots: Path) -> Site:
         timeline=timeline,
         guest=guest.Guest(lab),
         snapshots=snapshots,
+        replicas=Replicas(lab, hosts_with(shape, Role.CENTRAL)),
         guest_address=testbed.assigned(api, "FloatingIP", guest.PORT),
     )
     for name in site.hosts:
@@ -139,8 +141,8 @@ def _build(shape: str, lab: Lab, timeline: Timeline, snapshots: Path) -> Site:
 def _run_round(site: Site, steps: Round, clients: Clients, inspection: Inspection) -> None:
     site.undos.clear()
     site.outsiders.clear()
-    site.loss = ReportedLoss(was_provoked=any(step.do in FORGETS for step in steps))
-    with Monitor(site).running(), clients.running():
+    site.loss, site.may_fail_over = ReportedLoss(), False
+    with Monitor(site).running(), site.replicas.watching(), clients.running():
         _run_steps(site, steps)
         is_converged = _converge(site)
     site.effects.clear()
@@ -188,10 +190,21 @@ def _run_step(site: Site, step: Step) -> None:
         site.timeline.show(f"end: {step}")
     except (OvenbirdError, OSError) as error:  # another step has taken away what this one needs
         site.timeline.show(f"skipped: {step}: {error}")
-    if site.shape == PAIR and step.do in DISCARDS_DISK:  # it had the only record of unreplicated changes
-        site.undos.append(Undo(until_s=time.time(), forks=True))
+    else:
+        _note_effect(site, step)
     if not step.action.lasts:
         site.effects.remove(effect)
+
+
+def _note_effect(site: Site, step: Step) -> None:
+    """Record which losses a step that has taken effect may explain."""
+    if step.makes_member_forget(site.shape):
+        site.loss = replace(site.loss, was_provoked=True)
+    if step.may_fail_over:
+        site.may_fail_over = True
+    if site.shape == PAIR and step.do in DISCARDS_DISK:  # it had the only record of unreplicated changes
+        site.replicas.forget(step.host)
+        site.give_up_data(step.host, time.time())
 
 
 def _converge(site: Site) -> bool:

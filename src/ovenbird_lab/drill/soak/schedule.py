@@ -15,6 +15,7 @@ from ovenbird.model.input.explain import did_you_mean
 from ovenbird.model.input.yaml import load
 from ovenbird.model.manifests.documents import bad_input
 from ovenbird_lab.drill.soak.actions import ACTIONS, MACHINE, Action, Variant
+from ovenbird_lab.drill.soak.paths import Impact
 from ovenbird_lab.drill.soak.shapes import SHAPES, hosts_with
 
 MAX_SECONDS = 600
@@ -48,6 +49,17 @@ class Step:
     def variant(self) -> Variant:
         """How it does that."""
         return self.action.variants[self.how]
+
+    def makes_member_forget(self, shape: str) -> bool:
+        """Return whether a member of the Ovenbird database may then lack entries that it has acknowledged."""
+        database, _, damage = self.how.partition("/")
+        is_damaged = self.do == "db-damage" and database == "ovenbird" and damage != "delete"  # that server runs on
+        return self.host in hosts_with(shape, Role.CENTRAL) and (is_damaged or self.do == "disk-reverted")
+
+    @property
+    def may_fail_over(self) -> bool:
+        """Whether it is a reason to promote the other host of active-backup databases."""
+        return bool(self.variant.impact & (Impact.MEMBER | Impact.TUNNELS)) and self.how != "northd"
 
     def __str__(self) -> str:
         return " ".join(filter(None, (self.do, self.how, self.host)))

@@ -11,6 +11,7 @@ from ovenbird_lab.drill.load.testbed import Testbed
 from ovenbird_lab.drill.soak.checks import NO_LOSS, ReportedLoss, Undo
 from ovenbird_lab.drill.soak.guest import Guest
 from ovenbird_lab.drill.soak.paths import Impact
+from ovenbird_lab.drill.soak.replicas import Replicas
 from ovenbird_lab.drill.soak.shapes import SHAPES
 from ovenbird_lab.drill.soak.terminal import Terminal
 from ovenbird_lab.drill.soak.timeline import Timeline
@@ -40,9 +41,12 @@ class Site:
     """The guest's floating IP."""
     snapshots: Path
     """A directory for the disk snapshots."""
+    replicas: Replicas
     effects: list[Effect] = field(default_factory=list)
     undos: list[Undo] = field(default_factory=list)
     loss: ReportedLoss = NO_LOSS
+    may_fail_over: bool = False
+    """Whether a step of this round was a reason for a failover of active-backup databases."""
     outsiders: set[str] = field(default_factory=set)
     """The hosts that the operator has erased or tried to remove, and will join again."""
     stopping: threading.Event = field(default_factory=threading.Event)
@@ -63,6 +67,11 @@ class Site:
         """Return a machine with the roles and uplinks of another host."""
         uplinks = {PHYSNET: UPLINK_INTERFACE} if of.is_chassis else {}
         return replace(self.host(name), roles=of.roles, uplinks=uplinks)
+
+    def give_up_data(self, host: str, until_s: float) -> None:
+        """Allow a pair to lose the changes that only this host has received."""
+        (survivor,) = set(self.hosts) - {host}
+        self.undos.append(self.replicas.undo_beyond(survivor, until_s))
 
     def hold(self, seconds: float) -> None:
         """Let time pass, unless the run is interrupted."""

@@ -173,13 +173,12 @@ def _recover(site: Site, step: Step) -> None:
         return
     site.effects.extend(Effect(name, Impact.HOST | Impact.WORKLOADS) for name in lost)
     if step.how == "needless":  # other steps have made the hosts unreachable, so they may keep a cluster of their own
-        site.undos.append(Undo(forks=True))
+        site.undos.append(site.replicas.undo_beyond(step.host))
         return
     for name in lost:
         site.lab.power_off(name)
-    status = site.terminal.get(step.host, "/v1/status")
-    kept = -1 if status is None else status["controller"]["declared_revision"] or -1
-    site.undos.append(Undo(until_s=time.time(), after_revision=kept, forks=True))
+    site.replicas.read(step.host)
+    site.undos.append(site.replicas.undo_beyond(step.host, time.time()))
     for attempt in range(TRIES):
         site.hold(RETRY_S)
         if site.terminal.succeeds(step.host, *words, kill_after_s=0 if attempt else step.kill_after_s):
