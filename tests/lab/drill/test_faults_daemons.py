@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import signal
+import time
 from datetime import datetime
 
 import pytest
@@ -204,6 +205,20 @@ def test_clock_jump_shifts_the_agents_clock_until_healed(healthy: Lab) -> None:
     eventually_sync(lambda: agent_clock_offset_s(healthy, "c3") == pytest.approx(0, abs=60), within_s=40)
     assert "agent" in healthy.node("c3").pids()
     assert server.is_alive, "daemons outlive the agent, and this one never had the shifted clock"
+
+
+@pytest.mark.skipif(clock.library() is None, reason="requires the Debian package libfaketime")
+def test_clock_jump_reaches_a_daemon_that_starts_afterwards(healthy: Lab) -> None:
+    def offset_s() -> float:
+        last = healthy.node("c3").logs()["ovn-northd"].read_text().splitlines()[-1]
+        return datetime.fromisoformat(last.partition("|")[0]).timestamp() - time.time()
+
+    fault = make_fault(healthy, "clock-jump", ["c3"], offset_s=7200)
+    fault.inject()
+    healthy.node("c3").daemon("northd").signal(signal.SIGKILL)
+    eventually_sync(lambda: offset_s() == pytest.approx(7200, abs=60), within_s=40)
+    fault.heal()
+    eventually_sync(lambda: offset_s() == pytest.approx(0, abs=60), within_s=40)
 
 
 def test_invalid_faults_are_rejected(healthy: Lab) -> None:

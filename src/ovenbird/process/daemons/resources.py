@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import os
 import resource
 import sysconfig
 from pathlib import Path
@@ -29,7 +30,8 @@ LIBRARIES = Path("/usr/lib", str(sysconfig.get_config_var("MULTIARCH") or ""))
 def environment(libraries: Path = LIBRARIES) -> dict[str, str]:
     """Return the variables to add to a daemon's environment. `libraries` is the host's library directory."""
     library = libraries / LIBRARY
-    if library.exists():
+    # What the agent itself preloads stays. libfaketime, for example, deadlocks beside jemalloc.
+    if library.exists() and not os.environ.get("LD_PRELOAD"):
         return {"LD_PRELOAD": str(library), "MALLOC_CONF": JEMALLOC}
     return {"GLIBC_TUNABLES": GLIBC}
 

@@ -20,7 +20,6 @@ from ovenbird_lab.lab.node import start_agent
 from ovenbird_lab.lab.process import Process
 
 _LIBRARY = "*/faketime/libfaketimeMT.so.1"
-_MARK = b"FAKETIME="
 _END_TIMEOUT_S = 10.0
 
 
@@ -81,6 +80,8 @@ class ClockJump(Fault):
     def undo(self) -> None:
         """Stop all processes with the shifted clock and start the agent, which restarts its daemons."""
         node = self.lab.node(self.node)
+        if (agent := node.pids().get("agent")) and _is_marked(agent):  # first, or it would restart the others
+            self._end(agent)
         for process in node.pids().values():
             if _is_marked(process):
                 self._end(process)
@@ -97,6 +98,7 @@ class ClockJump(Fault):
 
 def _is_marked(process: Process) -> bool:
     try:
-        return any(item.startswith(_MARK) for item in Path(f"/proc/{process.pid}/environ").read_bytes().split(b"\0"))
+        # Not its environment: the daemons of Open vSwitch overwrite that with their process title.
+        return b"/libfaketime" in Path(f"/proc/{process.pid}/maps").read_bytes()
     except OSError:
         return False
