@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -165,3 +166,16 @@ HOSTS = st.builds(
 )
 def test_cluster_file_round_trips(cluster: Cluster):
     assert parse_cluster(render_cluster(cluster)).cluster == cluster
+
+
+@pytest.mark.parametrize(
+    ("databases", "restarting"), [("raft", {Role.GATEWAY}), ("active-backup", {Role.GATEWAY, Role.CENTRAL})]
+)
+def test_only_gateways_and_pacemakers_hosts_restart_the_tasks_of_another_host(databases, restarting):
+    before = replace(parse_cluster(GOOD).cluster, databases=databases)
+
+    def restarts(role):
+        added = Host(name="b", address="10.0.0.2", roles=frozenset({role}))
+        return replace(before, hosts=(*before.hosts, added)).fixed_part("a") != before.fixed_part("a")
+
+    assert set(filter(restarts, Role)) == restarting

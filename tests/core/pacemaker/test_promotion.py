@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
+import copy
 from dataclasses import dataclass, field, replace
+from itertools import product
 
 import pytest
-from hypothesis import settings
-from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.plan.pacemaker.promotion import (
@@ -22,7 +21,8 @@ from ovenbird.plan.pacemaker.promotion import (
 )
 
 HOSTS = ("h1", "h2")
-ROUNDS = st.sampled_from((0, 4))
+ROUNDS = (0, 4)
+LONGEST_SEQUENCE = 12
 
 
 def status(text: str) -> ReplicaStatus:
@@ -115,7 +115,7 @@ class Machine:
     standing: ReplicaStatus = field(default_factory=ReplicaStatus)
 
 
-class Promotions(RuleBasedStateMachine):
+class Promotions:
     """Two hosts and a witness. Hosts lose power, return, are partitioned, and reevaluate early or late.
 
     When no host is active, Pacemaker promotes one that has a score and quorum. A write reaches all replicating
@@ -123,13 +123,25 @@ class Promotions(RuleBasedStateMachine):
     """
 
     def __init__(self) -> None:
-        super().__init__()
         self.hosts = {name: Machine() for name in HOSTS}
         first = self.hosts["h1"]
         first.on = first.acts = True
         first.record = Term(number=1, active="h1", successors=frozenset({"h1"}))
         first.standing = ReplicaStatus(term=first.record, is_active=True)
         self.written = 0
+
+    def after(self, name: str, *arguments: object) -> Promotions:
+        """Return a copy that has taken one more step."""
+        site = copy.copy(self)
+        site.hosts = {each: Machine(**vars(host)) for each, host in self.hosts.items()}
+        getattr(site, name)(*arguments)
+        return site
+
+    @property
+    def state(self) -> tuple:
+        """All that later steps depend on. Of a copy, only its completeness matters."""
+        fields = (vars(host) | {"copy": len(host.copy) == self.written} for host in self.hosts.values())
+        return tuple(value for each in fields for value in each.values())
 
     def together(self, name: str) -> dict[str, Machine]:
         """Return the hosts that a host can reach, including itself."""
@@ -147,7 +159,6 @@ class Promotions(RuleBasedStateMachine):
         for each in HOSTS if self.hosts[name].acts else (name,):
             self.hosts[each].replicates = False
 
-    @rule(name=st.sampled_from(HOSTS), rounds=ROUNDS)
     def switch(self, name: str, rounds: int) -> None:
         host = self.hosts[name]
         self.break_off(name)
@@ -155,7 +166,6 @@ class Promotions(RuleBasedStateMachine):
         host.score, host.standing = None, ReplicaStatus(term=host.record)
         self.evaluate_all(rounds)
 
-    @rule(name=st.sampled_from(HOSTS), rounds=ROUNDS)
     def cut_off(self, name: str, rounds: int) -> None:
         """Partition a host. Without quorum Pacemaker demotes it, and its agent sees that before it reconnects."""
         if self.hosts[name].on and sum(host.apart for host in self.hosts.values()) == 0:
@@ -166,7 +176,6 @@ class Promotions(RuleBasedStateMachine):
             self.evaluate(name)
             self.evaluate_all(rounds)
 
-    @rule(name=st.sampled_from(HOSTS), rounds=ROUNDS)
     def come_back(self, name: str, rounds: int) -> None:
         self.hosts[name].apart = False
         self.evaluate_all(rounds)
@@ -175,7 +184,6 @@ class Promotions(RuleBasedStateMachine):
         for name in HOSTS * times:
             self.evaluate(name)
 
-    @rule(name=st.sampled_from(HOSTS))
     def evaluate(self, name: str) -> None:
         if self.hosts[name].on:
             self.follow(name, self.see(name))
@@ -209,19 +217,17 @@ class Promotions(RuleBasedStateMachine):
             if self.hosts[active].record.number == step.follow:
                 host.copy, host.replicates = self.hosts[active].copy, True
 
-    @precondition(lambda self: self.active is not None)
-    @rule()
     def write(self) -> None:
+        if self.active is None:
+            return
         self.written += 1
         for host in self.hosts.values():
             if host.acts or host.replicates:
                 host.copy |= {self.written}
 
-    @precondition(lambda self: self.active is None)
-    @rule(name=st.sampled_from(HOSTS))
     def promote(self, name: str) -> None:
         host = self.hosts[name]
-        if host.on and not host.apart and host.score is not None:
+        if self.active is None and host.on and not host.apart and host.score is not None:
             host.acts, host.replicates = True, False
             host.record = Term(number=host.record.number + 1, active=name, successors=frozenset({name}))
             host.standing = ReplicaStatus(term=host.record, is_active=True)
@@ -230,7 +236,6 @@ class Promotions(RuleBasedStateMachine):
             for other in self.together(name):  # within a second; earlier writes may be lost, as during the initial sync
                 self.see(other)
 
-    @invariant()
     def the_active_one_has_everything(self) -> None:
         if self.active is not None:
             assert len(self.hosts[self.active].copy) == self.written
@@ -264,8 +269,18 @@ def test_host_partitioned_while_active_does_not_resume_alone():
     site.the_active_one_has_everything()
 
 
-TestPromotions = Promotions.TestCase
-TestPromotions.settings = settings(max_examples=150, stateful_step_count=60, deadline=None)
+def test_no_short_sequence_promotes_stale_data():
+    steps = [("write",), *product(("evaluate", "promote"), HOSTS)]
+    steps += product(("switch", "cut_off", "come_back"), HOSTS, ROUNDS)
+    seen, reached = set(), {(): Promotions()}
+    for _ in range(LONGEST_SEQUENCE):
+        earlier, reached = reached, {}
+        for (sequence, before), step in product(earlier.items(), steps):
+            site = before.after(*step)
+            assert site.active is None or len(site.hosts[site.active].copy) == site.written, (*sequence, step)
+            if (state := site.state) not in seen:
+                seen.add(state)
+                reached[*sequence, step] = site
 
 
 @pytest.mark.parametrize(
