@@ -9,7 +9,7 @@ from xdist.scheduler import LoadScopeScheduling
 settings.register_profile("ovenbird", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("ovenbird")
 
-pytest_plugins = ["tests.lab.labs", "tests.lifetime"]
+pytest_plugins = ["tests.confinement", "tests.lab.labs", "tests.lifetime"]
 UNASSIGNED = "unassigned"
 
 
@@ -43,6 +43,8 @@ class ByFile(LoadScopeScheduling):
 
     def _split_scope(self, nodeid):
         file = nodeid.partition("::")[0]
+        if file in shards.INDEPENDENT:
+            return nodeid
         folder = file.rpartition("/")[0]
         return folder if folder.endswith("tests/lab/cluster") else file
 

@@ -1,6 +1,6 @@
 """Runs shards (tests/shards.py) for scripts/test and scripts/test-all, and prints one line for each.
 
-Nothing is retried. Each shard's log and JUnit file are in reports/tests.
+Nothing is retried. Each shard's log, JUnit file and result are in reports/tests.
 """
 
 from __future__ import annotations
@@ -20,16 +20,19 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 import click
+from tests import shard_results
+from tests.kernel import uml_kernel
 from tests.measuring import NOT_MEASURED
-from tests.shards import BY_NAME, CI, CI_PACKAGES, HOST_PACKAGES, OTHERS, Shard
+from tests.shard_results import OK, REPORTS, Result, source_state
+from tests.shards import BY_NAME, CI, CI_PACKAGES, HOST_PACKAGES, INDEPENDENT, OTHERS, Shard
 
 from ovenbird_lab.lab.state import StateFile
 from ovenbird_lab.lab.state import names as lab_names
 
 ROOT = Path(__file__).parents[1]
-REPORTS = Path("reports/tests")
 LIMIT_S = 25 * 60
 SHOWN_LINES = 150
+WORKERS = 3
 FAILED, UNMEASURED, INTERRUPTED = 1, 6, 130
 _POLL_S = 0.2
 
@@ -42,7 +45,7 @@ class Job:
     command: Sequence[str]
     is_alone: bool = False
     is_extra: bool = False
-    """Whether it leaves its place among the parallel jobs to another one."""
+    """Whether it mostly waits. One such job leaves its place among the parallel jobs to another one."""
 
     @property
     def log(self) -> Path:
@@ -68,7 +71,8 @@ def job_of(shard: Shard, options: Sequence[str]) -> Job:
     ]
     selection = ["-v", "-p", "no:cacheprovider", "--shard", shard.name, *shard.paths]
     selection += ["-o", "timeout_func_only=true"] if shard.is_in_guest else []  # creating a lab takes minutes there
-    return Job(shard.name, [*pytest, *report, *selection, *options], shard.is_quiet)
+    selection += ["-n", str(WORKERS)] if set(shard.paths) <= set(INDEPENDENT) else []
+    return Job(shard.name, [*pytest, *report, *selection, *options], shard.is_quiet, shard.is_mostly_idle)
 
 
 def outcomes(junit: Path) -> list[tuple[str, str, str]]:
@@ -111,16 +115,18 @@ class Run:
         self.has_failed = False
         self._parallel = parallel
         self._stops_early = stops_early
-        self._commit = commit()
+        self._sources: dict[str, tuple[str, str]] = {}
+        """Job -> the commit and the `source_state` at its start."""
         self._running: dict[subprocess.Popen[bytes], tuple[Job, float]] = {}
 
     def run(self, jobs: Sequence[Job]) -> None:
-        """Run the jobs in order. Those that must be alone come last."""
+        """Run the jobs in order, but an extra one whenever none runs. Those that must be alone come last."""
         waiting = sorted(jobs, key=lambda job: job.is_alone)
         try:
             while (waiting or self._running) and not (self.has_failed and self._stops_early):
-                if waiting and self._can_start(waiting[0]):
-                    self._start(waiting.pop(0))
+                if job := next(filter(self._can_start, waiting), None):
+                    waiting.remove(job)
+                    self._start(job)
                     continue
                 time.sleep(_POLL_S)
                 for process in [each for each in self._running if each.poll() is not None]:
@@ -131,12 +137,14 @@ class Run:
     def _can_start(self, job: Job) -> bool:
         if job.is_alone:
             return not self._running
-        return sum(not other.is_extra for other, _ in self._running.values()) < self._parallel
+        jobs = [job, *(other for other, _ in self._running.values())]
+        return len(jobs) - any(each.is_extra for each in jobs) <= self._parallel
 
     def _start(self, job: Job) -> None:
         if job.is_alone and (labs := ", ".join(running_labs())):
             click.echo(f"{job.name}: other labs disturb it; remove them with `ovenbird lab down`: {labs}", err=True)
         REPORTS.mkdir(parents=True, exist_ok=True)
+        self._sources[job.name] = commit(), source_state(job.name)
         job.junit.unlink(missing_ok=True)
         with job.log.open("wb") as log:
             streams = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}
@@ -155,12 +163,15 @@ class Run:
         counts = Counter(outcome for outcome, _, _ in tests)
         self.counts += counts
         self.has_failed |= status != 0
-        verdict = "FAILED" if status else "NOT MEASURED" if counts["not measured"] else "ok"
+        verdict = "FAILED" if status else "NOT MEASURED" if counts["not measured"] else OK
+        at, state = self._sources[job.name]
+        state, ended = state if state == source_state(job.name) else "", time.strftime("%F %R")
+        shard_results.save(job.name, Result(verdict=verdict, commit=at, ended=ended, took_s=took_s, state=state))
         counted = (
             [f"{counts[each]} {each}" for each in ("passed", "failed", "not measured", "skipped")] if tests else []
         )
         too_long = [f"over the limit of {minutes(LIMIT_S)}"] if took_s > LIMIT_S else []
-        click.echo(f"{job.name}: {verdict} at {self._commit}: {', '.join([*counted, minutes(took_s), *too_long])}")
+        click.echo(f"{job.name}: {verdict} at {at}: {', '.join([*counted, minutes(took_s), *too_long])}")
         for outcome, name, message in tests:
             if outcome != "passed":
                 click.echo(f"  {outcome}: {name}: {message[:300]}", err=True)
@@ -174,6 +185,19 @@ def install(packages: Sequence[str]) -> None:
     done = subprocess.run(["scripts/setup", *sorted(set(packages))], capture_output=True, text=True, check=False)
     if done.returncode:
         raise click.ClickException(f"scripts/setup failed:\n{done.stdout}{done.stderr}")
+
+
+def prepare(*arguments: str) -> None:
+    """Download and build what pytest needs with these arguments."""
+    if subprocess.run([sys.executable, "-m", "tests.preparation", *arguments], check=False).returncode:
+        raise click.ClickException("the preparation failed, so no test has run; it continues when you try again")
+
+
+def status_line(shard: str) -> str:
+    if (result := shard_results.load(shard)) is None:
+        return f"{shard:24} not run"
+    outdated = "" if result.holds_for(source_state(shard)) else "  (other sources)"
+    return f"{shard:24} {result.verdict:12} {result.commit:14} {result.ended}  {minutes(result.took_s):>5}{outdated}"
 
 
 def order_options(seed: str) -> list[str]:
@@ -204,9 +228,10 @@ def test(arguments: tuple[str, ...]) -> None:
     began_s, order = time.monotonic(), order_options(os.environ.get("OVENBIRD_ORDER", ""))
     install(CI_PACKAGES + HOST_PACKAGES * any("tests/hosts" in each for each in arguments))
     if arguments:
+        prepare(*arguments)
         os.execv(sys.executable, [sys.executable, "-m", "pytest", *order, *arguments])
     run = Run(parallel=2, stops_early=True)
-    jobs = [replace(job_of(shard, ["--maxfail=3", *order]), is_extra=shard.is_mostly_idle) for shard in CI]
+    jobs = [job_of(shard, ["--maxfail=3", *order]) for shard in CI]
     run.run([CHECKS, *jobs])
     unmeasured = f"; {run.counts['not measured']} NOT MEASURED" if run.counts["not measured"] else ""
     click.echo(
@@ -222,16 +247,29 @@ def test(arguments: tuple[str, ...]) -> None:
 )
 @click.argument("shards", metavar="[SHARD]...", nargs=-1)
 @click.option("--list", "lists", is_flag=True, help="Print the names of the shards.")
+@click.option("--status", is_flag=True, help="Print each shard's last result, commit and time.")
+@click.option("--resume", is_flag=True, help="Skip the shards that have passed on the same sources and tests.")
+@click.option("--prepare", "prepares", is_flag=True, help="Only download and build what the shards need.")
 @click.option("--jobs", type=click.IntRange(1), default=2, show_default=True, help="Shards that run side by side.")
-def test_all(shards: tuple[str, ...], lists: bool, jobs: int) -> None:
+def test_all(shards: tuple[str, ...], *, lists: bool, status: bool, resume: bool, prepares: bool, jobs: int) -> None:
     """Run the tests that scripts/test leaves out, or the given shards. A name may have wildcards: 'hosts-*'."""
     chosen = select(shards)
-    if lists:
-        click.echo("\n".join(shard.name for shard in chosen))
+    for shard in [shard for shard in chosen if resume and shard_results.has_passed(shard.name)]:
+        click.echo(f"{shard.name}: skipped, because it has passed on these sources", err=True)
+        chosen.remove(shard)
+    if lists or status:
+        for shard in chosen:
+            click.echo(status_line(shard.name) if status else shard.name)
         return
     install([package for shard in chosen for package in shard.packages])
+    for shard in chosen:
+        prepare("--shard", shard.name, *shard.paths)
+        if shard.is_in_guest:
+            uml_kernel.kernel()
+    if prepares:
+        return
     run, order = Run(parallel=jobs), order_options(os.environ.get("OVENBIRD_ORDER", ""))
-    run.run([job_of(shard, order) for shard in chosen])
+    run.run([replace(job_of(shard, order), is_extra=shard.is_mostly_idle and jobs > 1) for shard in chosen])
     sys.exit(FAILED if run.has_failed else UNMEASURED if run.counts["not measured"] else 0)
 
 

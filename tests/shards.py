@@ -34,7 +34,7 @@ class Shard:
     is_quiet: bool = False
     """Whether it has the tests marked `quiet`, and therefore runs alone."""
     is_mostly_idle: bool = False
-    """Whether it mostly waits for the timers of a few daemons, so that scripts/test runs it beside two others."""
+    """Whether it mostly waits for timers, so that it runs beside two others."""
     packages: tuple[str, ...] = CI_PACKAGES
     is_in_guest: bool = False
     """Whether it runs in the User-Mode Linux guest of tests/kernel, whose labs have the kernel datapath."""
@@ -109,6 +109,8 @@ _ROUTING_CASES = """
 """
 """The tests of packets. Those of the control plane do not depend on the datapath."""
 _WORKLOAD_CASES = "test_floods.py test_migration.py test_path_mtu.py physical_machine trunked"
+INDEPENDENT = _files("hosts", "host_network_managers")
+"""Their tests share no machine and wait for DHCP leases to expire, so several run at a time."""
 
 CI = (
     Shard(name="ci-daemons", paths=("tests/daemons/", "tests/ovsdb/"), is_ci=True, is_mostly_idle=True),
@@ -154,8 +156,8 @@ OTHERS = (
     _hosts("recovery", "databases reset"),
     _hosts("network", "host_network_address host_network_boot"),
     _hosts("firewall", "host_network_firewall"),
-    _hosts("ifupdown", "host_network_managers", "[ifupdown"),
-    _hosts("network-managers", "host_network_managers", "[networkd", "[netplan", "[nm-"),
+    replace(_hosts("ifupdown", "host_network_managers", "[ifupdown"), is_mostly_idle=True),
+    replace(_hosts("network-managers", "host_network_managers", "[networkd", "[netplan", "[nm-"), is_mostly_idle=True),
     _hosts("active-backup", "two_hosts"),
     _hosts("fencing", "conversion fencing"),
     _hosts("witness", "pacemaker two_hosts_traffic"),

@@ -20,16 +20,24 @@ from tools.version import CHECKOUT
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "ovenbird-package"
 APACHE = "The Apache License 2.0 is in /usr/share/common-licenses/Apache-2.0."
 _LICENSE = re.compile("LICEN[CS]E|COPYING|NOTICE")
+_PINS = CHECKOUT / "requirements.txt"
 _PIP_S = 1800
+
+
+def directory_of(python: str) -> Path:
+    """Return where `installed` keeps the dependencies for this version of Python."""
+    inputs = repr((_options(python), platform.machine(), platform.libc_ver(), _PINS.read_text("utf-8")))
+    return CACHE / f"python{python}-{hashlib.sha256(inputs.encode()).hexdigest()[:12]}"
+
+
+def _options(python: str) -> list[str]:
+    wanted = tomllib.loads((CHECKOUT / "pyproject.toml").read_text("utf-8"))["project"]["dependencies"]
+    return ["--no-compile", "--python-version", python, "--only-binary", ":all:", *wanted]
 
 
 def installed(python: str) -> Path:
     """Return a directory with Ovenbird's dependencies for this version of Python."""
-    pins = CHECKOUT / "requirements.txt"
-    wanted = tomllib.loads((CHECKOUT / "pyproject.toml").read_text("utf-8"))["project"]["dependencies"]
-    options = ["--no-compile", "--python-version", python, "--only-binary", ":all:", *wanted]
-    inputs = repr((options, platform.machine(), platform.libc_ver(), pins.read_text("utf-8")))
-    site = CACHE / f"python{python}-{hashlib.sha256(inputs.encode()).hexdigest()[:12]}"
+    site, options = directory_of(python), _options(python)
     CACHE.mkdir(parents=True, exist_ok=True)
     with (CACHE / f"{site.name}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
@@ -37,7 +45,7 @@ def installed(python: str) -> Path:
             partial = CACHE / f"{site.name}.partial"
             shutil.rmtree(partial, ignore_errors=True)
             pip = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check", "install"]
-            subprocess.run([*pip, "--target", partial, "--constraint", pins, *options], check=True, timeout=_PIP_S)
+            subprocess.run([*pip, "--target", partial, "--constraint", _PINS, *options], check=True, timeout=_PIP_S)
             partial.rename(site)
     return site
 

@@ -19,12 +19,12 @@ from pathlib import Path
 
 import click
 from hatchling.builders.wheel import WheelBuilder
-
-from ovenbird.cli.completion import script
-from ovenbird.install.system_setup import PACKAGE_HOME, files, is_program
 from tools import libraries
 from tools.man_page import man_page
 from tools.version import CHECKOUT, TIME_FORMAT
+
+from ovenbird.cli.completion import script
+from ovenbird.install.system_setup import PACKAGE_HOME, files, is_program
 
 PYTHON = {"deb12": "3.11", "deb13": "3.13"}
 _UNITS = Path("/usr/lib/systemd/system")

@@ -49,16 +49,17 @@ def _time_of_checkout(root: Path) -> tuple[int, int] | None:
         return None
     newest_s = max(commits_s)
     if is_dirty:  # ctime, and directories too: a file may have been deleted, or copied with its old mtime
-        return max(newest_s + 1, *(int(path.stat().st_ctime) for path in _sources(root))), 0
+        return max(newest_s + 1, *(int(path.stat().st_ctime) for path in sources(root))), 0
     return newest_s, max(index for index, time_s in enumerate(commits_s) if time_s == newest_s)
 
 
 def _time_of_archive(root: Path) -> int:
     """Return the time of the newest file. `git archive` gives every file its commit's time."""
-    return max(int(path.stat().st_mtime) for path in _sources(root) if path.is_file())
+    return max(int(path.stat().st_mtime) for path in sources(root) if path.is_file())
 
 
-def _sources(root: Path) -> list[Path]:
+def sources(root: Path) -> list[Path]:
+    """Return the files and directories that a build depends on."""
     paths = [root / name for name in (*_DIRECTORIES, *_FILES)]
     paths += [path for name in _DIRECTORIES for path in (root / name).rglob("*")]
     return [path for path in paths if path.exists() and "__pycache__" not in path.parts]

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import click
 import pytest
-from tests import run_shards, shards
+from click.testing import CliRunner
+from tests import preparation, run_shards, shards
 from tests.run_shards import ROOT, Job, Run
 
 SAMPLE = """
@@ -126,3 +127,28 @@ def test_extra_job_runs_beside_the_others_but_not_beside_one_that_must_be_alone(
         ]
     )
     assert not run.has_failed
+
+
+def test_every_test_on_machines_has_a_preparation() -> None:
+    files = {str(path.relative_to(ROOT)) for path in ROOT.glob("tests/hosts/test_*.py")}
+    assert files == {file for file in preparation.NEEDS if file.startswith("tests/hosts/")}
+
+
+def test_only_a_pass_on_the_same_sources_is_skipped(tmp_path: Path, monkeypatch) -> None:
+    def left(*options: str) -> str:
+        return CliRunner().invoke(run_shards.test_all, ["long", "quiet", *(options or ("--resume", "--list"))]).stdout
+
+    monkeypatch.chdir(tmp_path)
+    subprocess.run(["git", "init", "--quiet"], check=True)
+    Path(".gitignore").write_text("reports")
+    Path("page.md").write_text("Prose.\n```sh\ntrue\n```\n")
+    assert left("--status").count("not run") == 2
+    Run(parallel=2).run([Job("long", ["true"]), Job("quiet", ["false"])])
+    assert [line.split()[:2] for line in left("--status").splitlines()] == [["long", "ok"], ["quiet", "FAILED"]]
+    Path("page.md").write_text("Other prose.\n```sh\ntrue\n```\n")
+    assert left() == "quiet\n"
+    Path("page.md").write_text("Other prose.\n```sh\nfalse\n```\n")
+    assert left() == "long\nquiet\n"
+    Run(parallel=1).run([Job("long", ["touch", "edited_meanwhile.py"])])
+    Path("edited_meanwhile.py").unlink()
+    assert left() == "long\nquiet\n"

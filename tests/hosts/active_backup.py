@@ -26,7 +26,7 @@ def create_cluster(release: str, packages: Packages, disks: Path, wires: Wires, 
     package = packages(release)
     made = Trio(release, package, disks, wires, packages_of(release))
     try:
-        made.boot_and_install()
+        made.boot()
         first, *others = made.all
         words = (
             "--databases",

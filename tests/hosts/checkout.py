@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import hashlib
 import shutil
 import subprocess
 import sys
 from pathlib import Path
 
-from tests.hosts.images import CACHE, CHECKOUT, PYTHON, derived_root, root_with_all
+from tests.cache import CHECKOUT, cached, digest
+from tests.hosts.images import PYTHON, derived_root, root_with_all
 
 PLACE = "/srv/ovenbird"
 _WHEELS = "/srv/wheels"
@@ -44,18 +44,15 @@ def wheels(release: str) -> Path:
     """Return a directory with the wheels of requirements.txt for the Python version of a Debian release."""
     python = PYTHON[release]
     requirements = CHECKOUT / "requirements.txt"
-    digest = hashlib.sha256(requirements.read_bytes()).hexdigest()[:12]
-    made = CACHE / f"wheels-{python}-{digest}"
-    if not made.exists():
-        half = made.with_suffix(".half")
-        shutil.rmtree(half, ignore_errors=True)
+
+    def create(half: Path) -> None:
         _pip("download", "--no-deps", "--python-version", python, "--requirement", str(requirements), "--dest", half)
         _pip("download", "--no-deps", "setuptools", "--dest", half)  # newer Pythons do not include it, and pbr needs it
         for source in half.glob("*.tar.gz"):
             _pip("wheel", "--no-deps", str(source), "--wheel-dir", half)
             source.unlink()
-        half.rename(made)
-    return made
+
+    return cached(f"wheels-{python}-{digest(requirements.read_text())}", create)
 
 
 def _pip(*words: str | Path) -> None:

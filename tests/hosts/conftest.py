@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -33,6 +32,6 @@ def disks(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="session")
-def packages(tmp_path_factory: pytest.TempPathFactory) -> Packages:
-    """A function that returns this checkout's package for a Debian release, and builds it on first use."""
-    return functools.cache(functools.partial(build, directory=tmp_path_factory.mktemp("packages")))
+def packages() -> Packages:
+    """A function that returns this checkout's package for a Debian release."""
+    return build

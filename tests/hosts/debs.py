@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import subprocess
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.hosts.images import CACHE, CHECKOUT
+from tests.cache import CACHE, CHECKOUT, cached, digest, remove_unused
+from tests.hosts.images import PYTHON
+from tools import libraries
+from tools.version import build_version, sources
 
 SUFFIXES = {"bookworm": "deb12", "trixie": "deb13"}
 Packages = Callable[[str], Path]
@@ -16,21 +20,29 @@ Packages = Callable[[str], Path]
 _FAST = {"DPKG_DEB_COMPRESSOR_TYPE": "gzip", "DPKG_DEB_COMPRESSOR_LEVEL": "1"}
 
 
-def build(release: str, directory: Path) -> Path:
-    """Build this checkout's package in a directory."""
-    words = [CHECKOUT / "scripts" / "package", "--directory", directory, SUFFIXES[release]]
-    done = subprocess.run(words, stdout=subprocess.PIPE, text=True, check=True, timeout=3000, env=os.environ | _FAST)
-    return Path(done.stdout.strip())
+@functools.cache
+def build(release: str) -> Path:
+    """Return this checkout's package, which is built once for each state of the sources."""
+
+    def create(directory: Path) -> None:
+        remove_unused("build-")
+        words = [CHECKOUT / "scripts" / "package", "--directory", directory, SUFFIXES[release]]
+        subprocess.run(words, stdout=subprocess.DEVNULL, check=True, timeout=3000, env=os.environ | _FAST)
+
+    contents = (path.read_bytes() for path in sorted(sources(CHECKOUT)) if path.is_file())
+    name = f"build-{release}-{digest(build_version(), *contents)}"
+    (package,) = cached(name, create, needs_network=not libraries.directory_of(PYTHON[release]).exists()).iterdir()
+    return package
 
 
 def of_commit(commit: str, release: str) -> Path:
     """Return the package of an earlier commit, built once by that commit's own script."""
-    package = CACHE / f"ovenbird-{commit}-{SUFFIXES[release]}.deb"
-    if package.exists():
-        return package
+    return cached(f"ovenbird-{commit}-{SUFFIXES[release]}.deb", functools.partial(_build_commit, commit, release))
+
+
+def _build_commit(commit: str, release: str, package: Path) -> None:
     archive = subprocess.run(["git", "-C", CHECKOUT, "archive", commit], capture_output=True, timeout=120, check=False)
     assert archive.returncode == 0, f"{archive.stderr.decode()}: a shallow clone needs `git fetch --unshallow`"
-    CACHE.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=CACHE) as work:
         subprocess.run(["tar", "--extract", "--directory", work], input=archive.stdout, check=True, timeout=120)
         Path(work, "scripts/setup").write_text("#!/bin/sh\n", encoding="utf-8")  # this checkout's tools will do
@@ -39,7 +51,6 @@ def of_commit(commit: str, release: str) -> Path:
         subprocess.run([f"{work}/scripts/package"], check=True, timeout=3000, env=environment)
         (built,) = Path(work, "dist").glob(f"*+{SUFFIXES[release]}_*.deb")
         built.rename(package)
-    return package
 
 
 def version_of(package: Path) -> str:

@@ -6,45 +6,30 @@ The cache is outside the checkout, and is keyed by a hash of all inputs. Machine
 
 from __future__ import annotations
 
-import fcntl
-import hashlib
 import json
-import os
 import re
-import shutil
 import subprocess
-import sys
 from collections.abc import Callable
 from pathlib import Path
 
-CACHE = Path(os.environ.get("OVENBIRD_TEST_CACHE", "/var/cache/ovenbird-tests"))
-CHECKOUT = Path(__file__).resolve().parents[2]
+from tests.cache import CHECKOUT, cached, digest
+
 PYTHON = {"bookworm": "3.11", "trixie": "3.13"}
 """The supported Debian releases and their Python versions."""
 _SYSTEM = "systemd,systemd-sysv,dbus,iproute2,iputils-ping,procps,ca-certificates"
 _CERTIFICATES = "/etc/ssl/certs/ca-certificates.crt"
 _STEP_S = 3600
+_NSPAWN = ("systemd-nspawn", "--quiet", "--register=no", "--keep-unit", "--pipe")
+MOUNT_OVERLAY = (
+    'mount -t overlay machine -o "lowerdir=$1,upperdir=$2/disk,workdir=$2/work" "$2/root" && shift 2 && exec "$@"'
+)
+"""A shell script whose arguments are the read-only layers, a directory, and a command."""
 
 
 def root_of(release: str) -> Path:
     """Return the base root file system of a Debian release, and create it if necessary."""
-    made_by = json.dumps(_steps(release, Path("/")))
-    root = CACHE / f"{release}-{hashlib.sha256(made_by.encode()).hexdigest()[:12]}"
-    CACHE.mkdir(parents=True, exist_ok=True)
-    with (CACHE / f"{root.name}.lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if not root.exists():
-            print(  # noqa: T201
-                f"creating a root file system for {release}; this takes a few minutes, once",
-                file=sys.stderr,
-                flush=True,
-            )
-            half = CACHE / f"{root.name}.half"
-            shutil.rmtree(half, ignore_errors=True)
-            for words in _steps(release, half):
-                _run(words)
-            half.rename(root)
-    return root
+    name = f"{release}-{digest(json.dumps(_steps(release, Path('/'))))}"
+    return cached(name, lambda root: _run(*_steps(release, root)))
 
 
 def root_with(release: str, *packages: str) -> Path:
@@ -53,7 +38,7 @@ def root_with(release: str, *packages: str) -> Path:
 
 
 def _with_packages(base: Path, *packages: str) -> Path:
-    name = f"{base.name}-{hashlib.sha256(' '.join(packages).encode()).hexdigest()[:12]}"
+    name = f"{base.name}-{digest(*packages)}"
     install = ("install", "--yes", "--no-install-recommends", *packages)
     return derived_root(base, name, lambda root: [[*_apt(root, "--setenv=DEBIAN_FRONTEND=noninteractive"), *install]])
 
@@ -96,23 +81,30 @@ def root_to_upgrade(release: str, newer: str) -> Path:
 
 def derived_root(base: Path, name: str, steps: Callable[[Path], list[list[str]]]) -> Path:
     """Return a cached copy of a root file system that the given commands have modified."""
-    root = CACHE / name
-    with (CACHE / f"{name}.lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if not root.exists():
-            half = CACHE / f"{name}.half"
-            shutil.rmtree(half, ignore_errors=True)
-            _run(["cp", "--archive", "--reflink=auto", str(base), str(half)])
-            for words in steps(half):
-                _run(words)
-            _run(["rm", "-f", f"{half}/etc/machine-id", f"{half}/etc/hostname", f"{half}/etc/resolv.conf"])
-            half.rename(root)
-    return root
+    copy = ["cp", "--archive", "--reflink=auto", str(base)]
+    return cached(name, lambda root: _run([*copy, str(root)], *steps(root), _remove_identity(root)))
+
+
+def layer_with(package: Path, base: Path) -> Path:
+    """Return an overlay layer that installs a package of `debs.build` on a root file system with its dependencies."""
+
+    def create(directory: Path) -> None:
+        for part in ("disk", "work", "root"):
+            (directory / part).mkdir(parents=True)
+        inside = [*_NSPAWN, f"--directory={directory}/root", "--private-network", f"--bind-ro={package}:/run/o.deb"]
+        install = ["sh", "-c", MOUNT_OVERLAY, "sh", str(base), str(directory), *inside, "dpkg", "-i", "/run/o.deb"]
+        _run(install, _remove_identity(directory / "disk"))
+
+    return cached(f"{package.parent.name}-on-{digest(base)}", create, needs_network=False) / "disk"
+
+
+def _remove_identity(root: Path) -> list[str]:
+    return ["rm", "-f", f"{root}/etc/machine-id", f"{root}/etc/hostname", f"{root}/etc/resolv.conf"]
 
 
 def _apt(root: Path, *options: str) -> list[str]:
     """Return the command that runs apt in a root file system. It uses this host's network only to fetch packages."""
-    inside = ["systemd-nspawn", "--quiet", "--register=no", "--keep-unit", "--pipe", f"--directory={root}"]
+    inside = [*_NSPAWN, f"--directory={root}"]
     return [*inside, *options, "--resolv-conf=copy-host", f"--bind-ro={_CERTIFICATES}", "apt-get", "--quiet"]
 
 
@@ -125,7 +117,7 @@ def _steps(release: str, root: Path) -> list[list[str]]:
         ["chroot", str(root), "systemctl", "disable", "systemd-networkd-wait-online"],
         [*apt, "update"],
         [*apt, "install", "--download-only", "--yes", "--no-install-recommends", *required_packages()],
-        ["rm", "-f", f"{root}/etc/machine-id", f"{root}/etc/hostname", f"{root}/etc/resolv.conf"],
+        _remove_identity(root),
     ]
 
 
@@ -147,15 +139,15 @@ def _mirror() -> str:
     return found[0]
 
 
-def _run(words: list[str]) -> None:
-    private = ["unshare", "--mount", *words]  # debootstrap mounts /proc, and lab tests compare this host's mounts
-    done = subprocess.run(
-        private,
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        errors="replace",
-        timeout=_STEP_S,
-        check=False,
-    )
-    assert done.returncode == 0, f"{' '.join(words)[:200]} failed: {(done.stdout + done.stderr)[-3000:]}"
+def _run(*commands: list[str]) -> None:
+    for words in commands:
+        done = subprocess.run(
+            ["unshare", "--mount", *words],  # debootstrap mounts /proc, and lab tests compare this host's mounts
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            errors="replace",
+            timeout=_STEP_S,
+            check=False,
+        )
+        assert done.returncode == 0, f"{' '.join(words)[:200]} failed: {(done.stdout + done.stderr)[-3000:]}"

@@ -12,6 +12,7 @@ import tempfile
 from pathlib import Path
 
 from tests.hosts.checkout import PLACE, copy_checkout, root_with_tools
+from tests.hosts.images import MOUNT_OVERLAY
 
 RELEASE = "trixie"
 CORE = (
@@ -28,7 +29,6 @@ CORE = (
     "tests/lab/cluster/test_trace.py::test_trace_names_the_reason_for_a_drop",
 )
 """The tests that depend most on the versions of OVN and Open vSwitch. They take less than four minutes."""
-_MOUNT = 'mount -t overlay debian -o "lowerdir=$1,upperdir=$2/disk,workdir=$2/work" "$2/root" && shift 2 && exec "$@"'
 _NSPAWN = (
     "systemd-nspawn",
     "--quiet",
@@ -57,7 +57,7 @@ def main(tests: list[str]) -> int:
         (directory / "disk").chmod(0o755)
         copy_checkout(directory / "disk", RELEASE)
         (directory / "disk/etc/resolv.conf").touch()  # ip-netns(8) mounts a workload's resolv.conf over it
-        inside = ["unshare", "--mount", "sh", "-c", _MOUNT, "sh", str(root), name, *_NSPAWN]
+        inside = ["unshare", "--mount", "sh", "-c", MOUNT_OVERLAY, "sh", str(root), name, *_NSPAWN]
         inside += [
             f"--directory={name}/root",
             f"--bind={name}/labs:/var/lib/ovenbird-lab",

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 from weakref import WeakSet
 
+from tests.hosts.images import MOUNT_OVERLAY, layer_with
 from tests.hosts.wires import UNDERLAY, Wires
 from tests.waiting import eventually_sync
 
@@ -26,7 +27,6 @@ _ENVIRONMENT = ("PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/b
 # These outer namespaces make the machine and its mounts disappear however the test run ends. Killing systemd-nspawn
 # alone would leave the container running.
 _ENCLOSE = ("setpriv", "--pdeathsig", "KILL", "unshare", "--mount", "--pid", "--mount-proc", "--kill-child")
-_START = 'mount -t overlay machine -o "lowerdir=$1,upperdir=$2/disk,workdir=$2/work" "$2/root" && shift 2 && exec "$@"'
 # Each machine needs its own cgroup. In a shared one, systemd mistakes another machine's processes for its own.
 _ENTER = 'for cgroup in $1; do mkdir -p "$cgroup" && echo 0 > "$cgroup/cgroup.procs"; done; shift; exec "$@"'
 _CGROUPS = (Path("/sys/fs/cgroup"), Path("/sys/fs/cgroup/unified"), Path("/sys/fs/cgroup/systemd"))
@@ -74,15 +74,18 @@ class Machine:
         directory: Path,
         wires: Wires,
         seen: Mapping[Path, str] | None = None,
+        *,
+        installed: Path | None = None,
     ) -> None:
         """Create the machine from a read-only root file system and a directory for its writable disk.
 
         `seen` maps directories of this host to the paths at which they are mounted read-only in the machine.
+        `installed` is a package that the system has from the start, also after `replace_disk`.
         """
         self.name = name
         self.address = f"{UNDERLAY}.{number}"
         self._number = number
-        self._root = root
+        self._layers = f"{layer_with(installed, root)}:{root}" if installed else str(root)
         self._directory = directory
         self._wires = wires
         self._seen = dict(seen or {})
@@ -143,7 +146,7 @@ class Machine:
         options += [f"--bind-ro={folder}:{place}" for folder, place in self._seen.items()]
         self._cgroups = [tree / namespace for tree in _CGROUPS if (tree / "cgroup.procs").exists()]
         enter = ["sh", "-c", _ENTER, "sh", " ".join(map(str, self._cgroups))]
-        start = ["sh", "-c", _START, "sh", str(self._root), str(self._directory)]
+        start = ["sh", "-c", MOUNT_OVERLAY, "sh", self._layers, str(self._directory)]
         if runs_labs:  # labs cannot run on an overlay
             labs = self._directory / "labs"
             labs.mkdir(exist_ok=True)
@@ -313,6 +316,11 @@ def reboot(machines: Sequence[Machine]) -> None:
         machine.run("systemctl", "poweroff")
     for machine in machines:
         machine.await_off()
+    boot(*machines)
+
+
+def boot(*machines: Machine) -> None:
+    """Boot machines at the same time."""
     for machine in machines:
         machine.power_on()
     for machine in machines:

@@ -16,7 +16,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.hosts.images import CHECKOUT, root_with_all
+from tests.cache import CHECKOUT
+from tests.hosts.images import root_with_all
 from tests.hosts.machine import Machine
 from tests.hosts.wires import OUTSIDE, Wires
 from tests.waiting import eventually_sync

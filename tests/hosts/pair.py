@@ -15,7 +15,8 @@ from pathlib import Path
 from threading import Event, Thread
 from typing import Any
 
-from tests.hosts.images import CHECKOUT, root_with_all
+from tests.cache import CHECKOUT
+from tests.hosts.images import root_with_all
 from tests.hosts.machine import Machine
 from tests.hosts.wires import UNDERLAY, Wires
 from tests.waiting import eventually_sync

@@ -50,12 +50,9 @@ def trio(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
     try:
         for machine in made.all:
             machine.write("/etc/ovenbird/cluster.yaml", cluster_file(made))
-            machine.power_on()
-        for machine in made.all:
-            machine.await_up()
-        made.all[0].do("touch", "/etc/ovenbird/bootstrap")
-        made.each(made.install)
-        made.each(lambda machine: machine.do("systemctl", "enable", "--now", "ovenbird"))
+            machine.write("/etc/ovenbird/managed", "")  # as after an installation on a system without OVN
+        made.all[0].write("/etc/ovenbird/bootstrap", "")
+        made.boot()
         eventually_sync(lambda: made.all[0].run("ovenbird", "status").ok, within_s=300, every_s=1)
         made.declare()
         yield made

@@ -7,12 +7,14 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from tests.cache import CHECKOUT
 from tests.hosts.debs import Packages
-from tests.hosts.images import CHECKOUT, root_with_all
+from tests.hosts.images import root_with_all
 from tests.hosts.machine import Machine
 from tests.hosts.wires import OUTSIDE, Wires
 from tests.waiting import eventually_sync
 
+PACKAGES = ("incus-base", "lxc", "busybox-static")
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 
 ADDRESS = "192.168.1.30"
@@ -74,11 +76,9 @@ DOCUMENT = (CHECKOUT / "docs/how-to/workloads.md").read_text(encoding="utf-8")
 def host(packages: Packages, disks: Path, wires: Wires) -> Iterator[Machine]:
     """A single-host cluster with Incus, LXC, the image and the ports. Its uplink NIC is in a Linux bridge."""
     package = packages("trixie")
-    made = Machine("h1", 1, root_with_all("trixie", "incus-base", "lxc", "busybox-static"), disks / "incus", wires)
+    made = Machine("h1", 1, root_with_all("trixie", *PACKAGES), disks / "incus", wires, installed=package)
     try:
-        made.place("/root/ovenbird.deb").write_bytes(package.read_bytes())
         made.boot()
-        made.do("apt-get", "install", "--yes", "--no-install-recommends", "/root/ovenbird.deb", timeout_s=1200)
         made.do("sh", "-c", "ip link add vmbr0 type bridge; ip link set eth1 master vmbr0 up; ip link set vmbr0 up")
         refused = made.run("ovenbird", "init", "--uplink", "ext=eth1", timeout_s=120)
         assert "eth1 belongs to vmbr0" in refused.stderr, refused

@@ -29,7 +29,7 @@ def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
     package = packages("bookworm")
     made = Trio("bookworm", package, disks, wires, packages_of("bookworm"))
     try:
-        made.boot_and_install()
+        made.boot()
         made.create_cluster()
         made.declare()
         made.await_healthy()

@@ -9,9 +9,8 @@ from pathlib import Path
 
 import pytest
 from tests.hosts.debs import Packages
-from tests.hosts.images import root_with_all
-from tests.hosts.machine import Machine
-from tests.hosts.trio import PACKAGE, Trio
+from tests.hosts.machine import Machine, boot
+from tests.hosts.trio import Trio
 from tests.hosts.wires import Wires
 from tests.waiting import eventually_sync
 
@@ -24,9 +23,9 @@ FILES = "/var/lib/ovn/*.db /var/lib/ovenbird/*.db"
 def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
     """Three machines as one healthy cluster with workloads."""
     package = packages("bookworm")
-    made = Trio("bookworm", package, disks, wires, root=root_with_all("bookworm"))
+    made = Trio("bookworm", package, disks, wires)
     try:
-        start(made, made.all)
+        made.boot()
         made.create_cluster()
         made.declare()
         made.await_healthy()
@@ -35,23 +34,12 @@ def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
         made.remove()
 
 
-def start(site: Trio, machines: Sequence[Machine]) -> None:
-    """Power machines on, and install the package."""
-    for machine in machines:
-        machine.power_on()
-    for machine in machines:
-        machine.await_up()
-        site.install(machine)
-
-
-def replace(site: Trio, machines: Sequence[Machine]) -> None:
+def replace(machines: Sequence[Machine]) -> None:
     """Replace machines with fresh systems that have the same name and address."""
-    package = site.all[0].path(PACKAGE).read_bytes()
     for machine in machines:
         machine.pull_the_plug()
     for machine in machines:
         machine.replace_disk()
-        machine.place(PACKAGE).write_bytes(package)
 
 
 def counts(site: Trio) -> set[tuple[int, int]]:
@@ -68,8 +56,8 @@ def await_three_members(site: Trio) -> None:
 
 def test_host_with_a_new_disk_rejoins(site: Trio) -> None:
     before, lost = site.declared(), site.all[2]
-    replace(site, [lost])
-    start(site, [lost])
+    replace([lost])
+    lost.boot()
     site.join(lost)
     await_three_members(site)
     assert site.declared() == before
@@ -89,7 +77,7 @@ def test_host_that_loses_its_databases_twice_rejoins_automatically(site: Trio) -
 
 def test_one_host_of_three_recovers_the_quorum(site: Trio) -> None:
     before, (first, *others) = site.declared(), site.all
-    replace(site, others)
+    replace(others)
     refused = first.run("ovenbird", "recover")
     assert not refused.ok
     assert "--without h2 --without h3" in refused.stderr
@@ -97,7 +85,7 @@ def test_one_host_of_three_recovers_the_quorum(site: Trio) -> None:
     first.do("ovenbird", "recover", "--without", "h2", "--without", "h3", timeout_s=90)
     eventually_sync(lambda: counts(site) == {(1, 1)}, within_s=60, every_s=0.5)
     print(f"writes resumed {time.monotonic() - began_s:.0f} s after `ovenbird db recover`")  # noqa: T201
-    start(site, others)
+    boot(*others)
     for machine in others:
         site.join(machine)
     await_three_members(site)
@@ -108,9 +96,9 @@ def test_backup_restores_everything_after_all_hosts_are_lost(site: Trio) -> None
     before, first = site.declared(), site.all[0]
     first.do("sh", "-c", "ovenbird backup create - > /root/elsewhere")
     backup = first.path("/root/elsewhere").read_bytes()
-    replace(site, site.all)
+    replace(site.all)
     first.place("/root/elsewhere").write_bytes(backup)
-    start(site, site.all)
+    site.boot()
     site.create_cluster()
     first.do("ovenbird", "backup", "restore", "/root/elsewhere", timeout_s=120)
     await_three_members(site)

@@ -9,11 +9,11 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
+from tests.cache import CHECKOUT
 from tests.hosts import stock
 from tests.hosts.active_backup import ADDRESS, RISK, active_and_standby, create_cluster
 from tests.hosts.bmc import simulated_bmcs
 from tests.hosts.debs import Packages
-from tests.hosts.images import CHECKOUT
 from tests.hosts.machine import Machine
 from tests.hosts.stock import Stock
 from tests.hosts.trio import Trio

@@ -14,10 +14,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+from tests.cache import CHECKOUT
 from tests.hosts.active_backup import ADDRESS, RISK, active, active_and_standby, create_cluster
 from tests.hosts.bmc import Bmc, fencing_command, simulated_bmcs
 from tests.hosts.debs import Packages
-from tests.hosts.images import CHECKOUT
 from tests.hosts.machine import Machine
 from tests.hosts.trio import Trio
 from tests.hosts.wires import UNDERLAY, Wires

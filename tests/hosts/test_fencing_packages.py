@@ -18,13 +18,16 @@ AGENTS = (
     *("ipmilan", "idrac", "ilo3", "ilo4", "ilo5", "imm", "ipmilanplus", "redfish", "ilo", "ilo2", "ilo5_ssh"),
     *("apc_snmp", "tripplite_snmp", "epsr2", "lindypdu", "zvmip", "xvm"),
 )
+PACKAGES = {program: package for name in AGENTS for program, package in packages_of(f"fence_{name}", "13").items()}
+
+
+def root() -> Path:
+    return root_with("trixie", *sorted(set(PACKAGES.values())))
 
 
 def test_debian_13_has_each_agent_in_the_package_named_for_it() -> None:
-    wanted = {program: package for name in AGENTS for program, package in packages_of(f"fence_{name}", "13").items()}
-    root = root_with("trixie", *sorted(set(wanted.values())))
-    for program, package in wanted.items():
-        assert f"bin/{program}\n" in (root / f"var/lib/dpkg/info/{package}.list").read_text("utf-8")
+    for program, package in PACKAGES.items():
+        assert f"bin/{program}\n" in (root() / f"var/lib/dpkg/info/{package}.list").read_text("utf-8")
 
 
 async def test_installed_agent_needs_no_package(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

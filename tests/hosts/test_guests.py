@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from tests.cache import CHECKOUT
 from tests.hosts.debs import Packages
-from tests.hosts.images import CHECKOUT
 from tests.hosts.machine import Machine
 from tests.hosts.trio import Trio
 from tests.hosts.wires import Wires
@@ -86,10 +86,7 @@ def trio(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
             machine.write("/etc/libvirt/qemu.conf", SETTINGS)
             machine.write("/etc/libvirt/libvirtd.conf", 'auth_tcp = "none"\n')
             machine.write("/etc/hosts", "".join(f"{each.address} {each.name}\n" for each in made.all))
-            machine.power_on()
-        for machine in made.all:
-            machine.await_up()
-        made.each(made.install)
+        made.boot()
         made.create_cluster()
         made.declare()
         yield made

@@ -11,7 +11,6 @@ from tests.hosts.debs import Packages
 from tests.hosts.images import root_with_all
 from tests.hosts.machine import Machine, reboot
 from tests.hosts.test_host_network_firewall import Boot, boot, connects, follow_advice  # noqa: F401
-from tests.hosts.trio import PACKAGE
 from tests.hosts.wires import OUTSIDE, UNDERLAY, Wires
 from tests.waiting import eventually_sync
 
@@ -41,13 +40,11 @@ DROP_ON_BRIDGE = 'table inet deaf { chain input { type filter hook input priorit
 
 @pytest.fixture
 def server(packages: Packages, disks: Path, wires: Wires) -> Iterator[Machine]:
-    machine = Machine("h1", 51, root_with_all("bookworm"), disks / "rented", wires)
+    machine = Machine("h1", 51, root_with_all("bookworm"), disks / "rented", wires, installed=packages("bookworm"))
     try:
-        machine.place(PACKAGE).write_bytes(packages("bookworm").read_bytes())
         machine.write("/etc/systemd/network/eth0.network", NETWORK.replace("ADDRESS", machine.address))
         wires.add_underlay_address(f"{UNDERLAY}.254")
         machine.boot()
-        machine.do("dpkg", "--install", PACKAGE, timeout_s=600)
         yield machine
     finally:
         machine.remove()

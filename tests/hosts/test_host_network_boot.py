@@ -9,9 +9,10 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+from tests.cache import CHECKOUT
 from tests.hosts import test_guests as guests
 from tests.hosts.debs import Packages
-from tests.hosts.images import CHECKOUT, root_with_all, root_with_ifupdown
+from tests.hosts.images import root_with_all, root_with_ifupdown
 from tests.hosts.machine import Machine, reboot
 from tests.hosts.trio import EXAMPLE, PACKAGE
 from tests.hosts.wires import UNDERLAY, Wires

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -12,7 +11,6 @@ import pytest
 from tests.hosts.debs import Packages
 from tests.hosts.images import root_with_all
 from tests.hosts.machine import Machine, reboot
-from tests.hosts.trio import PACKAGE
 from tests.hosts.wires import UNDERLAY, Wires
 from tests.waiting import eventually_sync
 
@@ -39,16 +37,15 @@ def boot(disks: Path, wires: Wires, packages: Packages, request: pytest.FixtureR
     wires.add_underlay_address(f"{UNDERLAY}.250")
 
     def booted(*firewalls: str, has_pacemaker: bool = False) -> list[Machine]:
-        root = root_with_all(release, "ufw", "firewalld", *(PACEMAKER if has_pacemaker else ()))
+        root = root_with_all(release, *SSH_ON_ETH0, *(PACEMAKER if has_pacemaker else ()))
         for number in range(1, len(firewalls) + 1):
-            made.append(machine := Machine(f"h{number}", 60 + number, root, disks / f"firewall-{number}", wires))
-            shutil.copy(packages(release), machine.place(PACKAGE))
+            disk = disks / f"firewall-{number}"
+            made.append(machine := Machine(f"h{number}", 60 + number, root, disk, wires, installed=packages(release)))
             machine.write("/etc/systemd/system/greet.socket", SSH_SOCKET)
             machine.write("/etc/systemd/system/greet@.service", "[Service]\nExecStart=true\n")
             machine.power_on()
         for machine, firewall in zip(made, firewalls, strict=True):
             machine.await_up()
-            machine.do("dpkg", "--install", PACKAGE, timeout_s=300)
             machine.do("sh", "-c", "systemctl disable --now firewalld && systemctl enable --now greet.socket")
             machine.do("sh", "-c", SSH_ON_ETH0[firewall], timeout_s=120)
         return made

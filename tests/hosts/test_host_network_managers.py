@@ -12,7 +12,7 @@ import pytest
 from tests.hosts.debs import Packages
 from tests.hosts.machine import Machine, reboot
 from tests.hosts.network_managers import ADDRESS, LEASE_S, MANAGERS, Lease, Manager, Provider, WiresWithFixedMacs
-from tests.hosts.trio import HEALTHY_S, PACKAGE
+from tests.hosts.trio import HEALTHY_S
 from tests.waiting import eventually_sync
 
 from ovenbird.host.host_network.move import UNDERLAY_MOVED
@@ -69,15 +69,13 @@ def server(request: pytest.FixtureRequest, packages: Packages, tmp_path: Path) -
     """A server that is online, with the package installed."""
     manager, release = MANAGERS[request.param], request.config.getoption("--release")
     with closing(WiresWithFixedMacs()) as wires, Provider(wires, tmp_path).serving() as provider:
-        machine = Machine("h1", 1, manager.root(release), tmp_path / "h1", wires)
+        machine = Machine("h1", 1, manager.root(release), tmp_path / "h1", wires, installed=packages(release))
         try:
             manager.configure(machine)
-            machine.place(PACKAGE).write_bytes(packages(release).read_bytes())
             machine.boot()
             lease = eventually_sync(provider.lease, within_s=10) if manager.uses_dhcp else None
             made = Server(machine, manager, provider, lease.address if lease else ADDRESS, lease)
             made.await_online(on="eth0")
-            machine.do("dpkg", "--install", PACKAGE, timeout_s=300)
             yield made
         finally:
             if not machine.is_off:

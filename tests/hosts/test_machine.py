@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 from tests.hosts.images import root_with_all
 from tests.hosts.machine import BOOT_S, Machine
+from tests.hosts.wires import Wires, ip
 from tests.waiting import eventually_sync
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800)]
@@ -28,3 +29,14 @@ def test_booting_machine_never_shows_the_network_namespace_of_this_host(disks, w
     finally:
         machine.remove()
     assert Path("/proc/self/ns/net").readlink() not in seen
+
+
+def test_wires_delete_only_their_own_namespaces(monkeypatch):
+    monkeypatch.setattr("tests.hosts.wires._PREFIX", "ovenbird-test-wires")
+    own = Wires()
+    plugged, other = own.plug(1), f"{own.outside_namespace.name}4"  # of a process whose pid has one more digit
+    ip("netns", "add", other)
+    own.close()
+    left = {own.outside_namespace.name, plugged, other} & set(ip("netns", "list").split())
+    ip("netns", "delete", other)
+    assert left == {other}

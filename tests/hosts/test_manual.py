@@ -12,9 +12,10 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
+from tests.cache import CHECKOUT
 from tests.hosts.active_backup import active_and_standby, change, create_cluster
 from tests.hosts.debs import Packages
-from tests.hosts.images import CHECKOUT, root_of
+from tests.hosts.images import root_of
 from tests.hosts.machine import Machine
 from tests.hosts.manual import CENTRAL, INSTALL, RELEASE, Site
 from tests.hosts.pair import packages_of

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from tests.cache import CHECKOUT
 from tests.hosts import foreign_routers
 from tests.hosts.debs import Packages
-from tests.hosts.images import CHECKOUT
 from tests.hosts.manual import Site
 from tests.hosts.neutron import Neutron, boot_server
 from tests.hosts.wires import OUTSIDE, Wires

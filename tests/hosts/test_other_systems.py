@@ -14,8 +14,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from tests.cache import CHECKOUT
 from tests.hosts.checkout import wheels
-from tests.hosts.images import CHECKOUT, root_with_all
+from tests.hosts.images import root_with_all
 from tests.hosts.machine import Machine, reboot
 from tests.hosts.test_wheel import INIT, OVENBIRD, RELEASE, is_healthy
 from tests.hosts.wires import UNDERLAY, Wires

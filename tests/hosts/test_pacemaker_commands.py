@@ -18,6 +18,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800)]
 EMPTY = """<cib crm_feature_set="3.16.1" validate-with="pacemaker-3.9" epoch="1" num_updates="0" admin_epoch="0">\
 <configuration><crm_config/><nodes><node id="1" uname="h1"/><node id="2" uname="h2"/></nodes><resources/><constraints/>\
 </configuration><status/></cib>"""
+TOOLS = ("pcs", "crmsh", "pacemaker-cli-utils", "resource-agents", "fence-agents")
 SITE = Site(cluster="blue", hosts={"h1": "10.0.0.1", "h2": "10.0.0.2"}, address="10.0.0.100", prefix_length=24)
 
 _BMC = "username=ha password_script=/root/fence-password op monitor interval=60s"
@@ -50,7 +51,7 @@ def cib_after(commands: list[str], before: str, directory: Path) -> str:
     """Run commands against a CIB in /x/cib.xml, and return the resulting CIB."""
     file = directory / "cib.xml"
     file.write_text(before, "utf-8")
-    root = root_with("bookworm", "pcs", "crmsh", "pacemaker-cli-utils", "resource-agents", "fence-agents")
+    root = root_with("bookworm", *TOOLS)
     inside = ("systemd-nspawn", "--quiet", "--register=no", "--keep-unit", "--pipe", "--volatile=overlay")
     words = [*inside, "--private-network", f"--directory={root}", f"--bind={directory}:/x", "sh", "-c"]
     done = subprocess.run([*words, "\n".join(commands)], capture_output=True, text=True, timeout=300, check=False)

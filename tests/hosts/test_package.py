@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 from tests.hosts.debs import SUFFIXES, Packages
+from tests.hosts.images import root_of
 from tests.hosts.machine import Machine, reboot
 from tests.hosts.trio import PACKAGE, UPLINKS, WORKLOADS, Trio
 from tests.hosts.wires import OUTSIDE, UNDERLAY, Wires
@@ -29,7 +30,7 @@ DEBIAN_UNITS = (
 def trio(request: pytest.FixtureRequest, packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
     """Three machines with the package, and a network whose workloads reach each other."""
     package = packages(request.param)
-    made = Trio(request.param, package, disks, wires)
+    made = Trio(request.param, package, disks, wires, root=root_of(request.param))
     try:
         for machine in made.all:
             machine.power_on()

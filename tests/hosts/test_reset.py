@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 from tests.hosts.debs import Packages
 from tests.hosts.images import root_with_all
-from tests.hosts.machine import Machine
-from tests.hosts.trio import EXAMPLE, PACKAGE
+from tests.hosts.machine import Machine, boot
+from tests.hosts.trio import EXAMPLE
 from tests.hosts.wires import Wires
 from tests.waiting import eventually_sync
 
@@ -37,8 +37,6 @@ class Site:
     h3: Machine
     h4: Machine
     wires: Wires
-    installed: Path
-    """A disk with only the package installed."""
 
     def join(self, machine: Machine, *options: str) -> None:
         machine.do("ovenbird", "join", self.token(machine.name), *options, timeout_s=SLOW_S)
@@ -83,13 +81,6 @@ def result(machine: Machine, *words: str) -> dict[str, Any]:
     return dict(json.loads(machine.run("ovenbird", *words, "-o", "json", timeout_s=SLOW_S).stdout or "{}"))
 
 
-def boot(*machines: Machine) -> None:
-    for machine in machines:
-        machine.power_on()
-    for machine in machines:
-        machine.await_up()
-
-
 def await_left(machines: Sequence[Machine]) -> None:
     """Wait until the machines have left, and check that they serve nothing and have archived their databases."""
     for machine in machines:
@@ -102,17 +93,11 @@ def await_left(machines: Sequence[Machine]) -> None:
 
 @pytest.fixture(scope="module")
 def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Site]:
-    root = root_with_all("bookworm")
-    machines = [Machine(f"h{n}", n, root, disks / f"identity-h{n}", wires) for n in (1, 2, 3, 4)]
-    made = Site(machines[0], machines[1], machines[2], machines[3], wires, disks / "identity-installed")
+    root, package = root_with_all("bookworm"), packages("bookworm")
+    machines = [Machine(f"h{n}", n, root, disks / f"identity-h{n}", wires, installed=package) for n in (1, 2, 3, 4)]
+    made = Site(machines[0], machines[1], machines[2], machines[3], wires)
     try:
-        made.h1.place(PACKAGE).write_bytes(packages("bookworm").read_bytes())
-        boot(made.h1)
-        made.h1.do("apt-get", "install", "--yes", "--no-install-recommends", PACKAGE, timeout_s=1200)
-        made.h1.snapshot(made.installed)
-        for machine in (made.h2, made.h3):
-            machine.replace_disk(made.installed)
-        boot(made.h2, made.h3)
+        boot(made.h1, made.h2, made.h3)
         made.h1.do("ovenbird", "init", *UPLINK, timeout_s=SLOW_S)
         for machine in (made.h2, made.h3):
             made.join(machine, *UPLINK)
@@ -156,7 +141,7 @@ def test_clone_neither_joins_as_the_original_nor_removes_it(site: Site, tmp_path
 
 
 def test_removed_and_reverted_hosts_join_again_after_a_ca_rotation(site: Site, tmp_path: Path) -> None:
-    site.h4.replace_disk(site.installed)
+    site.h4.replace_disk()
     boot(site.h4)
     site.join(site.h4, "--roles", "compute")
     before, removed, reverted = site.await_healthy("h1", "h2", "h3", "h4"), site.h4, site.h3

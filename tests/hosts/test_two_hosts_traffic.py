@@ -52,7 +52,7 @@ def site(packages: Packages, disks: Path, wires: Wires, pytestconfig: pytest.Con
     release = pytestconfig.getoption("--release")
     made = Trio(release, packages(release), disks, wires, packages_of(release))
     try:
-        made.boot_and_install()
+        made.boot()
         first, second, witness = made.all
         words = ("--databases", "active-backup", "--address", ADDRESS, "--uplink", "ext=eth1")
         first.do("ovenbird", "init", *words, timeout_s=240)

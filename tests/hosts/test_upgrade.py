@@ -15,8 +15,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.cache import CHECKOUT
 from tests.hosts.debs import Packages
-from tests.hosts.images import CHECKOUT, root_to_upgrade
+from tests.hosts.images import root_to_upgrade
 from tests.hosts.machine import BOOT_S, Machine, reboot
 from tests.hosts.trio import WORKLOADS, Trio
 from tests.hosts.wires import OUTSIDE, Wires

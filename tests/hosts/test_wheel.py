@@ -11,9 +11,10 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from tests.cache import CHECKOUT
 from tests.hosts.checkout import wheels
 from tests.hosts.debs import Packages
-from tests.hosts.images import CHECKOUT, root_of
+from tests.hosts.images import root_of
 from tests.hosts.machine import Machine, reboot
 from tests.hosts.test_package import DEBIAN_UNITS, running
 from tests.hosts.trio import PACKAGE

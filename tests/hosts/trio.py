@@ -10,8 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.hosts.images import root_of, root_with_all
-from tests.hosts.machine import Machine
+from tests.hosts.images import root_with_all
+from tests.hosts.machine import Machine, boot
 from tests.hosts.wires import OUTSIDE, Wires
 from tests.waiting import eventually_sync
 
@@ -37,10 +37,10 @@ class Trio:
         further: Sequence[str] = (),
         root: Path | None = None,
     ) -> None:
-        """Copy the package to the disks. With `further` Debian packages, its dependencies are preinstalled too."""
-        root = root or (root_with_all(release, *further) if further else root_of(release))
+        """The package and `further` Debian packages are installed. With a `root`, it is only copied to the disks."""
+        installed, root = None if root else package, root or root_with_all(release, *further)
         self.machines = {
-            name: Machine(name, number, root, disks / f"{release}-{name}", wires)
+            name: Machine(name, number, root, disks / f"{release}-{name}", wires, installed=installed)
             for number, name in enumerate(HOSTS, 1)
         }
         for machine in self.all:
@@ -56,13 +56,9 @@ class Trio:
         with ThreadPoolExecutor(len(HOSTS)) as pool:
             list(pool.map(act, self.all))
 
-    def boot_and_install(self) -> None:
-        """Power all on, and install the package on each."""
-        for machine in self.all:
-            machine.power_on()
-        for machine in self.all:
-            machine.await_up()
-        self.each(self.install)
+    def boot(self) -> None:
+        """Power all on, and wait until they have started."""
+        boot(*self.all)
 
     def install(self, machine: Machine) -> None:
         """Install the package with apt, which has all dependencies in its cache."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 from pathlib import Path
 
@@ -10,7 +11,7 @@ UNDERLAY = "10.98.0"
 """The first three bytes of the machines' addresses; a machine's number is the fourth."""
 OUTSIDE = "172.16.0.254"
 """The address of the upstream host, as in labs."""
-_PREFIX = "hosts"
+_PREFIX = "ovenbird-test-hosts"
 _SWITCHES = ("under", "outer")
 _NAMESPACES = Path("/run/netns")
 
@@ -108,8 +109,8 @@ class Wires:
             return subprocess.Popen(inside, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
 
     def close(self) -> None:
-        """Delete all namespaces."""
-        for path in _NAMESPACES.glob(f"{self._name}*"):
+        """Delete the namespaces of this run."""
+        for path in (*_NAMESPACES.glob(f"{self._name}-*"), *_NAMESPACES.glob(self._name)):
             ip("netns", "delete", path.name)
 
     @staticmethod
@@ -119,7 +120,8 @@ class Wires:
 
 
 def _remove_stale_namespaces() -> None:
+    """Delete what killed runs have left. Another run may be doing the same."""
     for path in _NAMESPACES.glob(f"{_PREFIX}-*"):
-        run = path.name.split("-")[1]
-        if run.isdigit() and not Path("/proc", run).exists():
-            ip("netns", "delete", path.name)
+        run = re.fullmatch(rf"{_PREFIX}-(\d+)(-\d+)?", path.name)
+        if run and not Path("/proc", run[1]).exists():
+            subprocess.run(["ip", "netns", "delete", path.name], capture_output=True, timeout=60, check=False)

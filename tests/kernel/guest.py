@@ -24,8 +24,9 @@ import sys
 import tempfile
 from pathlib import Path
 
+from tests.cache import CACHE, CHECKOUT
 from tests.hosts.checkout import NOT_COPIED, wheels
-from tests.hosts.images import CACHE, CHECKOUT, root_of
+from tests.hosts.images import root_of
 
 RELEASE = "bookworm"
 PACKAGES = "linux-image-amd64 initramfs-tools kmod"

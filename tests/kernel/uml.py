@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from tests.hosts.images import CACHE, CHECKOUT
+from tests.cache import CACHE, CHECKOUT
 from tests.kernel.uml_kernel import kernel
 
 from ovenbird.process.daemons.cpu_priority import set_session_niceness

@@ -8,14 +8,12 @@ seccomp mode needs Linux 6.16. The build takes half an hour of CPU time, at the 
 
 from __future__ import annotations
 
-import fcntl
-import hashlib
 import shutil
 import subprocess
 import sys
 from pathlib import Path
 
-from tests.hosts.images import CACHE
+from tests.cache import cached, digest
 
 PACKAGES = ("gcc", "libc6-dev", "make", "flex", "bison", "bc", "xz-utils", "kmod")
 _CONFIG = Path(__file__).with_name("uml.config")
@@ -45,17 +43,11 @@ cp linux "$into/linux"
 
 def kernel() -> Path:
     """Return a directory with the program `linux` and with `lib/modules`, and build it if necessary."""
-    made = CACHE / f"uml-{hashlib.sha256(_CONFIG.read_bytes()).hexdigest()[:12]}"
-    CACHE.mkdir(parents=True, exist_ok=True)
-    with made.with_suffix(".lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if not made.exists():
-            _build(made)
-    return made
+    return cached(f"uml-{digest(_CONFIG.read_text())}", _build)
 
 
 def _build(made: Path) -> None:
-    work, log = made.with_suffix(".half"), made.with_suffix(".log")
+    work, log = made.with_suffix(".work"), made.with_suffix(".log")
     print(f"building the guest kernel, once; this takes 15 minutes on two cores: {log}", file=sys.stderr, flush=True)  # noqa: T201
     shutil.rmtree(work, ignore_errors=True)
     (work / "kernel").mkdir(parents=True)

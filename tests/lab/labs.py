@@ -91,7 +91,7 @@ def machine() -> dict[str, list[str]]:
     mounts = Path("/proc/self/mounts").read_text().splitlines()
     return {
         "links": sorted(line.split()[1] for line in links.splitlines()),
-        "netns": sorted(line for line in spaces.splitlines() if not line.startswith("hosts-")),
+        "netns": sorted(line for line in spaces.splitlines() if not line.startswith("ovenbird-test-")),
         "mounts": sorted(line for line in mounts if " /run/netns" not in line and not line.startswith("disk ")),
     }
 

@@ -8,11 +8,21 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from tests.cache import cached, digest
 
 from ovenbird.cli.manual import examples
 
 TYPES = ("@grafana/schema@13.2.3", "typescript@7.1.2")
 HOW = ("--noEmit", "--strict", "--skipLibCheck", "--moduleResolution", "bundler", "--module", "esnext")
+
+
+def grafana_types() -> Path:
+    def download(directory: Path) -> None:
+        directory.mkdir()
+        options = ("--silent", "--no-audit", "--no-fund", "--ignore-scripts", "--prefix", directory)
+        subprocess.run(["npm", "install", *options, *TYPES], timeout=600, check=True)
+
+    return cached(f"npm-{digest(*TYPES)}", download)
 
 
 @pytest.mark.skipif(shutil.which("npm") is None, reason="npm is needed to fetch Grafana's types, and is not installed")
@@ -21,8 +31,7 @@ def test_dashboard_matches_grafanas_schema(tmp_path: Path) -> None:
     def run(*words: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(words, cwd=tmp_path, capture_output=True, text=True, timeout=120, check=False)
 
-    installed = run("npm", "install", "--no-audit", "--no-fund", "--ignore-scripts", *TYPES)
-    assert installed.returncode == 0, installed.stderr
+    shutil.copytree(grafana_types(), tmp_path, symlinks=True, dirs_exist_ok=True)
     text = (examples()["alerts"].with_name("grafana.json")).read_text(encoding="utf-8")
     wrong = json.loads(text)
     wrong["panels"][0]["gridPos"]["width"] = 3

@@ -1,0 +1,77 @@
+"""Downloads and builds what tests need before they start, because pytest has no network (tests/confinement.py)."""
+
+from __future__ import annotations
+
+import argparse
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+
+from tests.cache import CHECKOUT
+from tests.hosts import foreign_routers, test_containers, test_fencing_packages, test_guests
+from tests.hosts.checkout import root_with_tools, wheels
+from tests.hosts.debs import SUFFIXES, build, of_commit
+from tests.hosts.images import root_of, root_to_upgrade, root_with, root_with_all, root_with_file, root_with_ifupdown
+from tests.hosts.network_managers import MANAGERS
+from tests.hosts.pair import packages_of
+from tests.hosts.test_host_network_firewall import PACEMAKER, SSH_ON_ETH0
+from tests.hosts.test_pacemaker_commands import TOOLS as PACEMAKER_TOOLS
+from tests.hosts.test_package_contents import TOOLS
+from tests.hosts.test_package_upgrade import EARLIER
+from tests.interfaces.monitoring.test_dashboard import grafana_types
+
+
+def _host(release: str, *further: str) -> object:
+    return build(release), root_with_all(release, *further)
+
+
+def _pair(release: str) -> object:
+    return _host(release, *packages_of(release))
+
+
+_HOSTS: Mapping[str, Callable[[str], object]] = {
+    "access databases host_network_address machine reset": lambda _: _host("bookworm"),
+    "adoption take_over": lambda _: _host("trixie"),
+    "adoption_clouds incus_ovn neutron": lambda _: (build(foreign_routers.RELEASE), foreign_routers.root()),
+    "containers": lambda _: _host("trixie", *test_containers.PACKAGES),
+    "conversion failover_times manual pacemaker": lambda _: _pair("bookworm"),
+    "debian13": lambda _: root_with_tools("trixie"),
+    "fencing two_hosts two_hosts_traffic": _pair,
+    "fencing_packages": lambda _: test_fencing_packages.root(),
+    "guests": lambda _: _host("trixie", *test_guests.PACKAGES),
+    "host_network_boot": lambda _: (_host("bookworm"), _host("trixie", *test_guests.PACKAGES), root_with_ifupdown()),
+    "host_network_firewall": lambda release: [_host(release, *SSH_ON_ETH0, *more) for more in ((), PACEMAKER)],
+    "host_network_managers": lambda release: [_host(release, *one.packages) for one in MANAGERS.values()],
+    "other_systems wheel": lambda _: (_host("bookworm"), wheels("bookworm")),
+    "pacemaker_commands": lambda _: root_with("bookworm", *PACEMAKER_TOOLS),
+    "package": lambda release: (build(release), root_of(release)),
+    "package_contents": lambda release: (build(release), root_with(release, *TOOLS)),
+    "package_upgrade": lambda release: (build(release), root_with_file(release, of_commit(EARLIER, release))),
+    "upgrade": lambda _: (build("bookworm"), build("trixie"), root_to_upgrade("bookworm", "trixie")),
+}
+NEEDS: Mapping[str, Callable[[str], object]] = {
+    **{f"tests/hosts/test_{name}.py": need for names, need in _HOSTS.items() for name in names.split()},
+    "tests/interfaces/monitoring/test_dashboard.py": lambda _: shutil.which("npm") and grafana_types(),
+}
+"""Test file -> its preparation. That gets the Debian release in the test's parameters, or else that of `--release`."""
+
+
+def prepare(arguments: Sequence[str]) -> None:
+    """Prepare the tests that pytest selects with these arguments."""
+    paths = [path.resolve() for each in arguments if (path := Path(each.partition("::")[0][:255])).exists()]
+    if paths and not any((CHECKOUT / file).is_relative_to(path) for file in NEEDS for path in paths):
+        return
+    parser = argparse.ArgumentParser(add_help=False, allow_abbrev=False)
+    parser.add_argument("--release", default="bookworm", choices=SUFFIXES)
+    default = parser.parse_known_args(arguments)[0].release
+    # pytest itself reports wrong arguments afterwards.
+    command = [sys.executable, "-m", "pytest", *arguments, "--collect-only", "--verbosity=-1"]
+    for test in subprocess.run(command, capture_output=True, text=True, check=False).stdout.splitlines():
+        if need := NEEDS.get(test.partition("::")[0]):
+            need(next((release for release in SUFFIXES if f"[{release}" in test), default))
+
+
+if __name__ == "__main__":
+    prepare(sys.argv[1:])
