@@ -126,6 +126,7 @@ nav:
       - reference/host-and-cluster.md
       - reference/cluster-file.md
       - reference/health.md
+      - reference/repairs.md
       - reference/metrics.md
       - reference/alerts.md
       - reference/events.md

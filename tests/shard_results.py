@@ -14,7 +14,7 @@ from ovenbird.process.atomic_file import write_atomically
 
 REPORTS = Path("reports/tests")
 OK = "ok"
-_OPTIONS = ("ORDER", "SITES", "SEED", "FUZZ", "FAILOVERS", "FEW_HOSTS", "STEADY_S")
+_OPTIONS = ("ORDER", "SITES", "SEED", "FUZZ", "FAILOVERS", "FEW_HOSTS", "STEADY_S", "SB_MB")
 """The variables `OVENBIRD_*` that change what a shard tests."""
 _CODE = re.compile(rb"^ *```(?s:.*?)^ *```|^(?:#| {4}).*", re.MULTILINE)
 

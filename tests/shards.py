@@ -91,6 +91,7 @@ _FOREIGN = _files("lab", "gateways/foreign_drain databases/backup")
 _RECOVERY = _files("lab", "hosts/removal_and_replacement databases/raft_members databases/raft_recovery")
 _CERTIFICATES = _files("lab", "access/certificates access/encryption access/ca_rotation")
 _DATABASES = _files("lab", "access/clients databases/conversion hosts/upgrade databases/pacemaker")
+_REPAIRS = _files("lab", "cluster/repairs databases/repairs hosts/failing_tasks")
 _LABS = _files(
     "lab",
     "hosts/agent hosts/cluster_file drill/faults drill/faults_daemons lab/faults lab/command lab/join lab/lifecycle"
@@ -118,7 +119,7 @@ CI = (
     Shard(name="ci-interfaces", paths=("tests/interfaces/",), is_ci=True),
     Shard(
         name="ci-labs",
-        paths=_GATEWAYS + _FOREIGN + _MEMBERSHIP + _SCALE + _RECOVERY + _CERTIFICATES + _DATABASES + _LABS,
+        paths=_GATEWAYS + _FOREIGN + _MEMBERSHIP + _SCALE + _RECOVERY + _CERTIFICATES + _DATABASES + _REPAIRS + _LABS,
         is_ci=True,
     ),
     Shard(name="ci-features", paths=_FEATURES + _DIFFERENTIAL, is_ci=True),
@@ -140,6 +141,7 @@ OTHERS = (
     Shard(name="lab-certificates", paths=_CERTIFICATES),
     Shard(name="lab-databases", paths=_DATABASES),
     Shard(name="lab-faults", paths=_LABS),
+    Shard(name="lab-repairs", paths=_REPAIRS),
     Shard(name="soak-regressions", paths=_files("lab", "drill/soak_regressions")),
     Shard(name="idle-connections", paths=_files("lab", "drill/replication")),
     Shard(name="differential", paths=_DIFFERENTIAL),
@@ -152,7 +154,7 @@ OTHERS = (
     _hosts("install", "fencing_packages other_systems pacemaker_commands package_upgrade take_over wheel"),
     replace(_hosts("upgrade", "upgrade"), is_quiet=True),
     _hosts("manual", "manual"),
-    _hosts("access", "access machine"),
+    _hosts("access", "access machine priority"),
     _hosts("recovery", "databases reset"),
     _hosts("network", "host_network_address host_network_boot"),
     _hosts("firewall", "host_network_firewall"),
@@ -180,6 +182,7 @@ OTHERS = (
     Shard(name="drills-gateways", paths=_DRILLS, cases=("[gateways-",), is_quiet=True),
     Shard(name="drills-control", paths=_DRILLS, cases=("[control-",), is_quiet=True),
     Shard(name="drills-members", paths=_DRILLS, cases=("[members-",), is_quiet=True),
+    Shard(name="large-databases", paths=_files("lab", "databases/large"), is_quiet=True),
     Shard(name="steady", paths=_files("lab", "status/steady"), is_quiet=True),
 )
 BY_NAME = {shard.name: shard for shard in (*CI, *OTHERS)}

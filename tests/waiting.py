@@ -9,6 +9,8 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, TypeVar
 
+from ovenbird.process.waiting import attempts
+
 T = TypeVar("T")
 
 DEADLINE_FACTOR = 3.0
@@ -49,6 +51,12 @@ def eventually_sync(check: Callable[[], T], *, within_s: float, every_s: float =
         if time.monotonic() > deadline_s:
             raise AssertionError(f"condition not met within {DEADLINE_FACTOR * within_s} s; last: {last!r}")
         time.sleep(every_s)
+
+
+def stays_true(check: Callable[[], object], *, for_s: float, every_s: float = 0.5) -> None:
+    """Fail as soon as `check` is falsy within this time."""
+    for _ in attempts(for_s, every_s):
+        assert check(), "the condition no longer holds"
 
 
 def complete_lines(file: Path) -> list[str]:

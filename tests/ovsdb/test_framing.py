@@ -153,9 +153,8 @@ def test_invalid_json_is_rejected(data):
         stream.feed(data + b" " * 100)
 
 
-def test_bytes_that_are_not_utf8_are_refused():
-    with pytest.raises(ProtocolError, match="UTF-8"):
-        JsonStream().feed(b'{"a":"\xff"}')
+def test_bytes_that_are_not_utf8_are_replaced():
+    assert JsonStream().feed(b'{"a":"caf\xe9"}') == [{"a": "caf\ufffd"}]
 
 
 def test_excessive_nesting_is_rejected_without_a_crash():

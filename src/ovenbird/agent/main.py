@@ -22,11 +22,10 @@ from ovenbird.agent.clients import agent_client
 from ovenbird.agent.hosts.removal import ask_other_centrals
 from ovenbird.agent.hosts.shutdown import Shutdown
 from ovenbird.agent.identity import check_address, is_local
-from ovenbird.agent.task_supervisor import supervise_task
+from ovenbird.agent.status.hung_peers import HungPeers
 from ovenbird.central.active_backup.tier import ActiveBackupTier
 from ovenbird.central.backups.backups import Backups
 from ovenbird.central.conversion import convert, needs_conversion
-from ovenbird.central.databases.northd import kill_hung_northd
 from ovenbird.central.raft.tier import CentralTier
 from ovenbird.central.retiring import database_files, retirement_tasks
 from ovenbird.host.chassis.chassis import Chassis
@@ -40,6 +39,8 @@ from ovenbird.model.records.membership import Standing
 from ovenbird.ovsdb import Client
 from ovenbird.process.agent_state import withheld
 from ovenbird.process.daemons import cpu_priority
+from ovenbird.process.daemons.repairs import repairs
+from ovenbird.process.task_supervisor import supervise_task
 
 if TYPE_CHECKING:
     from ovenbird.agent.access.certificates import CertificateRenewer
@@ -115,6 +116,7 @@ class Agent:
         # Run every check that can refuse before starting anything.
         chassis = await Chassis.prepare(self._cluster, self._host, self._layout) if self._host.is_chassis else None
         client = agent_client(self._cluster, self._host, Database.OVENBIRD)
+        repairs.hung_peers = HungPeers(self._host, lambda: self._cluster, client).ask
         if self._host.is_central:
             here = self._cluster, self._host, self._layout
             tier = ActiveBackupTier(*here) if self._cluster.is_active_backup else CentralTier(*here, client)
@@ -222,7 +224,6 @@ class Agent:
         if isinstance(tier, ActiveBackupTier):
             tasks["pacemaker"] = partial(self._set_up_pacemaker, tier)
         tasks |= {"northd": tier.run_northd, "upkeep": tier.run_upkeep}
-        tasks["northd-hangs"] = lambda: kill_hung_northd(tier.northd.spec)
         tasks["backups"] = Backups(self._cluster.name, self._host.name, self._layout).run
         if self._cluster.declared and needs_conversion(self._cluster, self._layout):
             self._add("databases", lambda: self._run_converted(tasks))
@@ -288,14 +289,14 @@ class Agent:
 
     def _add_reporting(self, client: Client) -> None:
         from ovenbird.agent.status.facts import gather_facts
-        from ovenbird.agent.status.repairs import repairs
+        from ovenbird.agent.status.repairs import collector
         from ovenbird.agent.status.reporter import REPORTER, Reporter
         from ovenbird.agent.tasks.chassis import health_section
         from ovenbird.agent.tasks.requests import ClusterRequests
         from ovenbird.host.workloads.declared_port import ObjectWatch
         from ovenbird.host.workloads.requests import MarkWatch
 
-        logging.getLogger("ovenbird").addHandler(repairs)
+        logging.getLogger("ovenbird").addHandler(collector)
         news = self.chassis.news if self.chassis else asyncio.Event()
         shutdown = Shutdown(self._layout, self.tier, news, is_urgent=not self._host.is_compute_only)
         bird = self._bird()
@@ -330,7 +331,7 @@ class Agent:
             for section in sections:
                 facts = section.add_facts(facts)
             active = self._service.active_report() if self._service and self._service.leadership.is_leader else None
-            facts = replace(facts, acting=active, certificate=certificate.report, repairs=repairs.latest())
+            facts = replace(facts, acting=active, certificate=certificate.report, repairs=collector.latest())
             return own_health.add_facts(facts)
 
         reporter = Reporter(self._host, client, gather, news=news, marks=self._marks)

@@ -17,12 +17,12 @@ from ovenbird.model.errors import Timeout
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.process.daemons import daemon
-from ovenbird.process.waiting import async_attempts
+from ovenbird.process.progress import idle_timeout
 
 TRANSFER_TIMEOUT_S = 10.0
 STOP_S = 30.0
 RESTART_TIMEOUT_S = 120.0
-"""A server reads its whole file before it rejoins."""
+"""Besides the time in which the server reads its file."""
 TRANSFER_POLL_S = 0.2
 """Gives the chosen member time to win the election."""
 POLL_S = 0.05
@@ -59,10 +59,13 @@ class DatabaseMaintenance:
         member = self._members[database]
         before = daemon.find(member.spec)
         await daemon.stop(member.spec, timeout_s=STOP_S)
-        async for _ in async_attempts(RESTART_TIMEOUT_S, POLL_S, strict=True):
-            with suppress(OvsdbError, OSError):
-                if (await member.status()).is_serving and daemon.find(member.spec) != before:
-                    return
+        with suppress(TimeoutError):
+            async with idle_timeout(RESTART_TIMEOUT_S, member.spec.pids):
+                while True:
+                    with suppress(OvsdbError, OSError):
+                        if (await member.status()).is_serving and daemon.find(member.spec) != before:
+                            return
+                    await asyncio.sleep(POLL_S)
         raise Timeout(
             f"{database.short} did not come back within {RESTART_TIMEOUT_S:g} s of its restart",
             subject=database.short,

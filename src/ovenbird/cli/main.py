@@ -22,9 +22,10 @@ from ovenbird.cli.commands import INTERNAL, SECTIONS, Entry
 from ovenbird.cli.shell.completion import complete_contexts, complete_labs
 from ovenbird.cli.shell.groups import AliasGroup, check_global_options, use_full_summaries
 from ovenbird.cli.shell.options import WORD
-from ovenbird.cli.shell.output import report_bug, report_error
+from ovenbird.cli.shell.output import report_bug, report_error, say
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.model.errors import OvenbirdError, UserError
+from ovenbird.process.waiting import progress_display
 
 INTERRUPTED = 130
 """Exit status after Ctrl-C, by shell convention (128 + SIGINT)."""
@@ -202,6 +203,7 @@ def tune_collector() -> None:
 def main() -> Any:
     """Entry point of the console script."""
     tune_collector()
+    progress_display.set(say)
     status = run()
     gc.freeze()  # spares the interpreter a full collection on exit
     sys.exit(status)

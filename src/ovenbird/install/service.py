@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import subprocess
+from contextlib import suppress
 from pathlib import Path
 
 from ovenbird.model.cluster import Cluster, Database, Host
@@ -12,9 +14,9 @@ from ovenbird.model.reports.facts import CONNECTED, MEMBER, HostFacts, State, re
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
 from ovenbird.pki.certificate_renewal import inspect_certificate
 from ovenbird.plan.chassis.evidence import MOVE
+from ovenbird.process.progress import database_workers, idle_timeout
 from ovenbird.process.system.abandoned_moves import all_abandoned_moves
 from ovenbird.process.system.keys import tls_of
-from ovenbird.process.waiting import async_attempts
 
 UNIT = "ovenbird.service"
 _SYSTEMD = Path("/run/systemd/system")
@@ -50,23 +52,29 @@ async def await_up(cluster: Cluster, host: Host, *, timeout_s: float) -> None:
     """
     why = "no database is reachable"
     remotes, tls = cluster.remotes(Database.OVENBIRD), tls_of(cluster)
-    async with Client(Database.OVENBIRD.value, remotes, tls=tls) as client:
-        async for _ in async_attempts(timeout_s, _POLL_S, strict=True):
-            _raise_if_given_up(host)
-            txn = Transaction()
-            txn.select("Node", where=[("name", "==", host.name)], columns=["facts"])
-            try:
-                await client.wait_connected(timeout_s=_CONNECT_S)
-                rows = (await client.transact(txn, timeout_s=5)).rows(0)
-                facts = read_facts(rows[0]["facts"] if rows else "")
-                why = not_ready_reason(host, facts) if _is_own(facts, cluster) else "its agent has not reported"
+    with suppress(TimeoutError):
+        patience = idle_timeout(timeout_s, database_workers(Layout()))
+        async with Client(Database.OVENBIRD.value, remotes, tls=tls) as client, patience:
+            while True:
+                why = await _why_not_up(client, cluster, host)
+                _raise_if_given_up(host)
                 if not why:
-                    _raise_if_given_up(host)
                     return
-            except OvsdbError as error:
-                why = str(error)
+                await asyncio.sleep(_POLL_S)
     hint = f"the agent keeps trying; `journalctl -u {UNIT}` on {host.name} shows what it is waiting for"
     raise Timeout(f"{host.name} is not up after {timeout_s:g} s: {why}", subject=host.name, hint=hint)
+
+
+async def _why_not_up(client: Client, cluster: Cluster, host: Host) -> str:
+    txn = Transaction()
+    txn.select("Node", where=[("name", "==", host.name)], columns=["facts"])
+    try:
+        await client.wait_connected(timeout_s=_CONNECT_S)
+        rows = (await client.transact(txn, timeout_s=5)).rows(0)
+    except OvsdbError as error:
+        return str(error)
+    facts = read_facts(rows[0]["facts"] if rows else "")
+    return not_ready_reason(host, facts) if _is_own(facts, cluster) else "its agent has not reported"
 
 
 def _is_own(facts: HostFacts, cluster: Cluster) -> bool:

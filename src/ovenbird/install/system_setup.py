@@ -154,7 +154,9 @@ def remove_setup(*, purge: bool, force: bool = False) -> None:
 
 def _require_no_workloads() -> None:
     words = [sys.executable, "-I", str(_source() / "leave-cluster"), "--list-workloads"]
-    if ports := subprocess.run(words, capture_output=True, text=True, timeout=_STEP_S, check=False).stdout.split():
+    if ports := subprocess.run(
+        words, capture_output=True, errors="replace", timeout=_STEP_S, check=False
+    ).stdout.split():
         raise Refused(
             f"this host has workloads: {first_few(ports)}; nothing was changed",
             code="has_workloads",
@@ -166,7 +168,7 @@ def files(python: str, home: Path = WHEEL_HOME, units: Path = UNITS) -> dict[Pat
     """Return all files of the system setup with their content. The Debian package is built from these too."""
     source = _source()
     found = {home / "bin" / path.name: path for path in sorted(source.iterdir()) if path.is_file() and not path.suffix}
-    found |= {units / path.name: path for path in sorted(source.glob("*.service"))}
+    found |= {units / path.name: path for path in sorted([*source.glob("*.service"), *source.glob("*.slice")])}
     found[units / "incus.service.d" / _WAIT_FOR_PEER] = source / "incus.conf"
     texts = {path: _relocated(origin.read_text("utf-8"), python, home) for path, origin in found.items()}
     template = (source / "daemon.unit").read_text("utf-8")
@@ -263,7 +265,9 @@ def missing(packages: Sequence[str]) -> Iterator[str]:
     others = [package for package in packages if package not in by_programs]
     if others and programs.is_installed("dpkg-query") and programs.is_installed("apt-get"):
         words = ["dpkg-query", "--show", "--showformat", "${db:Status-Status} ${Package}\n", *others]
-        shown = subprocess.run(words, capture_output=True, text=True, check=False, timeout=_STEP_S).stdout.splitlines()
+        shown = subprocess.run(
+            words, capture_output=True, errors="replace", check=False, timeout=_STEP_S
+        ).stdout.splitlines()
         yield from (package for package in others if f"installed {package}" not in shown)
 
 
@@ -315,7 +319,9 @@ def _script(name: str, *words: str, force: bool = False) -> None:
 
 
 def _run(*words: str) -> None:
-    done = subprocess.run(words, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=_STEP_S, check=False)
+    done = subprocess.run(
+        words, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", timeout=_STEP_S, check=False
+    )
     if done.returncode != 0:
         hint = "fix the error, then run the command again"
         raise Unavailable(f"`{' '.join(words)}` failed", evidence=done.stderr.strip(), hint=hint)

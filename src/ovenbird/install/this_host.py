@@ -117,7 +117,10 @@ def _foreign_databases(layout: Layout) -> Iterator[Problem]:
             if layout.database_file(Database.OVENBIRD).exists():
                 hint = "run `ovenbird host reset` to archive the databases of this machine's former cluster"
             yield Problem(message=f"{file} is a member of another database cluster", hint=hint)
-        elif database is Database.NB and _json_output("ovsdb-tool", "query", str(file), _ROWS) != _NO_ROWS:
+        elif (
+            database is Database.NB
+            and _json_output("ovsdb-tool", "query", str(file), _ROWS, timeout_s=None) != _NO_ROWS
+        ):
             hint = f"{_ADOPT}; or move {file} elsewhere, and import it later with `ovenbird db import`"
             yield Problem(message=f"{file} contains the networks of another OVN deployment", hint=hint)
 
@@ -177,10 +180,10 @@ def _succeeds(*words: str) -> bool:
     return done.returncode == 0
 
 
-def _json_output(*words: str) -> Any:
+def _json_output(*words: str, timeout_s: float | None = _COMMAND_S) -> Any:
     """Return a command's output, parsed as JSON."""
     try:
-        done = subprocess.run(words, capture_output=True, timeout=_COMMAND_S, check=True, env=programs.environment())
+        done = subprocess.run(words, capture_output=True, timeout=timeout_s, check=True, env=programs.environment())
         return json.loads(done.stdout or "[]")
     except (OSError, subprocess.SubprocessError, ValueError) as error:
         raise UserError(f"`{' '.join(words)[:80]}` failed: {error}", subject=words[0]) from error

@@ -173,6 +173,7 @@ class GatewayTimes:
     """A gateway not known to be healthy for this long gets the lowest priority wherever it is a standby."""
 
 
+MAX_PROBE_MS = 3_600_000
 GATEWAY_TIME_BOUNDS_S = {"hold_down_s": (1, 3600), "longest_hold_down_s": (1, 86400), "lost_after_s": (10, 86400)}
 """The minimum and maximum of each field of `GatewayTimes`."""
 
@@ -306,6 +307,8 @@ class Cluster:
     """With active-backup: the address of the witness (quorum device)."""
     accepted_risk: str = ""
     """With active-backup: the name of the risk that the operator has explicitly accepted."""
+    inactivity_probe_ms: int = 0
+    """With Raft: the minimum inactivity probe of the NB and SB servers."""
     manage_foreign_routers: bool = False
     """Whether the controller sets the gateway priorities of routers that other systems created."""
     connection_replication: str = "planned"

@@ -238,6 +238,10 @@ class Layout:
         """The directory of this host's backups."""
         return self.state_dir / "backups"
 
+    def recovery_failure(self, database: Database) -> Path:
+        """Return the file that says why the last recovery failed. It is in /run, because the disk may be full."""
+        return self.database_run(database).with_suffix(".not-recovered")
+
     def recovery_request(self, database: Database) -> Path:
         """Return the file by which `ovenbird db recover` requests a new Raft cluster from this host's database file."""
         return self.state_dir / f"recover-{database.short}"

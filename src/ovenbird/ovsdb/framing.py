@@ -75,7 +75,7 @@ class JsonStream:
     """
 
     def __init__(self, converter_for: ConverterFor | None = None) -> None:
-        self._decode = codecs.getincrementaldecoder("utf-8")("strict").decode
+        self._decode = codecs.getincrementaldecoder("utf-8")("replace").decode  # servers pass on any bytes
         self._converter_for = converter_for
         self._text = ""
         self._pos = 0
@@ -92,12 +92,9 @@ class JsonStream:
     def feed(self, data: bytes) -> list[dict[str, Any]]:
         """Consume more bytes, split at any position, and return the messages that are now complete.
 
-        Raises ProtocolError if the bytes are not a sequence of JSON objects in UTF-8.
+        Raises ProtocolError if the bytes are not a sequence of JSON objects.
         """
-        try:
-            text = self._decode(data)
-        except UnicodeDecodeError as error:
-            raise ProtocolError(f"not UTF-8: {error}") from error
+        text = self._decode(data)
         if (parts := self._string_parts) is not None:
             before = (parts[-1] if parts else self._text)[-2:]
             if len(before) == 2 and not _MAY_END_STRING.search(before + text, 2):

@@ -67,6 +67,11 @@ def listener_dscp(openvswitch: str) -> int:
     return 0 if is_older(openvswitch, "3.3") else 48
 
 
+def has_pre_vote(openvswitch: str) -> bool:
+    """Return whether a Raft member of this version raises its term only for an election that it can win."""
+    return not is_older(openvswitch, "3.3")
+
+
 class Provider(Enum):
     """The component that provides a feature."""
 

@@ -36,7 +36,7 @@ def copy_atomically(source: Path, file: Path) -> None:
 def read_or_empty(file: Path) -> str:
     """Return the content of a state file, or "" if it has not been written."""
     try:
-        return file.read_text(encoding="utf-8")
+        return file.read_text(encoding="utf-8", errors="replace")
     except FileNotFoundError:
         return ""
 

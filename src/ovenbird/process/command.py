@@ -1,4 +1,4 @@
-"""Runs one short command with a deadline. The only place that waits for a child process."""
+"""Runs one command with a timeout. The only place that waits for a child process."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 
 from ovenbird.model.errors import Down, Timeout
+from ovenbird.process.procfs import with_descendants
+from ovenbird.process.progress import Workers, idle_timeout
 
 OUTPUT_LIMIT = 2000
 """Characters of a failed command's output that are kept as evidence."""
@@ -32,12 +34,14 @@ async def run(
     timeout_s: float = 10.0,
     env: Mapping[str, str] | None = None,
     most_bytes: int = 0,
+    server: Workers = tuple,
 ) -> str:
     """Run a command to completion and return its standard output.
 
-    `env` is added to this process's environment. If the output reaches `most_bytes`, the command is killed and the
-    output so far is returned. Raises `CommandFailed`, `Timeout` (the command was killed), or `Down` if the program does
-    not exist.
+    The timeout does not count the time in which the command or its `server` works. `most_bytes` is for a command that
+    may never finish: it is killed after `timeout_s` in any case, or when its output, which is returned, has that size.
+    `env` is added to this process's environment. Raises `CommandFailed`, `Timeout` (the command was killed), or `Down`
+    if the program does not exist.
     """
     try:
         with _input_file(stdin) as source:
@@ -51,8 +55,9 @@ async def run(
             )
     except FileNotFoundError as error:
         raise Down(f"no such program: {argv[0]}", subject=argv[0], hint="run scripts/setup") from error
+    patient = idle_timeout(timeout_s, lambda: (*with_descendants(process.pid), *server()))
     try:
-        async with asyncio.timeout(timeout_s):
+        async with asyncio.timeout(timeout_s) if most_bytes else patient:
             if most_bytes:
                 out, err = await _read_limited_output(process, most_bytes)
                 if len(out) == most_bytes:
@@ -78,7 +83,7 @@ def _input_file(text: str) -> Iterator[int]:
         yield asyncio.subprocess.DEVNULL
         return
     with os.fdopen(os.memfd_create("stdin"), "w+b") as file:
-        file.write(text.encode())
+        file.write(text.encode(errors="surrogateescape"))
         file.seek(0)
         yield file.fileno()
 

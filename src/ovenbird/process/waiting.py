@@ -15,9 +15,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
+from contextvars import ContextVar
 from typing import Protocol, TypeVar
 
 T = TypeVar("T")
+progress_display: ContextVar[Callable[[str], None] | None] = ContextVar("progress display", default=None)
+"""Where a command shows the progress of long work (`process.progress`)."""
 
 
 class _Deadline:

@@ -42,6 +42,7 @@ Example: ovenbird drill soak --seed 7 --minutes 15
     type=click.Path(path_type=Path, exists=True, dir_okay=False),
     help="Run the schedule in this file instead of a random one.",
 )
+@click.option("--harmless", is_flag=True, help="Only slow the cluster down, and compare it with stock OVN.")
 @click.option("--keep", is_flag=True, help="Leave the lab running afterwards.")
 @click.option(
     "--reports",
@@ -56,6 +57,7 @@ def soak(
     minutes: float | None,
     shape: str | None,
     replay: Path | None,
+    harmless: bool,
     keep: bool,
     reports: Path,
     output: str,
@@ -68,17 +70,24 @@ def soak(
     """
     from ovenbird.model.input.text import decoded
     from ovenbird_lab.drill.soak import schedule
+    from ovenbird_lab.drill.soak.actions import RAFT
     from ovenbird_lab.drill.soak.run import SCHEDULE, Soak
 
     if replay is not None:
-        if (seed, minutes, shape) != (None, None, None):
-            raise UserError("--replay cannot be combined with --seed, --minutes or --shape", hint="edit the file")
+        if (seed, minutes, shape) != (None, None, None) or harmless:
+            message = "--replay cannot be combined with --seed, --minutes, --shape or --harmless"
+            raise UserError(message, hint="edit the file")
         given = schedule.parse(decoded(replay.read_bytes(), str(replay)), str(replay))
         shape, rounds, seconds = given.shape, iter(given.rounds), None
     else:
         seed = secrets.randbelow(10**6) if seed is None else seed
-        shape = shape or SHAPES[seed % len(SHAPES)]
-        rounds, seconds = schedule.rounds(shape, seed), 60 * (minutes or DEFAULT_MINUTES)
+        shapes = RAFT if harmless else SHAPES
+        if (shape := shape or shapes[seed % len(shapes)]) not in shapes:
+            raise UserError("--harmless needs Raft, because Pacemaker acts without the agents", hint="omit --shape")
+        rounds, seconds = (
+            (schedule.harmless_rounds if harmless else schedule.rounds)(shape, seed),
+            60 * (minutes or DEFAULT_MINUTES),
+        )
     require_root()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # remove the lab, as after Ctrl-C
     title = f"soak-{shape}-{'replay' if replay else seed}"

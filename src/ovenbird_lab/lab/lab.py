@@ -17,7 +17,7 @@ from pathlib import Path
 
 from ovenbird.model.cluster import Role
 from ovenbird.model.errors import Degraded, Refused, Timeout, UserError
-from ovenbird_lab.lab import boot, joining, outside, pacemaker, partition, upstream, wiring
+from ovenbird_lab.lab import boot, joining, outside, pacemaker, partition, throttling, upstream, wiring
 from ovenbird_lab.lab import node as nodes
 from ovenbird_lab.lab.node import Node
 from ovenbird_lab.lab.process import Process, boot_id
@@ -226,7 +226,8 @@ class Lab:
     def _boot(self, off: list[Node], progress: Progress, *, agents: bool = True) -> None:
         """Boot nodes in parallel, together with the fabric if it is not running."""
         fresh_fabric = not self.fabric.is_up
-        self._forget_faults(("power-off", "disk-replaced", "stop", "kill"), [node.name for node in off])
+        ended = ("power-off", "disk-replaced", "stop", "kill", "cpu-quota", "disk-stall")
+        self._forget_faults(ended, [node.name for node in off])
         with ThreadPoolExecutor(max_workers=4) as pool:
             if fresh_fabric:
                 _for_each_node(pool, self._start, [self.fabric, *off])
@@ -321,6 +322,7 @@ class Lab:
         init = node.init
         if init is None:
             return
+        throttling.release(init, node.directory)
         launchers = [each.parent for each in node.processes() if each.state == "T" and each != init]
         init.signal(signal.SIGKILL)
         for launcher in filter(None, launchers):  # a stopped nsenter(1) would never reap its child
@@ -340,6 +342,8 @@ def remove(name: str, *, root: Path = ROOT) -> bool:
         known = file.processes()
         keeper, inits = known or (None, {})
         _kill_all([keeper] if keeper else [])  # first, so that it does not heal faults during the removal
+        for node, init in inits.items():
+            throttling.release(init, file.directory / "nodes" / node)
         _kill_all(inits.values())
         existed = known is not None
         _remove_directory(file, existed)

@@ -8,7 +8,16 @@ from pathlib import Path as FilePath
 import pytest
 
 from ovenbird_lab.drill.soak import run
-from ovenbird_lab.drill.soak.checks import Change, ReportedLoss, Sample, Undo, Watch, check_changes, check_limits
+from ovenbird_lab.drill.soak.checks import (
+    Change,
+    ReportedLoss,
+    Sample,
+    Undo,
+    Watch,
+    check_changes,
+    check_limits,
+    check_outages,
+)
 from ovenbird_lab.drill.soak.inspection import Inspection
 from ovenbird_lab.drill.soak.paths import Damage, Impact, Path
 from ovenbird_lab.drill.soak.repair import Suggestion, suggestions
@@ -230,3 +239,8 @@ def test_recovery_is_followed_only_if_the_operator_erased_the_host():
     steps = ["Only if that data is permanently lost: run `ovenbird db recover --without h1` on h2"]
     assert not list(suggestions(steps, ["h3"]))
     assert list(suggestions(steps, ["h1"])) == [Suggestion("h2", ("ovenbird", "db", "recover", "--without", "h1"))]
+
+
+def test_outage_may_exceed_that_of_stock_ovn_by_one_detection_time():
+    assert not list(check_outages([5600, 9000, 5000], [5000, 5000, 5000], 600))
+    assert [one.check for one in check_outages([5700, 9000, 5000], [5000, 5000, 8000], 600)] == ["worse-than-stock"]

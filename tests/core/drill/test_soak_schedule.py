@@ -8,6 +8,7 @@ import pytest
 from ovenbird.model.errors import UserError
 from ovenbird_lab.cli import drill_soak
 from ovenbird_lab.drill.soak.actions import ACTIONS
+from ovenbird_lab.drill.soak.disturbances import DISTURBANCES
 from ovenbird_lab.drill.soak.schedule import Schedule, Step, claims, parse, render, rounds
 from ovenbird_lab.drill.soak.shapes import SHAPES
 from ovenbird_lab.drill.soak.steps import COMMANDS, FAULTS
@@ -40,7 +41,7 @@ def test_rounds_use_every_action_with_at_most_three_at_a_time(shape):
 
 
 def test_every_action_and_shape_is_implemented_and_documented():
-    assert sorted([*FAULTS, *COMMANDS]) == sorted(ACTIONS)
+    assert sorted([*FAULTS, *COMMANDS, *DISTURBANCES]) == sorted(ACTIONS)
     assert tuple(SHAPES) == drill_soak.SHAPES
     assert [name for name in (*ACTIONS, *SHAPES) if f"`{name}`" not in PAGE.read_text()] == []
 

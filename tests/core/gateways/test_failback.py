@@ -20,6 +20,7 @@ from ovenbird.plan.gateways.failback import (
     Gateways,
     RouterState,
     decide,
+    merge_group,
 )
 from ovenbird.plan.gateways.moves import drain_moves, rebalancing, single_move, undrain_moves
 from ovenbird.plan.gateways.readiness import BEHIND_S, GatewayFacts, ReadinessWatch, evaluate_readiness
@@ -325,3 +326,23 @@ def test_rebalance_uses_preferred_gateways_and_skips_pending_failbacks():
     waiting = [replace(router, failback=Failback.DELAYED) for router in away]
     assert rebalancing(waiting, two) == ()
     assert rebalancing(waiting, Gateways(healthy_since_s={"g2": 0.0})) == ()
+
+
+@pytest.mark.parametrize(
+    ("router", "changes", "waits"),
+    [
+        (R1, {"drained": frozenset({"g1"})}, True),
+        (R1, {"unhealthy": frozenset({"g1"})}, True),
+        (replace(R1, preferred="g2"), {}, True),
+        (replace(R1, requested="g2"), {}, True),
+        (merge_group([replace(R1, name="r0", requested="g2"), R1]), {}, True),
+        (R1, {"unhealthy": frozenset({"g1"}), "impaired": frozenset({"g1"})}, False),
+        (replace(R1, active="g2"), {}, False),
+    ],
+    ids=["drain", "no-ovn-controller", "failback", "move", "shared-order", "dead-uplink", "failover"],
+)
+def test_router_that_forwards_stays_while_a_sender_cannot_follow(router, changes, waits):
+    gateways = replace(ALL_HEALTHY, **changes)
+    assert decide(router, LONG_AGO, gateways, 100.0).order[0] == "g2"
+    stalled = replace(gateways, stalled={"r1": frozenset({"n1"})})
+    assert decide(router, LONG_AGO, stalled, 100.0).order[0] == ("g1" if waits else "g2")

@@ -1,44 +1,65 @@
 import os
+import socket
 import subprocess
 from contextlib import contextmanager
+from dataclasses import replace
 
 from tests.waiting import eventually
 
 from ovenbird.model.reports.facts import State
+from ovenbird.plan.repairs.activity import HUNG_S
+from ovenbird.plan.repairs.policy import HUNG_AND_BLOCKING, Budget
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec
-from ovenbird.process.daemons.hang_detector import TRIES, HangDetector
+from ovenbird.process.daemons.hang_detector import HangDetector
+from ovenbird.process.daemons.repairs import repairs
+from ovenbird.process.waiting import async_attempts
+
+ONCE = replace(HUNG_AND_BLOCKING, budget=Budget(delays_s=()))
 
 
 @contextmanager
 def silent_daemon(tmp_path, script):
-    """A process without a control socket, and its detector."""
-    pidfile = tmp_path / "pid"
+    """A process that never answers, its control socket, and its detector."""
+    pidfile, path = tmp_path / "pid", f"\0{tmp_path.name}"
     argv = ("sh", "-c", script, str(pidfile))
-    spec = DaemonSpec(name="silent", argv=argv, pidfile=pidfile, control=str(tmp_path / "ctl"), log=tmp_path / "log")
-    with subprocess.Popen(argv, stdin=subprocess.PIPE) as process:
+    spec = DaemonSpec(name="silent", argv=argv, pidfile=pidfile, control=path, log=tmp_path / "log", if_hung=ONCE)
+    with subprocess.Popen(argv, stdin=subprocess.PIPE) as process, socket.socket(socket.AF_UNIX) as control:
+        control.bind(path)
+        control.listen()
         pidfile.write_text(f"{process.pid}\n")
         try:
-            yield process, HangDetector(spec)
+            yield process, control, HangDetector(spec)
         finally:
             process.kill()
 
 
 async def test_daemon_that_waits_for_a_cpu_is_not_killed(tmp_path):
-    with silent_daemon(tmp_path, "while :; do :; done") as (process, detector):
+    with silent_daemon(tmp_path, "while :; do :; done") as (process, _, detector):
         os.sched_setscheduler(process.pid, os.SCHED_IDLE, os.sched_param(0))
         await eventually(lambda: daemon.find(detector.spec), within_s=5)
-        for _ in range(3 * TRIES):  # much faster than the clock tick, so its CPU time hardly advances
+        async for _ in async_attempts(2 * HUNG_S, 0):
             assert (await detector.check()).state is State.UNKNOWN
-            assert not detector.kill_if_hung()
+        assert process.poll() is None
 
 
-async def test_daemon_that_sleeps_without_responding_is_killed(tmp_path):
-    with silent_daemon(tmp_path, "read -r line") as (process, detector):
+async def test_daemon_that_sleeps_without_responding_is_killed_until_the_budget_is_spent(tmp_path):
+    async def is_hung():
+        return "hung" in (await detector.check()).evidence
 
-        async def is_killed():
-            await detector.check()
-            return detector.kill_if_hung()
-
-        await eventually(is_killed, within_s=5)
+    with silent_daemon(tmp_path, "read -r line") as (process, _, detector):
+        await eventually(is_hung, within_s=5)
         assert process.wait(5) == -9
+    with silent_daemon(tmp_path, "read -r line") as (process, _, detector):
+        await eventually(is_hung, within_s=5)
+        assert "given up" in repairs.withheld(detector.spec)
+        assert process.poll() is None
+
+
+async def test_response_counts_however_late_it_is_read(tmp_path):
+    with silent_daemon(tmp_path, "read -r line") as (_, control, detector):
+        await eventually(lambda: daemon.find(detector.spec), within_s=5)
+        assert (await detector.check()).state is State.UNKNOWN
+        with control.accept()[0] as connection:
+            connection.send(b"{}")
+            assert (await detector.check()).state is State.OK

@@ -6,9 +6,9 @@ import asyncio
 from contextlib import suppress
 from pathlib import Path
 
-from ovenbird.agent.task_supervisor import supervise_task
 from ovenbird.ovsdb import NotConnected
 from ovenbird.process import tasks
+from ovenbird.process.task_supervisor import supervise_task
 
 
 async def test_task_survives_a_timeout_after_its_task_group_failed() -> None:

@@ -14,6 +14,7 @@ from ovenbird.model.cluster import Host, Role
 from ovenbird.model.reports.facts import (
     CertificateReport,
     CheckResult,
+    DaemonReport,
     GatewayHealthReport,
     HostFacts,
     State,
@@ -201,6 +202,7 @@ TRIGGERS = {
     "database.two_members": (healthy(databases=(database(states=(L, F)),)), HealthStatus.DEGRADED),
     "agent.task_failed": (reporting(tasks={"switch": TaskReport(error="no such device")}), HealthStatus.DEGRADED),
     "agent.task_stuck": (reporting(tasks={"switch": TaskReport(waits_for="bridges")}), HealthStatus.DEGRADED),
+    "agent.repair_withheld": (reporting(daemons={"bird": DaemonReport(not_repaired="hung")}), HealthStatus.DEGRADED),
     "host.unknown": (reporting(unknown={"flows": "not measured"}), HealthStatus.DEGRADED),
     "host.no_flows": (reporting(switch={"flows": CheckResult(State.BAD)}), HealthStatus.DEGRADED),
     "host.switch_setting": (reporting(switch={"OpenFlow version": CheckResult(State.BAD)}), HealthStatus.DEGRADED),
@@ -286,6 +288,7 @@ NEAR_MISSES = {
     "database.two_members": healthy(databases=(replace(database(states=(L, F)), is_active_backup=True),)),
     "agent.task_failed": reporting(tasks={"switch": TaskReport(waits_for="bridges")}),
     "agent.task_stuck": reporting(tasks={"switch": TaskReport(error="no such device")}),
+    "agent.repair_withheld": reporting(daemons={"bird": DaemonReport(activity="it is hung")}),
     "host.unknown": reporting(switch={"flows": CheckResult(State.UNKNOWN)}),
     "host.no_flows": reporting(switch={"uplink of ext": CheckResult(State.BAD)}),
     "host.switch_setting": reporting(switch={"flows": CheckResult(State.BAD)}),

@@ -14,13 +14,13 @@ import pytest
 from tests.daemons.site import cluster_of
 from tests.raft_cluster import NB_SCHEMA, run
 
-from ovenbird.central.databases.server import make_file
 from ovenbird.central.retiring import abandon_databases, database_files
 from ovenbird.host.workloads.record import Record
 from ovenbird.model.cluster import Database
 from ovenbird.model.layout import Layout
 from ovenbird.pki.key_files import write_host
 from ovenbird.process.atomic_file import write_atomically
+from ovenbird.process.daemons.database_files import make_file
 from ovenbird.process.system.cluster_uuid import read_cluster_uuid, store_cluster_uuid
 
 pytestmark = pytest.mark.daemons

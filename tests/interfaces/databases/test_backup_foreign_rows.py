@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import json
+import select
 import shlex
+import socket
 import subprocess
 import tarfile
 import tempfile
+import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from uuid import uuid4
 
@@ -373,3 +376,52 @@ def test_backup_of_an_earlier_version_is_restored_with_its_foreign_rows(
     assert nbctl(tier, "get Logical_Switch theirs _uuid") == uuid
     found = Client([tier.socket()]).get("/v1/objects", query={"kind": "Network"})["objects"]
     assert {each["name"] for each in found} == declared
+
+
+@pytest.mark.long
+def test_tunnel_keys_survive_an_ovn_northd_that_receives_nb_late(lost: tuple, tmp_path: Path) -> None:
+    """It reaches NB through a proxy, which is stopped until ovn-northd has deleted the restored keys."""
+    (file, _, keys), late = lost, f"unix:{tmp_path}/proxy.sock"
+
+    def datapaths() -> str:
+        return ctl(tier, Database.SB, "list", "Datapath_Binding")
+
+    with cluster(tmp_path) as tier:
+        subprocess.run(["ovs-appctl", "-t", tmp_path / "northd.ctl", "exit"], check=True, timeout=10)
+        nb, sb = (",".join(tier.remotes[one]) for one in (Database.NB, Database.SB))
+        with (
+            proxy(tmp_path / "proxy.sock", nb) as forwards,
+            child("ovn-northd", f"--ovnnb-db={late}", f"--ovnsb-db={sb}", f"--unixctl={tmp_path}/late.ctl"),
+        ):
+            nbctl(tier, "")
+            forwards.clear()
+            with subprocess.Popen([*PROGRAM, *words(tier, file)], stdout=subprocess.DEVNULL) as restoring:
+                try:
+                    eventually_sync(datapaths, within_s=20, every_s=0)
+                    eventually_sync(lambda: not datapaths(), within_s=20)
+                finally:
+                    forwards.set()
+            assert restoring.returncode == 0
+            nbctl(tier, "")
+            assert keys_by_name(tier) == keys
+
+
+@contextmanager
+def proxy(path: Path, remote: str) -> Iterator[threading.Event]:
+    """Connect one client of a Unix socket to a TCP remote. Data passes while the event is set."""
+
+    def forward() -> None:
+        with (
+            suppress(OSError),
+            listener.accept()[0] as client,
+            socket.create_connection(remote.split(":")[1:]) as server,
+        ):
+            while (source := select.select([client, server], [], [])[0][0]) and (data := source.recv(1 << 16)):
+                forwards.wait()
+                (server if source is client else client).sendall(data)
+
+    forwards = threading.Event()
+    forwards.set()
+    with socket.create_server(str(path), family=socket.AF_UNIX) as listener:
+        threading.Thread(target=forward, daemon=True).start()
+        yield forwards

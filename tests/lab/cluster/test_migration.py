@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import json
 import re
 from collections.abc import Callable, Iterator
 
@@ -229,3 +230,29 @@ def test_an_agent_is_not_sent_the_networks_and_migrations_of_other_hosts(site: S
         unwanted = updates().count("elsewhere")
     site.delete(*(("Port", name) for name in ("elsewhere", "coming", "going")), ("Network", "elsewhere"))
     assert unwanted == 0
+
+
+@pytest.fixture
+def hostnames(site: Site) -> None:
+    for name in ("n1", "n2"):
+        spec = site.api.get(f"/v1/objects/Host/{name}")["spec"] | {"hostname": f"{name}.example.org"}
+        site.apply(json.dumps({"kind": "Host", "name": name, "spec": spec}))
+    eventually_sync(lambda: sum("." in row["hostname"] for row in site.sb("Chassis", "hostname")) == 2, within_s=30)
+    site.settled()
+
+
+@pytest.mark.destructive
+@pytest.mark.usefixtures("hostnames")
+def test_connections_follow_a_port_that_is_requested_by_hostnames(
+    site: Site, migration: LiveMigration, streams: Streams
+) -> None:
+    """Neutron writes these options. The controller is stopped, because it would write chassis names."""
+    central, stop = site.central(), Stop(lab=site.lab, node="c1", daemon="agent")
+    stop.inject()
+    request = f"ovn-nbctl --wait=hv lsp-set-options {PORT} requested-chassis="
+    shell(central, f"{request}n1.example.org,n2.example.org activation-strategy=rarp")
+    migration.begin()
+    migration.switch()
+    shell(central, f"{request}n2.example.org")
+    assert streams.silent(within_s=10) == []
+    stop.heal()

@@ -34,15 +34,20 @@ from ovenbird.model.reports.facts import (
 from ovenbird.model.reports.heartbeat import WATCHED
 from ovenbird.model.reports.sections import CpuPressureReport
 from ovenbird.ovsdb import OvsdbError
+from ovenbird.plan.repairs.activity import HUNG_TEXT, Activity
 from ovenbird.process.agent_state import withheld
 from ovenbird.process.daemons import daemon
+from ovenbird.process.daemons.cpu_slice import missing_priority
 from ovenbird.process.daemons.daemon import DaemonSpec, Running
+from ovenbird.process.daemons.hang_detector import liveness_of
+from ovenbird.process.daemons.repairs import repairs
 from ovenbird.process.daemons.schemas import packaged_version
 from ovenbird.process.system.packages import are_half_upgraded
 
 if TYPE_CHECKING:
     from ovenbird.host.bgp.bird import Bird
 
+QUERY_S, SILENT_QUERY_S = 2.0, 0.2
 _VERSION = re.compile(r"\d+(\.\d+)+")
 _known_versions: dict[Path, tuple[Running, str]] = {}
 """Pid file of a daemon -> the process that was queried, and its version."""
@@ -78,25 +83,25 @@ async def gather_facts(
             answered.add(tier.northd.spec.name)
     if chassis is not None:
         specs += chassis.specs
-        hangs = gateway_health is not None and gateway_health.hangs
-        controller = NOT_KNOWN if hangs else await _connection_status(chassis.controller_spec)
+        controller = await _connection_status(chassis.controller_spec)
         if controller != NOT_KNOWN:
             answered.add(chassis.controller_spec.name)
         facts = replace(facts, controller=controller, bfd=chassis.bfd_sessions(), datapath=chassis.datapath.value)
         facts = replace(facts, chassis=chassis.name)
     specs += southbound.specs if southbound is not None else ()
     answers = await asyncio.gather(*(_daemon_report(spec, answered=spec.name in answered) for spec in specs))
-    daemons = {spec.name: answer for spec, (answer, _) in zip(specs, answers, strict=True)}
+    daemons = {spec.name: _explained(spec, answer) for spec, (answer, _) in zip(specs, answers, strict=True)}
     return replace(
         facts,
         leaving=leaving,
         withheld=dict(withheld),
+        no_priority=missing_priority({name: one.pid for name, one in daemons.items() if one.pid}) or None,
         packages=PackagesReport(
             half_upgraded=are_half_upgraded(),
             outdated=any(one.pid and daemon.is_outdated(one.pid) for one in daemons.values()),
         ),
         versions={"ovenbird": __version__, **_versions(specs, [version for _, version in answers])},
-        daemons=daemons | ({"bird": bird.report_daemon()} if bird is not None else {}),
+        daemons=daemons | ({"bird": _explained(bird.spec, bird.report_daemon())} if bird is not None else {}),
         held=chassis.held
         if chassis is not None
         else False,  # read after the pids, so a new ovs-vswitchd is reported as held
@@ -106,6 +111,17 @@ async def gather_facts(
         outside=outside.report() if outside is not None else AnnouncementsReport(),
         strain=cpu_pressure.report() if cpu_pressure is not None else CpuPressureReport(),
     )
+
+
+def _explained(spec: DaemonSpec, report: DaemonReport) -> DaemonReport:
+    if report.alive is None and (liveness := liveness_of(spec)).activity is not Activity.RESPONDS:
+        report = replace(report, activity=HUNG_TEXT if liveness.is_hung else liveness.activity.value)
+    return replace(report, not_repaired=why) if report.pid and (why := repairs.withheld(spec)) else report
+
+
+def _timeout_s(spec: DaemonSpec) -> float:
+    """Return how long to wait for a daemon. One that is known to be silent must not delay the heartbeat."""
+    return QUERY_S if liveness_of(spec).activity is Activity.RESPONDS else SILENT_QUERY_S
 
 
 async def _daemon_report(spec: DaemonSpec, *, answered: bool) -> tuple[DaemonReport, str]:
@@ -120,7 +136,7 @@ async def _daemon_report(spec: DaemonSpec, *, answered: bool) -> tuple[DaemonRep
     if answered and known is not None and known[0] == running:
         return DaemonReport(pid=running.pid, alive=True), known[1]
     try:
-        version = await daemon.appctl(spec, "version")
+        version = await daemon.appctl(spec, "version", timeout_s=_timeout_s(spec))
     except (OvsdbError, OSError):
         return DaemonReport(pid=running.pid), ""
     found = _VERSION.search(version)
@@ -139,7 +155,8 @@ def _versions(specs: list[DaemonSpec], versions: list[str]) -> dict[str, str]:
 
 async def _member_report(member: Member | Server) -> MemberReport:
     try:
-        status = await member.status()
+        async with asyncio.timeout(_timeout_s(member.spec)):
+            status = await member.status()
     except (OvsdbError, OSError):
         return MemberReport(status=NOT_KNOWN)
     return member.report(status)
@@ -147,7 +164,7 @@ async def _member_report(member: Member | Server) -> MemberReport:
 
 async def _northd_state(spec: DaemonSpec) -> NorthdState:
     try:
-        return parse_northd(await daemon.appctl(spec, "status"))
+        return parse_northd(await daemon.appctl(spec, "status", timeout_s=_timeout_s(spec)))
     except (OvsdbError, OSError):
         return NorthdState.UNKNOWN
 
@@ -155,6 +172,6 @@ async def _northd_state(spec: DaemonSpec) -> NorthdState:
 async def _connection_status(spec: DaemonSpec) -> str:
     """Return connected, not connected or unknown (ovn-controller(8), `connection-status`)."""
     try:
-        return (await daemon.appctl(spec, "connection-status")).strip()
+        return (await daemon.appctl(spec, "connection-status", timeout_s=_timeout_s(spec))).strip()
     except (OvsdbError, OSError):
         return NOT_KNOWN

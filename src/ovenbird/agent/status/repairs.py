@@ -15,7 +15,6 @@ from typing import Any
 
 from ovenbird.central.active_backup.promotion import FORMER_KEPT
 from ovenbird.central.databases.consistency import DATABASE_INCONSISTENT
-from ovenbird.central.databases.northd import NORTHD_ENDED
 from ovenbird.central.raft.file_watch import DATABASE_FILE_MISSING
 from ovenbird.central.raft.lineage import DATABASE_DIVERGED, DATABASE_OUTDATED, DATABASE_REWOUND
 from ovenbird.central.raft.member import (
@@ -26,11 +25,11 @@ from ovenbird.central.raft.member import (
 )
 from ovenbird.host.chassis.chassis import FILTER_RESTORED, SWITCH_REPAIRED
 from ovenbird.host.chassis.southbound import REBUILT
-from ovenbird.host.gateways.health import CONTROLLER_KILLED
 from ovenbird.model.problems import first_few
 from ovenbird.model.records.losses import CHANGES_LOST
 from ovenbird.model.reports.facts import RepairReport
 from ovenbird.plan.chassis.repeats import Repeats
+from ovenbird.process.daemons.hang_detector import DAEMON_KILLED, KILLED_EVENTS
 from ovenbird.process.daemons.supervisor import DAEMON_RETURNED, DAEMON_START_FAILED
 
 MAX_REPAIRS = 5
@@ -40,8 +39,10 @@ _LOSSES = (FORMER_KEPT, CHANGES_LOST)
 _TEXTS: Mapping[str, Callable[[Mapping[str, Any]], str]] = {
     DAEMON_RETURNED: lambda fields: f"{fields['daemon']} exited{_exit_suffix(fields['why'])} and was restarted",
     DAEMON_START_FAILED: lambda fields: f"{fields['daemon']} fails to start: {fields['error']}",
-    CONTROLLER_KILLED: lambda fields: f"ovn-controller was killed and will be restarted: {fields['evidence']}",
-    NORTHD_ENDED: lambda fields: f"ovn-northd was killed and will be restarted: {fields['evidence']}",
+    **dict.fromkeys(
+        (DAEMON_KILLED, *KILLED_EVENTS.values()),
+        lambda fields: f"{fields['daemon']} was killed and will be restarted: {fields['evidence']}",
+    ),
     FILTER_RESTORED: lambda fields: (
         f"the nftables rules for {', '.join(fields['interfaces'])} were missing and have been restored"
     ),
@@ -124,5 +125,5 @@ class RepairCollector(logging.Handler):
         return tuple(self._latest)
 
 
-repairs = RepairCollector()
+collector = RepairCollector()
 """The collector of this process, which is one host's agent."""

@@ -19,7 +19,7 @@ from ovenbird.central.active_backup.promotion import PeerAttributes, Promotion
 from ovenbird.central.clients import connections_remote, set_connection
 from ovenbird.central.databases.disks import Disks
 from ovenbird.central.databases.northd import northd_spec, older_schema
-from ovenbird.central.databases.server import make_file, server_spec
+from ovenbird.central.databases.server import server_spec
 from ovenbird.central.raft.bootstrap import read_file
 from ovenbird.central.raft.firewall import PortFilter
 from ovenbird.central.raft.member import DATABASE_CREATED, DATABASE_READY
@@ -33,13 +33,17 @@ from ovenbird.model.reports.facts import MEMBER, MemberReport
 from ovenbird.model.reports.raft_status import RaftStatus
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
 from ovenbird.plan.pacemaker.promotion import Term, read_term
+from ovenbird.plan.repairs import policy
 from ovenbird.process.atomic_file import move_into_place, read_or_empty, write_atomically
 from ovenbird.process.command import run
 from ovenbird.process.daemons import cpu_priority, daemon
 from ovenbird.process.daemons.daemon import DaemonSpec
+from ovenbird.process.daemons.database_files import make_file
+from ovenbird.process.daemons.repairs import repairs
 from ovenbird.process.daemons.schemas import SCHEMAS
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
 from ovenbird.process.system.keys import tls_of, tls_options
+from ovenbird.process.task_supervisor import run_apart
 from ovenbird.process.tasks import first_of
 from ovenbird.process.waiting import wait_event
 
@@ -256,7 +260,7 @@ class Server:
         wanted = await self._schema(self._source)
         if own != wanted:
             self._wanted_schema, self.followed = wanted, 0
-            await daemon.stop(self.spec)
+            await repairs.make(policy.OTHER_SCHEMA, self.spec)
 
     async def _schema(self, remote: str) -> str:
         words = (*self._keys, "get-schema", remote, self.database.value)
@@ -346,13 +350,16 @@ class ActiveBackupTier:
         """Write the listen addresses for the OCF agent, and keep the replicas in sync."""
         self._write_remotes()
         self._use_bootstrap_permission()
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self.disks.run())
-            group.create_task(self._watch_ready())
-            group.create_task(self.succession.run())
-            group.create_task(self.lag.run())
-            group.create_task(self.guard.run())
-            group.create_task(self._serve_clients())
+        await run_apart(
+            {
+                "disks": self.disks.run,
+                "databases-ready": self._watch_ready,
+                "promotion": self.succession.run,
+                "replication-lag": self.lag.run,
+                "databases-guard": self.guard.run,
+                "listeners": self._serve_clients,
+            }
+        )
 
     def _write_remotes(self) -> None:
         for database, server in self.members.items():

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+import math
 import shutil
 import tarfile
 import tempfile
@@ -38,6 +39,7 @@ from ovenbird.process.archive import MIB, BadArchive, Member, members
 from ovenbird.process.atomic_file import make_directory, move_into_place
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.daemons.schemas import write_snapshot
+from ovenbird.process.progress import idle_timeout, server_at
 
 BACKUP_MADE = "backup.made"
 BACKUP_FAILED = "backup.failed"
@@ -162,18 +164,19 @@ class Backups:
     async def _copy(self, database: Database, file: Path) -> None:
         remote = f"unix:{self._layout.database_run(database)}.sock"
         try:
-            served = {one.name: one for one in await probe_server(remote, timeout_s=PROBE_S)}
+            async with idle_timeout(PROBE_S, server_at(remote)):
+                served = {one.name: one for one in await probe_server(remote, timeout_s=math.inf)}
             if database.value not in served or not served[database.value].connected:
                 raise NotConnected("the server is not connected to a majority")  # ovsdb-client would block
             if is_inconsistent(self._layout, database, served[database.value].sid or ""):
                 message = f"the {database.short} member on {self._host} is inconsistent"
                 raise Refused(message, code="inconsistent", subject=self._host, hint="check `ovenbird status`")
             await write_snapshot(remote, database.value, file, timeout_s=TOOL_S)
-        except (CommandFailed, OvsdbError) as error:
+        except (CommandFailed, OvsdbError, TimeoutError) as error:
             raise OvenbirdError(
                 f"cannot read database {database.short}",
                 subject=database.short,
-                evidence=error.evidence if isinstance(error, CommandFailed) else str(error),
+                evidence=error.evidence if isinstance(error, CommandFailed) else str(error) or "no response",
                 hint=(
                     "a backup needs this host's database servers to be running and to have quorum; check "
                     "`ovenbird status`"

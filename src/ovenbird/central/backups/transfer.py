@@ -183,7 +183,7 @@ def _last_schema(file: Path) -> str:
     found = ""
     for record in _records(file):
         if _SCHEMA in record:
-            found = _version(json.loads(record))
+            found = _version(json.loads(record.decode(errors="replace")))
     return found
 
 
@@ -198,7 +198,7 @@ def _version(record: Any) -> str:
 
 def _content(file: Path) -> Content:
     """Return the content of a compacted file, which is its schema and one transaction with all rows."""
-    schema, *changes = (json.loads(record) for record in _records(file))
+    schema, *changes = (json.loads(record.decode(errors="replace")) for record in _records(file))
     rows = changes[0] if changes else {}
     return Content(schema, {table: rows[table] for table in rows if not table.startswith("_")})
 

@@ -73,12 +73,15 @@ def client_listeners(host: Host, database: Database, clients: Iterable[DatabaseC
 class Listening:
     """The listeners of one server. `stem` is the common path prefix of its sockets."""
 
-    def __init__(self, server: daemon.DaemonSpec, stem: Path, wanted: Sequence[Listener]) -> None:
+    def __init__(
+        self, server: daemon.DaemonSpec, stem: Path, wanted: Sequence[Listener], min_probe_ms: int = 0
+    ) -> None:
+        self._min_probe_ms = min_probe_ms
         self._server = server
         self._stem = stem
         self._own = tuple(wanted)
         self.for_clients: tuple[Listener, ...] = ()
-        self._silence_ms = MIN_INACTIVITY_MS
+        self._silence_ms = max(MIN_INACTIVITY_MS, 2 * min_probe_ms)
         self._last: tuple[daemon.Running, int, tuple[Listener, ...]] | None = None
         self.trouble = ""
         """The error that kept the listeners from being configured, or ""."""
@@ -105,7 +108,7 @@ class Listening:
         Raises `OvsdbError`, `OSError` or `OvenbirdError`.
         """
         try:
-            await self._keep(silence_ms)
+            await self._keep(max(silence_ms, 2 * self._min_probe_ms))
         except (OvsdbError, OSError, OvenbirdError) as error:
             self.trouble = str(error)
             raise
@@ -148,7 +151,7 @@ class Listening:
         for (_, name), wanted in zip(remotes, self._wanted, strict=True):
             row: dict[str, Any] = {"target": wanted.target, "other_config": ["map", [["dscp", _dscp(version, wanted)]]]}
             if wanted.probe_ms:
-                row["inactivity_probe"] = wanted.probe_ms
+                row["inactivity_probe"] = max(wanted.probe_ms, self._min_probe_ms)
             elif self._silence_ms != MIN_INACTIVITY_MS:
                 row["inactivity_probe"] = self._silence_ms // 2  # the server probes after half the timeout
             if wanted.role:

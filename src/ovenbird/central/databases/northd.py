@@ -5,29 +5,20 @@ With active-backup databases it runs on the active host and connects through loc
 
 from __future__ import annotations
 
-import asyncio
-import logging
-
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.layout import Layout
-from ovenbird.model.reports.facts import State
 from ovenbird.model.versions import is_older
 from ovenbird.ovsdb import Client, Transaction
 from ovenbird.plan.raft.election_timer import northd_probe_changes
+from ovenbird.plan.repairs import policy
 from ovenbird.process.command import run
 from ovenbird.process.daemons import resources as allocator
 from ovenbird.process.daemons.daemon import DaemonSpec
-from ovenbird.process.daemons.hang_detector import HangDetector
 from ovenbird.process.daemons.schemas import packaged_version
 from ovenbird.process.system.keys import tls_options
 
-NORTHD_ENDED = "northd.hung_ended"
 WRITE_S = 10.0
-CHECK_INTERVAL_S = 1.0
-RECHECK_INTERVAL_S = 0.2
-"""Check interval while it does not respond. It counts as hung after the third check, within 3 s."""
-
-_log = logging.getLogger(__name__)
+CONNECT_S = 1.0
 
 
 async def older_schema(layout: Layout, database: Database) -> str:
@@ -61,6 +52,7 @@ def northd_spec(cluster: Cluster, layout: Layout) -> DaemonSpec:
         log=layout.ovn_log / "ovn-northd.log",
         env=allocator.environment(),
         restart_on_change=True,
+        if_hung=policy.HUNG_AND_BLOCKING,
     )
 
 
@@ -70,7 +62,7 @@ async def set_northd_inactivity(layout: Layout, inactivity_ms: int) -> bool:
     Raises `OvsdbError` unless this host's member is the leader of NB.
     """
     async with Client(Database.NB.value, [f"unix:{layout.database_run(Database.NB)}.sock"]) as client:
-        await client.wait_connected(timeout_s=CHECK_INTERVAL_S)
+        await client.wait_connected(timeout_s=CONNECT_S)
         query = Transaction("read ovn-northd's probe interval")
         query.select("NB_Global", columns=["options"])
         rows = (await client.transact(query, timeout_s=WRITE_S)).rows(0)
@@ -80,17 +72,3 @@ async def set_northd_inactivity(layout: Layout, inactivity_ms: int) -> bool:
             txn.mutate("NB_Global", "options", "insert", {k: v for k, v in changes.items() if v is not None}, where=())
             await client.transact(txn, timeout_s=WRITE_S)
         return bool(rows)
-
-
-async def kill_hung_northd(northd: DaemonSpec) -> None:
-    """Kill ovn-northd whenever it hangs, until cancelled. Its supervisor restarts it.
-
-    A hung ovn-northd would hold the SB lock until the server drops it, which takes 10 s or more. One that is busy
-    computing is left alone.
-    """
-    working = HangDetector(northd)
-    while True:
-        finding = await working.check()
-        if finding.state is State.BAD and working.kill_if_hung():
-            _log.warning(NORTHD_ENDED, extra={"evidence": finding.evidence})
-        await asyncio.sleep(RECHECK_INTERVAL_S if finding.state is State.UNKNOWN else CHECK_INTERVAL_S)

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 
 from ovenbird.central.databases.listening import REMOTES, listeners, listening_file
 from ovenbird.model.cluster import Access, Cluster, Database, Host
 from ovenbird.model.layout import Layout
-from ovenbird.process.atomic_file import make_directory, move_into_place
 from ovenbird.process.command import run
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons import resources as allocator
@@ -43,24 +41,13 @@ def server_spec(cluster: Cluster, host: Host, database: Database, layout: Layout
     )
 
 
-async def make_file(file: Path, *words: str) -> None:
-    """Run ovsdb-tool on a temporary file and rename it, so that a crash never leaves a partial database file.
-
-    `{file}` in `words` is replaced with the temporary name.
-    """
-    make_directory(file.parent)
-    temporary = file.with_suffix(".new")
-    temporary.unlink(missing_ok=True)
-    await run("ovsdb-tool", *(word.format(file=temporary) for word in words))
-    await asyncio.to_thread(move_into_place, temporary, file)
-    temporary.with_name(f".{temporary.name}.~lock~").unlink(missing_ok=True)
+async def compact(server: DaemonSpec, database: Database) -> None:
+    """Have a server compact its log. Raises `OvsdbError` or `OSError`."""
+    await daemon.appctl_patiently(server, "ovsdb-server/compact", database.value, idle_s=COPY_S)
 
 
-async def standalone_copy(server: DaemonSpec, database: Database, file: Path) -> Path:
-    """Stop the server of a Raft database and return the path of a standalone copy of its content."""
-    # Without compaction, OVS 3.1.0 misreads a log that contains a schema change.
-    await daemon.appctl(server, "ovsdb-server/compact", database.value, timeout_s=COPY_S)
-    await daemon.stop(server)
+async def standalone_copy(file: Path) -> Path:
+    """Return a standalone copy of a Raft database. `compact` it first: OVS 3.1.0 misreads a logged schema change."""
     copy = file.with_suffix(".copy")
     copy.unlink(missing_ok=True)  # left by an interrupted attempt
     await run("ovsdb-tool", "cluster-to-standalone", str(copy), str(file), timeout_s=COPY_S)

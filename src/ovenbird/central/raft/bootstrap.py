@@ -8,13 +8,14 @@ import socket
 from collections.abc import Callable
 from pathlib import Path
 
+from ovenbird.central.raft.log import header_value
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.reports.raft_status import RaftStatus
 from ovenbird.ovsdb import OvsdbError, ServerDatabase, parse_remote, probe_server
 from ovenbird.plan.raft.bootstrap import DatabaseFile, Peer, PeerResponse
 from ovenbird.plan.raft.quorum import is_in_contact, majority
-from ovenbird.process.command import CommandFailed, run
+from ovenbird.process.command import CommandFailed
 from ovenbird.process.system.keys import tls_of
 
 PEER_TIMEOUT_S = 1.0
@@ -26,9 +27,9 @@ async def read_file(path: Path) -> DatabaseFile | None:
     """Return the properties of a database file, or None if it is missing. Raises `OvenbirdError` if it is damaged."""
     if not path.exists():
         return None
-    name = (await run("ovsdb-tool", "db-name", str(path))).strip()
+    name = await header_value(path, "name")
     try:
-        remote = (await run("ovsdb-tool", "db-local-address", str(path))).strip()
+        remote = await header_value(path, "local_address")
     except CommandFailed as error:
         if error.status != 1:
             raise

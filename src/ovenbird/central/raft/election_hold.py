@@ -7,7 +7,8 @@ A member learns the election timer from the Raft log, so one that was away may a
 leader's heartbeat interval. It times out even after it has caught up, because the new timer does not move the deadline
 that is already running.
 
-A follower's election can be postponed. Only a restart makes a candidate a follower again.
+A follower's election can be postponed. Only a restart makes a candidate a follower again. A large
+database takes long to load, so a partition must have lasted: a short one may be that of a switch between all hosts.
 """
 
 from __future__ import annotations
@@ -24,10 +25,13 @@ from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.reports.raft_status import RaftStatus
 from ovenbird.ovsdb import OvsdbError
+from ovenbird.plan.capabilities import has_pre_vote
 from ovenbird.plan.raft.election_timer import MAX_HOLD_S, is_in_contact, is_waiting_for_leader, leader_due_s
 from ovenbird.plan.raft.quorum import majority
+from ovenbird.plan.repairs import policy
 from ovenbird.process.agent_state import repair_pause
 from ovenbird.process.daemons import daemon
+from ovenbird.process.daemons.repairs import repairs
 from ovenbird.process.tasks import run_together
 
 CANDIDATE_RESTARTED = "database.candidate_restarted"
@@ -56,6 +60,8 @@ class ElectionHold:
         self._is_outvoted = False
         """Whether it was restarted because it lacks committed entries, and has not had a leader since."""
         self._held_s = 0.0
+        self._partitioned_s: float | None = None
+        """Since when a candidate has been partitioned."""
         self._term = self._hopeless = 0
 
     async def run(self) -> None:
@@ -69,18 +75,36 @@ class ElectionHold:
             with suppress(OvsdbError, OSError, OvenbirdError):
                 status = await self._member.status()
                 due_s = leader_due_s(status)
-                if await _is_cut_off(status):
-                    await self._restart_timeout()
-                    await asyncio.sleep(status.election_timer_ms / 1000)
-                    # While it knows a leader, it tells its clients that it is connected to the cluster.
-                    if await _is_cut_off(status := await self._member.status()):
-                        await self._restart(status)
+                if await _is_cut_off(status) and not await self._has_pre_vote():
+                    await self._hold_while_cut_off(status)
             await asyncio.sleep(min(due_s, IDLE_POLL_S) if due_s > 0 else POLL_S)
+
+    async def _hold_while_cut_off(self, status: RaftStatus) -> None:
+        began_s, has_clients = time.monotonic(), True
+        while True:
+            await self._restart_timeout()
+            await asyncio.sleep(status.election_timer_ms / 1000)
+            if not await _is_cut_off(status := await self._member.status()):
+                return
+            lasted_s = time.monotonic() - began_s
+            if await self._restart(policy.PARTITIONED, status, lasted_s):
+                return
+            if lasted_s >= policy.PARTITIONED.after_s:  # without a restart, only an election ends its claim to a leader
+                await asyncio.sleep(2 * status.election_timer_ms / 1000)
+                return
+            if has_clients:  # while it knows a leader, it tells them that it is connected to the cluster
+                has_clients = False
+                await daemon.appctl(self._member.spec, "ovsdb-server/reconnect")
+
+    async def _has_pre_vote(self) -> bool:
+        return has_pre_vote((await daemon.appctl(self._member.spec, "version")).partition("\n")[0].rpartition(" ")[2])
 
     async def _watch_member(self) -> None:
         member, timer_ms = self._member, 0
         while True:
             await asyncio.sleep(POLL_S)
+            if not member.is_candidate:
+                self._partitioned_s = None
             if is_in_contact(member.contact, time.monotonic()) and not member.is_candidate:
                 timer_ms, self._waiting, self._hopeless = 0, None, 0
                 continue
@@ -91,7 +115,7 @@ class ElectionHold:
                 self._is_outvoted = self._is_outvoted and self._waiting is not None
                 if has_longer_timer or (self._waiting is not None and self._is_hold_due(status)):
                     await self._restart_timeout()
-                if member.is_candidate and not repair_pause.is_active:
+                if member.is_candidate and not await self._has_pre_vote():
                     await self._check_candidate(status)
 
     def _is_hold_due(self, status: RaftStatus) -> bool:
@@ -119,20 +143,24 @@ class ElectionHold:
 
     async def _check_candidate(self, status: RaftStatus) -> None:
         if await is_partitioned(status):
-            await self._restart(status)
-        elif status.term != self._term:
+            self._partitioned_s = self._partitioned_s or time.monotonic()
+            await self._restart(policy.PARTITIONED, status, time.monotonic() - self._partitioned_s)
+            return
+        self._partitioned_s = None
+        if status.term != self._term:
             is_behind = await lacks_committed_entries(self._current(), self._host, self._member.database, status)
             self._term, self._hopeless = status.term, self._hopeless + 1 if is_behind else 0
-            if self._hopeless >= MAX_HOPELESS_ELECTIONS:
+            if self._hopeless >= MAX_HOPELESS_ELECTIONS and await self._restart(policy.OUTVOTED, status):
                 self._hopeless, self._is_outvoted = 0, True
-                await self._restart(status)
 
-    async def _restart(self, status: RaftStatus) -> None:
-        """Make the member a follower without a leader. Its supervisor starts the server."""
+    async def _restart(self, rule: policy.Rule, status: RaftStatus, lasted_s: float = 0.0) -> bool:
+        """Make the member a follower without a leader, if the policy agrees. Its supervisor starts the server."""
+        if not await repairs.make(rule, self._member.spec, lasted_s):
+            return False
         event = CANDIDATE_RESTARTED if status.role == "candidate" else FOLLOWER_RESTARTED
         _log.warning(event, extra={"database": self._member.database.value, "term": status.term})
         self._held_s = 0.0
-        await daemon.stop(self._member.spec)
+        return True
 
     async def _restart_timeout(self) -> None:
         """Start a follower's election timeout again, at twice its length. Later timeouts have the usual length."""

@@ -14,13 +14,13 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
 
+from ovenbird.central.databases.server import compact
 from ovenbird.model.cluster import Database, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.raft.peer_reports import Reports
 from ovenbird.process.command import CommandFailed, run
-from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
 
 DATABASE_FILE_MISSING = "database.file_missing"
@@ -73,7 +73,7 @@ class FileWatch:
         """Have the server compact its log, which writes a complete new file."""
         _log.warning(DATABASE_FILE_MISSING, extra={"database": self._database.value, "file": str(self._file)})
         with suppress(OvsdbError, OSError):
-            await daemon.appctl(self._kept.spec, "ovsdb-server/compact", self._database.value, timeout_s=WRITE_S)
+            await compact(self._kept.spec, self._database)
 
     async def _is_damaged(self) -> bool:
         """Whether the file keeps the server from starting. The result is cached, because large files take long."""

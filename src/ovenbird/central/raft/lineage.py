@@ -45,11 +45,12 @@ from ovenbird.plan.raft.lineage import (
 )
 from ovenbird.plan.raft.peer_reports import Reports
 from ovenbird.plan.raft.quorum import majority
+from ovenbird.plan.repairs import policy
 from ovenbird.plan.status.observation import MemberState
-from ovenbird.process.agent_state import repair_pause
 from ovenbird.process.atomic_file import move_into_place, write_atomically
-from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec
+from ovenbird.process.daemons.repairs import repairs
+from ovenbird.process.task_supervisor import tolerating
 
 _log = logging.getLogger(__name__)
 
@@ -128,11 +129,12 @@ class LineageWatch:
             if self._recorded.fault and not self._layout.member_position(self._database).exists():
                 self.forget()  # an operator has moved the record away
             self._compared = None
-            log = await self._follow_file(from_start=True)
-            if log.snapshot is not None and not self._position.fault:
-                await asyncio.gather(self._check_remembered(log), self._check_before_rejoining(log))
-            with suppress(OSError):
-                await self._record(log)
+            with tolerating(f"{self._database.short}-lineage"):  # stock OVN starts without this check
+                log = await self._follow_file(from_start=True)
+                if log.snapshot is not None and not self._position.fault:
+                    await asyncio.gather(self._check_remembered(log), self._check_before_rejoining(log))
+                with suppress(OSError):
+                    await self._record(log)
         if self._position.fault:
             how = "has diverged from its cluster" if self._position.fault == DIVERGED else "is older than its last run"
             raise Unavailable(
@@ -157,9 +159,10 @@ class LineageWatch:
 
     async def _withdraw(self) -> bool:
         """Stop a member that must not run, and return whether the cluster works without it."""
-        if (log := self._log) is None or not self._position.fault or repair_pause.is_active:
+        if (log := self._log) is None or not self._position.fault:
             return False
-        await daemon.kill(self._server)
+        if not await repairs.make(policy.MUST_NOT_VOTE, self._server):
+            return False
         async with self._lock:
             if self._position.fault == DIVERGED and self._file.exists() and log.is_current():
                 await asyncio.to_thread(log.advance)
@@ -183,7 +186,7 @@ class LineageWatch:
         request_examination(self._layout, self._database, archive, position)
         archive.hardlink_to(self._file)
         move_into_place(copy, self._file)
-        await daemon.kill(self._server)  # its monitor may have restarted it with the old file
+        await repairs.make(policy.REWOUND, self._server)  # its monitor may have restarted it with the old file
         if not self._has_bad_snapshot:  # the server reads the log again, and reports a change that still does not apply
             self._layout.inconsistent_member(self._database).unlink(missing_ok=True)
         lineage = lineage_text(before(self._lineage, log.replaced_at))
@@ -193,14 +196,13 @@ class LineageWatch:
         _log.warning(DATABASE_REWOUND, extra={"database": self._database.value, "to": str(archive)})
 
     async def hand_over(self, archive: Path) -> None:
-        """Have the stopped member's file examined under its next name, and forget the member."""
+        """Have the stopped member's file examined under its next name."""
         log = await self._follow_file()
         evidence = self._superseded or log
         if self._position.fault == DIVERGED and not evidence.is_current():
             archive = archive.with_name(f"{archive.name}.before-snapshot")
             await asyncio.to_thread(evidence.copy_to, archive)
         request_examination(self._layout, self._database, archive, self._position)
-        self.forget()
 
     def forget(self) -> None:
         """Forget a member whose file is gone."""

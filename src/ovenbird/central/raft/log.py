@@ -16,11 +16,13 @@ import stat
 import weakref
 from collections import deque
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from ovenbird.plan.raft.lineage import Lineage, Span
 from ovenbird.process.atomic_file import move_into_place
+from ovenbird.process.command import run
 
 EID_DIGITS = 8
 _CHUNK_BYTES = 2**20
@@ -28,6 +30,7 @@ _READ_AHEAD_BYTES = 2**16
 _EDGE_BYTES = 4096
 """A longer record is not parsed: the keys besides its data are within this distance of its ends."""
 _FRAME = re.compile(rb"OVSDB CLUSTER (\d{1,12}) ([0-9a-f]{40})\n")
+_COMMANDS = {"name": "db-name", "local_address": "db-local-address", "cluster_id": "db-cid", "server_id": "db-sid"}
 _FRAME_BYTES = 68
 _SCALAR = re.compile(rb'"(server_id|cluster_id|prev_index|prev_term|term|index|eid)":\s*(\d+|"[0-9a-f-]{36}")')
 
@@ -107,7 +110,7 @@ class RaftLog:
 
     def changes(self, entry: Entry) -> tuple[bool, dict[str, Any]]:
         """Return whether an entry replaces the whole content, and its rows by table and UUID. None deletes a row."""
-        record = json.loads(b"".join(_Reader(self._fd).chunks(entry.offset, entry.size_bytes)))
+        record = _parse(b"".join(_Reader(self._fd).chunks(entry.offset, entry.size_bytes)))
         schema, tables = record.get("data") or record.get("prev_data") or (None, None)
         return schema is not None, {name: rows for name, rows in (tables or {}).items() if not name.startswith("_")}
 
@@ -172,7 +175,9 @@ class _Reader:
         if digest.hexdigest() != frame[2].decode():
             return None
         if size_bytes <= _EDGE_BYTES:
-            return json.loads(head), offset, size_bytes
+            return _parse(head), offset, size_bytes
+        if not start and (header := _without_snapshot(head, tail)):
+            return header, offset, size_bytes
         # An entry's data is an array, whose rows could have columns with these names. A header's keys are unique.
         edges = head.partition(b"[")[0] + tail.rpartition(b"]")[2] if start else head + tail
         return {key.decode(): json.loads(value) for key, value in _SCALAR.findall(edges)}, offset, size_bytes
@@ -188,6 +193,35 @@ class _Reader:
         if not self._start <= offset <= self._start + len(self._buffer) - size_bytes:
             self._start, self._buffer = offset, os.pread(self._fd, max(size_bytes, _READ_AHEAD_BYTES), offset)
         return self._buffer[offset - self._start : offset - self._start + size_bytes]
+
+
+def _parse(record: bytes) -> dict[str, Any]:
+    """Parse a record. The server does not check that a transaction's comment is UTF-8."""
+    return dict(json.loads(record.decode(errors="replace")))
+
+
+def _without_snapshot(head: bytes, tail: bytes) -> dict[str, Any]:
+    """Return the other members of a header from its two ends, or {}."""
+    before, key, _ = head.partition(b'"prev_data":')
+    for bracket in reversed(list(re.finditer(rb"\]", tail))) if key else ():
+        with suppress(ValueError):  # the bracket is that of an IPv6 address
+            return _parse(before + key + b"null" + tail[bracket.end() :])
+    return {}
+
+
+async def header_value(file: Path, key: str) -> str:
+    """Return a member of a file's header. Raises `OvenbirdError` if the file is damaged or lacks it.
+
+    ovsdb-tool is only the last resort, because it loads the whole snapshot.
+    """
+
+    def read() -> str:
+        with suppress(OSError, ValueError), file.open("rb") as opened:
+            if found := _Reader(opened.fileno()).record_at(0):
+                return str(found[0].get(key, ""))
+        return ""
+
+    return await asyncio.to_thread(read) or (await run("ovsdb-tool", _COMMANDS[key], str(file))).strip()
 
 
 async def read_log(file: Path) -> RaftLog:

@@ -8,7 +8,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from contextlib import suppress
+from collections.abc import Awaitable, Callable
+from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -17,13 +18,13 @@ from ovenbird.central.databases.archives import archive_name
 from ovenbird.central.databases.consistency import ConsistencyWatch, Inconsistent, is_inconsistent
 from ovenbird.central.databases.disks import is_nearly_full, is_writable, no_room
 from ovenbird.central.databases.listening import Listening, listeners
-from ovenbird.central.databases.server import make_file, server_spec, standalone_copy
-from ovenbird.central.raft.bootstrap import probe_peer, read_file
+from ovenbird.central.databases.server import compact, server_spec
+from ovenbird.central.raft.bootstrap import other_leader, probe_peer, read_file
 from ovenbird.central.raft.file_watch import Damaged, FileWatch
 from ovenbird.central.raft.lineage import LineageWatch, Withdrawn
-from ovenbird.central.raft.log import read_log
+from ovenbird.central.raft.log import header_value
 from ovenbird.central.raft.peer_reports import may_have_member, read_peer_reports
-from ovenbird.central.raft.recovery import Recovery, RecoveryRequested
+from ovenbird.central.raft.recovery import NewCluster, Recovery, RecoveryRequested
 from ovenbird.central.raft.removal import Removal
 from ovenbird.model.cluster import Access, Cluster, Database, Host
 from ovenbird.model.errors import OvenbirdError, Refused, Unavailable
@@ -47,14 +48,20 @@ from ovenbird.plan.raft.bootstrap import (
 from ovenbird.plan.raft.election_timer import Contact, next_contact
 from ovenbird.plan.raft.peer_reports import NO_FILE, Reports, is_listed, member_report
 from ovenbird.plan.raft.quorum import fellow_members
-from ovenbird.process.agent_state import repair_pause, withheld
-from ovenbird.process.atomic_file import rename
-from ovenbird.process.command import CommandFailed, run
+from ovenbird.plan.repairs import policy
+from ovenbird.process.agent_state import withheld
+from ovenbird.process.atomic_file import rename, write_atomically
+from ovenbird.process.command import CommandFailed
 from ovenbird.process.daemons import daemon
+from ovenbird.process.daemons.database_files import make_cluster_file, make_file
+from ovenbird.process.daemons.repairs import repairs
 from ovenbird.process.daemons.schemas import SCHEMAS
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
+from ovenbird.process.procfs import main_ticks
 from ovenbird.process.system.reserve import Reserve
+from ovenbird.process.task_supervisor import run_apart, tolerating
 from ovenbird.process.tasks import run_together
+from ovenbird.process.waiting import wait_event
 
 DATABASE_CREATED = "database.created"
 DATABASE_JOINING = "database.joining"
@@ -65,16 +72,15 @@ DATABASE_JOIN_RETRIED = "database.join_retried"
 DATABASE_FAILED = "database.failed"
 DATABASE_ARCHIVED = "database.archived"
 DATABASE_RECOVERED = "database.recovered"
+DATABASE_NOT_RECOVERED = "database.not_recovered"
 DATABASE_ELECTION_FORCED = "database.election_forced"
 
 POLL_S = 0.1
 PEER_POLL_S = 0.15
 MAX_PEER_POLL_S = 1.0
-JOIN_DEADLINE_S = 15.0
-"""A join that takes longer is restarted, because OVS 3.1.0 can hang in it (fixed by af5a99737 in 3.1.5).
-
-The deadline doubles with each attempt, so that a large database can finish.
-"""
+JOIN_POLL_S = 1.0
+IDLE_TICKS = 10
+"""A server that only answers its agent uses less CPU time between two polls."""
 FORMER_MEMBER_TIMEOUT_S = 30.0
 """If a host's former member is not removed within this time, the host joins anyway."""
 REMOVED_POLL_S = 5.0
@@ -122,7 +128,10 @@ class Member:
         self._layout = layout
         self._file = layout.database_file(database)
         self._reserve = Reserve(self._file)
-        self.listening = Listening(self.spec, layout.database_run(database), listeners(cluster, host, database))
+        min_probe_ms = 0 if database is Database.OVENBIRD else cluster.inactivity_probe_ms
+        self.listening = Listening(
+            self.spec, layout.database_run(database), listeners(cluster, host, database), min_probe_ms
+        )
         self._kept = DaemonSupervisor(self.spec, before_start=self._before_start, on_up=self._apply_runtime_settings)
         self._recovery = Recovery(cluster, host, database, layout)
         self._lineage = LineageWatch(
@@ -149,17 +158,16 @@ class Member:
         while True:
             await self._obtain_file()
             try:
-                await run_together(
-                    self._kept.run,
-                    self._watch_join,
-                    self._watch_failure,
-                    self._file_watch.run,
-                    self._consistency.run,
-                    self._lineage.run,
-                    self._watch_removed,
-                    self._removal.run,
-                    self._recovery.watch_request,
-                    partial(self._recovery.inherit_replaced, self.status, self._peer_reports),
+                await self._serve(
+                    join=self._watch_join,
+                    disk=self._watch_failure,
+                    file=self._file_watch.run,
+                    consistency=self._consistency.run,
+                    lineage=self._lineage.run,
+                    membership=self._watch_removed,
+                    removals=self._removal.run,
+                    recovery=self._recovery.watch_request,
+                    predecessors=partial(self._recovery.inherit_replaced, self.status, self._peer_reports),
                 )
             except* (_Rejoin, Damaged, Inconsistent, Withdrawn):
                 await self._archive()
@@ -176,19 +184,26 @@ class Member:
         is_alone = False
         while self._file.exists() and not is_alone:
             try:
-                await run_together(
-                    self._kept.run,
-                    self._watch_leaving,
-                    self._check_cluster_replaced,
-                    partial(self._watch_removed, confirm_s=LEAVING_CONFIRM_S),
-                    self._lineage.run,
+                await self._serve(
+                    is_leaving=True,
+                    leaving=self._watch_leaving,
+                    successor=self._check_cluster_replaced,
+                    membership=partial(self._watch_removed, confirm_s=LEAVING_CONFIRM_S),
+                    lineage=self._lineage.run,
                 )
             except* (_Rejoin, Withdrawn):
                 await self._archive()
             except* _SoleMember:
-                await self._recreate_cluster((await self.status()).cid)
+                await self._recreate_cluster((await self.status()).cid, despite_quorum=True)
                 is_alone = True
         await self._kept.retire()  # a server that has seen its own removal cannot start again
+
+    async def _serve(self, *, is_leaving: bool = False, **watchers: Callable[[], Awaitable[None]]) -> None:
+        """Supervise the server until a watcher finds that its file must be replaced. Other failures do not end it."""
+        named = {f"{self.database.short}-{name}": run for name, run in watchers.items()}
+        findings = (_Rejoin, _SoleMember, Damaged, Inconsistent, Withdrawn, RecoveryRequested)
+        loops = (self._kept.run, partial(run_apart, named, until=findings))
+        await run_together(*loops, *(() if is_leaving else (self._await_ready,)))
 
     def follow_hosts(self, cluster: Cluster) -> None:
         """Take a configuration with other central hosts."""
@@ -256,7 +271,7 @@ class Member:
                 )
             )
             match decision:
-                case Serve() if not await self._recovery.is_file_replaced(self._file, self.spec):
+                case Serve() if not await self._is_file_replaced():
                     return
                 case Create():
                     return await self._create_first()
@@ -276,6 +291,11 @@ class Member:
             await asyncio.sleep(pause_s)
             pause_s = min(MAX_PEER_POLL_S, pause_s * 1.2)
 
+    async def _is_file_replaced(self) -> bool:
+        with tolerating(f"{self.database.short}-start"):
+            return await self._recovery.is_file_replaced(self._file, self.spec)
+        return False
+
     async def _former_may_be_listed(self, peers: tuple[Peer, ...]) -> bool:
         """Whether the cluster that this host would join may still list a member at its address."""
         cid = next((peer.cid for peer in peers if peer.answer is PeerResponse.CLUSTER), "")
@@ -287,16 +307,13 @@ class Member:
         return tuple(await asyncio.gather(*(probe_peer(self._cluster, peer, self.database) for peer in others)))
 
     async def _create_first(self) -> None:
-        adopted = self._layout.initial_content(self.database)
+        adopted = self._layout.initial_content(self.database)  # from an adoption that an older version began
         await self.create(adopted if adopted.exists() else None)
         adopted.unlink(missing_ok=True)  # a later cluster on this host must not begin with it
 
     async def create(self, content: Path | None = None) -> None:
         """Create a single-member cluster, either empty or with the content of a standalone database."""
-        timer = f"--election-timer={self._cluster.election_timer_ms}"
-        source = str(content or SCHEMAS[self.database])
-        here = self._cluster.raft_remote(self._host, self.database)
-        await make_file(self._file, timer, "create-cluster", "{file}", source, here)
+        await make_cluster_file(self._file, self._cluster, self._host, self.database, content or SCHEMAS[self.database])
         _log.warning(DATABASE_CREATED, extra={"database": self.database.value, "file": str(self._file)})
 
     async def _join(self, cid: str, remotes: tuple[str, ...]) -> None:
@@ -316,9 +333,10 @@ class Member:
             full = no_room(self._file.parent)
             raise Unavailable(full.why, code="no_room", subject=self.database.value, hint=full.hint)
         await self._lineage.check_before_start()
-        if await self._lineage.is_half_joined() and await self._is_removed():
-            raise _Rejoin
-        await self._reserve.refill()
+        with tolerating(f"{self.database.short}-start", but=(_Rejoin,)):
+            if await self._lineage.is_half_joined() and await self._is_removed():
+                raise _Rejoin
+            await self._reserve.refill()
         if self._cluster.access is Access.BY_ROLE:
             await self.listening.prepare()
 
@@ -327,10 +345,8 @@ class Member:
         with suppress(OvsdbError, OSError):
             await daemon.appctl(self.spec, "ovsdb-server/memory-trim-on-compaction", "on")
 
-    async def _watch_join(self) -> None:
-        """Set `ready`, and restart a server whose join is stuck. It keeps its file, if it can start with it."""
-        began = since = time.monotonic()
-        timeout_s = JOIN_DEADLINE_S
+    async def _await_ready(self) -> None:
+        began = time.monotonic()
         while True:
             await self._kept.up.wait()
             with suppress(OvsdbError, OSError):
@@ -342,11 +358,25 @@ class Member:
                         DATABASE_READY, extra={"database": self.database.value, "role": status.role, "took_ms": took_ms}
                     )
                     return
-                if status.status == "joining cluster" and time.monotonic() - since > timeout_s:
-                    since, timeout_s = time.monotonic(), 2 * timeout_s
-                    _log.warning(DATABASE_JOIN_RETRIED, extra={"database": self.database.value, "sid": status.sid})
-                    await daemon.stop(self.spec)
             await asyncio.sleep(POLL_S)
+
+    async def _watch_join(self) -> None:
+        """Restart a server whose join is stuck, as it can be in OVS 3.1.0 (fixed by af5a99737 in 3.1.5).
+
+        A large snapshot first keeps the leader from responding, and then this server working.
+        """
+        stuck_s, ticks = 0.0, 0
+        while not await wait_event(self.ready, JOIN_POLL_S):
+            before, ticks = ticks, sum(map(main_ticks, self.spec.pids()))
+            with suppress(OvsdbError, OSError):
+                status = await self.status()
+                if status.status != "joining cluster" or ticks - before > IDLE_TICKS:
+                    stuck_s = 0.0
+                elif await other_leader(self._cluster, self._host, self.database, status.cid):
+                    stuck_s += JOIN_POLL_S
+                    if await repairs.make(policy.JOIN_STUCK, self.spec, stuck_s):
+                        stuck_s = 0.0
+                        _log.warning(DATABASE_JOIN_RETRIED, extra={"database": self.database.value, "sid": status.sid})
 
     async def _watch_removed(self, *, confirm_s: float = REMOVED_POLL_S) -> None:
         """Raise `_Rejoin` once the cluster was replaced, or its leader has not listed this member for some time."""
@@ -380,9 +410,12 @@ class Member:
                 if len(status.members) == 1:
                     if self._cluster.centrals == (self._host,):
                         raise _SoleMember
-                elif status.is_leader and passed >= MAX_TRANSFERS and not repair_pause.is_active:
+                elif (
+                    status.is_leader
+                    and passed >= MAX_TRANSFERS
+                    and await repairs.make(policy.LEAVING_LEADER, self.spec)
+                ):
                     _log.warning(DATABASE_ELECTION_FORCED, extra={"database": self.database.value})
-                    await daemon.kill(self.spec)
                 elif status.is_leader:
                     passed += await self.transfer_leadership()
             await asyncio.sleep(LEAVE_POLL_S)
@@ -416,8 +449,8 @@ class Member:
     async def _is_removed(self) -> bool:
         """Whether the leader no longer lists this member. False if the file cannot be read."""
         try:
-            cid = (await run("ovsdb-tool", "db-cid", str(self._file))).strip()
-            sid = (await run("ovsdb-tool", "db-sid", str(self._file))).strip()
+            cid = await header_value(self._file, "cluster_id")
+            sid = await header_value(self._file, "server_id")
         except OvenbirdError:
             return False
         return is_listed(await self._peer_reports(), cid, sid=sid) is False
@@ -429,27 +462,39 @@ class Member:
         if not self._file.exists():
             self._lineage.forget()
             return
-        await daemon.stop(self.spec)
+        await repairs.make(policy.REJOINS, self.spec)
         archive = archive_name(self._file, "removed")
-        await self._lineage.hand_over(archive)
+        with tolerating(f"{self.database.short}-lineage"):
+            await self._lineage.hand_over(archive)
+        self._lineage.forget()
         rename(self._file, archive)
         _log.warning(DATABASE_ARCHIVED, extra={"database": self.database.value, "to": str(archive)})
 
     async def _recover(self) -> None:
         """Create a new cluster from this member's data, unless the old cluster has regained quorum."""
         status = await self.status()
-        if not status.is_serving or self._recovery.is_requested_despite_quorum(status.sid):
-            await self._recreate_cluster(status.cid)
+        despite_quorum = self._recovery.is_requested_despite_quorum(status.sid)
+        try:
+            if despite_quorum or not status.is_serving:
+                await self._recreate_cluster(status.cid, despite_quorum=despite_quorum)
+        except CommandFailed as error:
+            _log.error(DATABASE_NOT_RECOVERED, extra={"database": self.database.value, "error": str(error)})
+            write_atomically(self._layout.recovery_failure(self.database), error.evidence)
         self._recovery.request_file.unlink()
 
-    async def _recreate_cluster(self, cid: str) -> None:
-        """Create a new single-member cluster from this member's copy of cluster `cid`."""
-        copy = await standalone_copy(self.spec, self.database, self._file)
-        self._recovery.record_replaced(cid, (await read_log(self._file)).end)
-        archive = archive_name(self._file, "replaced")
-        archive.hardlink_to(self._file)
-        await self.create(copy)
-        copy.unlink()
+    async def _recreate_cluster(self, cid: str, *, despite_quorum: bool) -> None:
+        """Create a single-member cluster from this member's copy of cluster `cid`, before its server is stopped."""
+        await compact(self.spec, self.database)
+        with closing(NewCluster(self._cluster, self._host, self.database, self._file)) as new:
+            await new.update()
+            with suppress(OvsdbError, OSError):
+                if not despite_quorum and (await self.status()).is_serving:
+                    return
+            await daemon.stop(self.spec)
+            await new.update()
+            self._recovery.record_replaced(cid, new.end)
+            archive_name(self._file, "replaced").hardlink_to(self._file)
+            rename(new.file, self._file)
         _log.warning(DATABASE_RECOVERED, extra={"database": self.database.value, "was": cid})
 
     async def _watch_failure(self) -> None:
@@ -475,7 +520,7 @@ class Member:
                 extra = {"database": self.database.value, "file": str(self._file), "why": why}
                 _log.error(DATABASE_FAILED, extra=extra)
                 withheld[self.spec.name] = no_room(self._file.parent)
-                await daemon.kill(self.spec)
+                await repairs.make(policy.CANNOT_WRITE, self.spec)
 
 
 def _summarize(peers: tuple[Peer, ...]) -> list[tuple[str, PeerResponse, str]]:

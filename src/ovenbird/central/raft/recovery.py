@@ -15,8 +15,10 @@ from dataclasses import replace
 from pathlib import Path
 
 from ovenbird.central.databases.consistency import is_inconsistent
+from ovenbird.central.databases.server import standalone_copy
 from ovenbird.central.raft.bootstrap import probe_peer
 from ovenbird.central.raft.lineage import write_scratch
+from ovenbird.central.raft.log import header_value, read_log
 from ovenbird.central.raft.peer_reports import read_peer_reports, replaced_clusters
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.errors import OvenbirdError
@@ -26,14 +28,16 @@ from ovenbird.model.reports.raft_status import RaftStatus
 from ovenbird.ovsdb import Client, DeadlineExceeded, OvsdbError, Transaction, TransactionError, probe_server
 from ovenbird.plan.raft.bootstrap import PeerResponse
 from ovenbird.plan.raft.peer_reports import INCONSISTENT, Reports, predecessors
-from ovenbird.plan.raft.recovery import DatabaseCopies, MemberCopy
+from ovenbird.plan.raft.recovery import DatabaseCopies, MemberCopy, is_conclusive
 from ovenbird.process.atomic_file import write_atomically
-from ovenbird.process.command import run
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec
+from ovenbird.process.daemons.database_files import make_cluster_file
+from ovenbird.process.progress import database_workers, idle_timeout
 from ovenbird.process.system.keys import tls_of
 
 PROBE_S = 2.0
+SETTLED_S = 10.0
 WRITE_S = 5.0
 CHECK_INTERVAL_S = 1.0
 INHERIT_INTERVAL_S = 5.0
@@ -64,6 +68,19 @@ async def survey(cluster: Cluster) -> tuple[DatabaseCopies, ...]:
         members = await asyncio.gather(*(ask(database, host) for host in cluster.centrals))
         found.append(DatabaseCopies(database, tuple(members)))
     return tuple(found)
+
+
+async def settled_survey(
+    cluster: Cluster, host: str, gone: Collection[str], layout: Layout
+) -> tuple[DatabaseCopies, ...]:
+    """Repeat the survey while an election may still succeed, or this host's servers load their files."""
+    found = await survey(cluster)
+    with suppress(TimeoutError):
+        async with idle_timeout(SETTLED_S, database_workers(layout)):
+            while not is_conclusive(host, gone, found):
+                await asyncio.sleep(CHECK_INTERVAL_S / 2)
+                found = await survey(cluster)
+    return found
 
 
 async def with_consistency(cluster: Cluster, layout: Layout, copies: DatabaseCopies) -> DatabaseCopies:
@@ -108,7 +125,31 @@ def request_recovery(layout: Layout, copies: DatabaseCopies, host: str) -> None:
 
     If the old cluster still has quorum, the request contains the server ID of this host's member.
     """
+    layout.recovery_failure(copies.database).unlink(missing_ok=True)
     write_atomically(layout.recovery_request(copies.database), "" if copies.is_lost else copies.member_on(host).sid)
+
+
+class NewCluster:
+    """The file of a single-member cluster that has the content of a member, and is to replace it."""
+
+    def __init__(self, cluster: Cluster, host: Host, database: Database, member: Path) -> None:
+        self._where, self._member = (cluster, host, database), member
+        self.file = member.with_suffix(".recovered")
+        self.end = 0
+        """The index of the member's last entry."""
+        self._built_from: object = None
+
+    async def update(self) -> None:
+        """Build the file, unless the member's log is as it was at the last call. Raises `CommandFailed`."""
+        log = await read_log(self._member)
+        if (position := (log.lineage, tuple(log.uncommitted))) != self._built_from:
+            await make_cluster_file(self.file, *self._where, await standalone_copy(self._member))
+            self._built_from, self.end = position, log.end
+
+    def close(self) -> None:
+        """Delete what has not been put in place."""
+        for file in (self.file, self._member.with_suffix(".copy")):
+            file.unlink(missing_ok=True)
 
 
 class Recovery:
@@ -169,7 +210,7 @@ class Recovery:
         peers = await asyncio.gather(*(probe_peer(self.cluster, host, self._database) for host in others))
         serving = {host.name: peer.cid for host, peer in zip(others, peers, strict=True) if peer.cid}
         try:
-            cid = (await run("ovsdb-tool", "db-cid", str(file))).strip() if serving else ""
+            cid = await header_value(file, "cluster_id") if serving else ""
         except OvenbirdError:  # it has not joined yet
             return False
         for host in (host for host in others if serving.get(host.name, cid) != cid):

@@ -23,6 +23,7 @@ from ovenbird.plan.raft.election_timer import client_inactivity_ms
 from ovenbird.process.atomic_file import move_into_place, read_or_empty, write_atomically
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
+from ovenbird.process.task_supervisor import run_apart
 from ovenbird.process.waiting import wait_event
 
 PERMISSION_USED = "bootstrap_permission.used"
@@ -124,13 +125,11 @@ class CentralTier:
 
     async def run_upkeep(self) -> None:
         """Consume the bootstrap permission, and maintain the election timers, listeners and northd's cluster state."""
-        async with asyncio.TaskGroup() as group:
-            for timer in self._timers:
-                group.create_task(timer.run())
-            for member in self.members.values():
-                group.create_task(ElectionHold(member, lambda: self._cluster, self._host).run())
-            group.create_task(self._maintain())
-            group.create_task(self.disks.run())
+        tasks = {"listeners": self._maintain, "disks": self.disks.run}
+        for (database, member), timer in zip(self.members.items(), self._timers, strict=True):
+            tasks[f"{database.short}-election-timer"] = timer.run
+            tasks[f"{database.short}-election-hold"] = ElectionHold(member, lambda: self._cluster, self._host).run
+        await run_apart(tasks)
 
     async def _maintain(self) -> None:
         while True:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from ovenbird.cli.shell.output import emit, output_option, say
-from ovenbird.process.waiting import attempts
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -16,7 +16,6 @@ if TYPE_CHECKING:
     from ovenbird.model.cluster import Database
     from ovenbird.model.layout import Layout
 
-SETTLED_S = 10.0
 DONE_S = 60.0
 POLL_S = 0.5
 
@@ -44,10 +43,10 @@ def recover(gone: tuple[str, ...], root: Path, node: str, output: str, *, incons
     from ovenbird.agent.identity import find_host, node_name
     from ovenbird.central.active_backup.promotion import force_local_promotion
     from ovenbird.central.clients import KnownClients
-    from ovenbird.central.raft.recovery import request_recovery, survey, with_consistency
+    from ovenbird.central.raft.recovery import request_recovery, settled_survey, with_consistency
     from ovenbird.model.cluster import Database
     from ovenbird.model.layout import Layout
-    from ovenbird.plan.raft.recovery import databases_to_recover, is_conclusive
+    from ovenbird.plan.raft.recovery import databases_to_recover
 
     layout = Layout(root)
     cluster = read_cluster_config(layout).cluster
@@ -56,15 +55,13 @@ def recover(gone: tuple[str, ...], root: Path, node: str, output: str, *, incons
         asyncio.run(force_local_promotion(host.name, gone, layout))
         databases = tuple(Database)
     else:
-        for _ in attempts(SETTLED_S, POLL_S):
-            if is_conclusive(host.name, gone, settled := asyncio.run(survey(cluster))):
-                break
+        settled = asyncio.run(settled_survey(cluster, host.name, gone, layout))
         seen = [asyncio.run(with_consistency(cluster, layout, each)) for each in settled]
         databases = databases_to_recover(host.name, gone, seen, inconsistent=inconsistent)
         for copies in seen:
             if copies.database in databases:
                 request_recovery(layout, copies, host.name)
-    _await_done(layout, databases, is_active_backup=cluster.is_active_backup)
+    asyncio.run(_await_done(layout, databases, is_active_backup=cluster.is_active_backup))
     result = {"host": host.name, "recovered": [database.short for database in databases], "without": sorted(gone)}
     emit(result, output, lambda: as_text(result, is_active_backup=cluster.is_active_backup))
     for client in () if cluster.is_active_backup else KnownClients(layout).current({}):
@@ -72,23 +69,32 @@ def recover(gone: tuple[str, ...], root: Path, node: str, output: str, *, incons
             say(f"warning: restart client {client.name}, then run `ovenbird client confirm {client.name}`")
 
 
-def _await_done(layout: Layout, databases: Sequence[Database], *, is_active_backup: bool) -> None:
+async def _await_done(layout: Layout, databases: Sequence[Database], *, is_active_backup: bool) -> None:
     """Wait until the recovered databases are served or, with active-backup, Pacemaker has promoted this host."""
     import asyncio
 
     from ovenbird.central.databases.probes import local_raft_statuses
-    from ovenbird.model.errors import Timeout
+    from ovenbird.model.errors import Down, Timeout
+    from ovenbird.process.atomic_file import read_or_empty
+    from ovenbird.process.progress import database_workers, idle_timeout
 
-    def is_left(database: Database) -> bool:
+    async def is_left(database: Database) -> bool:
         if is_active_backup:
             return not layout.databases_active.exists()
         if layout.recovery_request(database).exists():
             return True
-        status = asyncio.run(local_raft_statuses(layout)).get(database)
+        if error := read_or_empty(layout.recovery_failure(database)):
+            message = f"the new file of {database.short} cannot be built; the old one is unchanged"
+            hint = "free disk space or memory (`ovenbird docs sizing#large-databases`), then run this command again"
+            raise Down(message, code="not_recovered", subject=database.short, evidence=error, hint=hint)
+        status = (await local_raft_statuses(layout)).get(database)
         return status is None or not status.is_serving
 
-    for _ in attempts(DONE_S, POLL_S):
-        if not (left := [database.short for database in databases if is_left(database)]):
+    left = [database.short for database in databases]
+    with suppress(TimeoutError):
+        async with idle_timeout(DONE_S, database_workers(layout)):
+            while left := [database.short for database in databases if await is_left(database)]:
+                await asyncio.sleep(POLL_S)
             return
     raise Timeout(
         f"not recovered yet: {', '.join(left)}",

@@ -11,6 +11,7 @@ from typing import Any
 from ovenbird.cli.shell.output import say, visible
 from ovenbird.host.adoption import existing_ovn, take_over
 from ovenbird.install.host_network import future_bridges, is_userspace
+from ovenbird.install.join import known_cluster
 from ovenbird.install.this_host import ThisHost
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import Problem, UserError, preflight_error
@@ -128,7 +129,7 @@ def finish_adoption(layout: Layout, greet: Callable[[], Mapping[str, Any]] = dic
         return False
     is_first = layout.bootstrap_flag.exists()
     adopted_digest = greet().get("adopted")
-    asyncio.run(take_over.take_over(layout, is_first=is_first))
+    asyncio.run(take_over.take_over(layout, known_cluster(layout) if is_first else None))
     if is_first:
         say("changes to the existing OVN are no longer carried over; adopt every other host with `join --adopt`")
     elif adopted_digest and take_over.saved_digest(layout) not in ("", adopted_digest):

@@ -6,6 +6,8 @@ from pathlib import Path
 
 import click
 
+from ovenbird.process.waiting import progress_display
+
 UMASK = 0o022
 """Only root may write to the files of the agent and its daemons, whatever umask the agent inherits."""
 
@@ -57,6 +59,7 @@ def agent(cluster_file: Path | None, node: str, root: Path, verbose: bool) -> No
     config = read_cluster_config(layout, cluster_file)
     name = node_name(layout, node)
     find_host(config.cluster, name)
+    progress_display.set(None)
     start_logging(name, verbose=verbose)
     for warning in config.warnings:
         logging.getLogger(__name__).warning("cluster_file.warning", extra={"problem": warning.render()})

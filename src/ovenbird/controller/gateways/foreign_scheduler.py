@@ -101,7 +101,7 @@ class ForeignScheduler:
         if self.has_news:
             self._follow_ports(homes, observed.now_s)
         before, seen = dict(self.troubles), observed.gateways
-        shared = (seen.last, seen.drained, seen.dead, set(seen.healthy_since_s), format_partitions(observed.partitions))
+        shared = (seen.last, seen.drained, seen.obstacles, format_partitions(observed.partitions))
         by_port: tuple[Mapping[str, object], ...] = (observed.active_gateways, observed.unhealthy, homes)
         for each in self._lists.values():
             own = [[known.get(port.name) for known in by_port] for port in each.ports]

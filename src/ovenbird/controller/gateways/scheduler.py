@@ -200,8 +200,7 @@ class GatewayScheduler:
             or (self._recovered and not observed.has_waiting_moves)
         ):
             return self.update(state, observed)
-        same_health = seen.gateways.healthy_since_s.keys() == observed.gateways.healthy_since_s.keys()
-        if same_health and seen.gateways.dead == observed.gateways.dead:
+        if seen.gateways.obstacles == observed.gateways.obstacles:
             names = self._unsettled | {
                 name for name, active in observed.active_gateways.items() if seen.active_gateways.get(name) != active
             }

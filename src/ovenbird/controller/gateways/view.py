@@ -17,7 +17,7 @@ from ovenbird.controller.store.records import GatewayChangeRecord, NodeRecord
 from ovenbird.controller.store.store import Store
 from ovenbird.model.cluster import Role
 from ovenbird.model.replies import ActiveSince
-from ovenbird.model.reports.facts import NO_FACTS, DaemonReport
+from ovenbird.model.reports.facts import CONNECTED, NO_FACTS, DaemonReport
 from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S, is_reporting, is_silent
 from ovenbird.model.reports.sections import CpuPressureReport
 from ovenbird.plan.backups.sb_seed import RESTORED_KEY
@@ -26,6 +26,7 @@ from ovenbird.plan.gateways.bfd import BfdEndpoint, bfd_timers, dead_peers
 from ovenbird.plan.gateways.failback import Gateways, RouterState
 from ovenbird.plan.gateways.foreign_lists import ForeignPort
 from ovenbird.plan.gateways.foreign_states import gateway_physnets, router_state
+from ovenbird.plan.gateways.health import is_impaired
 from ovenbird.plan.gateways.partition import seen_by
 from ovenbird.plan.gateways.readiness import GatewayFacts, Readiness, ReadinessWatch
 from ovenbird.plan.objects.gateway_ports import GatewayPort, gateway_ports_of
@@ -83,8 +84,23 @@ class GatewayView:
             weights={host.name: host.weight for host in self._store.cluster.hosts if host.weight != 1},
             lost=self._watch.lost(now_s),
             awaited=frozenset(restored - self._sb.chassis_private().keys()),
+            stalled=self.stalled_senders(),
+            impaired=frozenset(name for name in self.names if name in nodes and is_impaired(nodes[name].facts.fitness)),
         )
         return known, now_s
+
+    def stalled_senders(self) -> dict[str, frozenset[str]]:
+        """Return, by gateway port, the senders that report an ovn-controller that is silent, down or without SB."""
+        nodes = self._store.state.nodes
+        silent = (name for name, node in nodes.items() if node.facts.controller not in (None, CONNECTED))
+        # A switch without flows sends nothing.
+        hosts = {name for name in silent if self.has_heartbeat(name) and nodes[name].facts.held is False}
+        if not (hosts and self._sb.synced):
+            return {}
+        groups = {port.name: port.name for port in self._ports()}
+        groups |= {name: port.gateways.sb_name for name, port in self.foreign.tracked().items()}
+        senders = self._sb.senders_by_group(set(groups.values()))
+        return {port: found for port, group in groups.items() if (found := senders.get(group, frozenset()) & hosts)}
 
     def hosts(self, placed: Placement = NO_PLACEMENT) -> tuple[partition.Host, ...]:
         """Return the state of every chassis, including its BFD view of the others."""

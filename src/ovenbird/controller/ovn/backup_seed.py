@@ -9,8 +9,11 @@ with the connection, so an interrupted restore cannot leave ovn-northd inactive.
 from __future__ import annotations
 
 import asyncio
+import logging
+import time
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 from typing import Any, Self
 
 from ovenbird.controller.ovn.nb_watch import NbWatch
@@ -26,23 +29,31 @@ from ovenbird.plan.backups.sb_seed import (
     PRESENT_COLUMNS,
     RESTORED_KEY,
     SEEDED_COLUMNS,
+    Tables,
     recreated_rows,
     seed_rows,
     still_missing,
     wrong_keys,
 )
 from ovenbird.plan.transfer.nb_batches import BATCH_ROWS
+from ovenbird.process.progress import SHOW_EVERY_S, show_progress
 from ovenbird.process.system.keys import tls_of
 
 NORTHD_LOCK = "ovn_northd"
 CONNECT_S = 5.0
-WRITE_S = 60.0
-NB_S = 45.0
-"""How long ovn-northd stays locked out after the restore. It includes the election of a controller."""
+WRITE_S = 300.0
+POLL_S = 0.2
+MAX_CORRECTIONS = 3
+RESPONSE_S = 45.0
+NB_S = 1800.0
+"""How long ovn-northd stays locked out if no controller writes the restored objects."""
+KEYS_NOT_RESTORED = "restore.keys_not_restored"
 _COMMENT = "ovenbird: tunnel keys and bindings of a backup"
 KEYS_CONSEQUENCE = "traffic between surviving hosts stops until all of them use the new databases"
 
 WireRows = Mapping[str, Sequence[Mapping[str, Any]]]
+_finishing: set[asyncio.Task[str]] = set()
+_log = logging.getLogger(__name__)
 
 
 @asynccontextmanager
@@ -68,12 +79,29 @@ async def seeded(store: Store, nb: NbWatch, sb: SbWatch, backup: WireRows) -> As
             await stack.aclose()
         yield warnings
         if is_seeded:
-            revision = store.revision
-            try:
-                await nb.changing.wait_for(lambda: nb.synced and nb.last_control.revision >= revision, timeout_s=NB_S)
-            except TimeoutError:
-                message = f"the tunnel keys were not restored: no controller wrote to NB within {NB_S:g} s"
-                warnings.append(Problem(message=message, hint=KEYS_CONSEQUENCE))
+            # This may take longer than the request, so it continues after the response.
+            finishing = asyncio.create_task(_finish(stack.pop_all(), seeder, nb, store.revision))
+            _finishing.add(finishing)
+            finishing.add_done_callback(_finishing.discard)
+            await asyncio.wait([finishing], timeout=RESPONSE_S)
+            if not finishing.done():
+                message = "the objects are restored, but OVN is still processing them"
+                warnings.append(Problem(message=message, hint="run `ovenbird wait` before surviving hosts join"))
+            elif why := finishing.result():
+                warnings.append(Problem(message=f"the tunnel keys were not restored: {why}", hint=KEYS_CONSEQUENCE))
+
+
+async def _finish(stack: AsyncExitStack, seeder: Seeder, nb: NbWatch, revision: int) -> str:
+    """Keep ovn-northd locked out until NB has a revision, then hand SB over. Return why that failed, or ""."""
+    async with stack:
+        try:
+            await nb.changing.wait_for(lambda: nb.synced and nb.last_control.revision >= revision, timeout_s=NB_S)
+            await seeder.hand_over()
+        except (TimeoutError, OvsdbError) as error:
+            why = str(error) or f"no controller wrote to NB within {NB_S:g} s"
+            _log.warning(KEYS_NOT_RESTORED, extra={"error": why})
+            return why
+    return ""
 
 
 def has_network_objects(store: Store) -> bool:
@@ -90,11 +118,17 @@ class Seeder:
         self._rows: dict[str, dict[str, Row]] = {}
         self._seeded_in: object = None
         """The session that has held the lock ever since SB had all rows."""
-        self._taken = 0
+        self._taken = self._corrections = 0
+        self._own: set[str] = set()
+        """The UUIDs of the rows that this restore has inserted."""
+        self._northbound = partial(
+            Client, Database.NB.value, cluster.remotes(Database.NB), tls=tls_of(cluster), probe_interval_ms=0
+        )
         self._addresses = {host.chassis_name: host.address for host in cluster.hosts if host.is_chassis}
         remotes = cluster.central_remotes(Database.SB)
         # Probing is off, because the server does not respond while it processes a large transaction.
         self._client = Client(Database.SB.value, remotes, tls=tls_of(cluster), probe_interval_ms=0)
+        self._lock = self._client.lock(NORTHD_LOCK, timeout_s=WRITE_S)
 
     async def __aenter__(self) -> Self:
         await self._client.__aenter__()
@@ -118,16 +152,17 @@ class Seeder:
             # Before the lock, so as not to disturb a working ovn-northd.
             await client.transact(query, timeout_s=WRITE_S)
         self._rows = self._rows or await asyncio.to_thread(_decoded, client.schema, self._backup)
-        await client.lock(NORTHD_LOCK).steal()
+        await self._lock.steal()
         present = await self._present(query)
         if self._corrects_keys:
-            present = await self._correct(present)
+            present = await self._correct(self._rows, present)
         registered = {row["name"]: uuid for uuid, row in present["Chassis"].items()}
         seeded = {row["name"] for row in present["Chassis"].values() if RESTORED_KEY in row["external_ids"]}
         missing, taken = still_missing(self._rows, present)
         txn = Transaction(_COMMENT)
         for table, uuid, row in seed_rows(missing, self._addresses, registered, seeded):
             txn.insert(table, row, uuid=uuid)
+            self._own.add(uuid)
             if len(txn) >= BATCH_ROWS and table != "Encap":  # the server would delete it without its chassis
                 await client.transact(txn, timeout_s=WRITE_S)
                 txn = Transaction(_COMMENT)
@@ -135,13 +170,53 @@ class Seeder:
         self._seeded_in, self._taken = session, taken
         return taken
 
-    async def _correct(self, present: dict[str, dict[str, Row]]) -> dict[str, dict[str, Row]]:
-        """Undo what ovn-northd did after an interrupted restore, and return the rows that are present then."""
-        if recreated := list(recreated_rows(self._rows, present)):
+    async def hand_over(self) -> None:
+        """Let ovn-northd process NB, which must be complete, and restore the rows that it has deleted meanwhile.
+
+        An inactive instance does not show how much of NB it has received, so only the result can tell. Raises
+        OvsdbError.
+        """
+        while True:
+            await self._client.wait_connected(timeout_s=WRITE_S)
+            await self._lock.release()
+            await self._await_northd()
+            present = await self._present(Transaction())
+            own = {table: {uuid: rows[uuid] for uuid in rows.keys() & self._own} for table, rows in self._rows.items()}
+            if self._corrections >= MAX_CORRECTIONS or not [*recreated_rows(own, present), *wrong_keys(own, present)]:
+                return
+            self._corrections += 1
+            await self._lock.steal()
+            await self._correct(own, await self._present(Transaction()))
+            self._seeded_in = None
+            await self.seed()
+
+    async def _await_northd(self) -> None:
+        """Wait until SB follows from the current NB, for as long as an ovn-northd holds the lock."""
+        txn, query, lock = Transaction(_COMMENT), Transaction(), self._lock
+        txn.mutate("NB_Global", "nb_cfg", "+=", 1, where=[])
+        txn.select("NB_Global", columns=["nb_cfg"])
+        query.select("SB_Global", columns=["nb_cfg"])
+        async with self._northbound() as nb:
+            await nb.wait_connected(timeout_s=WRITE_S)
+            wanted = max((row["nb_cfg"] for row in (await nb.transact(txn, timeout_s=WRITE_S)).rows(1)), default=0)
+        shown_s = time.monotonic()
+        while all(row["nb_cfg"] < wanted for row in (await self._client.transact(query, timeout_s=WRITE_S)).rows(0)):
+            is_free = await lock.request()
+            await lock.release()
+            if is_free:  # an instance that connects later loads NB first
+                return
+            if time.monotonic() - shown_s >= SHOW_EVERY_S:
+                shown_s = time.monotonic()
+                show_progress("the rows are restored; waiting for ovn-northd to process them")
+            await asyncio.sleep(POLL_S)
+
+    async def _correct(self, backup: Tables, present: dict[str, dict[str, Row]]) -> dict[str, dict[str, Row]]:
+        """Undo what ovn-northd did with an incomplete NB, and return the rows that are present then."""
+        if recreated := list(recreated_rows(backup, present)):
             for uuids in recreated:
                 await self._client.transact(_deletion(self._client.schema, uuids), timeout_s=WRITE_S)
             present = await self._present(Transaction())  # their keys are free now
-        if wrong := list(wrong_keys(self._rows, present)):
+        if wrong := list(wrong_keys(backup, present)):
             txn = Transaction(_COMMENT)
             for table, uuid, key in wrong:
                 txn.update(table, {"tunnel_key": key}, uuid=uuid)

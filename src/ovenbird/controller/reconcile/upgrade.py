@@ -8,6 +8,7 @@ rows of the Ovenbird database, and advances the hosts through the stages that re
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 
@@ -27,7 +28,8 @@ from ovenbird.process.daemons.schemas import packaged_schema, packaged_version
 
 CHECK_INTERVAL_S = 2.0
 WRITE_S = 5.0
-CONVERT_S = 60.0
+CONVERT_S = math.inf
+"""It grows with the data, and a second request would only repeat it. A lost connection ends the wait."""
 
 
 class Upgrade:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import socket
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -25,6 +26,7 @@ from ovenbird.process.command import run
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec
 from ovenbird.process.daemons.schemas import write_snapshot
+from ovenbird.process.progress import idle_timeout, server_at
 
 OVN_DATABASES = (Database.NB, Database.SB)
 UNITS = ("ovn-central", "ovn-ovsdb-server-nb", "ovn-ovsdb-server-sb", "ovn-northd", "ovn-host", "ovn-controller")
@@ -57,14 +59,17 @@ async def inspect_ovn(layout: Layout) -> ExistingOvn:
 
 async def with_databases(found: ExistingOvn, layout: Layout) -> ExistingOvn:
     """Add the settings of NB and SB. Raises `Unavailable`."""
-    values, timers_ms = dict(found.values), [0]
+    values, timers_ms, probes_ms = dict(found.values), [0], list[int]()
     for database, tables in _OVN_TABLES.items():
         read = await _read(_remote(layout, database), database.value, tables)
         values |= {setting: value for setting, value in read.items() if setting.table in CENTRAL_TABLES}
+        probes_ms += (int(value) for setting, value in read.items() if setting.column == "inactivity_probe")
         with suppress(OvsdbError):  # a standalone server lacks the command
-            status = await daemon.appctl(_server(layout, database), "cluster/status", database.value)
+            status = await daemon.appctl_patiently(
+                _server(layout, database), "cluster/status", database.value, idle_s=READ_S
+            )
             timers_ms.append(parse_raft_status(status).election_timer_ms)
-    return replace(found, values=values, election_timer_ms=max(timers_ms))
+    return replace(found, values=values, election_timer_ms=max(timers_ms), probes_ms=tuple(probes_ms))
 
 
 async def _read(remote: str, database: str, tables: Sequence[str]) -> dict[Setting, str]:
@@ -72,8 +77,9 @@ async def _read(remote: str, database: str, tables: Sequence[str]) -> dict[Setti
         async with (
             Client(database, [remote], leader_only=False) as client,
             Replica(client, dict.fromkeys(tables)) as rows,
+            idle_timeout(READ_S, server_at(remote)),
         ):
-            await rows.ready(timeout_s=READ_S)
+            await rows.ready(timeout_s=math.inf)
             return flattened({table: rows.table(table) for table in tables})
     except (OvsdbError, TimeoutError) as error:
         hint = "start its server, or delete the socket if that server is no longer used"
@@ -93,8 +99,9 @@ async def _flows_of_secure_bridges(layout: Layout, found: ExistingOvn) -> Mappin
 async def why_stale(layout: Layout, database: Database) -> str:
     """Return why this host's server may not have the current content of a database; "" if it has."""
     try:
-        rows = await probe_server(_remote(layout, database), timeout_s=READ_S)
-        state = await daemon.appctl(_server(layout, database), "ovsdb-server/sync-status")
+        state = await daemon.appctl_patiently(_server(layout, database), "ovsdb-server/sync-status", idle_s=READ_S)
+        async with idle_timeout(READ_S, _server(layout, database).pids):
+            rows = await probe_server(_remote(layout, database), timeout_s=math.inf)
     except (OvsdbError, OSError) as error:
         return f"its server does not respond: {error}"
     if not any(row.name == database.value and row.connected for row in rows):

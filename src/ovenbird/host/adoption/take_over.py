@@ -10,6 +10,7 @@ import asyncio
 import json
 import os
 import shlex
+import shutil
 import time
 from pathlib import Path
 from typing import Any
@@ -18,14 +19,16 @@ from ovenbird.host.adoption import existing_ovn
 from ovenbird.host.adoption.existing_ovn import OVN_DATABASES
 from ovenbird.host.host_network import networkd
 from ovenbird.host.wire.openflow import ANY_OPENFLOW
-from ovenbird.model.cluster import Database
+from ovenbird.model.cluster import Cluster, Database
+from ovenbird.model.errors import Down, OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.plan.adoption.inventory import DIGEST_KEY, Subject, to_apply, to_restore, writes
 from ovenbird.plan.adoption.ovsdb_settings import FLOWS, ROOT, Setting, vsctl_commands
 from ovenbird.plan.adoption.settings import content_digest
 from ovenbird.plan.chassis.switch import FLOWS_KEPT_MS, KEEP_FLOWS
-from ovenbird.process.atomic_file import EXECUTABLE, move_into_place, rename, sync, write_atomically
+from ovenbird.process.atomic_file import EXECUTABLE, rename, sync, write_atomically
 from ovenbird.process.command import run
+from ovenbird.process.daemons.database_files import make_cluster_file
 
 ROLLBACK = "rollback"
 _PENDING, _STOPPING = "pending", "stopping\n"
@@ -61,7 +64,8 @@ async def back_up(subject: Subject, layout: Layout) -> None:
     layout.bootstrap_flag.unlink(missing_ok=True)  # of an interrupted `init`; this may be a `join`
     if subject.host.is_chassis:
         await existing_ovn.save_switch(layout, directory / "conf.db")
-    await _save_databases(layout)
+    for database in OVN_DATABASES:
+        await _save_if_current(layout, database)
     write_atomically(directory / _CHANGES, json.dumps(_changes(subject)))
     script = _rollback(subject, layout, await existing_ovn.active_units())
     write_atomically(directory / ROLLBACK, script, mode=EXECUTABLE)
@@ -84,27 +88,34 @@ def _changes(subject: Subject) -> dict[str, list[Any]]:
 def saved_digest(layout: Layout) -> str:
     """Return the digest of the NB content that was saved on this host; "" if none was."""
     file = _saved(layout, Database.NB)
-    return content_digest(file.read_text("utf-8")) if file.exists() else ""
+    return content_digest(file.read_text("utf-8", "replace")) if file.exists() else ""
 
 
-async def take_over(layout: Layout, *, is_first: bool) -> None:
-    """Stop the existing OVN, and archive its database files. The first host's copies become the cluster's content."""
+async def take_over(layout: Layout, new: Cluster | None) -> None:
+    """Stop the existing OVN, and archive its database files.
+
+    On the first host of a `new` cluster, their content becomes the cluster's. Those files are built first.
+    """
     pending, planned = layout.adoption / _PENDING, layout.adoption / _CHANGES
     changes = json.loads(planned.read_text("utf-8")) if planned.exists() else {}  # earlier versions wrote none
     files = [layout.database_file(database) for database in OVN_DATABASES]
-    if pending.read_text("utf-8") != _STOPPING and not any(_archived(file).exists() for file in files):
-        await _save_databases(layout)  # again, to miss as few changes as possible
+    is_running = pending.read_text("utf-8") != _STOPPING and not any(_archived(file).exists() for file in files)
+    for database in reversed(OVN_DATABASES):  # SB takes longest, and no change of NB should be missed meanwhile
+        if is_running:
+            await _save_if_current(layout, database)
+        if new is not None:
+            await _build(layout, new, database, changes.get(database.short, []), is_running=is_running)
     write_atomically(pending, _STOPPING)
     # From now on a reboot must not start the distribution's units, which would create empty databases.
     write_atomically(layout.managed_flag, "")
     await existing_ovn.stop_ovn(layout)
-    for database, file in zip(OVN_DATABASES, files, strict=True):
+    for file in files:
         if _archived(file).exists():
             _move_aside(file)
         elif file.exists():
             rename(file, _archived(file))
-        if is_first:
-            await _seed(layout, database, changes.get(database.short, []))
+        if new is not None:
+            rename(_built(file), file)
     if commands := changes.get("switch"):
         await run(*_vsctl(layout), *(word for command in commands for word in ("--", *command)), timeout_s=_VSCTL_S + 5)
         sync(layout.conf_db)  # ovsdb-server does not
@@ -121,27 +132,46 @@ def _move_aside(path: Path) -> None:
         rename(path, path.with_name(f"{path.name}-{time.strftime('%Y%m%d-%H%M%S')}"))
 
 
-async def _save_databases(layout: Layout) -> None:
-    """Save those that are current. The last members of a Raft cluster have no quorum, but their files are archived."""
-    for database in OVN_DATABASES:
-        if not await existing_ovn.why_stale(layout, database):
-            await existing_ovn.save(layout, database, _saved(layout, database))
+async def _save_if_current(layout: Layout, database: Database) -> None:
+    """Save a database. The last members of a Raft cluster have no quorum, but their files are archived."""
+    if not await existing_ovn.why_stale(layout, database):
+        await existing_ovn.save(layout, database, _saved(layout, database))
 
 
-async def _seed(layout: Layout, database: Database, operations: list[Any]) -> None:
-    seed = layout.initial_content(database)
-    unfinished = seed.with_suffix(".unfinished")
-    unfinished.touch(mode=0o600)
-    unfinished.write_bytes(_saved(layout, database).read_bytes())
+async def _build(
+    layout: Layout, cluster: Cluster, database: Database, operations: list[Any], *, is_running: bool
+) -> None:
+    """Build a database's new file beside the existing one. Raises `Down`."""
     if database is Database.NB:
         mutations = [
             ["external_ids", "delete", ["set", [DIGEST_KEY]]],
             ["external_ids", "insert", ["map", [[DIGEST_KEY, saved_digest(layout)]]]],
         ]
         operations = [*operations, {"op": "mutate", "table": "NB_Global", "where": [], "mutations": mutations}]
-    transaction = json.dumps([database.value, *operations])
-    await run("ovsdb-tool", "transact", str(unfinished), transaction, timeout_s=existing_ovn.SNAPSHOT_S)
-    await asyncio.to_thread(move_into_place, unfinished, seed)
+    content, transaction = layout.adoption / "content.unfinished", json.dumps([database.value, *operations])
+    try:
+        await asyncio.to_thread(shutil.copy, _saved(layout, database), content)
+        if operations:
+            await run("ovsdb-tool", "transact", str(content), transaction)
+        await make_cluster_file(_built(layout.database_file(database)), cluster, cluster.hosts[0], database, content)
+    except (OvenbirdError, OSError) as error:
+        state = "still running" if is_running else "stopped"
+        raise Down(
+            f"the new file of {database.short} cannot be built; the existing OVN is {state}",
+            code="not_adopted",
+            subject=database.short,
+            evidence=str(error),
+            hint=(
+                "free disk space or memory (`ovenbird docs sizing#large-databases`) and repeat the command, or run "
+                f"{layout.adoption / ROLLBACK}"
+            ),
+        ) from error
+    finally:
+        content.unlink(missing_ok=True)
+
+
+def _built(file: Path) -> Path:
+    return file.with_suffix(".adopted")
 
 
 def _saved(layout: Layout, database: Database) -> Path:
@@ -157,6 +187,7 @@ def _rollback(subject: Subject, layout: Layout, units: list[str]) -> str:
     aside = f'{shlex.quote(str(layout.adoption))}/"rolled-back-$now"'
     state = [layout.cached_cluster_file, layout.bootstrap_flag, layout.keys, layout.database_file(Database.OVENBIRD)]
     state += [layout.southbound_cluster, *map(layout.northd_cluster, OVN_DATABASES)]
+    state += (_built(layout.database_file(database)) for database in OVN_DATABASES)
     lines = [
         "#!/bin/sh",
         "# Returns this host to the OVN that ran before `--adopt`. See `ovenbird docs adopt#rollback`.",

@@ -24,6 +24,8 @@ from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.daemons import cpu_priority, daemon, unit
 from ovenbird.process.daemons.daemon import DaemonSpec
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
+from ovenbird.process.task_supervisor import supervise_task
+from ovenbird.process.tasks import first_of
 
 _log = logging.getLogger(__name__)
 
@@ -111,7 +113,8 @@ class Bird:
         self._config = configuration(bgp, host.address, cluster.bfd, log, use_syslog=unit.are_enabled())
         self._file = layout.bird_run / "bird.conf"
         self._control = layout.bird_run / "bird.ctl"
-        self._kept = DaemonSupervisor(_spec(layout), before_start=self._prepare, on_up=self._configure)
+        self.spec = _spec(layout)
+        self._kept = DaemonSupervisor(self.spec, before_start=self._prepare, on_up=self._configure)
         self._began_s = time.monotonic()
         self._was_up = False
         self._has_answered = False
@@ -134,9 +137,7 @@ class Bird:
 
     async def run(self) -> None:
         """Keep BIRD running and monitor its sessions, until cancelled."""
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self._kept.run())
-            group.create_task(self._watch())
+        await first_of(self._kept.run(), supervise_task("bird-sessions", self._watch))
 
     async def _write(self) -> None:
         group = grp.getgrnam(USER).gr_gid if _has_user() else -1

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import os
 import time
 from collections.abc import Iterator, Mapping
@@ -41,6 +42,7 @@ from ovenbird.host.switch.link import (
 from ovenbird.host.switch.rebuilt import has_sb_global
 from ovenbird.host.switch.underlay import announce_address, interfaces_with_address
 from ovenbird.model.cluster import INTEGRATION_BRIDGE, Cluster, Database, Host, Role
+from ovenbird.model.errors import Timeout
 from ovenbird.model.layout import Layout
 from ovenbird.model.lenient_json import NOT_KNOWN
 from ovenbird.model.reports.facts import BfdReport
@@ -61,10 +63,12 @@ from ovenbird.process.command import run
 from ovenbird.process.daemons import cpu_priority, daemon
 from ovenbird.process.daemons.daemon import DaemonSpec, Running
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
+from ovenbird.process.progress import idle_timeout
 from ovenbird.process.system.keys import tls_of
 from ovenbird.process.system.reserve import Reserve
 from ovenbird.process.system.ruleset import RulesetMonitor
-from ovenbird.process.tasks import first_of, run_together, task_health
+from ovenbird.process.task_supervisor import supervise_task
+from ovenbird.process.tasks import first_of, task_health
 
 SWITCH_SET = "switch.set"
 SWITCH_REPAIRED = "switch.repaired"
@@ -217,7 +221,7 @@ class Chassis:
 
     async def run_database(self) -> None:
         """Keep the ovsdb-server for conf.db running, and able to write on a full disk."""
-        await run_together(self._database.run, self._keep_reserve)
+        await first_of(self._database.run(), supervise_task("conf-db-reserve", self._keep_reserve))
 
     async def _keep_reserve(self) -> None:
         """Reserve blocks for conf.db. A failover without SB changes `ovn-remote` in it."""
@@ -370,12 +374,20 @@ class Chassis:
                 if not requested:
                     _log.warning(SWITCH_REPAIRED, extra={"what": describe_steps(steps, view)})
                 if self.settled.is_set() and any(isinstance(step, AddBridge | SetBridge) for step in steps):
-                    await replica.wait_until(is_settled, timeout_s=SETTLE_TIMEOUT_S)
+                    await self._await_settled(replica)
                     await self._set_links_up()
             self._configured.set()
             await self._changed.wait()
             if steps and not self._requested and self.settled.is_set():
                 await asyncio.sleep(REPAIR_PAUSE_S)
+
+    async def _await_settled(self, replica: Replica) -> None:
+        """Wait until ovs-vswitchd has applied its configuration, which takes longer with more ports."""
+        try:
+            async with idle_timeout(SETTLE_TIMEOUT_S, self.vswitchd_spec.pids):
+                await replica.wait_until(is_settled, timeout_s=math.inf)
+        except TimeoutError:
+            raise Timeout("ovs-vswitchd has not applied its configuration", subject=self._host.name) from None
 
     def _other_hosts(self) -> list[Host]:
         return [host for host in self.cluster.hosts if host.name != self._host.name]
@@ -399,7 +411,7 @@ class Chassis:
         running = daemon.find(self.vswitchd_spec)
         if self._released not in (None, running):  # its monitor process has restarted it
             self._expect_flows(are_there=False)
-        await self.replica.wait_until(is_settled, timeout_s=SETTLE_TIMEOUT_S)
+        await self._await_settled(self.replica)
         if self.datapath is Datapath.NETDEV:
             await accept_small_fragments(self.vswitchd_spec)
         if self._gate.is_serving(running):

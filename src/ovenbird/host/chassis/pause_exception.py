@@ -13,7 +13,7 @@ from ovenbird.model.reports.facts import CheckResult, State
 from ovenbird.process.agent_state import POLL_S, repair_pause
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec
-from ovenbird.process.daemons.hang_detector import HangDetector
+from ovenbird.process.daemons.hang_detector import detector_of
 
 PAUSE_SUSPENDED = "agent.pause_suspended"
 IDLE_POLL_S = 1.0
@@ -28,7 +28,7 @@ async def suspend_pause_without_switch(
 
     `database` is the server of conf.db if the switch needs it: the userspace datapath forwards nothing without it.
     """
-    detector = HangDetector(vswitchd)
+    detector = detector_of(vswitchd)
 
     async def check() -> tuple[str, CheckResult]:
         if database is not None and daemon.find(database) is None:
@@ -45,7 +45,6 @@ async def suspend_pause_without_switch(
                 _log.warning(PAUSE_SUSPENDED, extra={"daemon": name, "evidence": finding.evidence})
                 repair_pause.is_suspended = True
                 while (await check())[1].state is not State.OK or is_starting():
-                    detector.kill_if_hung()
                     await asyncio.sleep(POLL_S)
                 repair_pause.is_suspended = False
             await asyncio.sleep(POLL_S)

@@ -7,6 +7,7 @@ assigns it an address, it is an ordinary interface, and filtering it is the oper
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address
@@ -73,7 +74,7 @@ def _has_address(interface: str, own: IPv4Address | IPv6Address) -> bool:
     if first_address(interface):
         return True
     with suppress(OSError):
-        for line in IF_INET6.read_text(encoding="ascii").splitlines():
+        for line in os.fsdecode(IF_INET6.read_bytes()).splitlines():
             address, _, _, scope, flags, name = line.split()
             is_given = (scope == _GLOBAL and int(flags, 16) & _PERMANENT) or address == own.packed.hex()
             if name == interface and is_given:

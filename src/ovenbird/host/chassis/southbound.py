@@ -18,7 +18,6 @@ import time
 from collections.abc import Callable, Collection
 from dataclasses import replace
 
-from ovenbird.host.switch.pause import RECOMPUTE
 from ovenbird.host.switch.rebuilt import RebuiltSouthbound
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.errors import OvenbirdError
@@ -26,13 +25,17 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import SouthboundReport
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
 from ovenbird.plan.chassis.southbound_path import Path, SouthboundState, Step, next_step, works_alone
+from ovenbird.plan.repairs import policy
 from ovenbird.process.atomic_file import copy_atomically, read_or_empty, rename, write_atomically
 from ovenbird.process.command import run
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec
+from ovenbird.process.daemons.repairs import repairs
 from ovenbird.process.daemons.schemas import write_snapshot
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
+from ovenbird.process.progress import idle_timeout
 from ovenbird.process.system.keys import tls_of, tls_options
+from ovenbird.process.task_supervisor import supervise_task
 from ovenbird.process.waiting import wait_event
 
 COPY_TAKEN = "southbound.copy_taken"
@@ -208,11 +211,14 @@ class Southbound:
                 if self._path is Path.COPY:
                     self._copy_task = group.create_task(self._copy.run())
             stack.push_async_callback(self._restore_peer)
-            while True:
-                self._woken.clear()
-                async with self._stepping:
-                    await self._step(group, members)
-                await wait_event(self._woken, IDLE_POLL_S if self._had_members and not self._is_gateway else POLL_S)
+            await supervise_task("southbound-path", lambda: self._choose_path(group, members))
+
+    async def _choose_path(self, group: asyncio.TaskGroup, members: Client) -> None:
+        while True:
+            self._woken.clear()
+            async with self._stepping:
+                await self._step(group, members)
+            await wait_event(self._woken, IDLE_POLL_S if self._had_members and not self._is_gateway else POLL_S)
 
     async def _restore_peer(self) -> None:
         """Leave no modified copy behind: without the agent, nothing would notice that the peer has returned."""
@@ -233,7 +239,7 @@ class Southbound:
         """Return whether the relay holds SB. `Client` cannot tell: it refuses a relay that has lost its source."""
         query = ("ovsdb-client", "--no-leader-only", "query", self._relay_remote, SB_GLOBAL_QUERY)
         try:
-            answer = await run(*query, timeout_s=COPY_TIMEOUT_S)
+            answer = await run(*query, timeout_s=COPY_TIMEOUT_S, server=self._relay.spec.pids)
         except OvenbirdError:
             return False
         return "nb_cfg" in answer
@@ -321,7 +327,7 @@ class Southbound:
     async def _serve_copy(self, group: asyncio.TaskGroup) -> None:
         if self._copy_task is None:
             self._copy_task = group.create_task(self._copy.run())
-        async with asyncio.timeout(COPY_TIMEOUT_S):
+        async with idle_timeout(COPY_TIMEOUT_S, self._copy.spec.pids):
             await self._copy.up.wait()
         self._omitted = None
         await self._omit(self.failed_peer)
@@ -336,7 +342,7 @@ class Southbound:
         self._omitted = peer
         if is_changed and self._path is Path.COPY:  # ovn-controller 23.03 misses changes of a group's members
             with contextlib.suppress(OvsdbError, OSError):
-                await daemon.appctl(self._controller, RECOMPUTE)
+                await repairs.make(policy.MISSED_CHANGES, self._controller)
 
     async def _leave_copy(self) -> None:
         """Point ovn-controller to the members, then stop the copy. ovn-controller repeats its writes there."""
@@ -379,7 +385,7 @@ class Southbound:
                 return False
             _log.warning(REBUILT, extra={"was": known, "cid": cid})
             if self._is_gateway:
-                await daemon.kill(self._relay.spec)
+                await repairs.make(policy.OTHER_CLUSTER, self._relay.spec)
             with contextlib.suppress(OvsdbError, OSError):
                 await daemon.appctl(self._controller, "sb-cluster-state-reset")
         write_atomically(file, f"{cid}\n")

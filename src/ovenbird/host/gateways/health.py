@@ -1,8 +1,7 @@
 """Runs a gateway's health checks for failures that tunnel BFD cannot detect: uplinks, next hops and hung daemons.
 
 Results go into the host report immediately, and the active controller decides whether to move routers
-(`plan.gateways.health`). The only local action is to kill a hung ovn-controller so that its supervisor restarts it.
-Otherwise its flows would keep answering ARP for routers that are now active elsewhere.
+(`plan.gateways.health`).
 """
 
 from __future__ import annotations
@@ -27,7 +26,8 @@ from ovenbird.plan.gateways.health import BRIDGE, NEXT_HOP, OVN_CONTROLLER, OVS_
 from ovenbird.plan.gateways.hysteresis import NORMAL_INTERVAL_S
 from ovenbird.plan.gateways.next_hops import Hop, hops_to_probe
 from ovenbird.process.daemons import daemon
-from ovenbird.process.daemons.hang_detector import HangDetector
+from ovenbird.process.daemons.hang_detector import detector_of
+from ovenbird.process.daemons.repairs import repairs
 from ovenbird.process.tasks import task_health
 from ovenbird.process.waiting import async_attempts, wait_event
 
@@ -35,7 +35,6 @@ if TYPE_CHECKING:
     from ovenbird.host.bgp.bird import Bird
 
 HEALTH_CHANGED = "fitness.changed"
-CONTROLLER_KILLED = "fitness.hung_controller_ended"
 DAEMON_POLL_S = 0.5
 REPEATED_S = 30.0
 """An ovn-controller that hung twice within this time is reported as failed."""
@@ -59,8 +58,8 @@ class GatewayHealthChecks:
         self._chassis = chassis
         self._client = client
         self._daemons = {
-            OVS_VSWITCHD: HangDetector(chassis.vswitchd_spec),
-            OVN_CONTROLLER: HangDetector(chassis.controller_spec),
+            OVS_VSWITCHD: detector_of(chassis.vswitchd_spec),
+            OVN_CONTROLLER: detector_of(chassis.controller_spec),
         }
         self._next_hops = {physnet: NextHops(host.bridge(physnet)) for physnet in host.uplinks}
         self._found: dict[tuple[str, str], CheckResult] = {}
@@ -69,8 +68,6 @@ class GatewayHealthChecks:
         """Physical network -> measurement -> the next hop that it probes."""
         self._macs: dict[str, str] = {}
         """Measurement -> the next hop's MAC address, as last reported."""
-        self._killed_s: list[float] = []
-        """When a hung ovn-controller was killed (monotonic)."""
         self._vswitchd_alive_s = 0.0
         """When the last request that ovs-vswitchd answered was sent (monotonic)."""
         self._probe_missed = asyncio.Event()
@@ -104,11 +101,6 @@ class GatewayHealthChecks:
             for name, hop in hops.items()
             if hop.is_upstream and ":" not in hop.address
         ]
-
-    @property
-    def hangs(self) -> bool:
-        """Whether ovn-controller is known not to respond, so that querying it would only waste time."""
-        return self._found.get(("", OVN_CONTROLLER), CheckResult(State.OK)).state is not State.OK
 
     @property
     def controller_is_bad(self) -> bool:
@@ -213,9 +205,6 @@ class GatewayHealthChecks:
             with task_health.step(f"the check of {name}"):
                 finding = await working.check()
             if name == OVN_CONTROLLER:
-                if finding.state is State.BAD and working.kill_if_hung():
-                    self._killed_s = [*self._killed_s[-9:], time.monotonic()]
-                    _log.warning(CONTROLLER_KILLED, extra={"evidence": finding.evidence})
                 finding = self._fail_if_repeated(finding)
             self._note("", name, finding)
             await asyncio.sleep(DAEMON_POLL_S)
@@ -228,9 +217,10 @@ class GatewayHealthChecks:
             self._note("", OVN_CONTROLLER, STARTING)
 
     def _fail_if_repeated(self, finding: CheckResult) -> CheckResult:
-        recent = [at_s for at_s in self._killed_s if time.monotonic() - at_s < REPEATED_S]
-        if finding.state is State.OK and len(recent) > 1:
-            return CheckResult(State.BAD, f"hung {len(recent)} times within {REPEATED_S:.0f} s")
+        spec = self._chassis.controller_spec
+        kills = repairs.attempts_since(spec.if_hung, spec, time.monotonic() - REPEATED_S)
+        if finding.state is State.OK and kills > 1:
+            return CheckResult(State.BAD, f"hung {kills} times within {REPEATED_S:.0f} s")
         return finding
 
 

@@ -17,13 +17,14 @@ import asyncio
 import logging
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound_rows import SouthboundRows
 from ovenbird.host.gateways.announcer import Announcer
-from ovenbird.host.switch.pause import RECOMPUTE
 from ovenbird.ovsdb import OvsdbError, Row
-from ovenbird.process.daemons import daemon
+from ovenbird.plan.repairs import policy
+from ovenbird.process.daemons.repairs import repairs
 
 LEFT = "recompute.left_group"
 UNCLAIMED = "recompute.unclaimed"
@@ -32,10 +33,6 @@ AFTER_S = (0.1, 0.5, 2.0)
 """Delays between recomputes after leaving a group. ovn-controller has its own SB connection and may learn of it later.
 """
 POLL_S = 0.5
-UNCLAIMED_S = 1.5
-"""A normal claim arrives within this time; OVN postpones repeated claims by half a second."""
-PAUSE_S = 10.0
-"""The interval between attempts to get a router claimed."""
 
 _log = logging.getLogger(__name__)
 
@@ -71,8 +68,9 @@ class Recompute:
             await self._has_left.wait()
             self._has_left.clear()
             for wait_s in AFTER_S:
-                await asyncio.sleep(wait_s)
-                await self._recompute(LEFT, {})
+                with suppress(OvsdbError, OSError):  # a new ovn-controller computes everything
+                    await repairs.recompute(self._chassis.controller_spec, wait_s)
+                    _log.info(LEFT)
 
     async def _watch_unclaimed(self) -> None:
         since_s: dict[str, float] = {}
@@ -82,18 +80,11 @@ class Recompute:
             unclaimed = self._rows.unclaimed()
             served = set(map(self._announcer.gateway_port, self._announcer.served)) if unclaimed else set()
             since_s = {port: since_s.get(port, now_s) for port in unclaimed & served}
-            if any(now_s - at_s >= UNCLAIMED_S for at_s in since_s.values()):
-                await self._recompute(UNCLAIMED, {"ports": len(since_s), "first": min(since_s)})
-                since_s.clear()
-                await asyncio.sleep(PAUSE_S)
+            lasted_s = now_s - min(since_s.values(), default=now_s)
+            with suppress(OvsdbError, OSError):
+                if since_s and await repairs.make(policy.UNCLAIMED, self._chassis.controller_spec, lasted_s):
+                    _log.info(UNCLAIMED, extra={"ports": len(since_s), "first": min(since_s)})
             await asyncio.sleep(POLL_S)
-
-    async def _recompute(self, why: str, fields: dict[str, object]) -> None:
-        try:
-            await daemon.appctl(self._chassis.controller_spec, RECOMPUTE)
-        except (OvsdbError, OSError) as error:
-            fields = {**fields, "error": str(error)}
-        _log.info(why, extra=fields)
 
 
 def groups_of(chassis: str, tables: Mapping[str, Mapping[str, Row]]) -> frozenset[str]:

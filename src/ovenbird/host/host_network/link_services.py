@@ -129,7 +129,7 @@ async def _save(interface: str, layout: Layout) -> None:
 async def _apply(interface: str, bridge: str, layout: Layout) -> None:
     scripts = sorted(_directory(interface, layout).glob("*.sh"))
     if scripts:
-        text = "".join(script.read_text(encoding="utf-8") for script in scripts)
+        text = "".join(script.read_text("utf-8", "replace") for script in scripts)
         await run("sh", "-e", "-s", bridge, stdin=f"{{\n{text}}} < /dev/null\n", timeout_s=SCRIPT_S)
 
 

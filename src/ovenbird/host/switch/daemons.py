@@ -9,6 +9,7 @@ from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.plan.chassis.switch import Datapath
+from ovenbird.plan.repairs import policy
 from ovenbird.process.command import run
 from ovenbird.process.daemons import cpu_priority
 from ovenbird.process.daemons import resources as allocator
@@ -55,13 +56,14 @@ def vswitchd(layout: Layout, datapath: Datapath) -> DaemonSpec:
     options = (USERSPACE_ONLY,) if datapath is Datapath.NETDEV else ()
     return DaemonSpec(
         name="ovs-vswitchd",
-        argv=("ovs-vswitchd", *options, layout.ovs_socket),
+        argv=("ovs-vswitchd", *options, layout.ovs_socket, "--mlockall"),
         pidfile=layout.ovs_run / "ovs-vswitchd.pid",
         control=str(layout.ovs_run / "ovs-vswitchd.{pid}.ctl"),
         log=layout.ovs_log / "ovs-vswitchd.log",
         env=_environment(layout),
         session_niceness=cpu_priority.SWITCH,
         realtime_threads=REALTIME_THREADS[datapath],
+        if_hung=policy.HUNG_SWITCH,
     )
 
 
@@ -80,6 +82,7 @@ def ovn_controller(cluster: Cluster, layout: Layout, host: Host | None = None) -
         env={**_environment(layout), **allocator.environment()},
         exit_command=("exit", "--restart"),
         session_niceness=cpu_priority.GATEWAY if is_gateway else cpu_priority.DAEMON,
+        if_hung=policy.HUNG_AND_BLOCKING if is_gateway else policy.HUNG,
     )
 
 

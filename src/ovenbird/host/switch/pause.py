@@ -18,19 +18,18 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
 from ovenbird.ovsdb import OvsdbError
+from ovenbird.plan.repairs import policy
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec
+from ovenbird.process.daemons.repairs import RECOMPUTE, repairs
 from ovenbird.process.waiting import async_attempts
 
 NOT_PAUSED = "controller.not_paused"
 NOT_RESUMED = "controller.not_resumed"
-RECOMPUTE = "inc-engine/recompute"
-"""The ovn-controller command for a full recompute."""
 PAUSE, RESUME, STATUS = "debug/pause", "debug/resume", "debug/status"
 WATCHDOG_S = 5
 """The watchdog resumes ovn-controller after this time, so the caller must be done by then."""
 PAUSE_TIMEOUT_S = 0.3
-RECOMPUTE_TIMEOUT_S = 30.0
 RETRY_S = 0.2
 RESUME_TIMEOUT_S = 2.0
 """How long to retry resuming an ovn-controller that does not respond."""
@@ -62,7 +61,7 @@ async def resume(controller: DaemonSpec) -> bool:
     async for _ in async_attempts(RESUME_TIMEOUT_S, RETRY_S):
         try:
             await daemon.appctl(controller, RESUME)
-            await daemon.appctl(controller, RECOMPUTE)
+            await repairs.make(policy.MISSED_CHANGES, controller)
         except (OvsdbError, OSError) as error:
             why = str(error)
         else:
@@ -70,12 +69,6 @@ async def resume(controller: DaemonSpec) -> bool:
     # If it has exited in the meantime, its replacement starts unpaused.
     _log.error(NOT_RESUMED, extra={"error": why})
     return False
-
-
-async def recompute_after(controller: DaemonSpec, delay_s: float) -> None:
-    """Request a full recompute after a delay, for flows that OVN's incremental processing omits."""
-    await asyncio.sleep(delay_s)
-    await daemon.appctl(controller, RECOMPUTE, timeout_s=RECOMPUTE_TIMEOUT_S)
 
 
 async def resume_if_paused(controller: DaemonSpec) -> None:

@@ -12,9 +12,9 @@ from contextlib import suppress
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.conntrack.table import RETRY_S, UNAVAILABLE
-from ovenbird.host.switch.pause import recompute_after
 from ovenbird.ovsdb import Client, Transaction
 from ovenbird.process.daemons import daemon
+from ovenbird.process.daemons.repairs import repairs
 from ovenbird.process.tasks import first_of
 
 POLL_S = 0.2
@@ -44,6 +44,6 @@ async def _recompute(chassis: Chassis, southbound: Client) -> None:
             while (await daemon.appctl(chassis.controller_spec, "connection-status")).strip() != "connected":
                 await asyncio.sleep(POLL_S)
             for delay_s in DELAYS_S:
-                await recompute_after(chassis.controller_spec, delay_s)
+                await repairs.recompute(chassis.controller_spec, delay_s)
             return
         await asyncio.sleep(RETRY_S)

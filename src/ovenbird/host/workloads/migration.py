@@ -16,7 +16,6 @@ from dataclasses import dataclass, field
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.conntrack.table import BATCH, COMMAND_S, UNAVAILABLE, Conntrack
-from ovenbird.host.switch.pause import recompute_after
 from ovenbird.host.wire.arp_probe import Target, request
 from ovenbird.host.wire.openflow import CONTROLLER, PACKET_OUT, packet_out
 from ovenbird.host.wire.replication_protocol import BROKEN, MAX_MESSAGE_BYTES, Channel, Result, Round, Update, connect
@@ -31,10 +30,18 @@ from ovenbird.ovsdb.schema import ZERO_UUID
 from ovenbird.ovsdb.transaction import Condition
 from ovenbird.plan.chassis.switch import Datapath
 from ovenbird.plan.conntrack.entries import UDP, Entry
-from ovenbird.plan.conntrack.migration import ZONE, Migration, is_copied, migration_of, released_virtual_ips
+from ovenbird.plan.conntrack.migration import (
+    ZONE,
+    Migration,
+    is_copied,
+    migration_of,
+    released_virtual_ips,
+    requested_chassis,
+)
 from ovenbird.plan.objects.rows import row_uuid
 from ovenbird.plan.replication.entries import line_of, parse_line
 from ovenbird.process.daemons import daemon
+from ovenbird.process.daemons.repairs import repairs
 from ovenbird.process.system.keys import tls_of
 from ovenbird.process.tasks import batches
 from ovenbird.process.waiting import async_attempts
@@ -57,7 +64,7 @@ async def complete_arrival(port: str, chassis: Chassis, conntrack: Conntrack, so
             await own.wait_until(_is_claimed, timeout_s=CLAIM_S)
         for delay_s in DELAYS_S:
             # OVN 23.03.1 omits the flows that need a resident port if it claims the port during another transaction.
-            await recompute_after(chassis.controller_spec, delay_s)
+            await repairs.recompute(chassis.controller_spec, delay_s)
             await _probe_virtual_ips(port, chassis, conntrack, southbound)
             if chassis.datapath is Datapath.NETDEV:  # in 3.1.0, a megaflow that overlaps another can keep its `drop`
                 await daemon.appctl(chassis.vswitchd_spec, "revalidator/purge", timeout_s=COMMAND_S)
@@ -91,14 +98,20 @@ REPORT_AFTER_S, REPORT_S = 2.0, 600.0
 MAX_PROBLEM = 200
 _TABLES = {
     "Chassis": ("name",),
-    "Port_Binding": ("logical_port", "options", "additional_chassis", "requested_additional_chassis"),
+    "Port_Binding": (
+        "logical_port",
+        "options",
+        "additional_chassis",
+        "requested_chassis",
+        "requested_additional_chassis",
+    ),
 }
 
 
-def _where(chassis: str, uuid: str = ZERO_UUID) -> dict[str, list[Condition]]:
-    """Return the monitor conditions for a chassis and, once its UUID is known, for the ports requested on it."""
+def _where(chassis: str, uuid: str = ZERO_UUID, peers: Collection[str] = ()) -> dict[str, list[Condition]]:
+    """Return the monitor conditions for a chassis, the ports requested on it, and their other chassis."""
     return {
-        "Chassis": [("name", "==", chassis)],
+        "Chassis": [("name", "==", chassis), *(("_uuid", "==", each) for each in sorted(peers))],
         "Port_Binding": [("requested_chassis", "==", uuid), ("requested_additional_chassis", "includes", {uuid})],
     }
 
@@ -141,7 +154,9 @@ class MigrationCopier:
         name = self._chassis.name
         async with Replica(self._southbound, _TABLES, where=_where(name)) as replica, asyncio.TaskGroup() as group:
             async for _ in replica.changes():
-                replica.set_where(_where(name, next(iter(replica.table("Chassis")), ZERO_UUID)))
+                own = next((uuid for uuid, row in replica.table("Chassis").items() if row["name"] == name), ZERO_UUID)
+                peers = {uuid for row in replica.table("Port_Binding").values() for uuid in requested_chassis(row)}
+                replica.set_where(_where(name, own, peers))
                 incoming = {port for port, each in self._migrations.items() if each.destination == self._host}
                 self._follow(replica)
                 for port in (incoming - self._migrations.keys()) & self._chassis.workloads().keys():
@@ -156,11 +171,11 @@ class MigrationCopier:
 
     def _follow(self, replica: Replica) -> None:
         names, now_s = self._chassis.cluster.chassis_names, time.monotonic()
+        chassis = {uuid: row["name"] for uuid, row in replica.table("Chassis").items()}
         self._migrations = {
             row["logical_port"]: found
             for row in replica.table("Port_Binding").values()
-            if row["requested_additional_chassis"]
-            if (found := migration_of(row["options"], names, has_begun=bool(row["additional_chassis"])))
+            if (found := migration_of(row, chassis, names))
         }
         self._readers = {key: min(end_s, now_s + LINGER_S) for key, end_s in self._readers.items() if end_s > now_s}
         self._readers |= {

@@ -227,6 +227,7 @@ def cluster_fields(cluster: Cluster) -> dict[str, Any]:
         "datapath": cluster.datapath,
         "underlay_mtu": cluster.underlay_mtu,
         "election_timer_ms": cluster.election_timer_ms,
+        **({"inactivity_probe_ms": cluster.inactivity_probe_ms} if cluster.inactivity_probe_ms else {}),
         "timers": cluster.timers.value,
         **({"bfd": {"min_rx_ms": bfd.min_rx_ms, "min_tx_ms": bfd.min_tx_ms, "mult": bfd.mult}} if bfd else {}),
         **({"gateways": asdict(times)} if times != GatewayTimes() else {}),

@@ -11,7 +11,7 @@ from typing import Annotated, Any, Literal
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field
 
 from ovenbird.model.addresses import parse_address, parse_mac
-from ovenbird.model.cluster import GATEWAY_TIME_BOUNDS_S, SB_PROBE_MS, Bfd, GatewayTimes
+from ovenbird.model.cluster import GATEWAY_TIME_BOUNDS_S, MAX_PROBE_MS, SB_PROBE_MS, Bfd, GatewayTimes
 from ovenbird.model.input.spellings import Spelling
 from ovenbird.model.names import Name, Physnet
 
@@ -197,6 +197,8 @@ class ClusterSettings(Fields):
     """MTU of the underlay network between the hosts."""
     election_timer_ms: Annotated[int, Field(ge=100, le=600000)] = 1000
     """Raft election timer in milliseconds: the minimum time before the databases elect a new leader."""
+    inactivity_probe_ms: Annotated[int, Field(ge=0, le=MAX_PROBE_MS)] = _if_used(0)
+    """With Raft: the minimum inactivity probe of the NB and SB servers, in milliseconds."""
     timers: Literal["conservative", "normal", "fast"] = "normal"
     """BFD timer preset, which determines how quickly a failed gateway is detected."""
     bfd: BfdFields | None = None

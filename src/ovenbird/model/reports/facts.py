@@ -39,6 +39,10 @@ class DaemonReport:
     """0 if there is no process."""
     alive: bool | None = None
     """None if the process exists but does not respond."""
+    activity: str | None = None
+    """What it does instead of responding."""
+    not_repaired: str | None = None
+    """What is wrong with it, and why the agent withholds the repair or has given up."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -384,6 +388,8 @@ class HostFacts:
     """The interfaces that could be uplinks. None if unknown or too many."""
     repairs: tuple[RepairReport, ...] = field(default_factory=tuple)
     """The most recent repairs, oldest first."""
+    no_priority: str | None = None
+    """Why the daemons have no precedence over other processes that want the CPUs."""
     ignores_cluster_file: bool = False
     """Whether the host has a static cluster file although its configuration is declared."""
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
@@ -27,11 +28,10 @@ from ovenbird.plan.backups.nb_restore import RestorePlan
 from ovenbird.plan.election.leadership import CONTROL_TABLE, CONTROL_UUID, read_control
 from ovenbird.plan.transfer.missing_hosts import missing_host_warnings
 from ovenbird.plan.transfer.nb_import import Content
+from ovenbird.process.progress import database_workers, idle_timeout
 from ovenbird.process.system.keys import tls_of
 
 CONTROLLER_S = WRITE_S = 120.0
-NORTHD_S = 3.0
-"""Time for the inactive ovn-northd to receive the last rows. It reports no progress, and would delete their keys."""
 ATTEMPTS = 5
 RETRY_S = 1.0
 _SKIP = "`--foreign-rows skip` restores only the declared objects"
@@ -97,7 +97,8 @@ class ForeignRestore:
             await self._await_controller(objects["revision"])
             plans: list[RestorePlan] = []
             await _retried(lambda: self._write_rows(mode, seeder, plans), "nb")
-            await asyncio.sleep(NORTHD_S if seeder is not None else 0)
+            if seeder is not None:
+                await _retried(seeder.hand_over, "sb")
         message = f"the tunnel keys of {taken} switches and routers were not restored: SB has assigned them otherwise"
         return self._result(objects, mode, plans[0], [Problem(message=message, hint=KEYS_CONSEQUENCE)] if taken else [])
 
@@ -139,12 +140,12 @@ class ForeignRestore:
             row = replica.table(CONTROL_TABLE).get(CONTROL_UUID)
             return row is not None and read_control(row["external_ids"]).revision >= revision
 
-        client = self._client()
+        client, patience = self._client(), idle_timeout(CONTROLLER_S, database_workers(self.layout))
         where = {CONTROL_TABLE: (("_uuid", "==", CONTROL_UUID),)}
         try:
-            async with client, Replica(client, {CONTROL_TABLE: ("external_ids",)}, where=where) as replica:
-                await replica.wait_until(is_written, timeout_s=CONTROLLER_S)
-        except OvsdbError as error:
+            async with client, Replica(client, {CONTROL_TABLE: ("external_ids",)}, where=where) as replica, patience:
+                await replica.wait_until(is_written, timeout_s=math.inf)
+        except (OvsdbError, TimeoutError) as error:
             raise Timeout(
                 f"the declared objects are restored, but no controller wrote them to NB within {CONTROLLER_S:g} s, so "
                 "the rows of other systems are not",

@@ -22,10 +22,11 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.replies import MaintenanceStep
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.raft.quorum import Liveness, MemberRestart, has_quorum, remedy, unresponsive_members
+from ovenbird.process.tasks import first_of
 
 STEP_DONE = "database.planned_work"
 STEP_S = 180.0
-"""Time limit per database. It exceeds the sum of the timeouts in `DatabaseMaintenance`."""
+"""A request expires after this time, unless its host is still working on it."""
 PROGRESS_ATTEMPTS = 3
 
 _log = logging.getLogger(__name__)
@@ -66,8 +67,9 @@ class Worker:
             for database in Database:
                 # After a restart of this agent, some databases may be done already.
                 if database.short in request.databases[len(request.done) :] and self._is_wanted(request):
-                    step = await self._run_step(database, restarts=request.restarts)
-                    request = replace(request, done=(*request.done, step), until_s=int(time.time() + STEP_S))
+                    step = asyncio.ensure_future(self._run_step(database, restarts=request.restarts))
+                    await first_of(step, self._keep_extending(request))
+                    request = replace(request, done=(*request.done, step.result()), until_s=int(time.time() + STEP_S))
                     await self._record_progress(request)
             if request.restarts and self._is_wanted(request):
                 await self._work.restart_northd()
@@ -79,6 +81,12 @@ class Worker:
             )
             request = replace(request, error=unavailable.to_json())
         await self._record_progress(replace(request, is_over=True))
+
+    async def _keep_extending(self, request: MaintenanceRequest) -> None:
+        while True:
+            await asyncio.sleep(STEP_S / 3)
+            if self._is_wanted(request):
+                await self._record_progress(replace(request, until_s=int(time.time() + STEP_S)))
 
     def _is_wanted(self, request: MaintenanceRequest) -> bool:
         """Whether the request has not been withdrawn."""

@@ -231,7 +231,7 @@ INVENTORY = (
     Rule(_CHANGED, "NB_Global.options", " ".join(BFD_KEYS),
          "timers that are set are copied to the Cluster's bfd; without any, Ovenbird's apply", _bfd, is_deferred=True),
     Rule(_CHANGED, "NB_Global.connections NB_Global.ssl SB_Global.connections SB_Global.ssl", "",
-         "removed, because the new servers have their own listeners, keys and inactivity probes", _removed),
+         "removed; the longest inactivity probe becomes the Cluster's inactivity_probe_ms", _removed),
     Rule(_CHANGED, "NB_Global.external_ids", DIGEST_KEY, "identifies the adopted content",
          lambda _setting, _subject: "DIGEST", is_deferred=True),
     Rule(_CHANGED, "Address_Set.name", "", "the empty set ovenbird_controller names the active controller",

@@ -9,7 +9,17 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from ovenbird.model.cluster import BFD_KEYS, INTEGRATION_BRIDGE, SB_PROBE_MS, Bfd, Cluster, Host, Role, provider_bridge
+from ovenbird.model.cluster import (
+    BFD_KEYS,
+    INTEGRATION_BRIDGE,
+    MAX_PROBE_MS,
+    SB_PROBE_MS,
+    Bfd,
+    Cluster,
+    Host,
+    Role,
+    provider_bridge,
+)
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.names import NAME_PATTERN
@@ -36,6 +46,8 @@ class ExistingOvn:
     has_databases: bool = False
     election_timer_ms: int = 0
     """The longer one of NB and SB, if they are Raft clusters."""
+    probes_ms: tuple[int, ...] = ()
+    """The inactivity probes in the `Connection` rows of NB and SB. 0 disables a probe."""
     hostname: str = ""
     """The kernel's, which ovn-controller uses by default."""
     system_id_override: str = ""
@@ -136,6 +148,8 @@ def cluster_settings(found: ExistingOvn) -> dict[str, Any]:
     kept: dict[str, Any] = {"datapath": found.datapath}
     if found.election_timer_ms > Cluster(name="", hosts=()).election_timer_ms:
         kept["election_timer_ms"] = found.election_timer_ms
+    if found.probes_ms:
+        kept["inactivity_probe_ms"] = max(each if 0 < each < MAX_PROBE_MS else MAX_PROBE_MS for each in found.probes_ms)
     texts = [found.values.get(Setting("NB_Global", ROOT, "options", key), "") for key in BFD_KEYS]
     if any(texts):
         defaults = (_OVS_BFD.min_rx_ms, _OVS_BFD.min_tx_ms, _OVS_BFD.mult)
@@ -219,7 +233,7 @@ def _field_problems(found: ExistingOvn, host: Host) -> list[Problem]:
 
 def content_digest(snapshot: str) -> str:
     """Return a digest of what clients have written to NB, given as a standalone database file (ovsdb(5))."""
-    records = [json.loads(line) for line in snapshot.splitlines() if line.startswith("{")][1:]
+    records = [json.loads(line) for line in snapshot.split("\n") if line.startswith("{")][1:]
     rows = {
         uuid: {column: value for column, value in row.items() if column not in _STATUS_COLUMNS}
         for record in records

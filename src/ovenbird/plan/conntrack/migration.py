@@ -32,17 +32,26 @@ def is_activated_on(chassis: str, options: Mapping[str, str]) -> bool:
     return chassis in options.get("additional-chassis-activated", "").split(",")
 
 
-def migration_of(options: Mapping[str, str], names: ChassisNames, *, has_begun: bool) -> Migration | None:
-    """Return the migration of a Port_Binding with these options (ovn-sb(5)), or None unless it has two chassis."""
-    match options.get("requested-chassis", "").split(","):
-        case [source, destination]:
+def migration_of(binding: Mapping[str, Any], chassis: Mapping[str, str], names: ChassisNames) -> Migration | None:
+    """Return the migration of a Port_Binding, or None unless it has two requested chassis that are known.
+
+    `chassis` has their names by UUID. The option `requested-chassis` may have hostnames instead (ovn-nb(5)).
+    """
+    match [chassis.get(uuid) for uuid in requested_chassis(binding)]:
+        case [str(source), str(destination)]:
             return Migration(
                 source=names.host(source),
                 destination=names.host(destination),
-                has_begun=has_begun,
-                has_arrived=is_activated_on(destination, options),
+                has_begun=bool(binding["additional_chassis"]),
+                has_arrived=is_activated_on(destination, binding["options"]),
             )
     return None
+
+
+def requested_chassis(binding: Mapping[str, Any]) -> tuple[str, ...]:
+    """Return the UUIDs of the chassis of a Port_Binding that is requested on several, the main one first."""
+    main, additional = binding["requested_chassis"], binding["requested_additional_chassis"]
+    return (main, *additional) if main and additional else ()
 
 
 def released_virtual_ips(bindings: Iterable[Mapping[str, Any]], port: str) -> Iterator[str]:

@@ -73,6 +73,15 @@ class Gateways:
     """
     awaited: frozenset[str] = frozenset()
     """Hosts that have survived the loss of all central hosts and have not joined again. They cannot follow a move."""
+    stalled: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    """Gateway port -> its senders whose ovn-controller cannot follow a move now."""
+    impaired: frozenset[str] = frozenset()
+    """Gateways that fail a check of their forwarding. One that has only lost its ovn-controller still forwards."""
+
+    @property
+    def obstacles(self) -> object:
+        """A value that changes when a move that had to wait may have become possible or necessary."""
+        return set(self.healthy_since_s), self.dead, self.stalled, self.impaired
 
     @property
     def last(self) -> frozenset[str]:
@@ -119,6 +128,8 @@ class RouterState:
     """Routers with the same value share one order and move together; "" means that it moves alone."""
     apart: str = ""
     """Gateway ports with the same value should be on different gateways."""
+    merged: tuple[str, ...] = ()
+    """The gateway ports that this state stands for, after `merge_group`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -180,7 +191,13 @@ def merge_group(group: Sequence[RouterState]) -> RouterState:
     actives = {router.active for router in group}
     requested = next((router for router in group if router.requested), group[0])
     active = group[0].active if len(actives) == 1 else None
-    return replace(group[0], active=active, requested=requested.requested, requested_cause=requested.requested_cause)
+    return replace(
+        group[0],
+        merged=tuple(router.name for router in group),
+        active=active,
+        requested=requested.requested,
+        requested_cause=requested.requested_cause,
+    )
 
 
 def _preferred(router: RouterState) -> str:
@@ -194,6 +211,8 @@ def _choose_first(
 ) -> tuple[str, Cause | None]:
     """Return the gateway that should have the highest priority, and the cause."""
     leader, preferred = router.order[0], router.preferred
+    if _waits_for_senders(router, gateways):
+        return leader, None
     if router.requested == preferred and _is_healthy(router, preferred, gateways):
         return preferred, router.requested_cause
     if leader in gateways.excluded or (router.pinned and leader in gateways.dead):
@@ -201,6 +220,14 @@ def _choose_first(
     if router.failback is Failback.PREEMPT:
         return (preferred, Cause.FAILBACK) if _is_healthy(router, preferred, gateways) else (leader, None)
     return _follow_or_fail_back(router, memory, gateways, now_s)
+
+
+def _waits_for_senders(router: RouterState, gateways: Gateways) -> bool:
+    """Whether a move would stop working traffic. A sender's flows have the order that its ovn-controller last saw."""
+    leader = router.order[0]
+    is_broken = leader in gateways.dead or (leader in gateways.unhealthy and leader in gateways.impaired)
+    is_stalled = any(port in gateways.stalled for port in (router.name, *router.merged))
+    return is_stalled and router.active == leader and not is_broken
 
 
 def _is_healthy(router: RouterState, gateway: str | None, gateways: Gateways) -> bool:

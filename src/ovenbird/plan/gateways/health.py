@@ -15,7 +15,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from ovenbird.model.cluster import GatewayTimes
-from ovenbird.model.reports.facts import CheckResult, State
+from ovenbird.model.reports.facts import CheckResult, GatewayHealthReport, State
 from ovenbird.plan.gateways.hysteresis import HoldDown
 
 OVN_CONTROLLER = "ovn-controller"
@@ -202,6 +202,14 @@ def failed_checks(gateway: Measurements, need: Requirements) -> tuple[str, ...]:
     return tuple(
         f"{what}: {reported[what].evidence}" for what in sorted(_failing(reported), key=lambda what: _order(need, what))
     )
+
+
+def is_impaired(report: GatewayHealthReport) -> bool:
+    """Return whether a gateway has any evidence that it does not forward."""
+    findings = (
+        each for found in report.by_physnet().values() for what, each in found.items() if what != OVN_CONTROLLER
+    )
+    return any(each.state is State.BAD or each.unanswered_probes is not None for each in findings)
 
 
 def is_waiting(statuses: HealthStatuses, now_s: float, policy: HealthPolicy) -> bool:

@@ -9,6 +9,7 @@ run is decided in `supervisor.py`, not here.
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 import re
 from collections import deque
@@ -19,10 +20,12 @@ from pathlib import Path
 from signal import SIGKILL, SIGTERM
 
 from ovenbird.model.errors import OvenbirdError, Timeout
-from ovenbird.ovsdb import OvsdbError, unixctl
+from ovenbird.ovsdb import DeadlineExceeded, OvsdbError, unixctl
+from ovenbird.plan.repairs.policy import HUNG, Rule
 from ovenbird.process.command import run
 from ovenbird.process.daemons import cpu_priority, unit
 from ovenbird.process.daemons import resources as open_files
+from ovenbird.process.progress import idle_timeout
 from ovenbird.process.waiting import async_attempts
 
 _MAX_READ_BYTES = 64 * 1024
@@ -57,6 +60,11 @@ class DaemonSpec:
     """Whether to restart the daemon if its command line has changed. Only for daemons whose restart has no impact."""
     is_ovs: bool = True
     """Whether it supports the options and the control protocol of the Open vSwitch daemons."""
+    if_hung: Rule = HUNG
+
+    def pids(self) -> tuple[int, ...]:
+        """Return the pid of the daemon, if it is running."""
+        return (running.pid,) if (running := find(self)) else ()
 
     @property
     def program(self) -> str:
@@ -206,9 +214,8 @@ async def _start(spec: DaemonSpec) -> Running:
     for path in (spec.pidfile, spec.log, Path(spec.control)):
         path.parent.mkdir(parents=True, exist_ok=True)
     command = ("nice", "-n", str(spec.niceness), *spec.command_line())
-    runs, stop = lambda: find(spec) is not None, _stop_command(spec)
     in_unit = unit.are_enabled() and await unit.start(
-        spec.name, command, env=spec.env, stop=stop, runs=runs, timeout_s=START_TIMEOUT_S
+        spec.name, command, env=spec.env, stop=_stop_command(spec), pids=spec.pids, timeout_s=START_TIMEOUT_S
     )
     if not in_unit:
         open_files.raise_limit(os.getpid())  # the daemon inherits it
@@ -237,6 +244,15 @@ async def appctl(spec: DaemonSpec, command: str, *args: str, timeout_s: float = 
     return await unixctl(control, command, *args, timeout_s=timeout_s)
 
 
+async def appctl_patiently(spec: DaemonSpec, command: str, *args: str, idle_s: float) -> str:
+    """Like `appctl`, but wait for as long as the daemon works."""
+    try:
+        async with idle_timeout(idle_s, spec.pids):
+            return await appctl(spec, command, *args, timeout_s=math.inf)
+    except TimeoutError:
+        raise DeadlineExceeded(f"{spec.name}: {command}: no response, and idle for {idle_s:g} s") from None
+
+
 async def is_responsive(spec: DaemonSpec) -> bool:
     """Whether the daemon's main loop is running, that is, its control socket responds."""
     try:
@@ -255,7 +271,7 @@ async def kill(spec: DaemonSpec) -> None:
     with suppress(ProcessLookupError):
         os.kill(running.pid, SIGKILL)
     try:
-        async with asyncio.timeout(STOP_TIMEOUT_S):
+        async with idle_timeout(STOP_TIMEOUT_S, lambda: (running.pid,)):
             await wait_for_exit(running)
     except TimeoutError:
         raise Timeout(f"{spec.name} (pid {running.pid}) did not exit after SIGKILL", subject=spec.name) from None
@@ -276,7 +292,7 @@ async def stop(spec: DaemonSpec, *, timeout_s: float = STOP_TIMEOUT_S) -> None:
         with suppress(ProcessLookupError):
             os.kill(running.pid, SIGTERM)
     try:
-        async with asyncio.timeout(timeout_s):
+        async with idle_timeout(timeout_s, lambda: (running.pid,)):
             await wait_for_exit(running)
     except TimeoutError:
         raise Timeout(
@@ -287,6 +303,7 @@ async def stop(spec: DaemonSpec, *, timeout_s: float = STOP_TIMEOUT_S) -> None:
 async def stop_or_kill(spec: DaemonSpec) -> None:
     """Stop the daemon gracefully, or kill it if it does not exit. Raises `Timeout` if even that fails."""
     try:
-        await stop(spec)
-    except Timeout:
+        async with asyncio.timeout(STOP_TIMEOUT_S):  # even if it is busy
+            await stop(spec)
+    except (Timeout, TimeoutError):
         await kill(spec)

@@ -1,115 +1,141 @@
-"""Detects hung daemons. A hung daemon keeps its pid, its sockets and, in the case of ovn-controller, its flows.
+"""Checks whether a daemon works, and kills it when the repair policy says so. Its supervisor then starts another.
 
-A daemon is hung if it is stopped, or if it neither responds on its control socket nor uses CPU time. One that uses or
-waits for CPU time without responding is busy, not hung: a large recomputation takes seconds, and a restart would only
-repeat it. This module must never kill any process other than the one that it checked.
+A request stays pending until it is answered, so a delay of this process cannot make a daemon look silent. This module
+must never kill any process other than the one that it checked.
 """
 
 from __future__ import annotations
 
+import asyncio
+import logging
 import os
 import signal
-from dataclasses import dataclass
+import socket
+import time
+import weakref
+from contextlib import suppress
+from pathlib import Path
 
 from ovenbird.model.reports.facts import CheckResult, State
-from ovenbird.ovsdb import OvsdbError
-from ovenbird.process.agent_state import repair_pause
+from ovenbird.plan.repairs.activity import Activity, Liveness, Sample, observe
+from ovenbird.plan.repairs.policy import HUNG_AND_BLOCKING
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec, Running
+from ovenbird.process.daemons.repairs import repairs
+from ovenbird.process.procfs import main_ticks, thread_states
+from ovenbird.process.waiting import wait_event
 
-TRIES = 3
-"""Consecutive checks without a response or CPU use after which a daemon counts as hung."""
-TRIES_STOPPED = 2
-"""The same for a process in the stopped state."""
+DAEMON_KILLED = "daemon.hung_killed"
+KILLED_EVENTS = {"ovn-northd": "northd.hung_ended", "ovn-controller": "fitness.hung_controller_ended"}
 RESPONSE_TIMEOUT_S = 0.5
-MAX_BUSY_CHECKS = 30
-"""A daemon that uses CPU time without responding for this many checks is reported as failed."""
-_RUNNABLE = "R"
+URGENT_POLL_S, POLL_S, SILENT_POLL_S = 1.0, 5.0, 0.2
+_REQUEST = b'{"id":0,"method":"version","params":[]}'
+
+_log = logging.getLogger(__name__)
+_detectors: weakref.WeakValueDictionary[Path, HangDetector] = weakref.WeakValueDictionary()
 
 
-@dataclass(slots=True)
-class _CheckState:
-    running: Running
-    ticks: int
-    """CPU time used, in clock ticks."""
-    silent: int = 0
-    idle: int = 0
+def liveness_of(spec: DaemonSpec) -> Liveness:
+    """Return what the last check of a daemon has found."""
+    detector = _detectors.get(spec.pidfile)
+    return detector.liveness if detector is not None else Liveness()
+
+
+def detector_of(spec: DaemonSpec) -> HangDetector:
+    """Return the detector that all tasks share for a daemon."""
+    detector = _detectors.get(spec.pidfile)
+    if detector is None or detector.loop is not asyncio.get_running_loop():  # a reloaded agent has a new loop
+        detector = _detectors[spec.pidfile] = HangDetector(spec)
+    return detector
+
+
+class _Request:
+    """A request on a control socket. BIRD greets each connection without one."""
+
+    def __init__(self, spec: DaemonSpec, running: Running) -> None:
+        self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+        weakref.finalize(self, self._socket.close)
+        self.error: OSError | None = None
+        try:
+            self._socket.connect(spec.control.replace("{pid}", str(running.pid)))
+            self._socket.send(_REQUEST if spec.is_ovs else b"")
+        except OSError as error:
+            self.error = error.with_traceback(None)
+
+    async def wait(self, timeout_s: float) -> None:
+        if self.error is None:
+            loop, readable = asyncio.get_running_loop(), asyncio.Event()
+            loop.add_reader(self._socket.fileno(), readable.set)
+            try:
+                await wait_event(readable, timeout_s)
+            finally:
+                loop.remove_reader(self._socket.fileno())
+
+    def is_answered(self) -> bool | None:
+        if self.error is not None:
+            return False if isinstance(self.error, BlockingIOError) else None  # its backlog is full
+        try:
+            return bool(self._socket.recv(4096)) or None
+        except OSError as error:
+            return False if isinstance(error, BlockingIOError) else None
 
 
 class HangDetector:
-    """Checks one daemon repeatedly."""
+    """Checks one daemon."""
 
     def __init__(self, spec: DaemonSpec) -> None:
         self.spec = spec
-        self._last: _CheckState | None = None
+        self.loop = asyncio.get_running_loop()
+        self.liveness = Liveness()
+        self._running: Running | None = None
+        self._killed: Running | None = None
+        self._request: _Request | None = None
+        self._lock = asyncio.Lock()
+
+    async def run(self) -> None:
+        """Check the daemon whenever no other task has, until cancelled."""
+        while True:
+            poll_s = URGENT_POLL_S if self.spec.if_hung is HUNG_AND_BLOCKING else POLL_S
+            is_silent = self.liveness.activity not in (Activity.RESPONDS, Activity.UNREACHABLE)
+            checked_s = self.liveness.at_s
+            await asyncio.sleep(SILENT_POLL_S if is_silent else poll_s)
+            if self.liveness.at_s == checked_s and not self._lock.locked():
+                await self.check()
 
     async def check(self) -> CheckResult:
-        """Check the daemon once; this takes at most half a second."""
-        running = daemon.find(self.spec)
-        if running is None:
-            self._last = None
-            return CheckResult(State.BAD, "it is not running")
-        state, ticks = _process(running)
-        last = self._last if self._last is not None and self._last.running == running else _CheckState(running, ticks)
-        self._last = last
-        if state in "Tt":
-            last.silent += 1
-            last.idle += 1
-            return self._unresponsive(last, "stopped", TRIES_STOPPED)
-        try:
-            await daemon.appctl(self.spec, "version", timeout_s=RESPONSE_TIMEOUT_S)
-        except (OvsdbError, OSError):
-            state, now = _process(running)
-            last.silent += 1
-            last.idle = last.idle + 1 if now == last.ticks and state != _RUNNABLE else 0
-            last.ticks = now
-            return self._unresponsive(last, "no response on its control socket", TRIES)
-        self._last = _CheckState(running, ticks)
-        return CheckResult(State.OK)
+        """Check the daemon once, in about half a second. A daemon that is only slow never fails the check."""
+        async with self._lock:
+            if (running := daemon.find(self.spec)) != self._running:
+                self._running, self._request, self.liveness = running, None, Liveness()
+            if running is None:
+                return CheckResult(State.BAD, "it is not running")
+            now = self.liveness = observe(self.liveness, await self._sample(running))
+            evidence = f"it is hung: {now.activity.value}, pid {running.pid}"
+            if running != self._killed and await repairs.allows(self.spec.if_hung, self.spec, now.idle_s, now):
+                self._killed = running
+                _kill(running)
+                event = KILLED_EVENTS.get(self.spec.name, DAEMON_KILLED)
+                _log.warning(event, extra={"daemon": self.spec.name, "evidence": evidence})
+        if now.activity is Activity.RESPONDS:
+            return CheckResult(State.OK)
+        return CheckResult(State.BAD, evidence) if now.is_hung else CheckResult(State.UNKNOWN, now.activity.value)
 
-    @property
-    def hung(self) -> Running | None:
-        """The process if it is hung, that is, it has neither responded nor used CPU time."""
-        last = self._last
-        if last is None:
-            return None
-        enough = TRIES_STOPPED if _process(last.running)[0] in "Tt" else TRIES
-        return last.running if last.idle >= enough else None
+    async def _sample(self, running: Running) -> Sample:
+        request, self._request = self._request or _Request(self.spec, running), None
+        await request.wait(0 if self.liveness.activity is Activity.STOPPED else RESPONSE_TIMEOUT_S)
+        if request.is_answered():
+            return Sample(at_s=time.monotonic(), has_responded=True)
+        states, ticks = thread_states(running.pid) or "X", main_ticks(running.pid)
+        if (has_responded := request.is_answered()) is False and request.error is None:
+            self._request = request
+        return Sample(at_s=time.monotonic(), has_responded=has_responded, states=states, ticks=ticks)
 
-    def kill_if_hung(self) -> bool:
-        """Kill the process if it is hung, so that its supervisor restarts it. Return whether it was killed."""
-        hung = self.hung
-        if hung is None or repair_pause.is_active:
-            return False
+
+def _kill(running: Running) -> None:
+    with suppress(ProcessLookupError):
+        fd = os.pidfd_open(running.pid)
         try:
-            fd = os.pidfd_open(hung.pid)
-        except ProcessLookupError:
-            return False
-        try:
-            now = daemon.process_of(hung.pid)
-            if now is None or now.started != hung.started:
-                return False
-            signal.pidfd_send_signal(fd, signal.SIGKILL)
-        except ProcessLookupError:
-            return False
+            if (now := daemon.process_of(running.pid)) is not None and now.started == running.started:
+                signal.pidfd_send_signal(fd, signal.SIGKILL)
         finally:
             os.close(fd)
-        return True
-
-    @staticmethod
-    def _unresponsive(last: _CheckState, what: str, tries: int) -> CheckResult:
-        if last.idle >= tries:
-            return CheckResult(State.BAD, f"it is hung: {what}, pid {last.running.pid}")
-        if last.silent >= MAX_BUSY_CHECKS:
-            return CheckResult(State.BAD, f"it has been too busy to respond for a long time, pid {last.running.pid}")
-        return CheckResult(State.UNKNOWN, what)
-
-
-def _process(running: Running) -> tuple[str, int]:
-    """Return the state letter and CPU time of a process (proc(5), stat fields 3, 14 and 15)."""
-    try:
-        stat = daemon.read_small_file(f"/proc/{running.pid}/stat")
-    except OSError:
-        return "X", 0
-    fields = stat.rpartition(")")[2].split()
-    return fields[0], int(fields[11]) + int(fields[12])

@@ -9,6 +9,7 @@ from typing import Any
 
 from ovenbird.model.cluster import Database
 from ovenbird.process.command import run
+from ovenbird.process.progress import server_at
 
 SCHEMAS = {
     Database.NB: Path("/usr/share/ovn/ovn-nb.ovsschema"),
@@ -40,12 +41,7 @@ def _read(file: Path, _changed_ns: int) -> dict[str, Any]:
     return found
 
 
-# Writes a snapshot of an ovsdb-server's database to a file, in standalone format.
-#
-# The caller must give the file its final name only after it is complete.
-
-
 async def write_snapshot(remote: str, database: str, file: Path, *, timeout_s: float) -> None:
-    """Write the snapshot, readable only by root. Raises `CommandFailed` or `Timeout`."""
-    script = f'umask 077; exec ovsdb-client --no-leader-only --timeout={timeout_s:.0f} backup "$0" "$1" > "$2"'
-    await run("sh", "-c", script, remote, database, str(file), timeout_s=timeout_s)
+    """Write a database to a standalone file that only root can read. Raises `CommandFailed` or `Timeout`."""
+    script = 'umask 077; exec ovsdb-client --no-leader-only backup "$0" "$1" > "$2"'
+    await run("sh", "-c", script, remote, database, str(file), timeout_s=timeout_s, server=server_at(remote))

@@ -1,7 +1,6 @@
 """Keeps one daemon running: adopts it, starts it if it is missing, and detects its exit at once through a pidfd.
 
-Stopping the supervisor does not stop the daemon. The supervisor must never kill a daemon: the agent reports one that
-hangs.
+Stopping the supervisor does not stop the daemon. Its hang detector kills a daemon that hangs.
 """
 
 from __future__ import annotations
@@ -15,10 +14,14 @@ from contextlib import suppress
 
 from ovenbird.model.errors import OvenbirdError, Timeout
 from ovenbird.model.reports.facts import Withheld
+from ovenbird.plan.repairs.policy import OTHER_REMOTES, STABLE_S, start_delay_s
 from ovenbird.process.agent_state import repair_pause, withheld
 from ovenbird.process.daemons import cpu_priority, daemon
 from ovenbird.process.daemons import resources as open_files
 from ovenbird.process.daemons.daemon import DaemonSpec, Running
+from ovenbird.process.daemons.hang_detector import detector_of
+from ovenbird.process.daemons.repairs import repairs
+from ovenbird.process.task_supervisor import supervise_task, tolerating
 from ovenbird.process.tasks import MAX_TEXT_LENGTH, first_of
 from ovenbird.process.waiting import async_attempts
 
@@ -30,10 +33,6 @@ DAEMON_RETURNED = "daemon.returned"
 """A daemon that crashed or was killed externally is running again."""
 DAEMON_START_FAILED = "daemon.start_failed"
 
-FIRST_DELAY_S = 0.2
-MAX_DELAY_S = 10.0
-STABLE_S = 30.0
-"""A daemon that ran for at least this long is restarted without delay."""
 THREADS_POLL_S = 2.0
 """How often to check for new threads that need real-time scheduling."""
 PAUSED_POLL_S = 0.5
@@ -69,7 +68,7 @@ class DaemonSupervisor:
         self._before_start = before_start
         self._before_renewal = before_renewal
         self._on_up = on_up
-        self._delay_s = 0.0
+        self._failures = 0
         self._is_withheld = is_withheld
         self._starting = asyncio.Lock()
         self._lost: tuple[Running, float] | None = None
@@ -79,6 +78,9 @@ class DaemonSupervisor:
 
     async def run(self) -> None:
         """Supervise the daemon until cancelled."""
+        await first_of(self._keep_running(), supervise_task(f"{self.spec.name}-hangs", detector_of(self.spec).run))
+
+    async def _keep_running(self) -> None:
         while True:
             self._outdated.clear()
             running = await self._adopt_or_start()
@@ -107,7 +109,7 @@ class DaemonSupervisor:
             )
             if running not in daemon.stopped_on_purpose:
                 self._lost = running, time.monotonic()
-            self._back_off(reset=lived_s > STABLE_S)
+            self._failures = 0 if lived_s > STABLE_S else self._failures + 1
             async with self._starting:
                 await self._let_monitor_restart(running)
             while repair_pause.is_active and daemon.find(self.spec) is None:
@@ -151,15 +153,16 @@ class DaemonSupervisor:
         if running is not None and self.spec.restart_on_change and not daemon.matches_spec(self.spec, running):
             _log.info(DAEMON_RENEWED, extra={"daemon": self.spec.name, "pid": running.pid})
             if self._before_renewal is not None:
-                await self._before_renewal()
+                with tolerating(f"{self.spec.name}-renewal"):
+                    await self._before_renewal()
             with suppress(Timeout):  # if it hangs, adopt it as it is
-                await daemon.stop(self.spec)
+                await repairs.make(OTHER_REMOTES, self.spec)
             running = daemon.find(self.spec)
         if running is not None:
             _log.info(DAEMON_ADOPTED, extra={"daemon": self.spec.name, "pid": running.pid})
             open_files.raise_limit(running.pid)
             return running
-        await asyncio.sleep(self._delay_s)
+        await asyncio.sleep(start_delay_s(self._failures))
         async with self._starting:
             if not self._is_withheld():
                 return await self._start()
@@ -173,7 +176,7 @@ class DaemonSupervisor:
                 await self._before_start()
             running = await daemon.start(self.spec)
         except (OvenbirdError, TimeoutError) as error:
-            self._back_off()
+            self._failures += 1
             reason = re.sub(r"\d+", "#", str(error))  # drop timestamps, to log the same failure once
             if reason != self.failure:
                 _log.error(DAEMON_START_FAILED, extra={"daemon": self.spec.name, "error": str(error)})
@@ -185,9 +188,6 @@ class DaemonSupervisor:
         took_ms = round((time.monotonic() - began) * 1000)
         _log.info(DAEMON_STARTED, extra={"daemon": self.spec.name, "pid": running.pid, "took_ms": took_ms})
         return running
-
-    def _back_off(self, *, reset: bool = False) -> None:
-        self._delay_s = 0.0 if reset else min(MAX_DELAY_S, max(FIRST_DELAY_S, self._delay_s * 2))
 
     async def _let_monitor_restart(self, dead: Running) -> None:
         """Give the daemon's own monitor the first chance: return when it has started a new child or has exited."""

@@ -11,13 +11,14 @@ import asyncio
 import os
 import shlex
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.command import CommandFailed, run
+from ovenbird.process.progress import Workers
 
 ENABLE_VARIABLE = "OVENBIRD_DAEMON_UNITS"
 JOURNAL = ("-vsyslog:info", "--syslog-method=unix:/dev/log")
@@ -71,18 +72,18 @@ async def start(
     *,
     env: Mapping[str, str],
     stop: Sequence[str],
-    runs: Callable[[], bool],
+    pids: Workers,
     timeout_s: float,
 ) -> bool:
     """Start a forking daemon in its unit. Return False if that unit is not installed.
 
-    `runs` returns whether the daemon is running by now, since an operator may have restarted the unit. Raises
+    `pids` returns the daemon if it is running by now, since an operator may have restarted the unit. Raises
     `CommandFailed` with the command's output, `Timeout` or `TimeoutError`.
     """
     unit, began_s = unit_of(daemon), time.time()
     async with asyncio.timeout(timeout_s):
         while (state := await _state(unit)).is_active or state.is_changing:
-            if runs():
+            if pids():
                 return True
             if not state.is_changing:  # a leftover process keeps the unit active
                 await run("systemctl", "stop", unit, timeout_s=STOP_S)
@@ -96,7 +97,7 @@ async def start(
         if not (await _state(unit)).is_loaded:
             return False
     try:
-        await run("systemctl", "start", unit, timeout_s=timeout_s)
+        await run("systemctl", "start", unit, timeout_s=timeout_s, server=pids)
     except CommandFailed as error:
         while await _is_host_stopping():  # systemd starts nothing during shutdown
             await asyncio.sleep(HOST_STOPS_S)

@@ -40,10 +40,16 @@ class Action:
     """Whether it runs `ovenbird` commands, which may be given on another host and be killed."""
     lasts: bool = False
     """Whether its impact may last until the operator repairs the cluster after the round."""
+    is_harmless: bool = False
+    """Whether it breaks nothing, so that stock OVN rides it out."""
 
 
 def _on(roles: tuple[Role, ...], impact: Impact, *names: str, shapes: tuple[str, ...] = ()) -> dict[str, Variant]:
     return dict.fromkeys(names or ("",), Variant(impact=impact, roles=roles, shapes=shapes or tuple(SHAPES)))
+
+
+def _harmless(variants: Mapping[str, Variant], claim: str, *, weight: int = 1) -> Action:
+    return Action(variants=variants, weight=weight, claims=(claim,), is_harmless=True)
 
 
 _DATABASES = ("nb", "sb", "ovenbird")
@@ -137,4 +143,14 @@ ACTIONS: Mapping[str, Action] = {
         lasts=True,
     ),
     "pause": Action(variants=_on(CENTRAL, Impact.PAUSE), is_command=True),
+    "cpu-quota": _harmless(
+        _on(ANY, Impact.AGENT, "host", "agent", shapes=RAFT)
+        | _on(CENTRAL, Impact.MEMBER, *_DATABASES, "northd", shapes=RAFT)
+        | _on(CHASSIS, Impact.CONTROL, "ovn-controller", "ovsdb-server", shapes=RAFT),
+        MACHINE,
+        weight=3,
+    ),
+    "disk-stall": _harmless(_on(CENTRAL, Impact.AGENT, "stalled", "slow", shapes=RAFT), MACHINE),
+    "switch-outage": _harmless(_on(ANY, Impact.UNDERLAY, "2", "5", shapes=RAFT), "switch"),
+    "bulk-change": _harmless(_on(CENTRAL, Impact.NONE, shapes=RAFT), DATA),
 }

@@ -8,6 +8,7 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from statistics import median
 
 from ovenbird_lab.drill.soak.paths import Damage, Impact, Path
 
@@ -23,6 +24,7 @@ LIMITS = {"memory_mb": 400, "descriptors": 500, "log_kb_per_s": 50, "extra_rows"
 LOST_WRITE, SPLIT_BRAIN, TWO_GATEWAYS = "lost-write", "split-brain", "two-gateways"
 TRAFFIC, DENIED, STATUS, CONVERGENCE = "traffic", "denied-traffic", "status", "convergence"
 CRASH, GROWTH = "crash", "growth"
+KILLED, WORSE_THAN_STOCK = "killed", "worse-than-stock"
 OPERATORS_KINDS = ("Host/", "Cluster/")
 """The objects that steps and repairs change. The clients change only ports."""
 RECENT_S = 2.0
@@ -226,6 +228,13 @@ def _acknowledged(change: Change) -> str:
     return (
         f"{change.host} acknowledged its {'deletion' if change.is_delete else 'creation'} as revision {change.revision}"
     )
+
+
+def check_outages(ours_ms: Sequence[float], stock_ms: Sequence[float], detect_ms: float) -> Iterator[Violation]:
+    """Compare the outages of the same steps with the agents running and stopped."""
+    if median(ours_ms) > median(stock_ms) + detect_ms:
+        message = f"traffic stopped for {median(ours_ms):.0f} ms, but for {median(stock_ms):.0f} ms without the agents"
+        yield Violation(WORSE_THAN_STOCK, f"{message}; the BFD detection time is {detect_ms:.0f} ms")
 
 
 def check_limits(usage: Mapping[tuple[str, str], float]) -> Iterator[Violation]:

@@ -15,7 +15,7 @@ from ovenbird.model.cluster import Role
 from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird_lab.drill.load import testbed
 from ovenbird_lab.drill.run.lab_api import LabApi
-from ovenbird_lab.drill.soak import checks, guest
+from ovenbird_lab.drill.soak import checks, disturbances, guest
 from ovenbird_lab.drill.soak.actions import DISCARDS_DISK
 from ovenbird_lab.drill.soak.checks import ReportedLoss, Violation
 from ovenbird_lab.drill.soak.clients import Clients
@@ -38,6 +38,8 @@ from ovenbird_lab.lab.topology import OUTSIDE, PHYSNET
 SCHEDULE, TIMELINE, BUNDLE, LOGS = "schedule.yaml", "timeline.txt", "bundle.tar.gz", "logs"
 READY_S = 180.0
 POLL_S = 0.5
+MAX_COMPARISONS = 3
+"""A BFD session that was down returns at a random time within about two seconds, so one pair may not decide."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,7 +78,8 @@ class Soak:
                 (self.folder / SCHEDULE).write_text(render(Schedule(shape=self.shape, rounds=tuple(done))), "utf-8")
                 site.timeline.show(f"round {len(done)}")
                 try:
-                    _run_round(site, steps, clients, inspection)
+                    is_harmless = all(step.action.is_harmless for step in steps)
+                    (_compare_with_stock if is_harmless else _run_round)(site, steps, clients, inspection)
                 except OvenbirdError:
                     self._keep_evidence(site)
                     raise
@@ -138,6 +141,28 @@ def _build(shape: str, lab: Lab, timeline: Timeline, snapshots: Path) -> Site:
     return site
 
 
+def _compare_with_stock(site: Site, steps: Round, clients: Clients, inspection: Inspection) -> None:
+    """Run steps that break nothing with the agents running, and with them stopped."""
+    before, ours_ms, stock_ms = disturbances.daemons(site), list[float](), list[float]()
+    detect_ms = site.lab.spec.cluster().bfd.detect_ms
+    for _ in range(MAX_COMPARISONS):
+        ours_ms.append(disturbances.outage_ms(site, lambda: _run_round(site, steps, clients, inspection)))
+        gone = (name for name, process in before.items() if not process.is_alive)
+        _record(site, (Violation(checks.KILLED, f"{name} has ended, although nothing was broken") for name in gone))
+        if site.timeline.violations:
+            return
+        site.timeline.show("the same steps with the agents stopped")
+        with disturbances.agents_stopped(site):
+            stock_ms.append(disturbances.outage_ms(site, lambda: _run_steps(site, steps)))
+        site.timeline.show(f"outage: {ours_ms[-1]:.0f} ms with the agents, {stock_ms[-1]:.0f} ms without")
+        if not _converge(site):
+            return
+        disturbances.remove_bulk(site)
+        if not (worse := list(checks.check_outages(ours_ms, stock_ms, detect_ms))):
+            return
+    _record(site, worse)
+
+
 def _run_round(site: Site, steps: Round, clients: Clients, inspection: Inspection) -> None:
     site.undos.clear()
     site.outsiders.clear()
@@ -158,6 +183,8 @@ def _run_round(site: Site, steps: Round, clients: Clients, inspection: Inspectio
     if not site.timeline.violations:
         try:
             testbed.delete_written_ports(LabApi(site.lab))
+            if any(step.do == "bulk-change" for step in steps):
+                disturbances.remove_bulk(site)
         except OvenbirdError as error:
             site.timeline.violate(Violation(checks.STATUS, f"the status is HEALTHY, but a change failed: {error}"))
         site.terminal.run("", "wait")
@@ -182,17 +209,18 @@ def _run_steps(site: Site, steps: Round) -> None:
 def _run_step(site: Site, step: Step) -> None:
     if site.stopping.is_set():
         return
-    effect = Effect(OUTSIDE if step.do == "upstream-down" else step.host, step.variant.impact)
-    site.effects.append(effect)
+    hosts = {"upstream-down": (OUTSIDE,), "switch-outage": site.hosts}.get(step.do, (step.host,))
+    effects = [Effect(host, step.variant.impact) for host in hosts]
+    site.effects.extend(effects)
     site.timeline.show(f"begin: {step}")
     try:
-        {**FAULTS, **COMMANDS}[step.do](site, step)
+        {**FAULTS, **COMMANDS, **disturbances.DISTURBANCES}[step.do](site, step)
         site.timeline.show(f"end: {step}")
     except (OvenbirdError, OSError) as error:  # another step has taken away what this one needs
         site.timeline.show(f"skipped: {step}: {error}")
     else:
         _note_effect(site, step)
-    if not step.action.lasts:
+    for effect in () if step.action.lasts else effects:
         site.effects.remove(effect)
 
 

@@ -178,6 +178,17 @@ def rounds(shape: str, seed: int) -> Iterator[Round]:
         yield tuple(sorted(steps, key=lambda step: step.at_s))
 
 
+def harmless_rounds(shape: str, seed: int) -> Iterator[Round]:
+    """Yield rounds of overlapping steps that break nothing, without end."""
+    chance = random.Random(f"{shape} {seed} harmless")
+    while True:
+        steps: list[Step] = []
+        while len(steps) < MAX_CONCURRENT:
+            step = _free_step(chance, shape, steps, chance.randint(0, 5), chance.choice(DURATIONS_S[2:]))
+            steps += [step] if step.action.is_harmless else []
+        yield tuple(sorted(steps, key=lambda step: step.at_s))
+
+
 def claims(step: Step) -> set[str]:
     """Return what no other step of the round may use."""
     if step.do == "recover":  # it powers off the other central hosts

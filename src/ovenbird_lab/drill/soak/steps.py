@@ -236,14 +236,15 @@ _PARAMETERS: Mapping[str, Callable[[Step], dict[str, Any]]] = {
 def _lab_fault(site: Site, step: Step) -> None:
     kind = faults.KINDS[step.do]
     target: dict[str, Any] = {"nodes": (step.host,)} if issubclass(kind, faults.Partition) else {"node": step.host}
-    _hold(site, kind(lab=site.lab, **target, **_PARAMETERS[step.do](step)), step.for_s)
+    hold_fault(site, kind(lab=site.lab, **target, **_PARAMETERS[step.do](step)), step.for_s)
 
 
 def _upstream_down(site: Site, step: Step) -> None:
-    _hold(site, faults.LinkDown(lab=site.lab, node=OUTSIDE, interface="eth0"), step.for_s)
+    hold_fault(site, faults.LinkDown(lab=site.lab, node=OUTSIDE, interface="eth0"), step.for_s)
 
 
-def _hold(site: Site, fault: faults.Fault, for_s: float) -> None:
+def hold_fault(site: Site, fault: faults.Fault, for_s: float) -> None:
+    """Inject a fault, and heal it after a while."""
     fault.inject()
     site.hold(for_s)
     deadline_s = time.monotonic() + HEAL_S

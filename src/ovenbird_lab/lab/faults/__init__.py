@@ -19,6 +19,7 @@ from ovenbird_lab.lab.faults.gateways import Drain, Rebalance
 from ovenbird_lab.lab.faults.hosts import CentralRole, DiskReplaced, NewAddress
 from ovenbird_lab.lab.faults.network import Delay, Loss, NextHopCut, Partition, Rate
 from ovenbird_lab.lab.faults.resources import CpuLoad, DiskFull
+from ovenbird_lab.lab.faults.slowness import CpuQuota, DiskStall
 from ovenbird_lab.lab.faults.still import StandStill
 from ovenbird_lab.lab.faults.wires import LinkDown, LinkFlap, PowerOff
 from ovenbird_lab.lab.lab import Lab
@@ -29,11 +30,13 @@ __all__ = [
     "CentralRole",
     "ClockJump",
     "CpuLoad",
+    "CpuQuota",
     "CrashLoop",
     "DatabaseDamage",
     "Delay",
     "DiskFull",
     "DiskReplaced",
+    "DiskStall",
     "Drain",
     "Exit",
     "Fault",
@@ -87,6 +90,8 @@ _CLASSES: Sequence[type[Fault]] = (
     CentralRole,
     NewAddress,
     CpuLoad,
+    CpuQuota,
+    DiskStall,
 )
 KINDS: Mapping[str, type[Fault]] = {cls.kind: cls for cls in _CLASSES}
 """Kind -> class."""

@@ -105,6 +105,20 @@ class Partition(Fault):
 
 
 @dataclass(kw_only=True)
+class SwitchOutage(Partition):
+    """The underlay forwards nothing between any nodes, while their links stay up. It is stored as a partition."""
+
+    nodes: tuple[str, ...] = ()
+
+    def __post_init__(self) -> None:
+        self.nodes = self.peers = tuple(self.lab.nodes)
+
+    def available(self) -> str | None:
+        """Allow each node to be on both sides."""
+        return None
+
+
+@dataclass(kw_only=True)
 class Loss(Partition):
     """Drop a percentage of the packets at random."""
 

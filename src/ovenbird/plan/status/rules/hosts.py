@@ -44,6 +44,7 @@ def host_rules(snapshot: Snapshot) -> Iterator[Reason]:
     for host in snapshot.hosts:
         if (report := snapshot.reports.get(host.name)) is not None:
             yield from _tasks(host.name, report.facts)
+            yield from _not_repaired(host.name, report.facts)
             yield from _switch(host.name, report.facts)
             for what, why in report.facts.unknown.items():
                 yield unknown("host.unknown", host.name, f"{host.name}: {what} is unknown: {why}")
@@ -99,6 +100,13 @@ def _tasks(host: str, facts: HostFacts) -> Iterator[Reason]:
             yield degraded("agent.task_stuck", host, message, hint)
 
 
+def _not_repaired(host: str, facts: HostFacts) -> Iterator[Reason]:
+    for name, daemon in facts.daemons.items():
+        if daemon.not_repaired:
+            hint = f"On {host}, find the cause in the daemon's log, then run `systemctl restart ovenbird-{name}`"
+            yield degraded("agent.repair_withheld", host, f"{name} on {host} {daemon.not_repaired}", hint)
+
+
 def _switch(host: str, facts: HostFacts) -> Iterator[Reason]:
     for what, finding in facts.switch.items():
         if finding.state is State.BAD and what == FLOWS:
@@ -120,6 +128,25 @@ def _switch(host: str, facts: HostFacts) -> Iterator[Reason]:
             )
             hint = f"On {host}, run `ip link`, then repair the link or correct the host's uplinks"
             yield degraded("host.uplink", host, message, hint)
+
+
+def priority_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
+    """Yield a warning if busy guests could starve the daemons of some hosts."""
+    if hosts := sorted(name for name, report in reports.items() if report.facts.no_priority):
+        yield (
+            f"the daemons on {first_few(hosts)} have no CPU priority: {reports[hosts[0]].facts.no_priority}; "
+            "see `ovenbird docs boot#cpu-and-memory`"
+        )
+
+
+def sender_warnings(stalled: Mapping[str, frozenset[str]]) -> Iterator[str]:
+    """Yield a warning if routers must not move. `stalled` has the senders that cannot follow, by gateway port."""
+    if stalled:
+        hosts = first_few(sorted(frozenset[str]().union(*stalled.values())))
+        yield (
+            f"ovn-controller on {hosts} cannot follow changes now, so drains, moves and failbacks of "
+            f"{first_few(sorted(stalled))} wait for it"
+        )
 
 
 def cluster_file_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
