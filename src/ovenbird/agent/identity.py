@@ -1,4 +1,4 @@
-"""Identifies this host. Nothing is started unless its name and address match the cluster configuration.
+"""Ensures that this host's name and address match the cluster configuration, and that it runs only one agent.
 
 A host that guessed its identity could take another host's place in a database cluster, so any mismatch is an error.
 """
@@ -87,9 +87,6 @@ def source_address_to(address: str) -> str:
         except OSError:
             return ""
         return str(probe.getsockname()[0])
-
-
-# Ensures one agent per host with a locked pid file, as OVS daemons do. The kernel releases the lock on any exit.
 
 
 def is_agent_running(path: Path) -> bool:

@@ -30,7 +30,7 @@ from ovenbird.central.raft.tier import CentralTier
 from ovenbird.central.retiring import database_files, retirement_tasks
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound import Southbound
-from ovenbird.host.chassis.vlans import move_vlans
+from ovenbird.host.chassis.vlan_bridges import move_vlans
 from ovenbird.host.tunnels.next_hops import keep_tunnel_neighbors
 from ovenbird.model.cluster import Cluster, Database, Host, Role, Timers
 from ovenbird.model.errors import Refused
@@ -188,9 +188,9 @@ class Agent:
         watcher = ConfigWatcher(
             self._cluster, self._host.name, client, self._layout, partial(self._follow_hosts, client)
         )
-        changed = [asyncio.create_task(supervise_task("description", watcher.run))]
+        changed = [asyncio.create_task(supervise_task("cluster-config", watcher.run))]
         if self.access is not None:
-            changed.append(asyncio.create_task(supervise_task("access", self.access.run)))
+            changed.append(asyncio.create_task(supervise_task("database-access", self.access.run)))
         await asyncio.wait((stop, *changed), return_when=asyncio.FIRST_COMPLETED)
         for each in (stop, *changed):
             each.cancel()
@@ -223,7 +223,7 @@ class Agent:
         tasks = {f"database-{database.short}": member.run for database, member in tier.members.items()}
         if isinstance(tier, ActiveBackupTier):
             tasks["pacemaker"] = partial(self._set_up_pacemaker, tier)
-        tasks |= {"northd": tier.run_northd, "upkeep": tier.run_upkeep}
+        tasks |= {"northd": tier.run_northd, "database-maintenance": tier.run_upkeep}
         tasks["backups"] = Backups(self._cluster.name, self._host.name, self._layout).run
         if self._cluster.declared and needs_conversion(self._cluster, self._layout):
             self._add("databases", lambda: self._run_converted(tasks))
@@ -251,7 +251,7 @@ class Agent:
         self._add("vswitchd", chassis.run_vswitchd)
         self._add("addresses", chassis.run_addresses)
         self._add("ovn-controller", chassis.run_controller)
-        self._add("filter", chassis.run_filter)
+        self._add("packet-filter", chassis.run_filter)
         self._add("tunnel-neighbors", lambda: keep_tunnel_neighbors(chassis))
         self._add("vlan-bridges", lambda: move_vlans(self._host, self._layout, chassis))
         self.southbound = Southbound(
@@ -280,8 +280,10 @@ class Agent:
 
             async with asyncio.TaskGroup() as group:
                 group.create_task(supervise_task("api", lambda: serve(service, socket_path=socket, calls=calls)))
-                group.create_task(supervise_task("door", lambda: serve_network(service, self._host, layout, calls)))
-                group.create_task(supervise_task("planned-work", lambda: run_operations(service, layout)))
+                group.create_task(
+                    supervise_task("remote-api", lambda: serve_network(service, self._host, layout, calls))
+                )
+                group.create_task(supervise_task("operations", lambda: run_operations(service, layout)))
 
     def _may_lead(self) -> bool:
         """Whether this host's controller may become active. In active-backup mode, only on the active host."""
@@ -319,7 +321,7 @@ class Agent:
         requests = ClusterRequests(
             self._host.name, lambda: self._cluster, self.chassis, self._layout, marks, self._marks, news
         )
-        self._add("orders", requests.run)
+        self._add("host-requests", requests.run)
         own_health = self._add_section(health_section(self._host, self._layout, self.chassis, objects, news))
 
         async def gather() -> HostFacts:
@@ -354,7 +356,7 @@ class Agent:
         monitored = MetricsServer(self._cluster, self._host, self._layout, client, facts)
         self._add("metrics", monitored.run_socket)
         if self._cluster.tls:
-            self._add("monitors", monitored.run_port)
+            self._add("monitoring-api", monitored.run_port)
 
     def _add_sections(self, objects: ObjectWatch) -> list[Section]:
         """Add the tasks for this chassis' workloads, tunnels and conntrack table."""
@@ -399,7 +401,7 @@ class Agent:
 
         is_relaxed = self._host.is_compute_only and self._cluster.bfd.detect_ms >= Timers.NORMAL.bfd.detect_ms
         cpu_pressure = CpuPressureMonitor(self.chassis, is_relaxed=is_relaxed)
-        self._add("strain", cpu_pressure.run)
+        self._add("cpu-pressure", cpu_pressure.run)
         return cpu_pressure
 
     async def _stop_bird(self) -> None:
@@ -422,7 +424,7 @@ class Agent:
         from ovenbird.host.gateways.health import GatewayHealthChecks
 
         gateway_health = GatewayHealthChecks(self._host, self.chassis, client, bird)
-        self._add("fitness", gateway_health.run)
+        self._add("gateway-health", gateway_health.run)
         return gateway_health
 
     def _add_gateway_tasks(

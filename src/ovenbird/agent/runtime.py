@@ -97,15 +97,14 @@ class StopSignals:
             self._notify()
 
 
-# Sends systemd watchdog keep-alives (sd_notify(3)), so that systemd restarts an agent whose event loop hangs.
-#
-# The daemons keep running during such a restart. Without systemd, nothing is sent.
-
 T = TypeVar("T")
 
 
 async def run_with_watchdog(work: Coroutine[Any, Any, T], environ: Mapping[str, str] = os.environ) -> T:
-    """Run a coroutine and send watchdog keep-alives until it finishes."""
+    """Run a coroutine and send watchdog keep-alives (sd_notify(3)) until it finishes.
+
+    systemd restarts an agent whose event loop hangs; the daemons keep running. Without systemd, nothing is sent.
+    """
     keepalives = asyncio.create_task(_send_keepalives(environ), name="alive")
     try:
         return await work

@@ -23,8 +23,6 @@ from ovenbird.model.records.membership import Removal
 from ovenbird.model.replies import Failure, HealthCheck, Reply
 from ovenbird.plan.status import observation
 
-# The API's descriptions of itself.
-
 _Keywords = TypedDict("_Keywords", {"$schema": str, "$defs": dict[str, Any], "oneOf": list[Any]})
 
 

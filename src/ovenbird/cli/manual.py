@@ -13,8 +13,6 @@ from ovenbird.cli.shell.options import WORD
 from ovenbird.cli.shell.output import wrapped_table
 from ovenbird.model.errors import UserError
 
-# `ovenbird docs`: prints the manual, which is part of every installation.
-
 PACKAGED_DOCS = Path(__file__).parents[1] / "docs"
 CHECKOUT_DOCS = Path(__file__).parents[3] / "docs"
 _HEADING_OR_CODE = re.compile(r"^```(?s:.*?)^```|^(#+) (.+)$", re.MULTILINE)
@@ -78,8 +76,6 @@ def docs(page: str | None) -> None:
     titles = {name: path.read_text(encoding="utf-8").partition("\n")[0].lstrip("# ") for name, path in pages().items()}
     click.echo(wrapped_table(["page", "title"], [[name, title] for name, title in titles.items()]))
 
-
-# `ovenbird example`: prints the example files that are installed with Ovenbird.
 
 PACKAGED_EXAMPLES = Path(__file__).parents[1] / "examples"
 CHECKOUT_EXAMPLES = Path(__file__).parents[3] / "examples"

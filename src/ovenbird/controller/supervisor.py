@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 
 from ovenbird.controller.events import TASK_FAILED, Events
-from ovenbird.process.tasks import supervise
+from ovenbird.process.task_health import supervise
 
 RESTART_S = 1.0
 """Delay before a failed task restarts."""

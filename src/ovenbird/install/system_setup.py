@@ -25,8 +25,6 @@ from ovenbird.model.problems import first_few
 from ovenbird.process.atomic_file import EXECUTABLE, PUBLIC, write_atomically
 from ovenbird.process.daemons.unit import unit_of
 
-# Detects whether Ovenbird is tested on this distribution and may install packages on it.
-
 DEBIAN_RELEASES = ("12", "13")
 
 

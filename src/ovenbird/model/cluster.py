@@ -11,8 +11,6 @@ from dataclasses import dataclass, field, replace
 from enum import Enum
 from zlib import crc32
 
-# The default names of a host's Open vSwitch bridges.
-
 INTEGRATION_BRIDGE = "br-int"
 UNDERLAY_BRIDGE = "br-phy"
 INTERFACE_NAME_LIMIT = 15

@@ -165,9 +165,6 @@ def _texts(data: dict[str, Any], *keys: str) -> dict[str, str]:
     return {key: str(data.get(key, "")).encode(errors="backslashreplace").decode() for key in keys}
 
 
-# The error of a failed preflight check.
-
-
 def preflight_error(problems: list[Problem]) -> UserError:
     """Return one error that lists every problem found on a host."""
     count = f"{len(problems)} problems" if len(problems) > 1 else "1 problem"

@@ -26,8 +26,6 @@ from ovenbird.process.waiting import wait_event
 
 _log = logging.getLogger(__name__)
 
-# The interface between the runner and each kind of operation.
-
 
 class Procedure(ABC):
     """The steps of one kind of operation. Instances keep no state: the agent may restart at any await."""

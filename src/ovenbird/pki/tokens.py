@@ -21,10 +21,6 @@ from ovenbird.model.cluster import Role
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.names import NAME_PATTERN
 
-# Join tokens: the host's name, the central hosts' addresses, the CA fingerprint and a secret.
-#
-# A token is a single word, so that it survives terminals, chat clients and shells. It must never contain a private key.
-
 _JOIN_PREFIX = "ovb1-"
 """Identifies the format; a new format needs a new prefix."""
 LOGIN_PREFIX = "ovl1-"
@@ -94,7 +90,11 @@ class Scope:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Token:
-    """A decoded join token."""
+    """A decoded join token.
+
+    A token is a single word, so that it survives terminals, chat clients and shells. It must never contain a private
+    key.
+    """
 
     cluster: str
     host: str
@@ -170,14 +170,12 @@ def hash_secret(secret: str) -> str:
     return hashlib.sha256(secret.encode(errors="replace")).hexdigest()
 
 
-# Login tokens: the central hosts' addresses, the CA fingerprints and a user's secret.
-#
-# They are encoded like join tokens (`ovenbird.pki.tokens`), but with another prefix, so the two cannot be confused.
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LoginToken:
-    """One user's token for one cluster."""
+    """One user's token for one cluster.
+
+    It is encoded like a join token, but with another prefix, so the two cannot be confused.
+    """
 
     cluster: str
     name: str

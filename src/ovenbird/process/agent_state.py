@@ -7,15 +7,14 @@ import time
 
 from ovenbird.model.reports.facts import Withheld
 
-# Whether automatic repairs are suspended because the cluster is paused. There is one instance per agent process.
-#
-# The pause expires by the local clock, even if the databases are unreachable.
-
 POLL_S = 0.5
 
 
 class RepairPause:
-    """A period during which the agent repairs nothing."""
+    """A period during which the agent repairs nothing.
+
+    The pause expires by the local clock, even if the databases are unreachable.
+    """
 
     def __init__(self) -> None:
         self.until_s = 0
@@ -36,9 +35,6 @@ class RepairPause:
 
 repair_pause = RepairPause()
 
-# The daemons that this agent has stopped or does not start, with its reasons. There is one instance per process.
-#
-# The host report has them. The API reads them directly too, because a host without its databases cannot report.
-
 withheld: dict[str, Withheld] = {}
-"""By the daemon's name."""
+"""The daemons that this agent has stopped or does not start, by name. The API reads them directly, because a host
+without its databases cannot report."""

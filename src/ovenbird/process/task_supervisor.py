@@ -9,7 +9,8 @@ from functools import partial
 
 from ovenbird.model.errors import OvenbirdError, storage_error
 from ovenbird.ovsdb import ConnectionLost, DeadlineExceeded, NotConnected, NotLeader, UnixctlError
-from ovenbird.process.tasks import causes_of, describe, run_together, supervise
+from ovenbird.process.task_health import causes_of, describe, supervise
+from ovenbird.process.tasks import run_together
 
 TASK_FAILED = "part.failed"
 TASK_ENDED = "part.ended"

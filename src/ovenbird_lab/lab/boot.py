@@ -1,4 +1,4 @@
-"""Boots a node: creates its network, mount, UTS, IPC and PID namespaces, with a minimal init as PID 1.
+"""Provisions and boots a node: its network, mount, UTS, IPC and PID namespaces, with a minimal init as PID 1.
 
 Right after the fork, the init prints its pid and waits for permission to continue. The caller first writes that pid to
 the state file. If the caller dies before that, the pipe closes and the init exits. This module must not start a process
@@ -197,14 +197,11 @@ def _visible_paths() -> list[str]:
     )
 
 
-# Provisions a node before its first boot: host names and, for a lab with a cluster file, that file and the keys.
-#
-# The files are written to the node's disk from the host while the node is off. This module must not write anywhere
-# else.
-
-
 def write(disk: Path, name: str, spec: LabSpec) -> None:
-    """Write the configuration files of one node to its disk. Idempotent."""
+    """Write the configuration files of one node to its disk. Idempotent.
+
+    The files are written to the node's disk from the host while the node is off.
+    """
     etc = disk / "etc"
     (etc / "ovenbird").mkdir(parents=True, exist_ok=True)
     hosts = "".join(f"{node.address}\t{node.name}\n" for node in spec.nodes)

@@ -145,11 +145,6 @@ def _port_set(names: Sequence[str], *, outside: bool) -> str:
     return "{ " + ", ".join(f'"{port}"' for name in names for port in ports(name)) + " }"
 
 
-# Sends single packets from a node's network namespace to check whether a filter drops them.
-#
-# A short-lived thread enters the namespace and opens the socket, which stays in that namespace (setns(2)). This module
-# never waits for a reply, so no listener is needed.
-
 _CLONE_NEWNET = 0x40000000
 _DISCARD_PORT = 9
 _SEGMENT = struct.Struct("!HHIIBBHHH")
@@ -183,7 +178,10 @@ def _send(endpoint: socket.socket, packet: bytes, addresses: Sequence[str], port
 def socket_of(
     process: Process, kind: socket.SocketKind, protocol: int = 0, *, family: socket.AddressFamily = socket.AF_INET
 ) -> socket.socket:
-    """Return a socket, IPv4 by default, in the network namespace of a process. Raises `OSError`."""
+    """Return a socket, IPv4 by default, in the network namespace of a process. Raises `OSError`.
+
+    A short-lived thread enters the namespace and opens the socket, which stays in that namespace (setns(2)).
+    """
     made: list[socket.socket] = []
     errors: list[OSError] = []
 

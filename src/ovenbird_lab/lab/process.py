@@ -1,4 +1,4 @@
-"""Identifies processes reliably, so that the wrong process is never signalled.
+"""Runs and identifies a lab's processes, so that none is left behind and the wrong one is never signalled.
 
 A pid can be reused before it is acted on. A process is therefore identified by its pid and its start time (proc(5),
 /proc/PID/stat field 22), and signals are sent through a pidfd that is opened before this pair is checked
@@ -177,13 +177,6 @@ def by_inner_pid(init: Process, inner_pid: int) -> Process | None:
     return next((process for process in members(init) if process.inner_pid == inner_pid), None)
 
 
-# Runs short commands with a timeout, and kills all of their child processes when it expires.
-#
-# `subprocess.run(timeout=...)` kills only the direct child. `nsenter` forks when it enters a PID namespace, so the real
-# command would keep running. Here each command gets its own process group, and the whole group is killed. This module
-# must not run anything without a timeout or through a shell.
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Completed:
     """The result of a command that finished before its timeout."""
@@ -218,6 +211,9 @@ def run(
 
     Raises `Timeout` after `timeout_s`, having killed the command and its children. Raises `Unavailable` if the command
     cannot be started.
+
+    `subprocess.run(timeout=...)` kills only the direct child. `nsenter` forks when it enters a PID namespace, so the
+    real command would keep running. Here each command gets its own process group, and the whole group is killed.
     """
     try:
         process = subprocess.Popen(

@@ -178,6 +178,4 @@ def _bgp(link: RoutedLink | None) -> Bgp | None:
     return Bgp(asn=GATEWAY_ASN, physnets=(ROUTED_PHYSNET,), neighbors=(neighbor,))
 
 
-# The syntax of a lab's name, which is also the name of its directory.
-
 LAB_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?")

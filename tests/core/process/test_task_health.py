@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from ovenbird.model.reports.facts import TaskReport
-from ovenbird.process.tasks import RECOVERED_S, STEP_S, TaskCancelled, TaskHealth
+from ovenbird.process.task_health import RECOVERED_S, STEP_S, TaskCancelled, TaskHealth
 
 
 class Clock:

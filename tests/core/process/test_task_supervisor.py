@@ -7,7 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from ovenbird.ovsdb import NotConnected
-from ovenbird.process import tasks
+from ovenbird.process import task_health
 from ovenbird.process.task_supervisor import supervise_task
 
 
@@ -58,7 +58,7 @@ async def test_backoff_and_repeated_errors_start_over_after_a_stable_run(monkeyp
 
     async def task() -> None:
         step = runs.pop(0)
-        monkeypatch.setattr(tasks, "STABLE_S", -1 if step == "stable" else 3600)
+        monkeypatch.setattr(task_health, "STABLE_S", -1 if step == "stable" else 3600)
         if step not in ("stable", "done"):
             raise OSError(step)
 
@@ -69,7 +69,7 @@ async def test_backoff_and_repeated_errors_start_over_after_a_stable_run(monkeyp
 
     monkeypatch.setattr(asyncio, "sleep", sleep)
     with suppress(asyncio.CancelledError):
-        await tasks.supervise(
+        await task_health.supervise(
             "task", task, lambda _, is_repeated: repeats.append(is_repeated), delays_s=(1, 3), until_done=False
         )
     assert (delays_s, repeats) == ([1, 2, 3, 1, 2, 3], [False, True, False, False])

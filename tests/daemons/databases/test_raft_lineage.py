@@ -18,8 +18,8 @@ from tests.daemons.site import Site, cluster_of
 from tests.waiting import eventually
 
 from ovenbird.central.databases.archives import read_position
-from ovenbird.central.raft.lineage import reload_clients
 from ovenbird.central.raft.log import RaftLog
+from ovenbird.central.raft.resync import reload_clients
 from ovenbird.model.cluster import Database
 from ovenbird.model.reports.facts import read_facts
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Transaction, unixctl

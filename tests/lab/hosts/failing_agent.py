@@ -5,10 +5,10 @@ import sys
 from pathlib import Path
 
 from ovenbird.cli.main import main
-from ovenbird.process import task_supervisor, tasks
+from ovenbird.process import task_health, task_supervisor, tasks
 from ovenbird.process.daemons import supervisor
 
-attempt, TASKS, FAILING = tasks.SupervisedTask.attempt, Path("/run/tasks"), Path("/run/failing")
+attempt, TASKS, FAILING = task_health.SupervisedTask.attempt, Path("/run/tasks"), Path("/run/failing")
 
 
 def raise_if_wanted(name):
@@ -34,7 +34,7 @@ async def failing_attempt(self, run):
 
 
 TASKS.mkdir(exist_ok=True)
-tasks.SupervisedTask.attempt = failing_attempt
+task_health.SupervisedTask.attempt = failing_attempt
 task_supervisor.MAX_DELAY_S = 2.0
 supervisor.STABLE_S = 0.0  # no backoff, however often the test kills a daemon
 sys.argv[1:] = ["agent"]

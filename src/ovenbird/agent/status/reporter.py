@@ -22,7 +22,7 @@ from ovenbird.model.reports.facts import NO_FACTS, HostFacts
 from ovenbird.model.reports.heartbeat import HEARTBEAT_S, HEARTBEAT_STALE_S, HELD, REPLY_S, lock_name
 from ovenbird.ovsdb import Client, OvsdbError, Transaction, TransactionError
 from ovenbird.plan.objects.rows import row_uuid
-from ovenbird.process.tasks import task_health
+from ovenbird.process.task_health import task_health
 from ovenbird.process.waiting import wait_event
 
 REPORTER = "reporter"

@@ -33,7 +33,7 @@ from ovenbird.model.reports.facts import HostFacts
 from ovenbird.ovsdb import Client
 from ovenbird.plan.chassis.evidence import Grace, missing_evidence
 from ovenbird.plan.status.reason import UNKNOWN_GRACE_S
-from ovenbird.process.tasks import task_health
+from ovenbird.process.task_health import task_health
 
 _log = logging.getLogger(__name__)
 

@@ -1,4 +1,4 @@
-"""Creates the gateway-only tasks of an agent: address announcements, handover and release of gateway ports.
+"""Creates the gateway-only tasks of an agent: checks and announcements of addresses, handover and release of ports.
 
 This module is imported late, because starting the daemons does not need it.
 """
@@ -38,8 +38,6 @@ from ovenbird.process.system.keys import tls_of
 
 if TYPE_CHECKING:
     from ovenbird.host.bgp.bird import Bird
-
-# Creates the tasks that check a gateway's external addresses.
 
 
 def address_section(

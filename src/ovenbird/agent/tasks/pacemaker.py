@@ -23,7 +23,7 @@ from ovenbird.plan.pacemaker.external import check_external_pacemaker
 from ovenbird.plan.pacemaker.report import PacemakerReport
 from ovenbird.plan.pacemaker.site import Site, site_on
 from ovenbird.process.command import run
-from ovenbird.process.tasks import task_health
+from ovenbird.process.task_health import task_health
 from ovenbird.process.waiting import async_attempts
 
 if TYPE_CHECKING:

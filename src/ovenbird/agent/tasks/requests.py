@@ -31,8 +31,6 @@ from ovenbird.process.system.log_files import SYSTEMD, journalctl_command, log_f
 
 _log = logging.getLogger(__name__)
 
-# Sends the last lines of this host's logs on request, with secrets redacted.
-
 MAX_LOG_BYTES = 64 * 1024
 """Per log. It is halved until all logs together fit `MAX_PACKED_CHARS`."""
 JOURNAL = "journal.txt"

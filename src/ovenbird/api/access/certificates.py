@@ -24,8 +24,6 @@ from ovenbird.pki.external_ca import external_ca
 from ovenbird.plan.status.certificates import DAY_S, remaining_validity_s
 from ovenbird.plan.status.rules.operations import rotation_warning
 
-# Certificates and the CA.
-
 
 class Renew(Body):
     """The host whose certificate to renew; "" means every host."""

@@ -28,8 +28,6 @@ from ovenbird.model.replies import Reply, one_of
 from ovenbird.operations.access.clients import ClientRegistry, checked_access, client_site
 from ovenbird.plan.status.clients import needs
 
-# Clients of NB and SB.
-
 DAY_S = 24 * 3600
 ProbeSeconds = Annotated[int, Field(ge=1, le=3600)]
 

@@ -25,8 +25,6 @@ from ovenbird.model.replies import Reply, one_of
 from ovenbird.pki.ca import fingerprint, pem_blocks
 from ovenbird.pki.tokens import LoginToken, hash_secret, new_secret
 
-# Users.
-
 
 class Grant(Body):
     """The user to grant access to."""

@@ -25,8 +25,6 @@ from ovenbird.operations.access.encryption import EnableTls
 from ovenbird.operations.databases.conversion import ConvertDatabases
 from ovenbird.operations.records import READY_S, Records
 
-# The migration to TLS, and the conversion between Raft and active-backup.
-
 Poll = Annotated[
     bool,
     Field(description="If true, respond with the progress so far. If false, respond with the operation."),

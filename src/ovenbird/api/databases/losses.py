@@ -12,8 +12,6 @@ from ovenbird.model.errors import UserError
 from ovenbird.model.records.losses import Loss, read_losses
 from ovenbird.model.replies import Reply
 
-# Lost changes.
-
 
 class Losses(Reply):
     """The losses that have not been acknowledged, oldest first."""

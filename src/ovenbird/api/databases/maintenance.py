@@ -16,8 +16,6 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.replies import Maintained, one_of
 from ovenbird.operations.databases.maintenance import Maintenance
 
-# Restart of database servers and transfer of leadership.
-
 
 class Restart(Body):
     """The central host whose database servers and ovn-northd to restart."""

@@ -1,4 +1,4 @@
-"""The endpoints behind `ovenbird host add|remove|replace` and `ovenbird db members`."""
+"""The endpoints behind `ovenbird host add|remove|replace`, `db members` and `check --without`."""
 
 from __future__ import annotations
 
@@ -104,9 +104,6 @@ def _membership_json(voters: tuple[Voter, ...]) -> DatabaseMembers:
             for voter in voters
         ],
     }
-
-
-# Reports the impact that a host's failure would have now, based on the same snapshot as `status`.
 
 
 async def loss_json(service: ControllerService, reporter: StatusReporter, host: str) -> FailureImpact:

@@ -14,8 +14,6 @@ from ovenbird.model.replies import Reply, UpgradePlan, UpgradeStage
 from ovenbird.operations.hosts.upgrade import HostUpgrade, is_prepared
 from ovenbird.operations.procedures import runner_of
 
-# Rolling upgrades.
-
 
 class UpgradeHost(Body):
     """The host to upgrade."""

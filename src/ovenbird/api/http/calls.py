@@ -36,8 +36,6 @@ from ovenbird.api.http.replies import Body, Query
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.input.explain import did_you_mean, explain_one, field_text, fields_at
 
-# Validates a request against its models, and reports all problems in one error.
-
 MAX_PROBLEMS = 50
 MAX_TEXT = 200
 """Limit for a key or message, which may quote the request."""

@@ -1,4 +1,4 @@
-"""Limits on concurrent and idle API connections, each of which uses one of the agent's file descriptors.
+"""API connections: who the local peer is, and limits on how many of the agent's file descriptors they use.
 
 A client that connects while the API is full gets an error, and so tries another central host. This module takes 0.3 s
 to import: load it in a thread.
@@ -24,8 +24,6 @@ from ovenbird.api.http.boundary import drain_body, error_response
 from ovenbird.client.event_stream import PATH as STREAM
 from ovenbird.model.errors import Unavailable
 from ovenbird.pki.ca import DATABASE_CLIENT_UNIT
-
-# Identifies the local user at the other end of a Unix socket from the kernel's peer credentials.
 
 _CREDENTIALS = struct.Struct("3i")
 """struct ucred: pid, uid and gid (see unix(7))."""

@@ -34,16 +34,15 @@ from ovenbird.plan.status.observation import MemberState
 from ovenbird.plan.status.reason import because
 from ovenbird.plan.status.rules.gateways import FAILURE_CAUSES
 
-# Health check endpoints for load balancers and scripts: 200 or 503, with the reason in the body.
-#
-# Checks about this host query its own daemons and finish within a second, because a load balancer would not wait for
-# the full snapshot that `status` takes.
-
 HEALTH_READ_S = 5.0
 
 
 class HealthChecks:
-    """The handlers of the health check endpoints."""
+    """The handlers of the health check endpoints.
+
+    Checks about this host query its own daemons and finish within a second, because a load balancer would not wait for
+    the full snapshot that `status` takes.
+    """
 
     def __init__(self, service: ControllerService, reporter: StatusReporter) -> None:
         self._service = service

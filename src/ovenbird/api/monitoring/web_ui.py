@@ -39,8 +39,6 @@ from ovenbird.plan.status.diagram import Diagram, draw
 from ovenbird.plan.status.observation import RouterView, Snapshot
 from ovenbird.plan.status.rules.load_balancers import load_balancer_health
 
-# The web UI.
-
 
 class PageItem(Reply):
     """Something that the web UI shows with its state."""
@@ -118,8 +116,6 @@ class Page(StatusSummary):
     routers: PageRouters
     events: list[Event]
 
-
-# The web UI's tables of workloads, floating IPs, load balancers and foreign gateway ports, worst rows first.
 
 MAX_ROWS = 50
 

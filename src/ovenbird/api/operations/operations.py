@@ -19,8 +19,6 @@ from ovenbird.model.replies import OperationInfo, Reply
 from ovenbird.operations.procedures import runner_of
 from ovenbird.operations.records import Records
 
-# Multi-step operations.
-
 Wait = Annotated[bool, Field(description="If false, respond at once with the operation that was started or joined.")]
 
 

@@ -19,8 +19,6 @@ from ovenbird.model.records.pause import Pause, current_pause
 from ovenbird.model.replies import Reply, published
 from ovenbird.plan.objects.gateway_ports import router_of
 
-# Maintenance mode.
-
 
 class StartPause(Body):
     """The reason for the pause, and its duration."""

@@ -33,8 +33,6 @@ from ovenbird.model.errors import OvenbirdError, Refused, UserError
 from ovenbird.model.replies import Reply
 from ovenbird.ovsdb import Transaction
 
-# Events.
-
 UnixMs = Annotated[int, Field(ge=0, description="Unix time in milliseconds.")]
 
 

@@ -49,11 +49,6 @@ from ovenbird.process.waiting import wait_event
 
 _log = logging.getLogger(__name__)
 
-# Measures the replication lag of this host's active-backup replicas.
-#
-# Every second it reads a monotonic counter in the active database and times how long the replica takes to reach it. The
-# lag is rounded down to a power of two in seconds, because every change of a host report is a database write.
-
 EVERY_S = 1.0
 LAG_POLL_S = 0.05
 ANSWER_S = 2.0
@@ -66,7 +61,11 @@ _COUNTERS = {
 
 
 class ReplicationLag:
-    """Measures the lag on one host. Call `run`."""
+    """Measures the lag on one host. Call `run`.
+
+    Every second it reads a monotonic counter in the active database and times how long the replica takes to reach it.
+    The lag is rounded down to a power of two in seconds, because every change of a host report is a database write.
+    """
 
     def __init__(self, cluster: Cluster, layout: Layout) -> None:
         self._cluster = cluster

@@ -55,10 +55,6 @@ def free_bytes(directory: Path) -> int:
     return seen.f_bavail * seen.f_frsize
 
 
-# Checks free space and write latency on the disks that hold the databases. Every commit waits for a majority of them.
-#
-# Values are reported in coarse steps, because every change of a host report is a database write.
-
 CHECK_INTERVAL_S = 20.0
 SLOW_S = 0.5
 """If every small write takes this long, Raft leaders lose their leadership."""
@@ -68,7 +64,10 @@ MIB = 1 << 20
 
 
 class Disks:
-    """Monitors the directories of some files. `run` measures, and `troubles` returns the problems."""
+    """Monitors the directories of some files. `run` measures, and `troubles` returns the problems.
+
+    Values are reported in coarse steps, because every change of a host report is a database write.
+    """
 
     def __init__(self, files: Collection[Path]) -> None:
         self._files = tuple(files)

@@ -227,8 +227,6 @@ def is_refused(error: BaseException | None) -> bool:
     return False
 
 
-# The voting members of each database and their liveness, as currently seen from one central host.
-
 Voters = Mapping[Database, tuple[Voter, ...]]
 """Databases whose member list is unknown on this host are absent."""
 MAINTENANCE_PROBE_S = 5.0

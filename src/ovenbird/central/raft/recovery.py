@@ -17,9 +17,9 @@ from pathlib import Path
 from ovenbird.central.databases.consistency import is_inconsistent
 from ovenbird.central.databases.server import standalone_copy
 from ovenbird.central.raft.bootstrap import probe_peer
-from ovenbird.central.raft.lineage import write_scratch
 from ovenbird.central.raft.log import header_value, read_log
 from ovenbird.central.raft.peer_reports import read_peer_reports, replaced_clusters
+from ovenbird.central.raft.resync import write_scratch
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout

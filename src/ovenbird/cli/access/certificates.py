@@ -17,8 +17,6 @@ from ovenbird.cli.shell.output import emit, output_option, say, table
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.model.errors import UserError
 
-# The options for using an external CA.
-
 
 def ca_options(function: Any) -> Any:
     """Add --ca-cert and --ca-key to a command."""

@@ -23,8 +23,6 @@ from ovenbird.model.errors import UserError
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.waiting import attempts
 
-# The configuration of a client, ready to paste.
-
 FILES = ("ca.pem", "cert.pem", "key.pem")
 
 

@@ -1,4 +1,4 @@
-"""Starts `cert encrypt` and `db convert`, whose operations restart the API."""
+"""What the commands that convert databases share: starting an operation that restarts the API, and `--accept-risk`."""
 
 from __future__ import annotations
 
@@ -46,8 +46,6 @@ def _post(client: Client, path: str, body: Mapping[str, Any]) -> dict[str, Any]:
                 raise
             time.sleep(POLL_S)
 
-
-# The option `--accept-risk` of `ovenbird init` and `ovenbird db convert`.
 
 STORED = "two-actives"
 """The name of the risk in the API and in the cluster configuration. The option accepts it too."""

@@ -20,8 +20,6 @@ from ovenbird.cli.shell.options import WORD, force_option
 from ovenbird.cli.shell.output import emit, output_option, say
 from ovenbird.cli.shell.servers import Servers
 
-# `ovenbird host uninstall`.
-
 
 @click.command(epilog="Example: ovenbird host uninstall && pipx uninstall ovenbird")
 @click.option("--purge", is_flag=True, help="Also delete this host's keys, so that it is no longer in a cluster.")
@@ -37,9 +35,6 @@ def uninstall(purge: bool, force: bool) -> None:
 
     remove_setup(purge=purge, force=force)
     say(f"removed Ovenbird's system setup; the Python package is still installed in {sys.prefix}")
-
-
-# `ovenbird host reset`.
 
 
 @click.command(epilog="Example: ovenbird host reset --dry-run")

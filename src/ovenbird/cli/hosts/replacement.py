@@ -15,8 +15,6 @@ from ovenbird.cli.shell.output import emit, output_option, say
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.model.problems import first_few
 
-# The output of a removal, shared by `ovenbird host remove` and `ovenbird host replace`.
-
 
 def removed_text(answer: Mapping[str, Any]) -> str:
     """Return what was removed, with the quorum check of each step."""
@@ -31,9 +29,6 @@ def removed_text(answer: Mapping[str, Any]) -> str:
         if left.get("workloads"):
             lines.append(f"{'would be ' if answer['dry_run'] else ''}disconnected: {first_few(left['workloads'])}")
     return "\n".join(lines)
-
-
-# `ovenbird host replace`.
 
 
 @click.command(epilog="Example: ovenbird host replace c3 c4")

@@ -10,8 +10,6 @@ from ovenbird.cli.shell.options import apply_force_option
 from ovenbird.cli.shell.output import emit, output_option, say
 from ovenbird.cli.shell.servers import Servers
 
-# `ovenbird apply`.
-
 APPLY_TIMEOUT_S = 120.0
 """Deadline for the change itself; 11,000 objects take a few seconds."""
 
@@ -59,9 +57,6 @@ def apply(
     say_undo(answer)
     realised = wait_for(client, answer["revision"], timeout_s)
     finish(ctx, {**answer, "realised": realised}, output, text, shortfall(realised, timeout_s))
-
-
-# `ovenbird plan`.
 
 
 @click.command(cls=FilesCommand, epilog="Example: ovenbird plan -f networks.yaml --exit-code")

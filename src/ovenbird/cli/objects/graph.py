@@ -15,8 +15,6 @@ from ovenbird.cli.shell.output import output_option
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.client.client import path_to
 
-# The nodes and edges of `ovenbird graph`.
-
 
 @dataclass(frozen=True, slots=True)
 class Node:
@@ -36,8 +34,6 @@ class Edge:
     target: str
     label: str = ""
 
-
-# Renders `ovenbird graph` as SVG: one row per kind, from external networks down to workloads, sorted by name.
 
 _LAYERS = ("ExternalNetwork", "Router", "Network", "Port")
 _ROUND = {"ExternalNetwork": 0, "Router": 20, "Network": 0, "Port": 8}

@@ -80,9 +80,6 @@ def _old_names(ctx: click.Context) -> dict[str, str]:
     return {old.removeprefix(prefix): new for old, new in OLD_NAMES.items() if old.rpartition(" ")[0] == prefix.strip()}
 
 
-# Formatting of command help.
-
-
 def example_list(*commands: str) -> str:
     """Return an epilog with one example per line, which click does not rewrap."""
     return "\n  ".join(("\b\nExamples:", *commands))

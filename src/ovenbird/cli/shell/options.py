@@ -7,15 +7,15 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-# A parameter type for names, which must be valid UTF-8 and not empty.
-#
-# An unset shell variable expands to an empty argument, which the code below would take to mean "all" or "the default".
-
 UNSET = "it is empty; is a shell variable unset?"
 
 
 class Word(click.ParamType):  # type: ignore[type-arg]  # generic only in newer versions of click
-    """A name, path or address on the command line."""
+    """A name, path or address on the command line.
+
+    An unset shell variable expands to an empty argument, which a command would take to mean "all" or "the
+    default".
+    """
 
     name = "text"
 
@@ -33,8 +33,6 @@ class Word(click.ParamType):  # type: ignore[type-arg]  # generic only in newer 
 
 
 WORD = Word()
-
-# The option `--force` for commands that refuse to disconnect running workloads.
 
 force_option = click.option("--force", is_flag=True, help="Proceed even if running workloads would be disconnected.")
 apply_force_option = click.option(

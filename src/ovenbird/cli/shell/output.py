@@ -214,17 +214,16 @@ def report_bug(error: Exception) -> int:
     return Bug.exit_status
 
 
-# Tables that fit the terminal: extra columns only with `-o wide`, and long text wrapped within its column.
-#
-# Output to a file or pipe is never wrapped, so scripts get one line per row.
-
 WIDE = "wide"
 MIN_WRAP_WIDTH = 20
 """A last column narrower than this is not wrapped, because it would be unreadable."""
 
 
 def wide_output_option(function: F) -> F:
-    """Add the option -o with the additional choice `wide`."""
+    """Add the option -o with the additional choice `wide`.
+
+    Output to a file or pipe is never wrapped, so scripts get one line per row.
+    """
     decorated: Any = output_option(function)
     decorated.__click_params__[-1].type = click.Choice((*FORMATS, WIDE))
     return cast("F", decorated)
@@ -247,8 +246,6 @@ def _wrapped(line: str, start: int, width: int) -> list[str]:
     first, *others = textwrap.wrap(line[start:], width - start, break_on_hyphens=False)
     return [line[:start] + first, *(" " * start + other for other in others)]
 
-
-# Labels for enumerated API values in tables. JSON and YAML output keeps the values themselves.
 
 _LABELS = {
     # The state of a database member.

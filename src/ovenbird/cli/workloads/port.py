@@ -23,8 +23,6 @@ from ovenbird.client.client import Client, path_to
 from ovenbird.model.errors import Refused, Timeout, UserError
 from ovenbird.process.waiting import attempts
 
-# The last step of `port attach --wait`: a workload is reachable only once the other chassis have its flows.
-
 FLOWS_POLL_S = 0.1
 CHASSIS_TIMEOUT_S = 10.0
 """How long to wait for the chassis. One that is down or unreachable must not fail every attachment."""
@@ -49,8 +47,6 @@ def wait_flows(client: Client, ports: Sequence[str], node: str, timeout_s: float
     if (realised := wait_for(client, None, left_s))["state"] != "done":
         say(f"warning: attached, but not reachable from every chassis yet: {realised['detail']}; see `ovenbird status`")
 
-
-# Executes a command in a workload's network namespace, on this host or on a node of the selected lab.
 
 NAMESPACES = Path("/run/netns")
 

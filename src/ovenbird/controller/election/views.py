@@ -59,14 +59,12 @@ class PulseView(Protocol):
         """Return the number of recent forced takeovers from a leader that had only just been elected."""
 
 
-# Tracks the reconciler's progress. A leader can keep sending heartbeats although its reconciler is stuck.
-#
-# The reconciler signals the start of an iteration, its progress, and its end. `ovenbird.plan.election.leadership`
-# decides when to resign. Waiting for work must never count as an iteration, because an idle reconciler is not stuck.
-
-
 class Watchdog:
-    """Records when the reconciler last made progress. Use it as a context manager around each iteration."""
+    """Records when the reconciler last made progress. Use it as a context manager around each iteration.
+
+    The reconciler signals the start of an iteration, its progress, and its end. `ovenbird.plan.election.leadership`
+    decides when to resign. Waiting for work must never count as an iteration, because an idle reconciler is not stuck.
+    """
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock

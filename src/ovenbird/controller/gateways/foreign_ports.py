@@ -1,4 +1,4 @@
-"""A read-only view of the foreign gateway ports whose lists Ovenbird manages, or has yet to restore."""
+"""The foreign gateway ports whose lists Ovenbird manages or has yet to restore, and their preferred gateways."""
 
 from __future__ import annotations
 
@@ -95,8 +95,6 @@ class ForeignPorts:
     def _tables(self) -> Tables:
         return {table: self._nb.replica.table(table) for table in TABLES}
 
-
-# Deletes the preferred gateways of foreign routers that no longer exist, or that Ovenbird no longer manages.
 
 CHECK_INTERVAL_S = 30.0
 WRITE_S = 5.0

@@ -28,11 +28,6 @@ from ovenbird.plan.northbound.view import NbIndex
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.rows import PARTITIONED_KEY, Gateway, Placement
 
-# Applies gateway partitions to a placement, and reads the recorded partitions from NB.
-#
-# These functions have no side effects. `ovenbird.plan.gateways.partition` decides which pairs of gateways must not
-# share an HA chassis group.
-
 
 def barred_gateways(
     needs: Iterable[RouterNeed],
@@ -108,17 +103,15 @@ def _watch_groups(inventory: InventoryView, index: NbIndex) -> list[Mapping[str,
     return [row.columns for owner in owners for row in index.rows_of(owner) if row.table == "HA_Chassis_Group"]
 
 
-# Tracks gateway partitions in the active controller (`plan.gateways.partition`).
-#
-# The state is written to NB together with the resulting HA chassis groups, so the next controller can resume from it.
-# This module never moves a router.
-
 RECHECK_S = 0.05
 CONFIRM_EVERY_S = 1.0
 
 
 class PartitionWatch:
-    """Keeps the partitioned pairs between evaluations. `request_confirmation` asks all chassis to confirm nb_cfg."""
+    """Keeps the partitioned pairs between evaluations. `request_confirmation` asks all chassis to confirm nb_cfg.
+
+    The state is written to NB together with the resulting HA chassis groups, so the next controller can resume from it.
+    """
 
     def __init__(self, events: Events, request_confirmation: Callable[[], None], hold_down: HoldDown) -> None:
         self._events = events

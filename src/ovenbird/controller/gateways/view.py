@@ -312,9 +312,6 @@ def _incarnation(node: NodeRecord | None) -> str:
     return f"{node.boot_id} {pids}"
 
 
-# When and why each router moved to its active gateway, according to the stored gateway history.
-
-
 def latest_changes(changes: Mapping[tuple[int, str], GatewayChangeRecord]) -> dict[str, GatewayChangeRecord]:
     """Return the latest change of each gateway port."""
     found: dict[str, GatewayChangeRecord] = {}

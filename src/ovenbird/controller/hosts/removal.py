@@ -20,14 +20,13 @@ from ovenbird.ovsdb import Transaction
 from ovenbird.plan.objects.change import change_of
 from ovenbird.plan.objects.rows import row_uuid
 
-# Deletes a Host object and every record that refers to the host.
-#
-# The rest follows automatically: the host's agent stops its daemons, the leaders remove its database members, and the
-# active controller deletes its rows (`ovenbird.controller.reconcile.hosts`).
-
 
 def delete_host(state: DeclaredState, name: str, txn: Transaction) -> Proposal[None]:
-    """Propose to delete a host in the caller's transaction."""
+    """Propose to delete a host in the caller's transaction.
+
+    The rest follows automatically: the host's agent stops its daemons, the leaders remove its database members, and the
+    active controller deletes its rows (`ovenbird.controller.reconcile.hosts`).
+    """
     key = Key("Host", name)
     host = state.inventory.spec(Host, name)
     if host is None:
@@ -50,11 +49,6 @@ def delete_host(state: DeclaredState, name: str, txn: Transaction) -> Proposal[N
     return Proposal(None, txn, lambda: state.inventory.get(key) is None, rows=4, summary=summary)
 
 
-# Keeps the settings of a host that is being replaced, for a successor that joins after the host has been removed.
-#
-# They can contain BGP passwords. So they are not in the operation's record, which the API shows to every user.
-
-
 def settings_of(state: DeclaredState, name: str) -> Host | None:
     """Return a host's saved settings, or None if there are none that this version can read."""
     try:
@@ -64,7 +58,10 @@ def settings_of(state: DeclaredState, name: str) -> Host | None:
 
 
 def save(state: DeclaredState, name: str, settings: Host) -> Proposal[None]:
-    """Propose to save a host's settings."""
+    """Propose to save a host's settings.
+
+    They can contain BGP passwords. So they are not in the operation's record, which the API shows to every user.
+    """
     text = settings.model_dump_json(exclude_defaults=True)
     return put_mark(state, REPLACED_MARK + name, text, f"saved the settings of {name} for its successor")
 

@@ -15,11 +15,6 @@ from ovenbird.ovsdb import OvsdbError, Transaction
 from ovenbird.plan.backups.sb_seed import RESTORED_KEY
 from ovenbird.plan.objects.rows import row_uuid
 
-# Deletes what removed hosts have left behind: first their chassis, then their host report.
-#
-# A running host cleans up after itself when it leaves. Only the active controller writes, and only for Ovenbird's own
-# hosts: a chassis managed by other software has no host report, and was not inserted by a restore.
-
 CHECK_INTERVAL_S = 2.0
 GRACE_S = 15.0
 """Three heartbeats, during which the host may still clean up after itself."""
@@ -27,7 +22,11 @@ WRITE_S = 5.0
 
 
 class RemovedHostCleanup:
-    """Runs until cancelled, and acts only while this process is the active controller."""
+    """Deletes what removed hosts have left behind: first their chassis, then their host report.
+
+    A running host cleans up after itself when it leaves. Only the active controller writes, and only for Ovenbird's own
+    hosts: a chassis managed by other software has no host report, and was not inserted by a restore.
+    """
 
     def __init__(
         self,
@@ -79,15 +78,14 @@ class RemovedHostCleanup:
         self._events.emit(HOST_FORGOTTEN, host=host)
 
 
-# Writes a host's new `hostname` to its Chassis row.
-#
-# SB's RBAC does not let ovn-controller change that column, and every transaction that tries to is refused.
-
 HOSTNAMES_INTERVAL_S = 2.0
 
 
 async def keep_chassis_hostnames(store: Store, sb: SbWatch, *, is_leader: Callable[[], bool]) -> None:
-    """Check periodically until cancelled, while this process is the active controller."""
+    """Write each host's new `hostname` to its Chassis row, while this process is the active controller.
+
+    SB's RBAC does not let ovn-controller change that column, and every transaction that tries to is refused.
+    """
     while True:
         await asyncio.sleep(HOSTNAMES_INTERVAL_S)
         rows = sb.chassis() if is_leader() and sb.synced else {}

@@ -1,4 +1,4 @@
-"""Translates plan steps into OVSDB operations, and maps a failed operation back to its step.
+"""Translates plan steps and the BFD options into OVSDB operations, and maps a failed operation back to its step.
 
 It must never reorder or add steps.
 """
@@ -51,10 +51,6 @@ def add_steps(txn: Transaction, steps: Iterable[Step]) -> list[int]:
     return owners
 
 
-# The keys of NB_Global.options that come from the cluster configuration: the BFD timers of the tunnels.
-#
-# All other keys belong to ovn-northd or to operators, and must never be written.
-
 TABLE = "NB_Global"
 
 
@@ -78,7 +74,10 @@ def missing_options(replica: Replica, bfd: Bfd) -> dict[str, dict[str, str]]:
 
 
 def write_options(txn: Transaction, options: dict[str, dict[str, str]]) -> None:
-    """Add operations that write only these options."""
+    """Add operations that write only these options.
+
+    All other keys belong to ovn-northd or to operators, and must never be written.
+    """
     for uuid, pairs in options.items():
         txn.mutate(TABLE, "options", "delete", frozenset(pairs), uuid=uuid)
         txn.mutate(TABLE, "options", "insert", pairs, uuid=uuid)

@@ -104,17 +104,15 @@ def is_transient(error: OvsdbError) -> bool:
     return isinstance(error, TransactionError) and error.tag == "cluster error"
 
 
-# Commits a transaction and determines its real outcome.
-#
-# A clustered server reruns a transaction if the entry is not committed within two election timers, or if it loses
-# leadership. It then replies with the outcome of the second run, so "duplicate uuid" or a failed `wait` may only mean
-# that the first run succeeded. Each transaction therefore comes with a trace by which its effect can be recognized. A
-# trace must be unique, so that another writer's change is never mistaken for this transaction.
-
-
 @dataclass(frozen=True, slots=True)
 class Trace:
-    """A row that has these column values only if the transaction was committed."""
+    """A row that has these column values only if the transaction was committed.
+
+    A clustered server reruns a transaction if the entry is not committed within two election timers, or if it loses
+    leadership. It then replies with the outcome of the second run, so "duplicate uuid" or a failed `wait` may only mean
+    that the first run succeeded. Each transaction therefore comes with a trace by which its effect can be recognized. A
+    trace must be unique, so that another writer's change is never mistaken for this transaction.
+    """
 
     table: str
     uuid: str

@@ -44,8 +44,6 @@ from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.port_settings import PortSettings, declared_settings, describe_differences
 from ovenbird.plan.objects.reachability import attachment_blocker
 
-# Compares attached workloads, as their agents report them, with the desired state of their ports.
-
 
 def where_plugged(state: DeclaredState, cluster: Cluster, port: str) -> PortLocation | None:
     """Return where a port is attached, or None if it is not attached."""

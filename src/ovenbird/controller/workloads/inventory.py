@@ -27,8 +27,6 @@ from ovenbird.plan.objects.rows import OWNER
 from ovenbird.plan.workloads.host_workloads import NO_PHYSNETS, Binding, Evidence, workloads_on
 from ovenbird.plan.workloads.inventory import ExternalPort, GatewayPort, Workload, WorkloadInventory
 
-# Replicas of the SB port bindings, and the data that the workload inventory derives from them.
-
 BINDINGS = "Port_Binding"
 DATAPATHS = "Datapath_Binding"
 

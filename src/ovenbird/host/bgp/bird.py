@@ -29,12 +29,6 @@ from ovenbird.process.tasks import first_of
 
 _log = logging.getLogger(__name__)
 
-# A client for BIRD's control socket, like birdc(8) but without starting a process for each command.
-#
-# Each line of a reply has a four-digit code (see BIRD's reply codes). `NNNN-text` is followed by more lines, `NNNN
-# text` is the last line, and a line that starts with a space continues the previous code. Codes from 8000 are errors.
-# `configure` is the only command used here that changes BIRD's state.
-
 PROTOCOLS = "show protocols all"
 CONFIGURE = "configure"
 _FIRST_ERROR = 8000
@@ -45,7 +39,12 @@ Line = tuple[str, str]
 
 
 async def send_command(path: Path, words: str, *, timeout_s: float) -> tuple[Line, ...]:
-    """Send one command and return the reply. Raises `Unavailable` on timeout, or `Refused` on an error reply."""
+    """Send one command and return the reply. Raises `Unavailable` on timeout, or `Refused` on an error reply.
+
+    Each line of a reply has a four-digit code (see BIRD's reply codes). `NNNN-text` is followed by more lines, `NNNN
+    text` is the last line, and a line that starts with a space continues the previous code. Codes from 8000 are errors.
+    `configure` is the only command used here that changes BIRD's state.
+    """
     try:
         async with asyncio.timeout(timeout_s):
             reader, writer = await asyncio.open_unix_connection(str(path), limit=_LONGEST_LINE_BYTES)

@@ -67,8 +67,9 @@ from ovenbird.process.progress import idle_timeout
 from ovenbird.process.system.keys import tls_of
 from ovenbird.process.system.reserve import Reserve
 from ovenbird.process.system.ruleset import RulesetMonitor
+from ovenbird.process.task_health import task_health
 from ovenbird.process.task_supervisor import supervise_task
-from ovenbird.process.tasks import first_of, task_health
+from ovenbird.process.tasks import first_of
 
 SWITCH_SET = "switch.set"
 SWITCH_REPAIRED = "switch.repaired"

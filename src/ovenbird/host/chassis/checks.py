@@ -23,11 +23,6 @@ from ovenbird.process.daemons import daemon
 from ovenbird.process.system.keys import tls_of
 from ovenbird.process.system.log_files import LogFollower
 
-# Notices the packets that Open vSwitch drops at its fixed limits.
-#
-# With either datapath, ovs-vswitchd logs a packet whose translation exceeds a limit. It does so only when it creates
-# the datapath flow, so the userspace datapath's counters are read as well. The kernel has none for this.
-
 POLL_S = 5.0
 MEMORY_S = 120.0
 _LIMIT = re.compile(
@@ -41,7 +36,11 @@ _COUNTERS = {
 
 
 class SwitchDrops:
-    """Follows the log and the counters of one ovs-vswitchd."""
+    """Follows the log and the counters of one ovs-vswitchd.
+
+    With either datapath, ovs-vswitchd logs a packet whose translation exceeds a limit. It does so only when it creates
+    the datapath flow, so the userspace datapath's counters are read as well. The kernel has none for this.
+    """
 
     def __init__(self, chassis: Chassis) -> None:
         self._chassis = chassis

@@ -3,7 +3,7 @@
 Open vSwitch brings up BFD on its tunnels automatically, so a restarted gateway would attract traffic before it has
 flows. There are two ways to keep BFD down. `flow-restore-wait` (ovs-vswitchd.conf.db(5), Open_vSwitch.other_config)
 stops ovs-vswitchd from processing any packet on any bridge. If the host's own traffic may pass through Open vSwitch,
-only the tunnels are blocked instead (`host.chassis.startup_gate`). A boot never uses `flow-restore-wait`:
+only the tunnels are blocked instead. A boot never uses `flow-restore-wait`:
 `packaging/open-vswitch` disables BFD before ovs-vswitchd starts, and leaves a file that requests the tunnel block.
 
 A gateway is released in two steps: first the tunnels to the other gateways open, then all others. If it saw a compute
@@ -45,8 +45,6 @@ from ovenbird.process.system.ruleset import ManagedTable
 from ovenbird.process.waiting import async_attempts
 
 _log = logging.getLogger(__name__)
-
-# Drops the packets of a host's Geneve tunnels, and no others. The block expires unless it is renewed.
 
 GENEVE_PORT = 6081
 LIFETIME_S = 10

@@ -28,7 +28,7 @@ from ovenbird.plan.gateways.next_hops import Hop, hops_to_probe
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.hang_detector import detector_of
 from ovenbird.process.daemons.repairs import repairs
-from ovenbird.process.tasks import task_health
+from ovenbird.process.task_health import task_health
 from ovenbird.process.waiting import async_attempts, wait_event
 
 if TYPE_CHECKING:

@@ -28,15 +28,14 @@ from ovenbird.process.daemons import daemon
 
 _log = logging.getLogger(__name__)
 
-# Finds the stale flows that a dead or hung ovn-controller has left on this gateway.
-#
-# Until ovn-controller works again, which can take long in a crash loop, these flows keep answering and forwarding for
-# routers that are now active elsewhere. Those addresses must be muted. Addresses that no other gateway claims are never
-# muted: a gateway that forwards without ovn-controller is better than none.
-
 
 class StaleFlows:
-    """Tracks the stale flows of one gateway."""
+    """Tracks the stale flows that a dead or hung ovn-controller has left on this gateway.
+
+    Until ovn-controller works again, which can take long in a crash loop, these flows keep answering and forwarding for
+    routers that are now active elsewhere. Those addresses must be muted. Addresses that no other gateway claims are
+    never muted: a gateway that forwards without ovn-controller is better than none.
+    """
 
     def __init__(self, name: str, rows: SouthboundRows, announcer: Announcer, works: Callable[[], bool]) -> None:
         """`works` returns whether this host's ovn-controller is believed to be working."""

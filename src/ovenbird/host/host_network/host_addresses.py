@@ -43,12 +43,10 @@ from ovenbird.plan.firewall.findings import Severity
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.system.abandoned_moves import OWN_UPLINK, AbandonedMove, read_abandoned_move
 from ovenbird.process.system.links import find_obstacles, has_addresses, read_state
-from ovenbird.process.tasks import task_health
+from ovenbird.process.task_health import task_health
 from ovenbird.process.waiting import wait_event
 
 _log = logging.getLogger(__name__)
-
-# A record of each interface's configuration at its last move, which persists across reboots.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,4 +1,4 @@
-"""Makes this gateway's conntrack table equal to the replicas that one other gateway has sent.
+"""Receives the replicas of other gateways, and makes this gateway's conntrack table equal to them.
 
 It never removes an entry of a port that is active here. Replicas stay in the table when their sender fails.
 """
@@ -230,8 +230,6 @@ class Installer:
 def _entries(lines: Iterable[str], zones: Mapping[int, int]) -> list[Entry]:
     return [parse_line(line, zones) for line in lines]
 
-
-# Accepts the connections of other gateways, and has their replicas installed.
 
 STREAM_ENDED = "replication.stream_ended"
 IDLE_S = 120.0

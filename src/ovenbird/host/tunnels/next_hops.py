@@ -1,4 +1,4 @@
-"""Resolves the next hops of tunnels in advance, for the userspace datapath.
+"""Gives the userspace datapath the routes and the resolved next hops that its tunnels need.
 
 ovs-vswitchd has its own ARP cache for tunnels, and drops the packet that finds no entry there; the kernel would queue
 it. Without this, the first packet between two hosts is lost, and again after a restart or 15 idle minutes.
@@ -23,17 +23,16 @@ from ovenbird.plan.chassis.switch import Datapath
 from ovenbird.plan.northbound.dns import PACKET_MARK
 from ovenbird.process.daemons import daemon
 
-# Lets DNS queries with a packet mark enter the tunnels of the userspace datapath.
-#
-# Before OVN 24.03, routers mark these queries (`plan.northbound.dns`). ovs-vswitchd routes a tunnel packet only by
-# routes that have exactly its mark (ovs-vswitchd(8), ovs/route/add), and those that it copies from the kernel have
-# none.
-
 _KERNEL_ROUTE = re.compile(r"^Cached: (\S+) dev (\S+)(?: GW (\S+))? SRC \S+$", re.MULTILINE)
 
 
 async def copy_routes(vswitchd: daemon.DaemonSpec, previous: str) -> str:
-    """Add a marked copy of each route, unless the table is still `previous`. Return the resulting table."""
+    """Add a marked copy of each route, unless the table is still `previous`. Return the resulting table.
+
+    Before OVN 24.03, routers mark DNS queries (`plan.northbound.dns`). ovs-vswitchd routes a tunnel packet only by
+    routes that have exactly its mark (ovs-vswitchd(8), ovs/route/add), and those that it copies from the kernel have
+    none.
+    """
     table = await daemon.appctl(vswitchd, "ovs/route/show")
     if table == previous:
         return table

@@ -21,8 +21,6 @@ from ovenbird.host.wire.packet_socket import (
 )
 from ovenbird.model.reports.connectivity import CLOSED, OPEN, Echo
 
-# Builds test frames: ICMP echo requests, TCP SYNs and UDP datagrams (RFC 792, RFC 4443, RFC 9293, RFC 768).
-
 _ICMP = struct.Struct("!BBHHH")
 _TCP = struct.Struct("!HHIIBBHHH")
 _UDP = struct.Struct("!HHHH")
@@ -84,11 +82,6 @@ def _with_checksum(make: Callable[[int], bytes], protocol: int, pseudo: bytes) -
     return make(checksum(head + bare) or 0xFFFF)
 
 
-# Receives the replies to the frames of `host.wire.echo`, and the test datagrams themselves.
-#
-# A listener is bound to the interface of the workload that is the apparent sender or the destination of a packet. The
-# workload's own TCP stack resets a connection that it did not open.
-
 _MAX_FRAME_BYTES = 65536
 _RST = 0x04
 _ECHO_REPLY, _ECHO_REPLY6 = 0, 129
@@ -102,7 +95,11 @@ Reader = Callable[[bytes], Received | None]
 
 
 class EchoListener:
-    """Receives one kind of reply on one interface. Raises OSError if the interface does not exist."""
+    """Receives one kind of reply on one interface. Raises OSError if the interface does not exist.
+
+    A listener is bound to the interface of the workload that is the apparent sender or the destination of a packet. The
+    workload's own TCP stack resets a connection that it did not open.
+    """
 
     def __init__(self, interface: str, only: Sequence[Instruction], read: Reader) -> None:
         self._read = read

@@ -1,4 +1,4 @@
-"""Builds and parses neighbor discovery frames (RFC 4861 sections 4.3 and 4.4). This module does no I/O.
+"""Builds and parses neighbor discovery frames (RFC 4861), and builds address announcements. It does no I/O.
 
 It is used for announcements (`host/wire/icmpv6.py`) and next hop probes (`host/wire/arp_probe.py`).
 """
@@ -71,12 +71,6 @@ def _frame(to_mac: bytes, mac: bytes, tag: bytes, source: bytes, to: bytes, kind
     return to_mac + mac + tag + struct.pack("!H", ETH_P_IPV6) + header + source + to + packet
 
 
-# Builds the frames that announce an address on a physical network. This module does no I/O.
-#
-# IPv4 uses a gratuitous ARP request (RFC 5227 section 3), in the same form as OVN. IPv6 uses an unsolicited neighbor
-# advertisement (RFC 4861 section 7.2.6). A MAC address without an IP address uses a RARP request (RFC 903), as
-# hypervisors do after a migration; switches learn from it, and no host replies.
-
 _BROADCAST = b"\xff" * 6
 _ARP, _RARP, _DOT1Q = 0x0806, 0x8035, 0x8100
 _ARP_REQUEST, _RARP_REQUEST = 1, 3
@@ -84,7 +78,12 @@ _MIN_FRAME = 60
 
 
 def frame(announcement: Announcement) -> bytes:
-    """Build the announcement, padded to 60 bytes, with an IEEE 802.1Q tag if the network has a VLAN."""
+    """Build the announcement, padded to 60 bytes, with an IEEE 802.1Q tag if the network has a VLAN.
+
+    IPv4 uses a gratuitous ARP request (RFC 5227 section 3), in the same form as OVN. IPv6 uses an unsolicited neighbor
+    advertisement (RFC 4861 section 7.2.6). A MAC address without an IP address uses a RARP request (RFC 903), as
+    hypervisors do after a migration; switches learn from it, and no host replies.
+    """
     mac = bytes.fromhex(announcement.mac.replace(":", ""))
     tag = _tag(announcement)
     if not announcement.address:

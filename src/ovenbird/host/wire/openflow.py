@@ -1,4 +1,4 @@
-"""A minimal OpenFlow client that monitors flows, reads flow counters and sends packets. It never changes a flow.
+"""Access to a bridge's flows: a minimal OpenFlow client that reads them and sends packets, and batched changes.
 
 It uses OpenFlow 1.0 with Open vSwitch's flow monitor extension (ovs-ofctl(8), `monitor`; nicira-ext.h) over a bridge's
 management socket.
@@ -243,18 +243,17 @@ def _framed(kind: int, number: int, body: bytes) -> bytes:
     return _HEADER.pack(VERSION, kind, _HEADER.size + len(body), number) + body
 
 
-# Changes a bridge's flows in batches with ovs-ofctl(8).
-#
-# Each caller has its own cookie and manages the lifetime of its flows. OVN's flows must never be touched. Ovenbird adds
-# only two kinds of flows to br-int: those of `tunnel_probe` and of `neighbor_flows`.
-
 TRY_TIMEOUT_S = 0.5
 ANY_OPENFLOW = "--protocols=" + ",".join(f"OpenFlow1{minor}" for minor in range(6))
 """The option of ovs-ofctl for a bridge whose `protocols` the agent does not manage."""
 
 
 async def change_flows(layout: Layout, bridge: str, lines: Iterable[str], *, timeout_s: float) -> None:
-    """Apply flow changes in order, in the format of `ovs-ofctl add-flows`. Raises `OvenbirdError`."""
+    """Apply flow changes in order, in the format of `ovs-ofctl add-flows`. Raises `OvenbirdError`.
+
+    Each caller has its own cookie and manages the lifetime of its flows. OVN's flows must never be touched. Ovenbird
+    adds only two kinds of flows to br-int: those of `tunnel_probe` and of `neighbor_flows`.
+    """
     target = f"unix:{layout.ovs_run / bridge}.mgmt"
     text = "".join(f"{line}\n" for line in lines)
     await run("ovs-ofctl", "add-flows", target, "-", stdin=text, timeout_s=timeout_s)

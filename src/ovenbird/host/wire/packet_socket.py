@@ -8,8 +8,6 @@ import struct
 import time
 from collections.abc import Callable, Iterator, Sequence
 
-# Classic BPF filters for packet sockets.
-
 Instruction = tuple[int, int, int, int]
 """Opcode, jump offset if true, jump offset if false, operand."""
 WORD, HALF, BYTE, IF, IF_BIT, _RETURN = 0x20, 0x28, 0x30, 0x15, 0x45, 0x06

@@ -35,7 +35,7 @@ from ovenbird.plan.chassis.attaching import why_not_interface
 from ovenbird.plan.chassis.guests import BIND_GRACE_S, MAX_REPORTED
 from ovenbird.plan.chassis.switch import Datapath
 from ovenbird.plan.objects.port_settings import PortSettings
-from ovenbird.process.tasks import task_health
+from ovenbird.process.task_health import task_health
 from ovenbird.process.waiting import async_attempts, wait_event
 
 ATTACHED = "attachment.attached"

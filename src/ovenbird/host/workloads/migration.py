@@ -1,4 +1,4 @@
-"""Copies a port's conntrack entries to the destination of its live migration (ADR 0042).
+"""Live migration (ADR 0042): copies a port's conntrack entries, and restores what OVN leaves out at the destination.
 
 Without them, security groups drop the packets of connections that the guest has opened, and load balancers choose new
 targets. The destination asks the source for the port's zone repeatedly, and for a last time when the guest has arrived.
@@ -47,8 +47,6 @@ from ovenbird.process.tasks import batches
 from ovenbird.process.waiting import async_attempts
 
 _log = logging.getLogger(__name__)
-
-# Restores what OVN leaves out when this host becomes the main chassis of a migrated port (ADR 0042).
 
 CLAIM_S = 60.0
 DELAYS_S = (0.05, 2.0)

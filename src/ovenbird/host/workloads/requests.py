@@ -17,11 +17,6 @@ from ovenbird.model.records.marks import agent_conditions, all_marks
 from ovenbird.model.records.requests import FlowCountReport, FlowCountRequest, HostRequest, read_request
 from ovenbird.ovsdb import Client, Replica
 
-# Monitors the requests to this host, executes each (`model.records.requests`) once, and caches its result for the
-# report.
-#
-# The result is discarded when the request is withdrawn.
-
 TABLES = {"Cluster": ("marks",), "Record": ("key", "value"), "Request": ("key", "value")}
 
 
@@ -60,7 +55,10 @@ R = TypeVar("R", bound=Report)
 
 
 class RequestHandler(ABC, Generic[O, R]):
-    """Handles one kind of request."""
+    """Handles one kind of request.
+
+    The result is discarded when the request is withdrawn.
+    """
 
     def __init__(self, kind: type[O], news: asyncio.Event) -> None:
         """`news` is set when the result changes."""

@@ -1,4 +1,4 @@
-"""Counts the workloads in this host's switch, and detects those whose port is unbound or flapping.
+"""Counts the workloads in this host's switch, detects unbound or flapping ports, and releases leftover ones.
 
 This module reports only what the switch shows. The central hosts determine the cause, and whether a guest has its
 port's MAC address.
@@ -101,17 +101,16 @@ def _by_port(interfaces: Iterable[Row]) -> tuple[dict[str, Mapping[str, str]], s
     return live, stale
 
 
-# Stops the leftover port of a guest that now runs on another host from claiming its binding.
-#
-# When a device is deleted, the userspace datapath keeps its ofport, so ovn-controller takes the binding back from the
-# guest's new host twice a second. The kernel datapath drops such a port. This module does the same, and leaves the Open
-# vSwitch database's rows to their owner: the port is opened again if its device returns.
-
 GUEST_RELEASED = "guest.released"
 
 
 async def release_deleted_devices(chassis: Chassis, layout: Layout) -> None:
-    """Close the ports without a device whose binding flaps, until cancelled."""
+    """Close the ports without a device whose binding flaps, until cancelled.
+
+    When a device is deleted, the userspace datapath keeps its ofport, so ovn-controller takes the binding back from the
+    guest's new host twice a second. The kernel datapath drops such a port. This does the same, and leaves the Open
+    vSwitch database's rows to their owner: the port is opened again if its device returns.
+    """
     await chassis.settled.wait()
     leftovers: Mapping[str, Guest] = {}
     while True:

@@ -7,11 +7,6 @@ import unicodedata
 
 from ovenbird.model.errors import Problem, UserError
 
-# Decodes file contents: UTF-8, or UTF-16 and UTF-32 with a byte order mark, as Windows editors and shells write.
-#
-# Other encodings cannot be detected reliably and are never guessed. This module never reads a file; callers pass the
-# bytes.
-
 _BOMS = (
     (codecs.BOM_UTF32_LE, "utf-32"),  # before UTF-16, whose BOM is a prefix of this one
     (codecs.BOM_UTF32_BE, "utf-32"),
@@ -23,7 +18,11 @@ SAVE_AS_UTF8 = "save the file as UTF-8"
 
 
 def decoded(data: bytes, file: str = "") -> str:
-    """Decode the contents of a file. `file` is used only in messages. Raises UserError with the line and a hint."""
+    """Decode the contents of a file. `file` is used only in messages. Raises UserError with the line and a hint.
+
+    Encodings other than UTF-8, or UTF-16 and UTF-32 with a byte order mark,
+    cannot be detected reliably and are never guessed.
+    """
     encoding = next((name for mark, name in _BOMS if data.startswith(mark)), "utf-8")
     try:
         text = data.decode(encoding)

@@ -35,8 +35,6 @@ from ovenbird.model.manifests.documents import bad_input
 from ovenbird.model.names import NAME_PATTERN, VLAN_SUFFIX
 from ovenbird.model.objects.cluster import BgpFields, ClusterFields, GatewayFields, HostFields
 
-# Rules for the host fields that name its chassis and its bridges.
-
 Found = tuple[str, Path, str]
 """Message, place and hint."""
 
@@ -89,11 +87,6 @@ def chassis_name_problems(hosts: Sequence[HostFields]) -> Iterator[Found]:
                 yield message, ("hosts", at, field), "names, chassis names and hostnames must be unique among the hosts"
 
 
-# The BGP section of `cluster.yaml`: conversion to and from its typed form, and rules that involve several fields.
-#
-# Problems are (message, path, hint) tuples, to which `cluster_file.py` adds line numbers. Single fields are validated
-# in `cluster_fields.py`.
-
 FieldProblem = tuple[str, Path, str]
 """Message, path of the field, hint."""
 
@@ -119,7 +112,11 @@ def render_bgp(bgp: Bgp) -> dict[str, Any]:
 
 
 def bgp_problems(at: int, host: HostFields) -> Iterator[FieldProblem]:
-    """Yield the problems in the BGP settings of the host at index `at` of the file."""
+    """Yield the problems in the BGP settings of the host at index `at` of the file.
+
+    Problems are (message, path, hint) tuples, to which the caller adds line numbers. Single fields are validated in
+    `cluster_fields.py`.
+    """
     bgp, path = host.bgp, ("hosts", at, "bgp")
     if bgp is None:
         return

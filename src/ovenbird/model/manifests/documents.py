@@ -1,4 +1,4 @@
-"""Parses manifests: multi-document YAML or JSON with declared objects.
+"""Parses and renders manifests: multi-document YAML or JSON with declared objects.
 
 A valid document takes one pass over the YAML and one validation. For invalid input, one UserError reports every problem
 of the file with its line. Rules that involve several objects are in `ovenbird.plan.admission.admit`.
@@ -220,11 +220,6 @@ class _Reader:
         self.problems.append(self.problem(message, path, hint))
 
 
-# Renders declared objects as a manifest, so that the output of `get -o yaml` can be applied again.
-#
-# Values that admission assigned are never printed: an object that did not request an address must not start to.
-
-
 def spec_to_json(spec: Spec) -> dict[str, Any]:
     """Return a spec as JSON values, omitting fields that have their default."""
     return spec.model_dump(mode="json", exclude_defaults=True)
@@ -242,7 +237,10 @@ class Named(Protocol):
 
 
 def render_documents(objects: Iterable[Named]) -> str:
-    """Return multi-document YAML that `parse_documents` parses into the same specs."""
+    """Return multi-document YAML that `parse_documents` parses into the same specs.
+
+    Values that admission assigned are never printed: an object that did not request an address must not start to.
+    """
     documents: list[dict[str, Any]] = [
         {"kind": each.kind, "name": each.name, "spec": spec_to_json(each.spec)} for each in objects
     ]

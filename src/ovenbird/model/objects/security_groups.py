@@ -27,8 +27,6 @@ from ovenbird.model.input.address_fields import L4Ports, Peers
 from ovenbird.model.names import Name
 from ovenbird.model.objects.spec import Spec
 
-# The IP protocols that a security group rule can name, and the field type that normalizes them.
-
 PROTOCOL_NUMBERS: Mapping[str, int] = {
     "icmpv4": 1,
     "igmp": 2,

@@ -83,8 +83,6 @@ class Answer:
     """The server ID prefixes of all Raft members, such as "nb:1f2e", or None if they are unknown."""
 
 
-# The mark that lists removed hosts. Their certificates stay valid, so their addresses are blocked.
-
 REMOVAL_GRACE_S = 10.0
 """Time that a host has to learn of its removal and delete its rows from the databases."""
 RETENTION_S = 366 * 86400

@@ -34,9 +34,6 @@ def read_request(kind: type[O], text: str) -> O | None:
     return from_json(kind, read_object(text))
 
 
-# The request to read OpenFlow counters on all hosts, and its results, for `ovenbird describe security-group`.
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FlowCountRequest(HostRequest):
     """A request for the counters of several sets of flows."""

@@ -32,8 +32,6 @@ def is_silent(age_s: float | None) -> TypeGuard[float]:
     return age_s is not None and not is_reporting(age_s)
 
 
-# In a large cluster, a compute host shows that it is alive by holding an OVSDB lock, not by writing (ADR 0038).
-
 LARGE_CLUSTER = 20
 """From this many hosts, compute hosts use locks and spread their reconnections."""
 REPLY_S = 60.0

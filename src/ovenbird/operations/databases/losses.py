@@ -19,9 +19,9 @@ from itertools import islice
 from pathlib import Path
 
 from ovenbird.central.databases.archives import ArchiveRecord, read_archive_record
-from ovenbird.central.raft.lineage import advance_past, reload_clients
 from ovenbird.central.raft.log import RaftLog, read_log
 from ovenbird.central.raft.peer_reports import CONNECT_TIMEOUT_S, read_peer_reports
+from ovenbird.central.raft.resync import advance_past, reload_clients
 from ovenbird.controller.store import event_log, history
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.layout import Layout

@@ -15,12 +15,6 @@ from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.reachability import groups_of
 from ovenbird.plan.objects.security_groups import exceeding, permissions_of, predecessors, rule_phrase
 
-# Checks the lists in which no items means "everything", because a template writes `[]` when its data is missing. Pure.
-#
-# An update that widens access by writing `[]` is refused; any other new `[]` gets a warning. Omitting the field says
-# the same on purpose. The stored object does not keep that difference, so only manifests are checked, not restored
-# objects.
-
 _PLACEMENTS = {
     "Port": (("hosts",), "the workload may run on any host"),
     "Router": (("gateways", "zones"), "the router may use gateways in any zone"),
@@ -32,7 +26,12 @@ _PLACEMENTS = {
 def check_empty_lists(
     base: InventoryView, draft: InventoryView, changing: Mapping[Key, Document], found: Findings
 ) -> None:
-    """Record the problems and warnings about the empty lists in the changed documents."""
+    """Record the problems and warnings about empty lists, which mean "everything", in the changed documents.
+
+    An update that widens access by writing `[]` is refused; any other new `[]` gets a warning. Omitting the field says
+    the same on purpose. The stored object does not keep that difference, so only manifests are checked, not restored
+    objects.
+    """
     for key, document in changing.items():
         if document.located is None:
             continue
@@ -140,14 +139,12 @@ def _check_placement(key: Key, old: Spec, written: Any, found: Findings) -> None
         found.warn(f"with empty '{path[-1]}', {effect}", FieldRef(key, path), hint=hint)
 
 
-# Warns about a rule that YAML reads as several, each wider than the intended one. Pure.
-#
-# Both `[protocol: tcp, from: [10.0.0.0/8]]` and a stray dash before `from` give one rule for all of TCP and another for
-# everything from 10.0.0.0/8. Rules in braces are separate on purpose.
-
-
 def check_split_rules(base: InventoryView, changing: Mapping[Key, Document], found: Findings) -> None:
-    """Record a warning for each new run of rules that looks like the parts of one rule."""
+    """Record a warning for each new run of rules that looks like the parts of one rule.
+
+    Both `[protocol: tcp, from: [10.0.0.0/8]]` and a stray dash before `from` give one rule for all of TCP and another
+    for everything from 10.0.0.0/8. Rules in braces are separate on purpose.
+    """
     for key, document in changing.items():
         spec = document.spec
         if not isinstance(spec, SecurityGroup) or document.located is None:

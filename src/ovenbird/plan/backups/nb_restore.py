@@ -36,8 +36,6 @@ from ovenbird.plan.transfer.nb_batches import (
 )
 from ovenbird.plan.transfer.nb_import import SERVER_TABLES, Content, Row, links, owner, pairs
 
-# Selects what a restore takes from a backup's NB_Global: the settings of operators and of other systems.
-
 GLOBAL = "NB_Global"
 RESTORING_KEY = "ovenbird-restoring"
 """external_ids key while a new NB has only a part of the rows: the UUID of the backup's NB_Global."""

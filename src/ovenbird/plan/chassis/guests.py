@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-# Determines which Port a br-int interface claims, and which `external_ids` bind it to that Port.
-
 IFACE_ID = "iface-id"
 REPLACED = "ovenbird-replaced-iface-id"
 """Holds the previous `iface-id` until the Ovenbird database has confirmed that the Port is declared."""
@@ -41,11 +39,6 @@ def binding_keys(port: str, ids: Mapping[str, str], *, is_declared: bool | None)
     return {IFACE_ID: port} if is_declared else {}
 
 
-# Detects guests whose port OVN does not bind to their host, or binds and releases repeatedly.
-#
-# ovn-controller records on each interface when it installed the port (`ovn-installed-ts`). While two guests claim the
-# same port, its binding moves between their hosts twice a second. Pure; times are from any monotonic clock.
-
 BIND_GRACE_S = 15.0
 """How long a starting or migrating guest may be unbound."""
 LOSSES, MEMORY_S = 3, 60.0
@@ -74,7 +67,11 @@ class Guest:
 
 
 def update_guests(before: Mapping[str, Guest], installed_at: Mapping[str, str], now_s: float) -> dict[str, Guest]:
-    """Return the updated guests. `installed_at` maps each plugged-in port to its `ovn-installed-ts`, or ""."""
+    """Return the updated guests. `installed_at` maps each plugged-in port to its `ovn-installed-ts`, or "".
+
+    ovn-controller records on each interface when it installed the port (`ovn-installed-ts`). While two guests claim the
+    same port, its binding moves between their hosts twice a second.
+    """
     found = {}
     for port, since in installed_at.items():
         guest = before.get(port, Guest(since, now_s))

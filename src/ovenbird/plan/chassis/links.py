@@ -1,4 +1,4 @@
-"""The IP configuration of one link, and the ip(8) commands that apply it to another link.
+"""The IP configuration of one link, whether it can move to a bridge, and the ip(8) commands that move it.
 
 Routes, nexthop objects, rules and neighbors are kept in ip(8)'s text format, which it can also read. That preserves
 every attribute, even ones unknown to this module; the JSON output omits some (`mtu lock`).
@@ -314,8 +314,6 @@ def describe(item: Item, link: str) -> str:
     """Describe an item for use in a message."""
     return f"{item.kind} {item.words.replace(LINK, link).removeprefix('unicast ')}"
 
-
-# Decides whether an interface's IP configuration can move to a bridge of Open vSwitch without losing anything.
 
 _SEE = "see `ovenbird docs host-network`"
 _SKIPPED = re.compile(r"netdev |inet firewalld |ufw6?-|\w+_ZONES ")

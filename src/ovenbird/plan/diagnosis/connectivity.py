@@ -1,4 +1,4 @@
-"""Selects a small set of connectivity probes that covers all networks, hosts and types of address."""
+"""Selects a few connectivity probes that cover all networks, hosts and types of address, and explains failures."""
 
 from __future__ import annotations
 
@@ -204,8 +204,6 @@ def _mtu_of(target: Endpoint, port: str, view: InventoryView, context: CompileCo
     external = view.spec(ExternalNetwork, default_network(router, view, ipv6=":" in target.address)) if router else None
     return external.mtu if external else DEFAULT_PING_BYTES
 
-
-# Determines which tunnels a failed ping crosses, and whether one of them explains the failure.
 
 Crossing = tuple[str, str]
 """(source host, destination host)."""

@@ -13,11 +13,6 @@ from ovenbird.plan.diagnosis.topology import Severity, Weakness, warning
 from ovenbird.plan.objects.gateway_ports import gateway_ports_of, is_pinned
 from ovenbird.plan.objects.inventory import InventoryView
 
-# Finds the floods that approach the 4,096 resubmits that Open vSwitch allows for one packet. Pure.
-#
-# A host runs the egress pipeline of a broadcast once for each of its ports in the network, and then the ingress
-# pipeline of each router among them. Above the limit, it drops the packet for all of them.
-
 MAX_WORKLOADS = 250
 """Of one network on one host."""
 MAX_ROUTERS = 120
@@ -26,7 +21,11 @@ _DOCS = "see `ovenbird docs networks#size-limits`"
 
 
 def flood_findings(view: InventoryView, places: Mapping[str, str]) -> Iterator[Weakness]:
-    """Yield a finding for each flood. `places` maps the ports of running workloads to their hosts."""
+    """Yield a finding for each flood near the limit of 4,096 resubmits. `places` maps running ports to their hosts.
+
+    A host runs the egress pipeline of a broadcast once for each of its ports in the network, and then the ingress
+    pipeline of each router among them. Above the limit, it drops the packet for all of them.
+    """
     workloads = Counter((spec.network, host) for port, host in places.items() if (spec := view.spec(Port, port)))
     for (network, host), count in sorted(workloads.items()):
         if count > MAX_WORKLOADS:
@@ -48,17 +47,15 @@ def flood_findings(view: InventoryView, places: Mapping[str, str]) -> Iterator[W
             yield warning("flood.routers", f"ExternalNetwork/{network}", message, hint)
 
 
-# Finds declared objects that drop fragmented UDP datagrams on hosts with the userspace datapath. Pure.
-#
-# The kernel reassembles a datagram for connection tracking and keeps it whole. The userspace datapath continues with
-# the fragments, in which OVN's flows see no ports and, for IPv6, no protocol after the first.
-#
-# An ACL that allows all later fragments is no remedy. Those of denied datagrams would fill the reassembly queue, and
-# when they expire, Open vSwitch up to 3.5.0 forwards them along with unrelated packets (lib/ipf.c).
-
-
 def fragment_findings(view: InventoryView, userspace_hosts: Sequence[str]) -> Iterator[Weakness]:
-    """Yield one finding for the whole cluster, since the cause is the same for all objects."""
+    """Yield one finding for all objects that drop fragmented UDP datagrams with the userspace datapath.
+
+    The kernel reassembles a datagram for connection tracking and keeps it whole. The userspace datapath continues with
+    the fragments, in which OVN's flows see no ports and, for IPv6, no protocol after the first.
+
+    An ACL that allows all later fragments is no remedy. Those of denied datagrams would fill the reassembly queue, and
+    when they expire, Open vSwitch up to 3.5.0 forwards them along with unrelated packets (lib/ipf.c).
+    """
     if not userspace_hosts:
         return
     has_ipv6 = any(isinstance(each.spec, Network) and each.spec.cidr6 for each in view.of_kind("Network").values())
@@ -89,16 +86,14 @@ def _covers_ipv6(rule: Rule) -> bool:
     return bool(rule.groups) or not rule.peers or any(":" in peer for peer in rule.peers)
 
 
-# Finds the objects that break IPv6 path MTU discovery on hosts with the userspace datapath. Pure.
-#
-# Open vSwitch 3.1 corrupts the packet in an ICMPv6 error that travels in the original direction of a connection with
-# NAT. That includes the empty NAT with which OVN tracks every connection of a network with security groups or load
-# balancers. A gateway router that sees only the replies of a connection takes them for its original direction, and
-# drops the error.
-
-
 def path_mtu_findings(view: InventoryView, userspace_hosts: Sequence[str]) -> Iterator[Weakness]:
-    """Yield one finding for the whole cluster, since the cause is the same for all objects."""
+    """Yield one finding for all objects that break IPv6 path MTU discovery with the userspace datapath.
+
+    Open vSwitch 3.1 corrupts the packet in an ICMPv6 error that travels in the original direction of a connection with
+    NAT. That includes the empty NAT with which OVN tracks every connection of a network with security groups or load
+    balancers. A gateway router that sees only the replies of a connection takes them for its original direction, and
+    drops the error.
+    """
     objects = (each for kind in ("FloatingIP", "LoadBalancer", "Network") for each in view.of_kind(kind).values())
     if userspace_hosts and (affected := sorted(each.key for each in objects if _tracks_inbound_ipv6(each, view))):
         message = (
@@ -123,19 +118,17 @@ def _tracks_inbound_ipv6(declared: Declared, view: InventoryView) -> bool:
     return False
 
 
-# Finds where internal NAT traffic can exceed the userspace datapath's limit on recirculations. Pure.
-#
-# Each conntrack lookup, ECMP hash and tunnel recirculates a packet, and the limit is compiled into Open vSwitch. Only
-# paths that leave a router and come back into the cluster on the same host are long enough.
-
-
 def recirculation_findings(
     view: InventoryView,
     capabilities: Capabilities,
     userspace_gateways: Collection[str],
     workload_hosts: Collection[str],
 ) -> Iterator[Weakness]:
-    """Yield one finding for the whole cluster, since the cause is the same for all routers."""
+    """Yield one finding for all routers whose NAT can exceed the userspace datapath's limit on recirculations.
+
+    Each conntrack lookup, ECMP hash and tunnel recirculates a packet, and the limit is compiled into Open vSwitch. Only
+    paths that leave a router and come back into the cluster on the same host are long enough.
+    """
     routers = view.of_kind("Router").values()
     pinned = sorted(each.key for each in routers if isinstance(each.spec, Router) and is_pinned(each.spec))
     shared = sorted(host for host in userspace_gateways if host in workload_hosts)

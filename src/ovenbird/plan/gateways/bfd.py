@@ -8,13 +8,6 @@ from dataclasses import dataclass, replace
 from ovenbird.model.cluster import Bfd, Cluster
 from ovenbird.model.reports.sections import CpuPressureReport, Flap
 
-# Adapts the BFD timers to CPU pressure, and attributes flaps to a busy host or to the network. Pure.
-#
-# A BFD packet that ovs-vswitchd sends or reads too late looks like a lost one. Each agent measures how long
-# ovs-vswitchd's threads waited for a CPU within 200 ms. The policy's interval is raised, at most fourfold, until the
-# detection time covers that wait, or twice the wait if a session flapped. A hypervisor's steal time counts only after a
-# flap, because it may not have affected ovs-vswitchd. Timers that the operator set explicitly are never changed.
-
 INTERVALS_MS = (50, 100, 200, 500)
 """The possible intervals. The search starts at the policy's own interval."""
 MAX_SLOWDOWN = 4
@@ -34,7 +27,13 @@ def wait_class(waited_ms: float) -> int:
 
 
 def bfd_timers(cluster: Cluster, pressures: Mapping[str, CpuPressureReport], now_s: float) -> Bfd:
-    """Return the timers that all tunnels should use. `now_s` is Unix time."""
+    """Return the timers that all tunnels should use. `now_s` is Unix time.
+
+    A BFD packet that ovs-vswitchd sends or reads too late looks like a lost one. Each agent measures how long
+    ovs-vswitchd's threads waited for a CPU within 200 ms. The policy's interval is raised, at most fourfold, until the
+    detection time covers that wait, or twice the wait if a session flapped. A hypervisor's steal time counts only after
+    a flap, because it may not have affected ovs-vswitchd. Timers that the operator set explicitly are never changed.
+    """
     base = cluster.bfd
     if cluster.own_bfd is not None:
         return base
@@ -104,14 +103,6 @@ def _why_late(host: str, flaps: Sequence[Flap]) -> str:
     return f"ovs-vswitchd on {host} waited up to {waited_ms} ms for a CPU: the cause is a busy host, not the network"
 
 
-# Decides which gateways are dead by a majority vote of their BFD peers. Pure.
-#
-# This is needed for gateway routers, which OVN leaves on their chassis even if it is dead. A single peer may be
-# isolated, or too busy to process BFD packets, so a majority of the peers must see the session down. An unknown state
-# or a missing report never counts as a vote for down. Peers that are unreachable themselves, for example in the same
-# failed rack, do not vote.
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BfdEndpoint:
     """One end of a BFD session."""
@@ -128,6 +119,11 @@ def dead_peers(endpoints: Iterable[BfdEndpoint]) -> frozenset[str]:
 
     A peer does not vote if it is unreachable itself: no host sees it up, and either a host sees it down or it has no
     heartbeat. A peer that sees no host up while others do is the isolated one, so its "down" does not count.
+
+    This is needed for gateway routers, which OVN leaves on their chassis even if it is dead. A single peer may be
+    isolated, or too busy to process BFD packets, so a majority of the peers must see the session down. An unknown state
+    or a missing report never counts as a vote for down. Peers that are unreachable themselves, for example in the same
+    failed rack, do not vote.
     """
     known = list(endpoints)
     reporting = [endpoint for endpoint in known if endpoint.has_heartbeat]

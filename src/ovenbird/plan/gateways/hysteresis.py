@@ -8,10 +8,6 @@ from dataclasses import dataclass
 from ovenbird.model.cluster import GatewayTimes
 from ovenbird.model.reports.facts import State
 
-# The hold-down: how long something must be healthy before it is used again. It grows with every relapse.
-#
-# Pure; the caller keeps the failure times.
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HoldDown:
@@ -37,12 +33,6 @@ class HoldDown:
         return (*(at_s for at_s in failures_s if at_s > now_s - self.memory_s), now_s)
 
 
-# Derives a measurement's state from individual probe results, with hysteresis. Pure.
-#
-# A target that has never replied stays unknown, because its silence proves nothing. After one missed probe, probing
-# speeds up until the target replies or is declared down. A few more fast probes follow, so a target that returns
-# immediately is healthy again before any router moves.
-
 FAILURE_THRESHOLD = 5
 SUCCESS_THRESHOLD = 3
 NORMAL_INTERVAL_S = 0.15
@@ -54,7 +44,12 @@ FAST_PROBES_AFTER_FAILURE = 6
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProbeState:
-    """The state of a series of probes to one target."""
+    """The state of a series of probes to one target.
+
+    A target that has never replied stays unknown, because its silence proves nothing. After one missed probe, probing
+    speeds up until the target replies or is declared down. A few more fast probes follow, so a target that returns
+    immediately is healthy again before any router moves.
+    """
 
     state: State = State.UNKNOWN
     missed: int = 0

@@ -35,12 +35,6 @@ from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.mtu import CompileContext
 from ovenbird.plan.objects.rows import Conflict, ConflictKind, Delete, Insert, Mutate, NbRow, Plan, Step, Update
 
-# Defines which keys of NB map columns Ovenbird owns. All other keys are preserved, even in Ovenbird's own rows.
-#
-# A key in OWNED_KEYS reflects the desired state: it is reconciled, and removed when no longer needed. A key in DEFAULTS
-# is written only if it is unset, so an operator can override it. A map that is in neither table is owned entirely,
-# because its keys are themselves declared (such as a load balancer's `vips`).
-
 IDS = "external_ids"
 PREFIX = "ovenbird-"
 """The prefix of Ovenbird's keys in the external_ids of every row."""
@@ -86,7 +80,12 @@ def merged(
     have: Mapping[str, str],
     unwanted: Pairs = (),
 ) -> Mapping[str, str]:
-    """Return the desired keys of a map merged with the keys that other clients have set, unless `unwanted`."""
+    """Return the desired keys of a map merged with the keys that other clients have set, unless `unwanted`.
+
+    A key in OWNED_KEYS reflects the desired state: it is reconciled, and removed when no longer needed. A key in
+    DEFAULTS is written only if it is unset, so an operator can override it. A map that is in neither table is owned
+    entirely, because its keys are themselves declared (such as a load balancer's `vips`).
+    """
     place = (table, column)
     if column != IDS and place not in OWNED_KEYS:
         return wanted
@@ -377,7 +376,7 @@ class _Differ:
 
 
 def _changed(row: NbRow, current: Mapping[str, Any], unwanted: Pairs) -> dict[str, Any]:
-    """Return the columns to write, preserving foreign keys in maps (`ovenbird.plan.northbound.diff`)."""
+    """Return the columns to write, preserving foreign keys in maps."""
     changed = {}
     for column, wanted in row.columns.items():
         have = current.get(column)

@@ -25,18 +25,17 @@ from ovenbird.plan.objects.reachability import router_between
 from ovenbird.plan.objects.rows import OWNER, NbRow, Parent, row_uuid
 from ovenbird.plan.objects.virtual_ips import balancers_in_group, current_holder, groups_by_holder, peer_groups
 
-# ACLs for a target that connects to its own load balancer and is selected itself (hairpin).
-#
-# The switch replaces the source with the load balancer's address and sends the packet back to its port, so the `in`
-# rules do not see the client's address. Each rule that allows the target's own address therefore gets an ACL for these
-# packets. Only a packet that the switch itself turned around has `flags.loopback`, so other senders with that source do
-# not match.
-#
-# The ACLs belong to the load balancer, so that groups without targets need no additional flows.
-
 
 def hairpin_rows(declared: Declared, inventory: InventoryView) -> Iterator[NbRow]:
-    """Yield the hairpin ACLs of a load balancer."""
+    """Yield the ACLs for a target that connects to its own load balancer and is selected itself (hairpin).
+
+    The switch replaces the source with the load balancer's address and sends the packet back to its port, so the `in`
+    rules do not see the client's address. Each rule that allows the target's own address therefore gets an ACL for
+    these packets. Only a packet that the switch itself turned around has `flags.loopback`, so other senders with that
+    source do not match.
+
+    The ACLs belong to the load balancer, so that groups without targets need no additional flows.
+    """
     return (row for _, _, row in _acls(declared, inventory))
 
 

@@ -21,19 +21,19 @@ from ovenbird.plan.objects.ipv6 import port_address6
 from ovenbird.plan.objects.reachability import router_between
 from ovenbird.plan.objects.rows import OWNER, NbRow, Parent, row_uuid
 
-# Routing policies that make replies leave an active-active router through the gateway router that they arrived on.
-#
-# A floating IP is translated on one gateway router, which tracks its connections. A reply that ECMP sent through
-# another one would leave with the wrong source address. OVN 23.03 supports symmetric replies only on gateway routers
-# (ovn-nb(5), ecmp_symmetric_reply), so a policy on the distributed router sends the port's traffic to the gateway
-# router that has its address. A higher-priority policy for each of the router's own networks exempts internal traffic.
-
 _INTERNAL_PRIORITY, _PIN_PRIORITY = 2000, 1000
 """Policy priorities. The higher one is evaluated first."""
 
 
 def floating_ip_pin(declared: Declared, router: Declared, port: str, inside: Iterable[str]) -> Iterator[NbRow]:
-    """Yield the policies that send a port's traffic through the gateway router of its floating IP."""
+    """Yield the policies that send a port's traffic through the gateway router of its floating IP.
+
+    A floating IP is translated on one gateway router, which tracks its connections. A reply that ECMP sent through
+    another one would leave with the wrong source address. OVN 23.03 supports symmetric replies only on gateway routers
+    (ovn-nb(5), ecmp_symmetric_reply), so a policy on the distributed router sends the port's traffic to the gateway
+    router that has its address. A higher-priority policy for each of the router's own networks exempts internal
+    traffic.
+    """
     gateway_port = floating_ip_gateway_port(router, port)
     if gateway_port is not None and _has_several_gateway_routers(router):
         for address in inside:
@@ -111,16 +111,6 @@ def _policy(declared: Declared, router: str, identity: str, columns: dict[str, o
     )
 
 
-# Routers with several external networks: which one has the default route, and how replies use the right one.
-#
-# A floating IP on an additional network is translated only at that network's gateway port. The workload's packets would
-# follow the default route to another gateway port, which does not know the connection. A routing policy therefore
-# reroutes packets that are headed for the default gateway port to the upstream router of the floating IP's network.
-# Other traffic is not affected.
-#
-# NAT rows do not set `gateway_port`, because ovn-northd finds the port by the subnet of the external address. Adding a
-# second gateway port therefore leaves the rows of the first unchanged.
-
 _REROUTE_PRIORITY = 1000
 """Priority of the routing policy."""
 
@@ -140,6 +130,14 @@ def reroute_policy(
     """Yield the routing policy for a floating IP whose network does not have the default route.
 
     `inside` is the address of its port.
+
+    A floating IP on an additional network is translated only at that network's gateway port. The workload's packets
+    would follow the default route to another gateway port, which does not know the connection. A routing policy
+    therefore reroutes packets that are headed for the default gateway port to the upstream router of the floating IP's
+    network. Other traffic is not affected.
+
+    NAT rows do not set `gateway_port`, because ovn-northd finds the port by the subnet of the external address. Adding
+    a second gateway port therefore leaves the rows of the first unchanged.
     """
     external = inventory.spec(ExternalNetwork, spec.network)
     if not isinstance(router.spec, Router) or not router.spec.further or external is None or not external.gateway:

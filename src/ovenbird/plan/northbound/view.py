@@ -198,11 +198,6 @@ def _owner_by_name(row: ActualRow) -> Key | None:
     return Key("Router", name) if row.uuid == row_uuid(row.table, name) else None
 
 
-# An incrementally updated `NbView`. The NB monitor feeds it row changes, and `diff` queries it.
-#
-# The index keeps references to the columns that it is given and never copies or modifies them. Apply all changes of a
-# transaction before querying it.
-
 K = TypeVar("K")
 V = TypeVar("V")
 
@@ -210,7 +205,11 @@ _NONE: frozenset[str] = frozenset()
 
 
 class NbIndex:
-    """Indexes all NB rows in the tables that Ovenbird uses, including foreign rows, for the queries of `NbView`."""
+    """Indexes all NB rows in the tables that Ovenbird uses, including foreign rows, for the queries of `NbView`.
+
+    The index keeps references to the columns that it is given and never copies or modifies them. Apply all changes of a
+    transaction before querying it.
+    """
 
     def __init__(self) -> None:
         self._rows: dict[str, dict[str, ActualRow]] = {table: {} for table in TABLES}

@@ -131,11 +131,6 @@ def floating_ip_gateway_port(router: Declared, port: str) -> GatewayPort | None:
     return gateway_ports[int(row_uuid("Leg", port)[:8], 16) % len(gateway_ports)] if gateway_ports else None
 
 
-# The transit addresses between a router and its gateway routers. They are the same for every router.
-#
-# Each router has its own transit switch, so the addresses never collide. Workloads have no route to them. A network
-# behind the router with the same addresses would conflict, so admission rejects it.
-
 TRANSIT = "169.254.64.0/28"
 """Link-local (RFC 3927), and clear of the metadata address 169.254.169.254."""
 TRANSIT_PREFIX = 28
@@ -148,7 +143,11 @@ _WATCH_BASE = "169.254.64.16"
 
 
 def transit_address(number: int) -> str:
-    """Return the transit address of the gateway router with a 1-based number."""
+    """Return the transit address of the gateway router with a 1-based number.
+
+    Each router has its own transit switch, so the addresses never collide. Workloads have no route to them. A network
+    behind the router with the same addresses would conflict, so admission rejects it.
+    """
     return format_address(parse_address(DISTRIBUTED_ADDRESS) + number)
 
 

@@ -1,4 +1,4 @@
-"""Computes the interface settings that a workload needs for a declared port. Pure.
+"""Computes the interface settings and the routed prefixes that a workload needs for a declared port. Pure.
 
 The agent applies these settings, and controllers compare them with the settings that the agent reports.
 """
@@ -89,16 +89,15 @@ def declared_settings(port: str, view: InventoryView, underlay_mtu: int) -> Port
     return settings_for(declared, network, view.spec(Router, network.spec.router), underlay_mtu)
 
 
-# The prefixes that port security must allow for a workload that is the next hop of a static route. Pure.
-#
-# Such a workload forwards traffic for the route's destination. OVN's port security drops packets from and to these
-# addresses unless they are listed (ovn-nb(5), `port_security`).
-
 _LINK_LOCAL = IPv6Network("fe80::/10")
 
 
 def routed_prefixes(network: Network, own: Iterable[str], inventory: InventoryView) -> list[str]:
-    """Return the prefixes that a network's router routes to the port with the addresses `own`."""
+    """Return the prefixes that a network's router routes to the port with the addresses `own`.
+
+    Its workload forwards traffic for the route's destination. OVN's port security drops packets from and to these
+    addresses unless they are listed (ovn-nb(5), `port_security`).
+    """
     router = inventory.spec(Router, network.router)
     if router is None or not router.routes:
         return []

@@ -154,16 +154,15 @@ def rule_phrase(rule: Rule) -> str:
     return f"{what} {'from' if isinstance(rule, InRule) else 'to'} {peers or 'any address'}"
 
 
-# Finds the changes that widen access, for `plan` and `apply` to show. Pure.
-#
-# New groups and new ports take nothing away from an existing protection, so they are not reported. Objects with the
-# same change share one entry, and rules are compared once for each combination of groups.
-
 _Groups = tuple[str, ...]
 
 
 def widenings(changes: Iterable[Change], before: InventoryView, after: InventoryView) -> tuple[Widening, ...]:
-    """Return how the changes, which turn one state into the other, widen access."""
+    """Return how the changes, which turn one state into the other, widen access.
+
+    New groups and new ports take nothing away from an existing protection, so they are not reported. Objects with the
+    same change share one entry, and rules are compared once for each combination of groups.
+    """
     comparison = _Comparison(before, after)
     found: dict[str, list[Key]] = {}
     for change in changes:

@@ -69,8 +69,6 @@ def conflict_error(running: Operation, *, code: str = "busy") -> Refused:
     )
 
 
-# Applies the conflict table to the commands that change hosts without a record: apply, join and undrain.
-
 DATABASE_SETTINGS = (
     *("databases", "election_timer_ms", "tls", "unencrypted"),
     *("address", "load_balancer", "witness", "accepted_risk"),

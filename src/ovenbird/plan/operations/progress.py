@@ -1,4 +1,4 @@
-"""How the result of a step changes an operation's record, and when an operation counts as stuck. Pure."""
+"""When an operation may start, how the result of a step changes its record, and when it counts as stuck. Pure."""
 
 from __future__ import annotations
 
@@ -78,9 +78,6 @@ def stuck_reason(operation: Operation, now_s: float, *, is_executor_reporting: b
         minutes = int(now_s - operation.progressed_s) // 60
         return f"no progress for {minutes} min" + (f": {operation.waiting}" if operation.waiting else "")
     return ""
-
-
-# The checks that operations share before they start. Quorum checks are in `plan.raft.quorum`.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,4 +1,13 @@
-"""Plans a rolling upgrade: the order of the hosts, the impact on each, and the preflight checks. Pure."""
+"""Plans a rolling upgrade: the order of the hosts, the impact on each, and the preflight checks. Pure.
+
+OVN supports rolling upgrades from an LTS release to any release up to the next LTS, and from any other release to the
+next LTS (Documentation/intro/install/ovn-upgrades.rst). Within that span the newer ovn-controller understands what the
+older ovn-northd writes. 23.03 to 25.03 is outside that span, and relies on tests/hosts/test_upgrade.py.
+
+In that test the older ovn-controller dropped traffic under the newer ovn-northd, and the older ovsdb-server crashed
+when the newer one converted a database. So the older ovn-northd keeps running until every host has the newer OVN. Then
+NB and SB are converted, and the newer ovn-northd starts.
+"""
 
 from __future__ import annotations
 
@@ -11,16 +20,6 @@ from ovenbird.model.problems import first_few
 from ovenbird.model.records.upgrade import Upgrading
 from ovenbird.model.reports.facts import MEMBER, HostFacts
 from ovenbird.model.versions import as_numbers, is_older
-
-# Decides which OVN releases a rolling upgrade may target, and when the database schemas may be upgraded. Pure.
-#
-# OVN supports rolling upgrades from an LTS release to any release up to the next LTS, and from any other release to the
-# next LTS (Documentation/intro/install/ovn-upgrades.rst). Within that span the newer ovn-controller understands what
-# the older ovn-northd writes. 23.03 to 25.03 is outside that span, and relies on tests/hosts/test_upgrade.py.
-#
-# In that test the older ovn-controller dropped traffic under the newer ovn-northd, and the older ovsdb-server crashed
-# when the newer one converted a database. So the older ovn-northd keeps running until every host has the newer OVN.
-# Then NB and SB are converted, and the newer ovn-northd starts.
 
 OVN, OVS = "ovn", "ovs"
 """Packages as agents name them in `HostFacts.versions`."""

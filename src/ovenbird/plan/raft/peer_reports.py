@@ -1,4 +1,4 @@
-"""The reports that central hosts exchange about their members of one database, through the Ovenbird database. Pure.
+"""The reports that central hosts exchange about their members of one database, and what follows from them. Pure.
 
 A database server cannot know that its host lost the file, or that it was removed while it was down. A leader does not
 know which hosts should be central. These reports fill the gaps. A missing or stale report means unknown.
@@ -14,8 +14,6 @@ from ovenbird.model.reports.facts import MEMBER, MemberReport, read_facts
 from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S
 from ovenbird.model.reports.raft_status import RaftStatus
 from ovenbird.plan.raft.quorum import majority
-
-# Warns about members whose Raft logs are not compacted, which increases memory use and startup time.
 
 LONG_LOG = 500_000
 """Log entries, of at least 200 bytes each.
@@ -142,11 +140,6 @@ def may_be_listed(
     return any(read_facts(facts).databases.get(database.short, MemberReport()).cid == cid for _, _, facts in rows)
 
 
-# Decides when a host may replace an inconsistent member, one that failed to apply a log entry. Pure.
-#
-# ovsdb-server calls this "inconsistent data". It skips the change and rejects all further writes, but still reports
-# itself as a healthy member, or as the leader.
-
 INCONSISTENT = "inconsistent data"
 """The text that the server uses in its storage status and in write errors."""
 
@@ -155,6 +148,10 @@ def may_rejoin(host: str, own: RaftStatus, reports: Reports) -> bool:
     """Whether a host may replace its inconsistent member: a consistent majority must exist and include the leader.
 
     Several such hosts take turns in name order, and none starts while another member is joining.
+
+    ovsdb-server calls a log entry that it cannot apply "inconsistent data".
+    It skips the change and rejects all further writes, but still reports
+    itself as a healthy member, or as the leader.
     """
     others = {name: one for name, one in reports.items() if name != host}
     if any(one.status != MEMBER or (one.is_consistent is False and name < host) for name, one in others.items()):

@@ -5,18 +5,19 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterable, Iterator
 from typing import Generic, TypeVar
 
-# A dictionary for millions of keys, on which no single operation takes long. Pure.
-#
-# A plain one rehashes all keys when it grows, and cannot be iterated while other tasks change it. The garbage collector
-# skips the shards, because they hold only strings, bytes and numbers.
-
 K = TypeVar("K", bound=Hashable)
 V = TypeVar("V")
 _SHARDS = 251
 
 
 class ShardedDict(Generic[K, V]):
-    """An iteration yields every key that exists throughout, once. It may yield keys that were removed meanwhile."""
+    """A dictionary for millions of keys, on which no single operation takes long.
+
+    An iteration yields every key that exists throughout, once. It may yield keys that were removed meanwhile.
+
+    A plain one rehashes all keys when it grows, and cannot be iterated while other tasks change it. The garbage
+    collector skips the shards, because they hold only strings, bytes and numbers.
+    """
 
     __slots__ = ("_length", "_shards", "_shared")
 

@@ -19,8 +19,6 @@ from ovenbird.plan.raft.quorum import majority
 from ovenbird.plan.status.clients import Need
 from ovenbird.plan.workloads.inventory import WorkloadInventory
 
-# The view of load balancers that the health rules use. Values only.
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LoadBalancerView:

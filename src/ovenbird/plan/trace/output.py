@@ -1,4 +1,4 @@
-"""Parses the output of ovn-trace(8) into the sequence of tables that a packet passed, without interpreting them."""
+"""Parses the output of ovn-trace(8) into the tables that a packet passed and the addresses that it had there."""
 
 from __future__ import annotations
 
@@ -75,8 +75,6 @@ def parse_trace(text: str) -> list[Step]:
 def _without_rulers(lines: Iterable[str]) -> Iterable[str]:
     return (line for line in lines if not _RULER.match(line))
 
-
-# The addresses that a packet has after NAT and load balancing, which ovn-trace does not print.
 
 HAIRPIN = "ls_in_hairpin"
 _NAT_TABLES = ("lr_in_unsnat", "lr_in_dnat", "lr_out_undnat", "lr_out_snat", HAIRPIN)

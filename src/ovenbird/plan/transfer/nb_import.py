@@ -20,8 +20,6 @@ from ovenbird.plan.capabilities import Capabilities
 from ovenbird.plan.election.leadership import CONTROL_UUID
 from ovenbird.plan.northbound.view import NAME_SPACES, ActualRow
 
-# The names of an NB row that must be unique, according to the schema's indexes or to ovn-northd.
-
 TUNNEL_KEY = "requested-tnl-key"
 _DATAPATHS = {"Logical_Switch": "other_config", "Logical_Router": "options"}
 

@@ -16,11 +16,6 @@ from ovenbird.plan.objects.port_settings import ports_in
 from ovenbird.plan.objects.reachability import groups_of
 from ovenbird.plan.workloads.inventory import Kind, WorkloadInventory
 
-# Warns about running workloads that get a security group in a network without connection tracking. Pure.
-#
-# OVN then cannot know who opened their connections, and treats the next packet of each as its first. Accepting such
-# packets would accept any packet, and tracking all networks would break asymmetric routing (ADR 0032).
-
 
 def newly_tracked(admission: Admission, old: InventoryView) -> dict[str, str]:
     """Return the existing ports that get the first security groups of their network, each with that network."""
@@ -43,7 +38,12 @@ def newly_tracked(admission: Admission, old: InventoryView) -> dict[str, str]:
 
 
 def tracking_warnings(ports: Mapping[str, str], running: WorkloadInventory) -> Iterator[Problem]:
-    """Yield a warning for each network in which ports from `newly_tracked` have a running workload."""
+    """Yield a warning for each network in which ports from `newly_tracked` have a running workload.
+
+    The network had no connection tracking before.
+    OVN cannot know who opened their connections, and treats the next packet of each as its first. Accepting such
+    packets would accept any packet, and tracking all networks would break asymmetric routing (ADR 0032).
+    """
     affected: dict[str, set[str]] = {}
     for workload in running.workloads():
         if workload.port in ports:

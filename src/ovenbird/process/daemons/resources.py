@@ -10,12 +10,6 @@ from pathlib import Path
 
 _log = logging.getLogger(__name__)
 
-# Selects the memory allocator for daemons that allocate and free millions of small objects.
-#
-# These daemons are memory-bound, and the C library's allocator is slow for them and retains much memory
-# (docs/adr/0013-allocator.md). This module only chooses environment variables. A host without jemalloc uses the C
-# library's allocator, so nothing may depend on jemalloc.
-
 LIBRARY = "libjemalloc.so.2"
 """Debian's package libjemalloc2."""
 JEMALLOC = "thp:always,narenas:1"
@@ -28,7 +22,12 @@ LIBRARIES = Path("/usr/lib", str(sysconfig.get_config_var("MULTIARCH") or ""))
 
 
 def environment(libraries: Path = LIBRARIES) -> dict[str, str]:
-    """Return the variables to add to a daemon's environment. `libraries` is the host's library directory."""
+    """Return the variables to add to a daemon's environment. `libraries` is the host's library directory.
+
+    These daemons are memory-bound, and the C library's allocator is slow for them and retains much memory
+    (docs/adr/0013-allocator.md). A host without jemalloc uses the C library's allocator, so nothing may depend on
+    jemalloc.
+    """
     library = libraries / LIBRARY
     # What the agent itself preloads stays. libfaketime, for example, deadlocks beside jemalloc.
     if library.exists() and not os.environ.get("LD_PRELOAD"):
@@ -36,17 +35,16 @@ def environment(libraries: Path = LIBRARIES) -> dict[str, str]:
     return {"GLIBC_TUNABLES": GLIBC}
 
 
-# Raises the daemons' limit of open files to the value that ovs-ctl(8) uses.
-#
-# A database server needs one file for each client, and ovs-vswitchd with the userspace datapath one for each port. The
-# usual limit of 1024 is too low for that.
-
 WANTED_LIMIT = 65535
 NOT_RAISED = "open_files.not_raised"
 
 
 def raise_limit(pid: int) -> None:
-    """Raise the limit of a process and its future children. A higher limit is left unchanged."""
+    """Raise the limit of a process and its future children. A higher limit is left unchanged.
+
+    A database server needs one file for each client, and ovs-vswitchd with the userspace datapath one for each port.
+    The usual limit of 1024 is too low for that.
+    """
     try:
         soft, hard = resource.prlimit(pid, resource.RLIMIT_NOFILE)
         if _is_enough(soft):

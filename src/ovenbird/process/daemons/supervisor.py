@@ -21,8 +21,9 @@ from ovenbird.process.daemons import resources as open_files
 from ovenbird.process.daemons.daemon import DaemonSpec, Running
 from ovenbird.process.daemons.hang_detector import detector_of
 from ovenbird.process.daemons.repairs import repairs
+from ovenbird.process.task_health import MAX_TEXT_LENGTH
 from ovenbird.process.task_supervisor import supervise_task, tolerating
-from ovenbird.process.tasks import MAX_TEXT_LENGTH, first_of
+from ovenbird.process.tasks import first_of
 from ovenbird.process.waiting import async_attempts
 
 DAEMON_ADOPTED = "daemon.adopted"

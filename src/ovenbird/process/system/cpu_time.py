@@ -35,11 +35,6 @@ class Lateness:
         self.total_s += max(0.0, self._loop.time() - self._timer.when() - NORMAL_S)
 
 
-# Reads CPU steal time: how long the hypervisor has withheld each CPU from this virtual machine.
-#
-# All threads on that CPU stall meanwhile, including real-time ones, and this counter is the only evidence inside the
-# machine (proc(5), /proc/stat, "steal"). This module only reads it.
-
 _STAT = "/proc/stat"
 _STEAL = 8
 _CPU_LINES_BYTES = 1 << 17
@@ -47,7 +42,11 @@ _CPU_LINES_BYTES = 1 << 17
 
 
 def stolen_ms() -> Mapping[str, float]:
-    """Return the steal time since boot of each CPU ("cpu0"). Raises OSError."""
+    """Return the steal time since boot of each CPU ("cpu0"). Raises OSError.
+
+    All threads on that CPU stall meanwhile, including real-time ones, and this counter is the only evidence inside the
+    machine (proc(5), /proc/stat, "steal").
+    """
     fd = os.open(_STAT, os.O_RDONLY | os.O_CLOEXEC)
     try:
         return parse_steal_ms(os.read(fd, _CPU_LINES_BYTES).decode("ascii"))

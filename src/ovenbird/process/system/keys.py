@@ -13,10 +13,6 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.redaction import secrets_in
 from ovenbird.ovsdb import Tls
 
-# The host's TLS credentials, in the forms that Ovenbird's clients and the OVN daemons need.
-#
-# Both reload the files when they change. This module must not create or change a key.
-
 
 def tls_of(cluster: Cluster, chassis: Host | None = None) -> Tls | None:
     """Return the TLS settings for Ovenbird's own clients, or for a host's `chassis`; None with plain TCP."""

@@ -19,8 +19,6 @@ from ovenbird_lab.drill.catalogue.members import MEMBERS
 from ovenbird_lab.drill.catalogue.script import HA, PEER_LOST, Drill, Needs, Return, once
 from ovenbird_lab.drill.judge.expect import Expect
 
-# Drills for active-backup databases under Pacemaker. Data only; see `ovenbird_lab.drill.catalogue.all`.
-
 MOVED_MS = 6000.0
 """Pacemaker runs four steps in sequence. This takes one second on real hosts and several times that in a busy lab."""
 LOST_MS = 9000.0

@@ -188,10 +188,6 @@ def once(kind: str, target: str, *, hold_s: float = 0.0, **params: Any) -> tuple
     return (Inject(kind, target, params), Hold(hold_s), Heal()) if hold_s else (Inject(kind, target, params),)
 
 
-# Constants shared by the drills: daemon names, the default lab size, and the expected errors about lost peers.
-#
-# Data only; see `ovenbird_lab.drill.catalogue.all`.
-
 VSWITCHD, CONTROLLER = "ovs-vswitchd", "ovn-controller"
 HA = Needs(centrals=3, gateways=2, computes=2)
 LOW_WRITE_RATE = 2.0

@@ -8,17 +8,16 @@ from typing import Generic, TypeVar
 from ovenbird_lab.drill.record.outage import NS_PER_MS, Gap, Record
 from ovenbird_lab.drill.record.record import EPOCH_CHANGED, MEMBER_WATCHED, Event, RunRecord, Write
 
-# Finds the periods in which the observers could not see a database, and about which nothing is therefore known.
-#
-# Only periods in which the database may have been working count. While a majority of its members is off, it cannot be
-# written, whether observed or not. Pure functions of the record; this module does not evaluate the run.
-
 MAX_UNOBSERVED_SHARE = 0.5
 """No conclusion is drawn about a period that was unobserved for more than this fraction."""
 
 
 def unobserved_gaps(record: RunRecord, database: str) -> list[Gap]:
-    """Return the periods in which no member of a database was observed. Empty for records of earlier versions."""
+    """Return the periods in which no member of a database was observed. Empty for records of earlier versions.
+
+    Only periods in which the database may have been working count. While a majority of its members is off, it cannot be
+    written, whether observed or not.
+    """
     events = [each for each in record.timeline if each.kind == MEMBER_WATCHED and each.data["database"] == database]
     visibility = {str(event.data["node"]): "unknown" for event in events}
     found: list[Gap] = []
@@ -64,17 +63,16 @@ def _is_unobserved(visibility: Iterable[str]) -> bool:
     return "seen" not in known and 2 * (len(known) - known.count("off")) > len(known)
 
 
-# Computes from a run record when each acknowledged write reached NB. Pure.
-#
-# An acknowledgement only means that the write is in the Ovenbird database, but the network follows NB. With each NB
-# transaction, the active controller stores the revision that NB now contains, and the observers record changes of that
-# row.
-
 NAME = "nb"
 
 
 def commits(writes: Sequence[Write], timeline: Iterable[Event]) -> Record:
-    """Return the acknowledged writes as a stream: sent to the API, and received when first observed in NB."""
+    """Return the acknowledged writes as a stream: sent to the API, and received when first observed in NB.
+
+    An acknowledgement only means that the write is in the Ovenbird database, but the network follows NB. With each NB
+    transaction, the active controller stores the revision that NB now contains, and the observers record changes of
+    that row.
+    """
     seen = sorted((event.at_ns, int(event.data["revision"])) for event in timeline if event.kind == EPOCH_CHANGED)
     acked = sorted((write for write in writes if write.revision is not None), key=lambda write: write.revision or 0)
     received: list[tuple[int, int]] = []
@@ -94,17 +92,15 @@ def commits(writes: Sequence[Write], timeline: Iterable[Event]) -> Record:
     )
 
 
-# Merges the states observed on several members of a Raft database, any of which may lag, into one history.
-#
-# Every member shows a prefix of the same log, so a state is new only if it goes beyond the known history. A lagging
-# follower, or a partitioned member with an old state, must not look like a change back to that state. This module is
-# pure and must not read a clock.
-
 T = TypeVar("T")
 
 
 class MergedHistory(Generic[T]):
-    """The successive states of one value, in log order."""
+    """The successive states of one value, in log order.
+
+    Every member shows a prefix of the same log, so a state is new only if it goes beyond the known history. A lagging
+    follower, or a partitioned member with an old state, must not look like a change back to that state.
+    """
 
     def __init__(self, *, recurs: bool) -> None:
         """`recurs` says whether the value can return to an earlier state."""

@@ -8,10 +8,6 @@ from dataclasses import dataclass
 from ovenbird_lab.drill.record.outage import NS_PER_MS, SESSIONS, Gap, Record, gaps, largest
 from ovenbird_lab.drill.record.record import FORBIDDEN_TRIED, Event, RunRecord
 
-# The largest gaps of a run, which are its measurements: per stream, over all streams, and for writes.
-#
-# Pure functions of the record. This module does not evaluate the gaps.
-
 
 def before_fault(stream: Record, record: RunRecord) -> list[Gap]:
     """Return the gaps that ended before the fault. The last gap of the window extends past it and is dropped."""
@@ -52,11 +48,6 @@ def decisive_gaps(record: RunRecord, streams: Sequence[Record]) -> list[Gap]:
     ]
     return [max(side, key=lambda gap: gap.ms) for side in sides if side]
 
-
-# Determines which flows a fault affected when flows are spread over several gateways. Pure.
-#
-# The gateway of each flow is inferred: a flow with a gap longer than half the detection time must have used the failed
-# gateway, because nothing else causes such a long gap.
 
 SPREAD = "spread-"
 """Name prefix of these streams."""
@@ -99,7 +90,11 @@ class FlowImpact:
 
 
 def flow_impact(outages_ms: Mapping[str, float], detect_limit_ms: float) -> FlowImpact | None:
-    """Return the impact on the spread flows, given each stream's largest gap, or None if there are no such flows."""
+    """Return the impact on the spread flows, given each stream's largest gap, or None if there are no such flows.
+
+    The gateway of each flow is inferred: a flow with a gap longer than half the detection time must have used the
+    failed gateway, because nothing else causes such a long gap.
+    """
     gaps_ms = [gap_ms for name, gap_ms in outages_ms.items() if name.startswith(SPREAD)]
     unaffected = [gap_ms for gap_ms in gaps_ms if gap_ms < detect_limit_ms / 2]
     if not gaps_ms:
@@ -126,15 +121,13 @@ def lost_packets(stream: Record, record: RunRecord) -> tuple[list[int], list[tup
     return [at for at, arrived in window if not arrived], window
 
 
-# Counts the packets that got through in streams that security groups deny. It does not evaluate the count.
-#
-# These streams have no outage to measure, so the record keeps one event per stream instead of all its packets.
-
-
 def split_forbidden(
     records: Iterable[Record], forbidden: Collection[str], ended_ns: int
 ) -> tuple[list[Record], list[Event]]:
-    """Return the records of the allowed streams, and one summary event for each denied stream."""
+    """Return the records of the allowed streams, and one summary event for each denied stream.
+
+    Denied streams have no outage to measure, so the record keeps one event per stream instead of all its packets.
+    """
     others, events = [], []
     for record in records:
         if record.name in forbidden:

@@ -29,8 +29,6 @@ from ovenbird_lab.drill.report.plot_lanes import (
 from ovenbird_lab.drill.report.svg import CHARACTER, COLORS, LEFT, NS_PER_S, TOP, WIDTH, View, number, tag
 from ovenbird_lab.drill.report.timeline import lanes, marks
 
-# The frame of a plot: the time axis, the fault periods, and the recovery marker.
-
 
 def axis(view: View, bottom: float) -> Markup:
     """Return the time axis, with at most about ten labels."""

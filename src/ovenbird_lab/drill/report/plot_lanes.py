@@ -66,12 +66,6 @@ def cross(x: float, y: float) -> str:
     return f"M{number(x - 4)} {number(y - 4)}l8 8M{number(x - 4)} {number(y + 4)}l8 -8"
 
 
-# Downsamples the thousands of packets of a stream to the columns of a plot, keeping every maximum and every loss.
-#
-# A column contains the packets *sent* in its time slice. Nothing is averaged, so a single slow or lost packet among
-# hundreds stays visible. This module must not read a clock or a file.
-
-
 @dataclass(frozen=True, slots=True)
 class Column:
     """Summary of the packets that were sent in one time slice."""
@@ -86,7 +80,11 @@ class Column:
 
 
 def columns(stream: Record, start_ns: int, end_ns: int, count: int) -> list[Column]:
-    """Return the columns in which packets were sent, in order. There are at most `count`."""
+    """Return the columns in which packets were sent, in order. There are at most `count`.
+
+    A column contains the packets *sent* in its time slice. Nothing is averaged, so a single slow or lost packet among
+    hundreds stays visible.
+    """
     arrived: dict[int, int] = {}
     for seq, at_ns in stream.received:
         arrived.setdefault(seq, at_ns)  # for a duplicate, the first arrival counts

@@ -26,12 +26,6 @@ from ovenbird_lab.drill.report.runs import Run
 from ovenbird_lab.drill.results.judged import Judged, judged
 from ovenbird_lab.lab.lab import Lab
 
-# Extracts the part of a daemon's log that covers a run, so that the run folder is self-contained.
-#
-# Two formats are supported: Open vSwitch's `2026-01-31T09:30:00.123Z|...` and the agent's JSON lines with `"at"`. A
-# line without a timestamp, as in a traceback, belongs to the preceding line. Any omission from the middle of a log is
-# marked in place.
-
 MAX_BYTES = 2_000_000
 """Maximum size of one log in a run folder. A longer log keeps half of this from its start and half from its end."""
 MARGIN_NS = 1_000_000_000
@@ -69,7 +63,12 @@ def capped(text: str, most: int = MAX_BYTES) -> str:
 
 
 def excerpt(log: Path, start_ns: int, end_ns: int) -> str:
-    """Return the part of a log that covers a period, or an error note if the log cannot be read."""
+    """Return the part of a log that covers a period, or an error note if the log cannot be read.
+
+    Two formats are supported: Open vSwitch's `2026-01-31T09:30:00.123Z|...` and the agent's JSON lines with `"at"`. A
+    line without a timestamp, as in a traceback, belongs to the preceding line. Any omission from the middle of a log is
+    marked in place.
+    """
     try:
         with log.open(encoding="utf-8", errors="replace") as lines:
             return capped("".join(during(lines, start_ns, end_ns)))

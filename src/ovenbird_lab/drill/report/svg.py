@@ -1,4 +1,8 @@
-"""Plot geometry, and SVG elements with escaping. Pure."""
+"""Plot geometry, and SVG elements with escaping. Pure.
+
+All drawing goes through this module, so record data can never become markup. Characters that are invalid in HTML or XML
+are replaced. The output is deterministic.
+"""
 
 from __future__ import annotations
 
@@ -47,11 +51,6 @@ class View:
         """Format a time as seconds since the fault."""
         return "?" if at_ns is None else f"{(at_ns - self.zero_ns) / NS_PER_S:+.3f} s"
 
-
-# Builds SVG elements with escaping.
-#
-# All drawing goes through this module, so record data can never become markup. Characters that are invalid in HTML or
-# XML are replaced. The output is deterministic. This module must not depend on the content of the report.
 
 FORBIDDEN = re.compile("[^\t\n\x20-\x7e\xa0-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 VOID = frozenset({"path", "rect", "line", "circle"})

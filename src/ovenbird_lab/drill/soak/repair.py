@@ -23,8 +23,6 @@ from ovenbird_lab.lab import faults, joining
 from ovenbird_lab.lab.faults import snapshot
 from ovenbird_lab.lab.node import restart_agent
 
-# Reads the commands out of the steps that `ovenbird status` suggests.
-
 _COMMAND = re.compile(r"`((?:ovenbird|systemctl) [^`]+)`(?: on ([a-z][\w-]*\d|spare)\b)?")
 _WITHOUT = re.compile(r"--without ([\w-]+)")
 _PLACE = re.compile(r"On ([\w-]+),")

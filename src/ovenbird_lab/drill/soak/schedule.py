@@ -155,8 +155,6 @@ def _action_complaints(step: Mapping[str, Any], shape: str) -> _Complaints:
             yield ("via",), f"the shape {shape} has no host {via!r}", did_you_mean(via, SHAPES[shape])
 
 
-# Generates the rounds of a soak test from a seed.
-
 MAX_CONCURRENT = 3
 ROUND_S = 45
 """No step begins or is planned to end later than this."""

@@ -1,4 +1,7 @@
-"""Carries out the steps of a schedule: faults with the labs' injectors, and administrative tasks with the real CLI."""
+"""Carries out the steps of a schedule: faults with the labs' injectors, and administrative tasks with the real CLI.
+
+Any command may be refused or killed. Whatever a step leaves unfinished, `repair` finishes after the round.
+"""
 
 from __future__ import annotations
 
@@ -22,10 +25,6 @@ from ovenbird_lab.lab import faults
 from ovenbird_lab.lab.faults import snapshot
 from ovenbird_lab.lab.node import start_agent
 from ovenbird_lab.lab.topology import OUTSIDE, PHYSNET, UPLINK_INTERFACE
-
-# Carries out the steps that are administrative tasks, with the real CLI.
-#
-# Any command may be refused or killed. Whatever a step leaves unfinished, `repair` finishes after the round.
 
 DOWN_S = 20.0
 """After this time, the cluster counts a host that is off as down."""

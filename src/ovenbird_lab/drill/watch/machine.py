@@ -14,10 +14,6 @@ from ovenbird_lab.drill.record.outage import NS_PER_MS
 from ovenbird_lab.drill.record.record import CPU_STEAL, Event
 from ovenbird_lab.lab.lab import Lab
 
-# Records CPU steal time during a drill, which is time that the hypervisor withheld a CPU from this machine.
-#
-# This observer only reads.
-
 SAMPLE_S = 0.05
 MIN_REPORTED_MS = 20.0
 """Smaller values are not reported, because the counter advances in steps of 10 ms."""
@@ -49,20 +45,18 @@ async def watch(on_event: Callable[[Event], None]) -> None:
         before, before_ns = now, now_ns
 
 
-# Counts packets that a lab's switches dropped from full receive queues, which the machine causes, not the fault.
-#
-# A lab's switches run in userspace and read packets from sockets with a small queue (208 KiB, about 90 full packets).
-# If a burst arrives while a switch waits for a CPU, for example from the control plane, the queue overflows and
-# workload packets are dropped. The kernel counts these drops per socket (ss(8), "d" in skmem). This module must not
-# change a socket.
-
 COMMAND = ("ss", "--packet", "--memory", "--numeric", "--no-header")
 COMMAND_TIMEOUT_S = 5.0
 _DROPPED = re.compile(r"skmem:\([^)]*,d(\d+)\)")
 
 
 def queue_drops(lab: Lab) -> dict[str, int]:
-    """Return the total number of packets dropped from full queues, for each running node."""
+    """Return the total number of packets dropped from full queues, for each running node.
+
+    A lab's switches run in userspace and read packets from sockets with a small queue (208 KiB, about 90 full packets).
+    If a burst arrives while a switch waits for a CPU, for example from the control plane, the queue overflows and
+    workload packets are dropped. The kernel counts these drops per socket (ss(8), "d" in skmem).
+    """
     found = {}
     for name, node in lab.nodes.items():
         if node.spec is not None and node.spec.has_uplink:

@@ -23,8 +23,6 @@ from ovenbird.plan.pacemaker.promotion import read_term
 from ovenbird.process.atomic_file import read_or_empty
 from ovenbird.process.waiting import wait_event
 
-# Reports the status of a Raft or active-backup database server as a `RaftStatus`.
-
 
 async def member_status(control: str, database: Database, *, timeout_s: float) -> RaftStatus:
     """Query a member of either database mode through its control socket. Raises as `unixctl` does."""

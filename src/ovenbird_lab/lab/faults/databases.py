@@ -55,10 +55,6 @@ class MoveLeader(Fault):
         return Client(self.lab.central_sockets())
 
 
-# Disaster recovery after a majority of the central hosts is permanently lost.
-#
-# This is not a failure, but a drill can measure its impact on workloads and verify the data afterwards.
-
 COMMAND_S = 90.0
 SETTLED_S = 30.0
 """How long to retry while it is still unknown whether a majority is up."""
@@ -109,11 +105,6 @@ class Recover(Act):
         return [node.name for node in nodes if node.spec and Role.CENTRAL in node.spec.roles and not node.is_up]
 
 
-# Backup and restore, as an operator runs them before and after all central hosts lose their data.
-#
-# These are not failures, but a drill can verify the restored data. The backup is stored in the lab's directory, outside
-# all nodes.
-
 BEGIN_S = 60.0
 """How long the new databases may take to become writable."""
 BACKUP_FILE = "/run/lab-backup.tar.gz"
@@ -121,7 +112,11 @@ BACKUP_FILE = "/run/lab-backup.tar.gz"
 
 @dataclass(kw_only=True)
 class Backup(Act):
-    """Create a backup on a central node and copy it to the lab's directory (`ovenbird backup create`)."""
+    """Create a backup on a central node and copy it to the lab's directory (`ovenbird backup create`).
+
+    This is not a failure, but a drill can verify the restored data. The backup is stored in the lab's directory,
+    outside all nodes.
+    """
 
     kind: ClassVar[str] = "backup"
     stored: ClassVar[tuple[str, ...]] = ("node",)

@@ -9,14 +9,13 @@ from ovenbird.client.client import Client
 from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.lab.faults.fault import Act, Fault
 
-# A gateway drain. This is not a failure, but a drill can measure its impact on workloads.
-#
-# It is recorded as a fault so that healing the lab also undrains a gateway that a killed drill left drained.
-
 
 @dataclass(kw_only=True)
 class Drain(Fault):
-    """Drain a gateway; healing undrains it."""
+    """Drain a gateway; healing undrains it.
+
+    It is recorded as a fault so that healing the lab also undrains a gateway that a killed drill left drained.
+    """
 
     kind: ClassVar[str] = "drain"
     stored: ClassVar[tuple[str, ...]] = ("node",)

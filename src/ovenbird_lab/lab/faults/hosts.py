@@ -25,14 +25,13 @@ from ovenbird_lab.lab.members import (
     online_members,
 )
 
-# Temporarily adds central hosts as an operator would: with `ovenbird apply`, or by editing every cluster file.
-#
-# This is not a failure. It is recorded as a fault so that healing the lab also removes the role.
-
 
 @dataclass(kw_only=True)
 class CentralRole(Fault):
-    """Give nodes the central role so that they join the databases; healing removes them again."""
+    """Give nodes the central role so that they join the databases; healing removes them again.
+
+    This is not a failure. It is recorded as a fault so that healing the lab also removes the role.
+    """
 
     kind: ClassVar[str] = "central-role"
     verify_timeout_s: ClassVar[float] = MEMBERS_S  # a member that is busy for a second is not listed as online

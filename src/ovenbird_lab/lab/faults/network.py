@@ -1,4 +1,4 @@
-"""Underlay faults: network partitions, packet loss and bandwidth limits.
+"""Network faults: partitions, a cut to the next hop, packet loss, delay and bandwidth limits.
 
 They are applied in the lab's switch, outside the nodes, and so persist across a power cycle of a node. This module must
 only load rules in a lab's fabric namespace.
@@ -181,17 +181,16 @@ class Rate(Partition):
         super()._provoke(direction, count=count * enough, size=_FULL_PACKET_BYTES)
 
 
-# Cuts the path between a node and the upstream host while all links stay up, like a failed intermediate switch.
-#
-# It is applied in the lab's external switch. This module must only load rules in a lab's fabric namespace.
-
 _EXPERIMENTAL = 0x88B5
 """EtherType for local experiments (IEEE 802)."""
 
 
 @dataclass(kw_only=True)
 class NextHopCut(Fault):
-    """Drop all frames between a node and the upstream host; the node's other neighbors stay reachable."""
+    """Drop all frames between a node and the upstream host; the node's other neighbors stay reachable.
+
+    It is applied in the lab's external switch.
+    """
 
     kind: ClassVar[str] = "next-hop-cut"
     stored: ClassVar[tuple[str, ...]] = ("node", "nodes", "peers")
@@ -242,18 +241,17 @@ def _broadcast(node: Node, veth: VethPair) -> None:
         endpoint.send((b"\xff" * 6 + source + _EXPERIMENTAL.to_bytes(2, "big")).ljust(60, b"\0"))
 
 
-# Delays all underlay traffic of a node with a userspace relay, so that netem is not required.
-#
-# While the fault is active, the node's port is detached from the switch and the keeper process relays its frames.
-# Healing must always reattach the port.
-
 _RETRY_S = 0.2
 _PING_TIMEOUT_S = 5
 
 
 @dataclass(kw_only=True)
 class Delay(Fault):
-    """Delay every frame on a node's underlay link in both directions, preserving order."""
+    """Delay every frame on a node's underlay link in both directions, preserving order.
+
+    While the fault is active, the node's port is detached from the switch and the keeper process relays its frames.
+    Healing must always reattach the port.
+    """
 
     kind: ClassVar[str] = "delay"
     kept: ClassVar[bool] = True

@@ -13,10 +13,6 @@ from typing import ClassVar
 from ovenbird_lab.lab.faults.fault import Fault
 from ovenbird_lab.lab.process import Process
 
-# CPU load on a node: busy-loop processes with normal priority.
-#
-# No process may be left running: each exits after a timeout, and all can be found by a marker in their command line.
-
 MARK = "ovenbird-cpu-load"
 LONGEST_S = 300
 START_TIMEOUT_S = 10.0
@@ -24,7 +20,10 @@ START_TIMEOUT_S = 10.0
 
 @dataclass(kw_only=True)
 class CpuLoad(Fault):
-    """Load the CPUs with busy-loop processes; healing kills them."""
+    """Load the CPUs with busy-loop processes; healing kills them.
+
+    No process may be left running: each exits after a timeout, and all can be found by a marker in their command line.
+    """
 
     kind: ClassVar[str] = "cpu-load"
     stored: ClassVar[tuple[str, ...]] = ("node", "processes")
@@ -68,11 +67,6 @@ def _is_marked(process: Process) -> bool:
         return False
 
 
-# A full disk: the file system that holds a node's databases accepts no writes until the fault is healed.
-#
-# The databases of a central node are on a small dedicated file system (`lab.boot`), which is filled with one file. This
-# module must not fill a file system of the host.
-
 DATABASE_DIRECTORIES = ("/var/lib/ovn", "/var/lib/ovenbird")
 _FILLER = "/var/lib/.filler"
 _SMALLEST = 4096
@@ -80,7 +74,10 @@ _SMALLEST = 4096
 
 @dataclass(kw_only=True)
 class DiskFull(Fault):
-    """Completely fill the file system that holds a node's databases."""
+    """Completely fill the file system that holds a node's databases.
+
+    The databases of a central node are on a small dedicated file system (`lab.boot`), which is filled with one file.
+    """
 
     kind: ClassVar[str] = "disk-full"
     stored: ClassVar[tuple[str, ...]] = ("node",)

@@ -8,13 +8,12 @@ from ovenbird.plan.pacemaker.promotion import MAY_BE_NEWER, NOT_DECLARED
 from ovenbird.plan.status.observation import DatabaseView, MemberState, Snapshot
 from ovenbird.plan.status.reason import Reason, because, degraded, down
 
-# Health rules for Pacemaker: faults that would prevent a failover of active-backup databases. Pure.
-#
-# Only the observer's own Pacemaker is queried.
-
 
 def pacemaker_rules(snapshot: Snapshot) -> Iterator[Reason]:
-    """Check Pacemaker, if it was queried."""
+    """Check Pacemaker, if it was queried.
+
+    Only the observer's own Pacemaker is queried.
+    """
     report, observer = snapshot.pacemaker, snapshot.observer
     if not snapshot.pacemaker_answers:
         message = (

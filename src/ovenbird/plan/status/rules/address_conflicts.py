@@ -79,9 +79,6 @@ def _segment(conflict: AddressConflict) -> str:
     return f"physical network {conflict.physnet}" + (f", VLAN {conflict.vlan}" if conflict.vlan else "")
 
 
-# Maps the address conflicts that gateways report to the declared objects that own the addresses.
-
-
 def address_owners(view: InventoryView, reports: Iterable[HostFacts]) -> dict[tuple[str, str], str]:
     """Map (localnet port, IP address or router MAC address) to Kind/name for each reported conflict."""
     conflicts = [each for facts in reports if facts.addresses for each in facts.addresses.conflicts]

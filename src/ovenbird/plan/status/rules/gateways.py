@@ -1,4 +1,4 @@
-"""Health rules for gateways: failed checks, hold-down, dependence on the central hosts, and partitions. Pure.
+"""Health rules for gateways: failed checks, hold-down, dependence on central hosts, partitions and flapping. Pure.
 
 Each finding makes the status DEGRADED.
 """
@@ -120,8 +120,6 @@ def _unlearned_addresses(snapshot: Snapshot) -> Iterator[Reason]:
         hint = f"look up {one.mac} in the MAC tables of the switches upstream of {one.gateway}; announcements continue"
         yield degraded("gateway.not_learnt", one.gateway, message, hint)
 
-
-# Detects flapping: leader elections and gateway failovers that each succeed but happen too often.
 
 WINDOW_S = 3600
 THRESHOLD = 5

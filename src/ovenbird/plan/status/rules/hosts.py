@@ -158,8 +158,6 @@ def cluster_file_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
         )
 
 
-# Detects clock skew between hosts. Certificates and the order of events depend on the clocks.
-
 MAX_SKEW_S = 5.0
 """The tolerance covers the second or two that a busy host's heartbeat can be delayed."""
 

@@ -20,15 +20,13 @@ def operation_rules(snapshot: Snapshot) -> Iterator[Reason]:
         yield degraded("operation.stuck", operation.id, f"the {operation.title} is stuck: {why}", hint)
 
 
-# Finds the intermediate states that no operation is working on. Pure.
-#
-# They remain after `ovenbird operation abort --force`, or while an older version runs the steps without a record.
-
-
 def unfinished_warnings(
     cluster: Cluster, marks: Mapping[str, str], certificates: Mapping[str, CertificateReport]
 ) -> Iterator[str]:
-    """Yield a warning for each such state, with the command that ends it."""
+    """Yield a warning for each intermediate state that no operation is working on, with the command that ends it.
+
+    They remain after `ovenbird operation abort --force`, or while an older version runs the steps without a record.
+    """
     operations = read_operations(marks)
     running = {each.kind for each in operations if each.is_open}
     if Kind.ROTATE_CA not in running and (warning := rotation_warning(cluster, marks, certificates)):
