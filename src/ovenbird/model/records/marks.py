@@ -107,7 +107,7 @@ KINDS = (
     MarkKind(ECHOES_MARK, Readers.ADDRESSED, "Pings that hosts should send"),
     MarkKind(FLOW_COUNTS_MARK, Readers.ADDRESSED, "Flows whose counters hosts should report"),
     MarkKind(LOGS_MARK, Readers.ADDRESSED, "Hosts that should send their logs"),
-    MarkKind(OLD_CONVERSION_MARK, Readers.OLDER, "A database conversion that an early build has begun"),
+    MarkKind(OLD_CONVERSION_MARK, Readers.OLDER, "A database conversion that an older version has begun"),
     MarkKind(OLD_RENEWALS_MARK, Readers.OLDER, "Certificates that older agents should renew"),
 )
 WRITE_ID = MarkKind("", Readers.CONTROLLERS, "The ID of the latest write through a central host", "NAME")
