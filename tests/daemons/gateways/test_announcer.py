@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from types import SimpleNamespace
 
 from tests.ovsdb.servers import OvsdbServer
 from tests.waiting import eventually
@@ -14,6 +15,7 @@ from ovenbird.host.gateways.announcer import Announcer
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client
+from ovenbird.plan.gateway_host.announcing import Announcement
 
 HOST = Host(name="g1", address="10.0.0.1", roles=frozenset({Role.GATEWAY}))
 
@@ -40,3 +42,26 @@ async def test_sb_counts_as_read_if_it_was_lost_before_the_switch_was_ready(tmp_
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
+
+
+async def test_router_that_arrives_while_the_announcer_waits_for_the_switch_is_noticed(tmp_path, monkeypatch):
+    left, arrived = (
+        Announcement(localnet="ln", physnet="p", vlan=0, mac=f"0a:00:00:00:00:0{n}", address="") for n in (1, 2)
+    )
+    served, noticed = set(), set()
+
+    async def restore_learning(_):
+        served.add(arrived)
+        announcer.wake()
+
+    monkeypatch.setattr(Announcer, "served", served)
+    rules = SimpleNamespace(muted=(), restore_learning=restore_learning)
+    confirmation = SimpleNamespace(set_served=noticed.update)
+    announcer = Announcer(HOST, None, Layout(tmp_path), None, bool, bool, confirmation, rules)
+    announcer._suppressed[left] = 0
+    task = asyncio.create_task(announcer._announce())
+    try:
+        await eventually(lambda: noticed == {arrived}, within_s=3)
+    finally:
+        task.cancel()
+        await asyncio.wait([task])

@@ -195,6 +195,7 @@ class Announcer:
 
     async def _announce(self) -> None:
         while True:
+            self._woken.clear()  # before the work, so that a change during it is not lost
             now_s = time.monotonic()
             served = self._announceable()
             await self._end_suppression(served)
@@ -216,7 +217,7 @@ class Announcer:
                 if (at_s := until_s - SUPPRESS_S + WITHDRAW_DELAY_S) > now_s
             )
             next_s = min((self._schedule.next_s, *self._suppressed.values(), *handed_s))
-            await self._until_woken(max(0.0, next_s - time.monotonic()))
+            await wait_event(self._woken, max(0.0, next_s - time.monotonic()))
 
     async def _end_suppression(self, served: frozenset[Announcement]) -> None:
         """End the suppression of addresses that have moved, or that stayed here although others announced them."""
@@ -239,10 +240,6 @@ class Announcer:
                 self._woken.set()
                 if self._confirmation.peers_changed.is_set():
                     break
-
-    async def _until_woken(self, timeout_s: float) -> None:
-        self._woken.clear()
-        await wait_event(self._woken, timeout_s)
 
     def _announceable(self) -> frozenset[Announcement]:
         return frozenset(one for one in self.served if (one.localnet, one.mac) not in self._rules.muted)
@@ -288,7 +285,7 @@ class Announcer:
         taken = self._schedule.recent(time.monotonic())
         new, self._steered = taken - self._steered, taken
         await self._rules.steer_inbound(new)
-        await self._until_woken(RETRY_S)
+        await wait_event(self._woken, RETRY_S)
 
     async def _send_to(self, bridge: str, frames: list[tuple[int, bytes]]) -> None:
         # The cached connection is dead if ovs-vswitchd has restarted, so retry once immediately.

@@ -35,6 +35,8 @@ RESUME_TIMEOUT_S = 2.0
 """How long to retry resuming an ovn-controller that does not respond."""
 
 _log = logging.getLogger(__name__)
+_pauses: set[int] = set()
+"""The pids of the watchdogs of this agent's pauses. Those of the startup gate and of a planned move can overlap."""
 
 
 @asynccontextmanager
@@ -44,10 +46,12 @@ async def paused(controller: DaemonSpec) -> AsyncIterator[bool]:
         yield False
         return
     watchdog = await _start_watchdog(controller)
+    _pauses.add(watchdog.pid)
     try:
         yield await _pause(controller)
     finally:
-        if await resume(controller):
+        _pauses.discard(watchdog.pid)
+        if _pauses or await resume(controller):
             with suppress(ProcessLookupError):
                 os.killpg(watchdog.pid, signal.SIGKILL)
         await watchdog.wait()
@@ -74,7 +78,7 @@ async def resume(controller: DaemonSpec) -> bool:
 async def resume_if_paused(controller: DaemonSpec) -> None:
     """Resume ovn-controller if an earlier agent left it paused."""
     with suppress(OvsdbError, OSError):
-        if (await daemon.appctl(controller, STATUS)).strip() == "paused":
+        if (await daemon.appctl(controller, STATUS)).strip() == "paused" and not _pauses:
             await resume(controller)
 
 
