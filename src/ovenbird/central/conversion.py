@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from ovenbird.central.active_backup.tier import guard_spec
-from ovenbird.central.databases.server import COPY_S, compact, server_spec, standalone_copy
+from ovenbird.central.databases.server import COPY_S, ensure_compacted, server_spec, standalone_copy
 from ovenbird.central.raft.member import Member
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.errors import Refused
@@ -98,7 +98,7 @@ async def _to_active_backup(cluster: Cluster, host: Host, unconverted: Collectio
             await _wait_until_sole_member(member)
         finally:
             keeping.cancel()
-        await compact(member.spec, database)
+        await ensure_compacted(member.spec, database)
         await daemon.stop(member.spec)
         copy = await standalone_copy(file)
         # Raft persists ephemeral columns. A replica whose schema differs in this respect does not replicate.

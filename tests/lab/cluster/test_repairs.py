@@ -51,7 +51,7 @@ def test_busy_gateway_keeps_its_routers_and_a_drain_waits_for_a_busy_sender(site
         drain = site.cli("gateway", "drain", active, "--force")
         assert drain.status == 0, drain
         stays_true(lambda: site.bound_to(PORTS["r1"]) == active, for_s=20)
-        assert site.facts("n1")["daemons"]["ovn-controller"].get("alive") is None, "it must still be busy"
+        assert site.facts("n1")["daemons"]["ovn-controller"]["alive"] == "unknown", "it must still be busy"
         ended_ns = time.time_ns()
         outages = outages_ms(load.stop()[0], began_ns, ended_ns)
     assert max(outages.values()) < 5000, outages

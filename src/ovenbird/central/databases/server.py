@@ -7,6 +7,7 @@ from pathlib import Path
 from ovenbird.central.databases.listening import REMOTES, listeners, listening_file
 from ovenbird.model.cluster import Access, Cluster, Database, Host
 from ovenbird.model.layout import Layout
+from ovenbird.ovsdb import UnixctlError
 from ovenbird.process.command import run
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons import resources as allocator
@@ -46,8 +47,17 @@ async def compact(server: DaemonSpec, database: Database) -> None:
     await daemon.appctl_patiently(server, "ovsdb-server/compact", database.value, idle_s=COPY_S)
 
 
+async def ensure_compacted(server: DaemonSpec, database: Database) -> None:
+    """Like `compact`, but accept a log that has no entries after its snapshot."""
+    try:
+        await compact(server, database)
+    except UnixctlError as error:
+        if "duplicate snapshot" not in str(error):
+            raise
+
+
 async def standalone_copy(file: Path) -> Path:
-    """Return a standalone copy of a Raft database. `compact` it first: OVS 3.1.0 misreads a logged schema change."""
+    """Return a standalone copy of a Raft database. Compact it first: OVS 3.1.0 misreads a logged schema change."""
     copy = file.with_suffix(".copy")
     copy.unlink(missing_ok=True)  # left by an interrupted attempt
     await run("ovsdb-tool", "cluster-to-standalone", str(copy), str(file), timeout_s=COPY_S)

@@ -18,7 +18,7 @@ from ovenbird.central.databases.archives import archive_name
 from ovenbird.central.databases.consistency import ConsistencyWatch, Inconsistent, is_inconsistent
 from ovenbird.central.databases.disks import is_nearly_full, is_writable, no_room
 from ovenbird.central.databases.listening import Listening, listeners
-from ovenbird.central.databases.server import compact, server_spec
+from ovenbird.central.databases.server import ensure_compacted, server_spec
 from ovenbird.central.raft.bootstrap import other_leader, probe_peer, read_file
 from ovenbird.central.raft.file_watch import Damaged, FileWatch
 from ovenbird.central.raft.lineage import LineageWatch, Withdrawn
@@ -484,7 +484,7 @@ class Member:
 
     async def _recreate_cluster(self, cid: str, *, despite_quorum: bool) -> None:
         """Create a single-member cluster from this member's copy of cluster `cid`, before its server is stopped."""
-        await compact(self.spec, self.database)
+        await ensure_compacted(self.spec, self.database)
         with closing(NewCluster(self._cluster, self._host, self.database, self._file)) as new:
             await new.update()
             with suppress(OvsdbError, OSError):
