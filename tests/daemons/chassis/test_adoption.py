@@ -63,6 +63,9 @@ class Switch:
         """Replace the whole configuration."""
         self.vsctl(("clear", *ROOT, "bridges", "external_ids", "other_config", "ssl", "manager_options"))
         self.vsctl(*commands)
+        # ovs-vswitchd writes the status columns after it has confirmed the configuration.
+        for bridge in output_of("ovs-vsctl", f"--db={self.layout.ovs_socket}", "list-br").split():
+            self.vsctl(("wait-until", "Bridge", bridge, 'datapath_version!=""'))
         for _, _, bridge, _ in (each for each in commands if each[-1] == "fail_mode=secure"):
             flow = "cookie=5,reset_counts,priority=7,actions=NORMAL"  # OpenFlow 1.0 implies that flag
             output_of("ovs-ofctl", ANY_OPENFLOW, "add-flow", self.socket(bridge), flow)
