@@ -56,6 +56,11 @@ def ovenbird(node, *words):
     return node.run(["ovenbird", *words], timeout_s=LONG_S)
 
 
+def succeed(node, *words):
+    done = ovenbird(node, *words)
+    assert done.ok, done.stderr
+
+
 def await_serving(node, rows, members):
     """Wait until a member serves the last row."""
     select = {"op": "select", "table": "Controller_Event", "where": [["seq_num", "==", rows]]}
@@ -120,7 +125,7 @@ def test_adoption_and_recovery_stop_nothing_if_they_cannot_build_their_files(lab
     with without_create_cluster(first):
         assert "still running" in ovenbird(first, *ADOPT).stderr
     assert server.is_alive
-    ovenbird(first, *ADOPT).checked()
+    succeed(first, *ADOPT)
     start_agent(first)
     await_serving(first, 1, 1)
     listeners = ["ovsdb-client", "dump", "unix:/run/ovn/ovnsb_db.sock", "Listening", "Remote", "inactivity_probe"]
@@ -135,7 +140,7 @@ def test_adoption_and_recovery_stop_nothing_if_they_cannot_build_their_files(lab
         assert "the old one is unchanged" in ovenbird(first, *RECOVER[:4]).stderr
         eventually_sync(lambda: first.path("/run/ovn/ovnsb_db.not-recovered").exists(), within_s=10)
     assert eventually_sync(lambda: raft_status(first, "sb"), within_s=20).cid == cid
-    ovenbird(first, *RECOVER[:4]).checked()
+    succeed(first, *RECOVER[:4])
     await_serving(first, 1, 1)
 
 
@@ -144,12 +149,12 @@ def test_large_southbound_is_adopted_replicated_backed_up_and_recovered(lab):
     start_by_hand(first, rows)
     assert first.path(SB).stat().st_size >= SIZE_MB * 10**6
     with measured(lab, "`init --adopt`, while the existing OVN runs"):
-        ovenbird(first, *ADOPT).checked()
+        succeed(first, *ADOPT)
     with measured(lab, "Then, until the new SB serves"):
         start_agent(first)
         await_serving(first, rows, 1)
     with measured(lab, "`backup create`"):
-        ovenbird(first, "backup", "create", BACKUP).checked()
+        succeed(first, "backup", "create", BACKUP)
     with measured(lab, "Two more members join"):
         for count, node in enumerate((second, third), 2):
             join(lab, node.name)
@@ -166,9 +171,8 @@ def test_large_southbound_is_adopted_replicated_backed_up_and_recovered(lab):
         await_serving(third, rows, 3)
     for name in ("c2", "c3"):
         lab.power_off(name)
-    eventually_sync(lambda: (own := raft_status(first, "sb")) and not own.is_serving, within_s=100, every_s=2)
-    with measured(lab, "`db recover`"):
-        ovenbird(first, *RECOVER).checked()
+    with measured(lab, "`db recover`, from the loss of the other two hosts"):
+        succeed(first, *RECOVER)
         await_serving(first, rows, 1)
     for node in lab.nodes.values():
         assert not re.findall(r".*(?:hung_|start_failed|join_retried).*", node.logs()["agent"].read_text())
@@ -177,9 +181,9 @@ def test_large_southbound_is_adopted_replicated_backed_up_and_recovered(lab):
     snapshot.erase(lab, "c1")
     lab.power_on("c1")
     first.path(BACKUP).write_bytes(backup)
-    ovenbird(first, "init", "--roles", "central", "--address", first.address).checked()
+    succeed(first, "init", "--roles", "central", "--address", first.address)
     start_agent(first)
-    ovenbird(first, "wait", "--for", "healthy").checked()
+    succeed(first, "wait", "--for", "healthy")
     with measured(lab, "`backup restore` into a new cluster"):
-        ovenbird(first, "backup", "restore", BACKUP).checked()
+        succeed(first, "backup", "restore", BACKUP)
     assert "(p)" in shell(first, "ovn-nbctl lsp-list kept")

@@ -15,6 +15,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from ovenbird.central.databases.consistency import is_inconsistent
+from ovenbird.central.databases.probes import local_raft_statuses
 from ovenbird.central.databases.server import standalone_copy
 from ovenbird.central.raft.bootstrap import probe_peer
 from ovenbird.central.raft.log import header_value, read_log
@@ -27,17 +28,20 @@ from ovenbird.model.reports.facts import MemberReport
 from ovenbird.model.reports.raft_status import RaftStatus
 from ovenbird.ovsdb import Client, DeadlineExceeded, OvsdbError, Transaction, TransactionError, probe_server
 from ovenbird.plan.raft.bootstrap import PeerResponse
+from ovenbird.plan.raft.election_timer import MAX_TIMER_MS
 from ovenbird.plan.raft.peer_reports import INCONSISTENT, Reports, predecessors
 from ovenbird.plan.raft.recovery import DatabaseCopies, MemberCopy, is_conclusive
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec
 from ovenbird.process.daemons.database_files import make_cluster_file
-from ovenbird.process.progress import database_workers, idle_timeout
+from ovenbird.process.progress import database_workers, idle_timeout, show_progress
 from ovenbird.process.system.keys import tls_of
 
 PROBE_S = 2.0
 SETTLED_S = 10.0
+SETTLED_TIMERS = 3
+"""A leader without a majority steps down within two election timers, and says so when its first election fails."""
 WRITE_S = 5.0
 CHECK_INTERVAL_S = 1.0
 INHERIT_INTERVAL_S = 5.0
@@ -63,23 +67,33 @@ async def survey(cluster: Cluster) -> tuple[DatabaseCopies, ...]:
             host=host.name, answers=True, has_majority=row.connected, sid=row.sid or "", index=row.index or 0
         )
 
-    found = []
-    for database in Database:
+    async def copies(database: Database) -> DatabaseCopies:
         members = await asyncio.gather(*(ask(database, host) for host in cluster.centrals))
-        found.append(DatabaseCopies(database, tuple(members)))
-    return tuple(found)
+        return DatabaseCopies(database, tuple(members))
+
+    return tuple(await asyncio.gather(*map(copies, Database)))
 
 
 async def settled_survey(
     cluster: Cluster, host: str, gone: Collection[str], layout: Layout
 ) -> tuple[DatabaseCopies, ...]:
     """Repeat the survey while an election may still succeed, or this host's servers load their files."""
-    found = await survey(cluster)
-    with suppress(TimeoutError):
-        async with idle_timeout(SETTLED_S, database_workers(layout)):
-            while not is_conclusive(host, gone, found):
-                await asyncio.sleep(CHECK_INTERVAL_S / 2)
-                found = await survey(cluster)
+
+    async def repeat(found: tuple[DatabaseCopies, ...], idle_s: float) -> tuple[DatabaseCopies, ...]:
+        with suppress(TimeoutError):
+            async with idle_timeout(idle_s, database_workers(layout)):
+                while not is_conclusive(host, gone, found):
+                    await asyncio.sleep(CHECK_INTERVAL_S / 2)
+                    found = await survey(cluster)
+        return found
+
+    found = await repeat(await survey(cluster), SETTLED_S)
+    if unsettled := [each.database for each in found if not each.is_settled]:
+        own = await local_raft_statuses(layout)
+        timer_ms = max(own[each].election_timer_ms if each in own else MAX_TIMER_MS for each in unsettled)
+        wait_s = SETTLED_S + SETTLED_TIMERS * timer_ms / 1000
+        show_progress(f"{unsettled[0].short} has not noticed a loss of quorum yet; that can take {wait_s:.0f} s")
+        found = await repeat(found, wait_s)
     return found
 
 
