@@ -10,10 +10,12 @@ from hypothesis import strategies as st
 from ovenbird.plan.gateway_host.isolation import (
     ALONE_S,
     FAILS_S,
+    HEARD_S,
     MAX_RECOVERY_S,
     SETTLED_S,
     WORKS_S,
     Isolation,
+    are_all_isolated,
     evaluate,
     muted,
     stale_addresses,
@@ -159,3 +161,20 @@ def test_flapping_gateway_stays_muted_for_what_it_claimed_between_two_failures()
         state = evaluate(sessions, {"g2"}, True, state, now_s)
         found.append(addresses := muted(both, served, addresses, state))
     assert found == [set(), *[{"router"}] * 7, set()]
+
+
+def test_isolation_is_shared_only_while_every_other_gateway_says_so() -> None:
+    heard_s = {"g2": 0.0, "g3": 1.0}
+    assert are_all_isolated(CUT, GATEWAYS, heard_s, 1)
+    assert not are_all_isolated(CUT, GATEWAYS, heard_s, HEARD_S), "g2 may have taken over"
+    assert not are_all_isolated(CUT, GATEWAYS, {"g2": 1.0}, 1)
+    assert not are_all_isolated({"n1": False, "n2": False}, GATEWAYS, heard_s, 1)
+    assert not are_all_isolated({"g2": False}, GATEWAYS, heard_s, 1), "one of two hosts may yet take over"
+    assert are_all_isolated({"g2": True}, GATEWAYS, heard_s, 1)
+
+
+def test_shared_isolation_mutes_nothing_until_another_gateway_returns_first() -> None:
+    shared = evaluate(CUT, GATEWAYS, False, last((0, CUT, False), (5, CUT, False)), 6, is_shared=True)
+    assert (shared.blocked, shared.restricted) == (False, False)
+    assert not evaluate(ONE, GATEWAYS, False, shared, 7).restricted
+    assert evaluate(CUT, GATEWAYS, False, shared, 7).blocked

@@ -10,7 +10,10 @@ from tests.lab.cluster.test_evidence import expect
 from tests.lab.cluster.test_failover import PORTS, outages_ms, traffic
 from tests.waiting import eventually_sync, stays_true
 
+from ovenbird.host.gateways.bridge_rules import BLOCKED, MUTED
 from ovenbird_lab.lab.faults import CpuQuota, Stop, heal, inject
+from ovenbird_lab.lab.faults.network import SwitchOutage
+from ovenbird_lab.lab.topology import PHYSNET
 
 pytestmark = pytest.mark.lab
 
@@ -35,6 +38,22 @@ def test_hung_daemons_are_restarted_unless_the_other_hosts_have_the_same_symptom
     assert all(each.victim.is_alive for each in relays)
     relays[0].heal()
     eventually_sync(lambda: not relays[1].victim.is_alive, within_s=10)
+
+
+def test_no_gateway_is_muted_while_the_switch_between_all_hosts_is_out(breakable: Site) -> None:
+    site = breakable
+
+    def is_muted(host):
+        bridge = site.lab.spec.cluster().host(host).bridge(PHYSNET)
+        flows = site.lab.node(host).run(["ovs-ofctl", "dump-flows", bridge]).checked().stdout
+        return MUTED in flows or BLOCKED in flows
+
+    outage = SwitchOutage(lab=site.lab)
+    outage.inject()
+    stays_true(lambda: not ping(site.workload("vm1"), OUTSIDE), for_s=3)
+    stays_true(lambda: not any(map(is_muted, GATEWAYS)), for_s=3)
+    Stop(lab=site.lab, node="g2", daemon="agent").inject()  # for all that g1 knows, g2 has taken over
+    eventually_sync(lambda: is_muted("g1"), within_s=5)
 
 
 @pytest.mark.destructive

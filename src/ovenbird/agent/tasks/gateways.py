@@ -83,7 +83,8 @@ def gateway_tasks(
     bird: Bird | None,
 ) -> GatewayTasks:
     """Return the tasks that announce active gateway ports, hand them over without an outage, and release them."""
-    gateways = [each.name for each in cluster.hosts if Role.GATEWAY in each.roles]
+    hosts = [each for each in cluster.hosts if Role.GATEWAY in each.roles]
+    gateways = [each.name for each in hosts]
     rows = SouthboundRows(cluster, southbound.shared)
     outside = NextHopConfirmation(host, chassis, gateway_health.upstreams, gateways)
     rules = BridgeRules(host, chassis, layout)
@@ -98,7 +99,7 @@ def gateway_tasks(
 
     announcer = Announcer(host, chassis, layout, rows, is_ours, lambda: moves.senders_wait, outside, rules)
     left_behind = StaleFlows(host.chassis_name, rows, announcer, lambda: not gateway_health.controller_is_bad)
-    isolated = IsolationGuard(host, chassis, southbound, announcer, rules, gateways, left_behind)
+    isolated = IsolationGuard(host, chassis, southbound, announcer, rules, hosts, left_behind)
     tasks: dict[str, Callable[[], Awaitable[None]]] = {}
     routed = None
     if host.bgp is not None and bird is not None:

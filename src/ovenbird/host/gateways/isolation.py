@@ -12,18 +12,28 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable, Collection
+from contextlib import closing
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound import Southbound
 from ovenbird.host.chassis.southbound_rows import SouthboundRows
 from ovenbird.host.gateways.announcer import Announcer
 from ovenbird.host.gateways.bridge_rules import BridgeRules
+from ovenbird.host.gateways.isolation_beacons import IsolationBeacons
 from ovenbird.host.switch.database import bfd_interfaces
 from ovenbird.model.cluster import Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.gateway_host.announcing import Announcement
-from ovenbird.plan.gateway_host.isolation import STALE_AFTER_S, Isolation, evaluate, is_isolated, muted, stale_addresses
+from ovenbird.plan.gateway_host.isolation import (
+    STALE_AFTER_S,
+    Isolation,
+    are_all_isolated,
+    evaluate,
+    is_isolated,
+    muted,
+    stale_addresses,
+)
 from ovenbird.process.daemons import daemon
 
 _log = logging.getLogger(__name__)
@@ -91,16 +101,17 @@ class IsolationGuard:
         southbound: Southbound,
         announcer: Announcer,
         rules: BridgeRules,
-        gateways: Collection[str],
+        gateways: Collection[Host],
         stale_flows: StaleFlows,
     ) -> None:
-        """`announcer` knows which addresses this host serves. `gateways` names all gateways of the cluster."""
+        """`announcer` knows which addresses this host serves. `gateways` are all gateways of the cluster."""
         self._stale_flows = stale_flows
         self._chassis = chassis
         self._southbound = southbound
         self._announcer = announcer
         self._rules = rules
-        self._gateways = frozenset(gateways) - {host.name}
+        self._gateways = {each.name for each in gateways} - {host.name}
+        self._beacons = IsolationBeacons(host, gateways)
         self._known = Isolation()
         self._muted: frozenset[Announcement] = frozenset()
         self._served: frozenset[Announcement] = frozenset()
@@ -113,18 +124,25 @@ class IsolationGuard:
     async def run(self) -> None:
         """Watch until cancelled."""
         await self._chassis.settled.wait()
-        while True:
-            await self._check()
-            await asyncio.sleep(RECOVERY_POLL_S if self._known.recovering else POLL_S)
+        with closing(self._beacons):
+            while True:
+                await self._check()
+                await asyncio.sleep(RECOVERY_POLL_S if self._known.recovering else POLL_S)
 
     async def _check(self) -> None:
         # A gateway whose only peer has failed is not isolated.
         sessions = {} if self._southbound.failed_peer else bfd_sessions(self._chassis)
-        # Query ovn-controller only when the result matters.
-        works = await self._controller_works() if is_isolated(sessions) or self._known.restricted else None
+        works = None
+        if is_isolated(sessions) or self._known.restricted:
+            lowest_vlans = dict(sorted({(one.physnet, one.vlan) for one in self._announcer.known}, reverse=True))
+            self._beacons.exchange(lowest_vlans)
+            works = await self._controller_works()
+        else:
+            self._beacons.close()
         fresh = self._southbound.on_members
         before, now_s = self._known, time.monotonic()
-        now = self._known = evaluate(sessions, self._gateways, works, before, now_s, fresh=fresh)
+        is_shared = are_all_isolated(sessions, self._gateways, self._beacons.heard_s, now_s)
+        now = self._known = evaluate(sessions, self._gateways, works, before, now_s, fresh=fresh, is_shared=is_shared)
         try:
             if now.blocked:
                 await self._rules.block_all()

@@ -9,6 +9,9 @@ that it does not see yet dead and answers for their routers, and its SB data may
 therefore mutes the addresses that it did not serve until it sees all other gateways and uses the SB members again, or
 until a timeout. Unknown state never mutes anything.
 
+If all gateways are isolated, as when a switch restarts, none has taken over, and muting would only prolong the outage.
+They tell each other so on the external network.
+
 The flows of a dead or hung ovn-controller also keep answering until it is replaced. Addresses that another gateway has
 claimed in the meantime are muted.
 """
@@ -28,9 +31,11 @@ WORKS_S = 2.0
 SETTLED_S = 0.5
 """How long all gateways must be visible. ovn-controller recomputes after it sees the last one."""
 MAX_RECOVERY_S = 3.0
-"""The maximum wait after the first tunnel recovers. If all gateways were isolated at once, no other one answers."""
+"""The maximum wait after the first tunnel recovers."""
 RELAPSE_S = ALONE_S + WORKS_S
 """If the tunnels fail again during a recovery, how long ovn-controller may take to release what it has claimed."""
+HEARD_S = 2.5
+"""How long another gateway counts as isolated after its beacon. Their first tunnels recover up to 2 s apart."""
 
 STALE_AFTER_S = 0.7
 """How long another gateway must have claimed an address. The senders have switched to it by then."""
@@ -67,6 +72,16 @@ def is_isolated(sessions: Mapping[str, bool | None]) -> bool:
     return bool(sessions) and all(up is False for up in sessions.values())
 
 
+def are_all_isolated(
+    sessions: Mapping[str, bool | None], gateways: Collection[str], heard_s: Mapping[str, float], now_s: float
+) -> bool:
+    """Return whether the other gateways are isolated too. `heard_s` has the time at which each last said so."""
+    if len(sessions) == 1 and is_isolated(sessions):  # one broken link isolates both, and one may yet take over
+        return False
+    peers = [peer for peer in sessions if peer in gateways]
+    return bool(peers) and all(peer in heard_s and now_s - heard_s[peer] < HEARD_S for peer in peers)
+
+
 def evaluate(
     sessions: Mapping[str, bool | None],
     gateways: Collection[str],
@@ -75,11 +90,12 @@ def evaluate(
     now_s: float,
     *,
     fresh: bool = True,
+    is_shared: bool = False,
 ) -> Isolation:
     """Return the updated isolation state.
 
     `works` is whether ovn-controller works, or None if unknown. `fresh` is whether it uses the SB members rather than
-    the local copy.
+    the local copy. `is_shared` is the result of `are_all_isolated`.
     """
     isolated = is_isolated(sessions)
     alone_since_s = _since(before.alone_since_s, isolated, now_s)
@@ -99,6 +115,8 @@ def evaluate(
         works_since_s=works_since_s,
         fails_since_s=fails_since_s,
     )
+    if is_shared:
+        return replace(now, blocked=False, restricted=False, back_since_s=None, settled_since_s=None)
     if alone_since_s is not None:
         restricted = before.restricted or now_s - alone_since_s >= ALONE_S
         return replace(now, restricted=restricted, back_since_s=None, settled_since_s=None)
