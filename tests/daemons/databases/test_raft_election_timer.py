@@ -219,6 +219,34 @@ async def test_candidate_with_an_outdated_timer_does_not_prevent_an_election(
         site.power_cut()
 
 
+async def test_timer_does_not_outrun_a_slow_follower(tmp_path: Path) -> None:
+    site = Site(tmp_path, cluster_of(3))
+
+    async def timer_ms(name):
+        return (await site.status(name, Database.SB)).election_timer_ms
+
+    async def has_timer(name, expected_ms):
+        return await timer_ms(name) == expected_ms
+
+    def signal_follower(word):
+        subprocess.run(site.enter("kill", word, str(site.pids(slow)[DAEMONS[1]])), check=True, timeout=5)
+
+    try:
+        site.start()
+        await eventually(site.is_whole, within_s=60)
+        await _stays(lambda: _has_role(site, "c1", "leader"), for_s=CATCH_UP_S + election_timer.QUERY_INTERVAL_S)
+        slow, before_ms = "c3", await timer_ms("c1")
+        signal_follower("-STOP")
+        await _write_much(site)
+        await eventually(lambda: has_timer("c1", 2 * before_ms), within_s=3)
+        await _stays(lambda: has_timer("c1", 2 * before_ms), for_s=3)
+        signal_follower("-CONT")
+        await eventually(lambda: has_timer(slow, 16_000), within_s=20)
+        assert not site.events(slow, "database.candidate_restarted")
+    finally:
+        site.power_cut()
+
+
 async def _has_role(site: Site, name: str, role: str) -> bool:
     status = await site.status(name, Database.SB)
     return status is not None and status.role == role

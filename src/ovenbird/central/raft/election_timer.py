@@ -24,6 +24,7 @@ from ovenbird.plan.raft.election_timer import (
     UPSTREAM,
     Sample,
     is_caught_up,
+    is_follower_behind,
     needed_ms,
     next_election_timer_ms,
     read_sample,
@@ -56,6 +57,8 @@ class ElectionTimer:
         self._samples: deque[Sample] = deque()
         self._sizes: dict[Path, int] = {}
         """The sizes of the upstream files whose members had caught up at the last check."""
+        self._timer_ms = self._timer_index = 0
+        """The timer that was last seen, and an index at or after the entry that set it."""
         self._log = LogFollower(self._member.spec.log)
 
     async def run(self) -> None:
@@ -88,7 +91,7 @@ class ElectionTimer:
 
     async def _adjust(self) -> None:
         """If this member is the leader, move the timer to the needed value, one committed step at a time."""
-        status = await self._member.status()
+        status = await self._status()
         if not status.is_leader:
             return
         cells = _CELLS.search(await daemon.appctl(self._member.spec, "memory/show"))
@@ -102,12 +105,26 @@ class ElectionTimer:
             extra = {"database": self._member.database.value, "from_ms": before_ms, "to_ms": status.election_timer_ms}
             _log.info(ELECTION_TIMER_CHANGED, extra=extra)
 
+    async def _status(self) -> RaftStatus:
+        status = await self._member.status()
+        # The log is shorter after a truncation or a recovery.
+        if status.election_timer_ms != self._timer_ms or status.log_end <= self._timer_index:
+            self._timer_ms, self._timer_index = status.election_timer_ms, status.log_end - 1
+        return status
+
     async def _step(self, to_ms: int) -> RaftStatus:
         """Change the timer, and return the status once that is committed or leadership is lost. Raises OvsdbError."""
         spec, database = self._member.spec, self._member.database.value
+        async for _ in async_attempts(STEP_TIMEOUT_S, STEP_S):
+            if not (status := await self._status()).is_leader:
+                return status
+            if to_ms < status.election_timer_ms or not is_follower_behind(status, self._timer_index):
+                break
+        else:
+            raise DeadlineExceeded(f"{database}: a follower does not have the current election timer yet")
         await daemon.appctl(spec, "cluster/change-election-timer", database, str(to_ms))
         async for _ in async_attempts(STEP_TIMEOUT_S, STEP_S):
-            status = await self._member.status()
+            status = await self._status()
             if not status.is_leader or status.election_timer_ms == to_ms:
                 return status
         raise DeadlineExceeded(f"{database}: election timer {to_ms} ms was not confirmed")

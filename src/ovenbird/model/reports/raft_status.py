@@ -12,6 +12,7 @@ from dataclasses import dataclass
 _ID = re.compile(r"\(([0-9a-f-]{36})\)")
 _SERVER = re.compile(r"^\s+([0-9a-f]{4}) \(([0-9a-f]{4}) at ([^)]+)\)( \(self\))?(.*)$")
 _LAST_MESSAGE = re.compile(r"last msg (\d+) ms ago")
+_MATCH_INDEX = re.compile(r"match_index=(\d+)")
 _TIMER = re.compile(r"^(\d+)")
 _LOG = re.compile(r"\[(\d+), (\d+)\]")
 _CONNECTED = re.compile(r"(?<!\()(?:<-|->)(\S+)")
@@ -31,6 +32,8 @@ class Member:
     is_self: bool = False
     last_message_ms: int | None = None
     """Time since the last message from the member. The server reports it only for members that it tracks."""
+    match_index: int = 0
+    """The last entry that the member has confirmed. Only the leader reports it."""
     is_connected: bool = True
     """Whether there is a connection to the member. The kernel closes the connections of a server that has died."""
 
@@ -97,6 +100,7 @@ def parse_raft_status(text: str) -> RaftStatus:
                     address=match[3],
                     is_self=bool(match[4]),
                     last_message_ms=int(last_message[1]) if last_message else None,
+                    match_index=int(index[1]) if (index := _MATCH_INDEX.search(match[5])) else 0,
                     is_connected=connected is None or match[1] in connected,
                 )
             )
