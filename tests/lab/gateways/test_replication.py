@@ -54,7 +54,9 @@ def site(running: Site) -> Iterator[Site]:
         wait_until(f"{name} is undrained", partial(running.api.post, "/v1/gateways/undrain", {"node": name}))
     running.wait_healthy()
     for name in ("g1", "g2"):  # all tests use the same ports, and a former active gateway keeps its closed connections
-        running.lab.node(name).run(["ovs-appctl", "dpctl/flush-conntrack"]).checked()
+        flush = partial(running.lab.node(name).run, ["ovs-appctl", "dpctl/flush-conntrack"])
+        eventually_sync(lambda flush=flush: flush().ok, within_s=20)  # its report may be from before a power cycle
+    running.wait_healthy()
 
 
 def lost(endpoints) -> dict[str, int]:
