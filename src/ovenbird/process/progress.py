@@ -32,6 +32,11 @@ def show_progress(text: str) -> None:
         _log.info(PROGRESS, extra={"what": text})
 
 
+def working_process(workers: Workers) -> int | None:
+    """Return the pid of a worker that computes, or waits for a CPU or a disk, at this moment."""
+    return next((pid for pid in workers() if WORKING_STATES.intersection(procfs.thread_states(pid))), None)
+
+
 @asynccontextmanager
 async def idle_timeout(idle_s: float, workers: Workers) -> AsyncIterator[None]:
     """Like `asyncio.timeout`, without the time in which a worker computes or waits for a CPU or a disk.
@@ -44,7 +49,7 @@ async def idle_timeout(idle_s: float, workers: Workers) -> AsyncIterator[None]:
 
     def tick() -> None:
         nonlocal idle_s, shown_s, timer
-        working = next((pid for pid in workers() if WORKING_STATES.intersection(procfs.thread_states(pid))), None)
+        working = working_process(workers)
         if working is None:
             idle_s -= tick_s
         if idle_s <= 0:

@@ -32,6 +32,7 @@ from ovenbird.plan.repairs import policy
 from ovenbird.process.agent_state import repair_pause
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.repairs import repairs
+from ovenbird.process.progress import working_process
 from ovenbird.process.tasks import run_together
 
 CANDIDATE_RESTARTED = "database.candidate_restarted"
@@ -149,7 +150,9 @@ class ElectionHold:
         self._partitioned_s = None
         if status.term != self._term:
             is_behind = await lacks_committed_entries(self._current(), self._host, self._member.database, status)
-            self._term, self._hopeless = status.term, self._hopeless + 1 if is_behind else 0
+            # One that is still working through the leader's messages may yet catch up.
+            is_idle = working_process(self._member.spec.pids) is None
+            self._term, self._hopeless = status.term, self._hopeless + is_idle if is_behind else 0
             if self._hopeless >= MAX_HOPELESS_ELECTIONS and await self._restart(policy.OUTVOTED, status):
                 self._hopeless, self._is_outvoted = 0, True
 

@@ -57,7 +57,7 @@ SILENT_S = 2.0
 MAX_HOLD_S = MAX_TIMER_MS / 1000 / 2
 """Longer than any leader's heartbeat interval, which is a third of its timer."""
 SLOW_FOLLOWER_MS = 10_000
-"""A follower that has been silent for longer is taken for absent, and no longer holds the timer back."""
+"""A leader disconnects a slow follower, so one is taken for absent only when it has also been silent for this long."""
 OVERDUE = 0.6
 """In election timers. A follower has then missed a heartbeat, and does not start an election yet."""
 _BLOCKED = re.compile(r"Unreasonably long (\d+)ms poll interval \((\d+)ms user, (\d+)ms system\)")
@@ -199,14 +199,15 @@ def northd_probe_changes(options: Mapping[str, str], inactivity_ms: int) -> dict
 
 
 def is_follower_behind(status: RaftStatus, index: int) -> bool:
-    """Whether a follower that is still heard lacks an entry of this leader.
+    """Whether a follower that is still there lacks an entry of this leader.
 
     One that has missed two increases of the timer times out between heartbeats, and then deposes every leader.
     """
-    heard = (
-        one for one in status.members if one.last_message_ms is not None and one.last_message_ms < SLOW_FOLLOWER_MS
+    return any(
+        one.is_connected or (one.last_message_ms is not None and one.last_message_ms < SLOW_FOLLOWER_MS)
+        for one in status.members
+        if not one.is_self and one.match_index < index
     )
-    return any(one.match_index < index for one in heard if one.is_connected and not one.is_self)
 
 
 def next_election_timer_ms(now_ms: int, wanted_ms: int) -> int | None:
