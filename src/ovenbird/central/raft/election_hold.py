@@ -42,6 +42,8 @@ POLL_S = 0.25
 IDLE_POLL_S = 2.0
 MAX_HOPELESS_ELECTIONS = 5
 """With equal timers, another member wins sooner."""
+LOST_ELECTIONS_S = 5.0
+"""A candidate that returns from a partition of this length has already lost its elections."""
 HOLD_INTERVAL = 1.25
 """In election timers. A member ignores vote requests for one timer after each hold, and times out after two."""
 
@@ -147,6 +149,8 @@ class ElectionHold:
             self._partitioned_s = self._partitioned_s or time.monotonic()
             await self._restart(policy.PARTITIONED, status, time.monotonic() - self._partitioned_s)
             return
+        if self._partitioned_s is not None and time.monotonic() - self._partitioned_s >= LOST_ELECTIONS_S:
+            self._term, self._hopeless = 0, MAX_HOPELESS_ELECTIONS  # provided that the others went on without it
         self._partitioned_s = None
         if status.term != self._term:
             is_behind = await lacks_committed_entries(self._current(), self._host, self._member.database, status)
