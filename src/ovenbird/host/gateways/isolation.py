@@ -24,7 +24,7 @@ from ovenbird.host.switch.database import bfd_interfaces
 from ovenbird.model.cluster import Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.gateway_host.announcing import Announcement
+from ovenbird.plan.gateway_host.announcing import Announcement, lowest_vlans
 from ovenbird.plan.gateway_host.isolation import (
     STALE_AFTER_S,
     Isolation,
@@ -134,8 +134,7 @@ class IsolationGuard:
         sessions = {} if self._southbound.failed_peer else bfd_sessions(self._chassis)
         works = None
         if is_isolated(sessions) or self._known.restricted:
-            lowest_vlans = dict(sorted({(one.physnet, one.vlan) for one in self._announcer.known}, reverse=True))
-            self._beacons.exchange(lowest_vlans)
+            self._beacons.exchange(lowest_vlans(self._announcer.known))
             works = await self._controller_works()
         else:
             self._beacons.close()

@@ -24,6 +24,7 @@ from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import CheckResult, State
+from ovenbird.plan.gateway_host.announcing import lowest_vlans
 from ovenbird.plan.gateway_host.pair import PROBE_INTERVAL_MS, PairState, Phase, Round, next_state
 from ovenbird.plan.gateways.health import NEXT_HOP, UPLINK
 from ovenbird.process.daemons import daemon
@@ -119,7 +120,7 @@ class PeerWatch:
         async for _ in self._rows.changes("Port_Binding", "HA_Chassis_Group", "HA_Chassis"):
             await asyncio.sleep(POLL_S)  # limits the work, and lets the announcer read the same change
             known = [one for one in self._announcer.known if one.physnet in self._peer.physnets]
-            self._vlans = dict(sorted({(one.physnet, one.vlan) for one in known}, reverse=True))
+            self._vlans = lowest_vlans(known)
             ports = set(map(self._announcer.gateway_port, known))
             self._is_shared = self._rows.share_a_router((self._host.chassis_name, self._peer.chassis_name), ports)
 

@@ -13,16 +13,18 @@ GROUP = bytes.fromhex("036f76626972")
 
 
 class BeaconSocket(PacketSocket):
-    """Sends and receives the beacons of all VLANs on one provider bridge."""
+    """Sends and receives the beacons of all VLANs on one interface, for one multicast address."""
 
-    def __init__(self, bridge: str) -> None:
-        checks = [*only_if(HALF, 12, ETHERTYPE), *only_if(WORD, 2, int.from_bytes(GROUP[2:])), ACCEPT]
-        super().__init__(bridge, lambda _: checks)
+    def __init__(self, interface: str, group: bytes = GROUP) -> None:
+        checks = [*only_if(HALF, 12, ETHERTYPE), *only_if(WORD, 2, int.from_bytes(group[2:])), ACCEPT]
+        super().__init__(interface, lambda _: checks)
+        self._group = group
 
-    def send(self, vlan: int) -> None:
-        """Send one beacon."""
-        header = GROUP + self.own + struct.pack("!HHH", ETH_P_8021Q, vlan, ETHERTYPE)
-        self._socket.send((header + b"ovenbird VLAN check").ljust(MIN_FRAME_BYTES, b"\0"))
+    def send(self, vlan: int, payload: bytes = b"ovenbird VLAN check") -> None:
+        """Send one beacon, untagged if the VLAN is 0."""
+        tag = struct.pack("!HH", ETH_P_8021Q, vlan) if vlan else b""
+        header = self._group + self.own + tag + ETHERTYPE.to_bytes(2)
+        self._socket.send((header + payload).ljust(MIN_FRAME_BYTES, b"\0"))
 
     def heard(self) -> set[int]:
         """Return the VLANs on which another host has sent a beacon since the last call."""

@@ -108,6 +108,11 @@ class Owner:
 _NO_PORT = Binding(logical_port="", type="", datapath="")
 
 
+def lowest_vlans(addresses: Collection[Announcement]) -> dict[str, int]:
+    """Return one VLAN of each physical network, on which the gateways can reach each other."""
+    return dict(sorted({(one.physnet, one.vlan) for one in addresses}, reverse=True))
+
+
 def announcements(bindings: Collection[Binding]) -> dict[Announcement, Owner]:
     """Return every address that its serving chassis must announce.
 
