@@ -137,6 +137,7 @@ nav:
       - reference/limits.md
       - reference/known-defects.md
       - reference/userspace-datapath.md
+      - reference/physical-network.md
       - reference/benchmarks.md
       - reference/sizing.md
       - reference/glossary.md

@@ -37,8 +37,9 @@ from ovenbird.agent.tasks.requests import ClusterRequests
 from ovenbird.controller.events import Events
 from ovenbird.controller.store.store import Store
 from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.chassis.forwarding import Forwarding
 from ovenbird.host.conntrack import nat_sweep, security_group_sweep
-from ovenbird.host.gateways.planned_move import MovePause
+from ovenbird.host.gateways.planned_move import MoveRequests
 from ovenbird.host.workloads import attachments, migration, next_hops
 from ovenbird.host.workloads.attachments import Attachments
 from ovenbird.host.workloads.declared_port import ObjectWatch
@@ -319,7 +320,7 @@ class SimulatedHost:
             SameHosts(cluster, host.name, client, layout).run(),
             Workloads(cluster, host.name, chassis, objects, layout).run(),
             next_hops.WorkloadHops(chassis, objects, cluster.underlay_mtu).run(),
-            MovePause(host, chassis, client)._watch(),
+            MoveRequests(host, Forwarding(), client).run(),
         ):
             group.create_task(task)
         await self._controller.is_registered.wait()

@@ -123,7 +123,7 @@ groups:
         expr: |
           max without (instance) (
             ovenbird_reasons{
-              rule=~"(tunnel|address|workload)[.].*|foreign_router.bad_gateway|gateway.not_learnt|host.(no_flows|uplink|no_upstream|move_given_up|vlan_missing|switch_limit|switch_setting)",
+              rule=~"(tunnel|address|workload)[.].*|foreign_router.bad_gateway|gateway.(not_learnt|loss)|host.(no_flows|uplink|no_upstream|move_given_up|vlan_missing|switch_limit|switch_setting)",
               rule!="workload.host_down"
             }
             unless ovenbird_reasons_unknown

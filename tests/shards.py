@@ -85,6 +85,7 @@ _GATEWAYS = _files(
     "gateways/replication databases/outage workloads/first_packet gateways/foreign_routers gateways/four"
     " gateways/pair workloads/load_balancers gateways/bgp status/status",
 )
+_FORWARDING = _files("lab/cluster", "gateway_forwarding")
 _MEMBERSHIP = _files("lab", "hosts/join")
 _SCALE = _files("lab", "hosts/many hosts/uninvolved")
 _FOREIGN = _files("lab", "gateways/foreign_drain databases/backup")
@@ -123,7 +124,7 @@ CI = (
         is_ci=True,
     ),
     Shard(name="ci-features", paths=_FEATURES + _DIFFERENTIAL, is_ci=True),
-    Shard(name="ci-cluster", paths=_CLUSTER + _FAILOVER, is_ci=True),
+    Shard(name="ci-cluster", paths=_CLUSTER + _FAILOVER + _FORWARDING, is_ci=True),
     Shard(name="ci-drill", paths=_QUIET, is_ci=True, is_quiet=True),
 )
 """Long parts start first, so that both processes end together."""
@@ -133,6 +134,7 @@ OTHERS = (
     Shard(name="lab-features", paths=_FEATURES),
     Shard(name="lab-cluster", paths=_CLUSTER),
     Shard(name="lab-failover", paths=_FAILOVER),
+    Shard(name="lab-forwarding", paths=_FORWARDING),
     Shard(name="lab-gateways", paths=_GATEWAYS),
     Shard(name="lab-foreign", paths=_FOREIGN),
     Shard(name="lab-membership", paths=_MEMBERSHIP),
@@ -176,10 +178,12 @@ OTHERS = (
     _kernel("replication", _files("lab", "gateways/replication")),
     _kernel("filtering", _files("lab/cluster", _FILTERING)),
     _kernel("routing", _files("lab/cluster", _ROUTING), *_ROUTING_CASES.split()),
+    _kernel("forwarding", _FORWARDING, "[cut", "[flows", "[uplink]", "[underlay", "yields"),
     _kernel("neighbors", _files("lab/cluster", "traffic_without_sb"), "neighbors"),
     _kernel("workloads", _files("lab/cluster", "floods migration path_mtu vlans"), *_WORKLOAD_CASES.split()),
     Shard(name="quiet", paths=_QUIET, is_quiet=True),
     Shard(name="drills-gateways", paths=_DRILLS, cases=("[gateways-",), is_quiet=True),
+    Shard(name="drills-forwarding", paths=_DRILLS, cases=("[forwarding-",), is_quiet=True),
     Shard(name="drills-control", paths=_DRILLS, cases=("[control-",), is_quiet=True),
     Shard(name="drills-members", paths=_DRILLS, cases=("[members-",), is_quiet=True),
     Shard(name="large-databases", paths=_files("lab", "databases/large"), is_quiet=True),

@@ -29,6 +29,7 @@ from ovenbird.central.conversion import convert, needs_conversion
 from ovenbird.central.raft.tier import CentralTier
 from ovenbird.central.retiring import database_files, retirement_tasks
 from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.chassis.controller_pause import apply_pauses
 from ovenbird.host.chassis.southbound import Southbound
 from ovenbird.host.chassis.vlan_bridges import move_vlans
 from ovenbird.host.tunnels.next_hops import keep_tunnel_neighbors
@@ -254,15 +255,11 @@ class Agent:
         self._add("packet-filter", chassis.run_filter)
         self._add("tunnel-neighbors", lambda: keep_tunnel_neighbors(chassis))
         self._add("vlan-bridges", lambda: move_vlans(self._host, self._layout, chassis))
+        self._add("forwarding", chassis.forwarding.run)
+        self._add("controller-pause", lambda: apply_pauses(chassis.forwarding, chassis.controller_spec))
+        is_gateway = Role.GATEWAY in self._host.roles
         self.southbound = Southbound(
-            self._cluster,
-            self._layout,
-            chassis.controller_spec,
-            chassis.use_southbound,
-            is_gateway=Role.GATEWAY in self._host.roles,
-            shared=self._sb_client,
-            served=chassis.logical_ports,
-            news=chassis.news,
+            self._cluster, self._layout, chassis, is_gateway=is_gateway, shared=self._sb_client
         )
         self._add("southbound", self.southbound.run)
 
@@ -368,9 +365,9 @@ class Agent:
         self._add("conntrack", partial(follow_changes, self._sb_client, self._layout, self.chassis))
         self._add("neighbors", partial(learn_neighbors, self._sb_client, self._layout, self.chassis, self._host))
         if Role.GATEWAY not in self._host.roles:
-            from ovenbird.host.gateways.planned_move import MovePause
+            from ovenbird.host.gateways.planned_move import MoveRequests
 
-            self._add("handover", MovePause(self._host, self.chassis, objects.client).run)
+            self._add("handover", MoveRequests(self._host, self.chassis.forwarding, objects.client).run)
         given = (self._cluster, self._host, self._layout, self.chassis)
         sections = workload_section(*given, objects, self._sb_client), tunnel_section(*given)
         return [self._add_section(each) for each in sections]
@@ -423,7 +420,7 @@ class Agent:
             return None
         from ovenbird.host.gateways.health import GatewayHealthChecks
 
-        gateway_health = GatewayHealthChecks(self._host, self.chassis, client, bird)
+        gateway_health = GatewayHealthChecks(self._host, self.chassis, self._layout, client, bird)
         self._add("gateway-health", gateway_health.run)
         return gateway_health
 

@@ -161,19 +161,25 @@ class Timers(Enum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class GatewayTimes:
-    """The delays, in seconds, after which a gateway counts as recovered or lost."""
+class GatewaySettings:
+    """The delays after which a gateway counts as recovered or lost, and its budget for probes."""
 
     hold_down_s: int = 10
     """How long an unhealthy gateway must be healthy again. Doubles with each new failure within 15 minutes."""
     longest_hold_down_s: int = 600
     lost_after_s: int = 300
     """A gateway not known to be healthy for this long gets the lowest priority wherever it is a standby."""
+    arp_frames_per_s: int = 10
 
 
 MAX_PROBE_MS = 3_600_000
-GATEWAY_TIME_BOUNDS_S = {"hold_down_s": (1, 3600), "longest_hold_down_s": (1, 86400), "lost_after_s": (10, 86400)}
-"""The minimum and maximum of each field of `GatewayTimes`."""
+GATEWAY_BOUNDS = {
+    "hold_down_s": (1, 3600),
+    "longest_hold_down_s": (1, 86400),
+    "lost_after_s": (10, 86400),
+    "arp_frames_per_s": (2, 1000),
+}
+"""The minimum and maximum of each field of `GatewaySettings`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -278,7 +284,7 @@ class Cluster:
     timers: Timers = Timers.NORMAL
     own_bfd: Bfd | None = None
     """Explicit BFD timers, which override the `timers` preset."""
-    gateways: GatewayTimes = GatewayTimes()
+    gateways: GatewaySettings = GatewaySettings()
     declared: bool = False
     """Whether hosts and settings are declared objects. Otherwise the operator maintains cluster.yaml on every host."""
     tls: str = ""

@@ -13,7 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from ovenbird.client.client import Client
-from ovenbird.model.cluster import Cluster, GatewayTimes, Host, Timers
+from ovenbird.model.cluster import Cluster, GatewaySettings, Host, Timers
 from ovenbird.model.errors import Down, OvenbirdError, Timeout
 from ovenbird.model.layout import Layout
 from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
@@ -88,7 +88,9 @@ def apply_settings(nodes: Sequence[Node], central: Node, cluster: Cluster, *, is
     plain = replace(cluster, hosts=hosts)
     if is_new:
         usual_ms = Cluster(name=cluster.name, hosts=()).election_timer_ms
-        plain = replace(plain, election_timer_ms=usual_ms, timers=Timers.NORMAL, own_bfd=None, gateways=GatewayTimes())
+        plain = replace(
+            plain, election_timer_ms=usual_ms, timers=Timers.NORMAL, own_bfd=None, gateways=GatewaySettings()
+        )
     declared = objects_from_cluster(plain)
     changed = {key: spec for key, spec in objects_from_cluster(cluster).items() if spec != declared[key]}
     documents = [

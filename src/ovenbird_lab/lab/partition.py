@@ -26,7 +26,8 @@ Direction = Literal["in", "out", "both"]
 Plane = Literal["control", "data", "all"]
 
 TABLE = "ovenbird_lab"
-CUTS = ("partition", "loss", "rate", "next-hop-cut")
+OUTSIDE_CUTS = ("next-hop-cut", "uplink-loss", "arp-policer")
+CUTS = ("partition", "loss", "rate", *OUTSIDE_CUTS)
 """The fault kinds that are implemented as a `Cut`."""
 TUNNEL_PORT = 6081
 """UDP port of Geneve (RFC 8926)."""
@@ -51,6 +52,10 @@ class Cut:
     """Percentage of packets to drop at random."""
     kbit_per_s: int | None = None
     """If set, drop only the traffic that exceeds this rate, per direction."""
+    over_bytes: int = 0
+    """Drop only packets that are longer than this."""
+    requests_per_s: int | None = None
+    """If set, drop only the ARP requests that exceed this rate."""
 
     @property
     def ways(self) -> tuple[str, ...]:
@@ -78,7 +83,10 @@ class Cut:
     def _which(self) -> str:
         if self.kbit_per_s is not None:
             return f"limit rate over {self.kbit_per_s * 125} bytes/second burst {self.burst_bytes} bytes "
-        return "" if self.percent >= 100 else f"numgen random mod 10000 < {round(self.percent * 100)} "
+        if self.requests_per_s is not None:
+            return f"arp operation request limit rate over {self.requests_per_s}/second "
+        size = f"meta length > {self.over_bytes} " if self.over_bytes else ""
+        return size if self.percent >= 100 else f"{size}numgen random mod 10000 < {round(self.percent * 100)} "
 
 
 def cuts(faults: Sequence[Mapping[str, Any]]) -> list[Cut]:
@@ -90,9 +98,11 @@ def cuts(faults: Sequence[Mapping[str, Any]]) -> list[Cut]:
             peers=tuple(item["peers"]),
             direction=item.get("direction", "both"),
             plane=item.get("plane", "all"),
-            outside=item["kind"] == "next-hop-cut",
+            outside=item["kind"] in OUTSIDE_CUTS,
             percent=item.get("percent", 100.0),
             kbit_per_s=item.get("kbit_per_s"),
+            over_bytes=item.get("over_bytes", 0),
+            requests_per_s=item.get("requests_per_s"),
         )
         for item in faults
         if item["kind"] in CUTS

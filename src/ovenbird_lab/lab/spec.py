@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import asdict, fields
 from typing import Any
 
-from ovenbird.model.cluster import GATEWAY_TIME_BOUNDS_S, Bfd, GatewayTimes, Role, Timers
+from ovenbird.model.cluster import GATEWAY_BOUNDS, Bfd, GatewaySettings, Role, Timers
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.input.explain import did_you_mean
 from ovenbird.model.input.yaml import Located, load
@@ -183,17 +183,15 @@ class _Parser:
             mult=self.number(value, "mult", 3, 1, 255, "bfd"),
         )
 
-    def gateways(self, value: Any) -> GatewayTimes:
-        usual = asdict(GatewayTimes())
+    def gateways(self, value: Any) -> GatewaySettings:
+        usual = asdict(GatewaySettings())
         if not isinstance(value, dict) or set(value) - usual.keys():
             self.problem(f"`gateways` must be a mapping with only {', '.join(usual)}", "gateways")
-            return GatewayTimes()
-        numbers = {
-            name: self.number(value, name, usual[name], *GATEWAY_TIME_BOUNDS_S[name], "gateways") for name in usual
-        }
+            return GatewaySettings()
+        numbers = {name: self.number(value, name, usual[name], *GATEWAY_BOUNDS[name], "gateways") for name in usual}
         if numbers["longest_hold_down_s"] < numbers["hold_down_s"]:
             self.problem("`longest_hold_down_s` is less than `hold_down_s`", "gateways", "longest_hold_down_s")
-        return GatewayTimes(**numbers)
+        return GatewaySettings(**numbers)
 
     def nodes(self, value: Any, underlay: ipaddress.IPv4Network, *, active_backup: bool) -> tuple[NodeSpec, ...]:
         if not isinstance(value, list | tuple) or not value or not all(isinstance(item, dict) for item in value):

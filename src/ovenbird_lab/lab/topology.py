@@ -10,7 +10,7 @@ import ipaddress
 import re
 from dataclasses import dataclass, field
 
-from ovenbird.model.cluster import Access, Bfd, Bgp, Cluster, GatewayTimes, Host, Neighbor, Role, Timers
+from ovenbird.model.cluster import Access, Bfd, Bgp, Cluster, GatewaySettings, Host, Neighbor, Role, Timers
 from ovenbird.plan.pacemaker.site import RISK
 
 PHYSNET = "ext"
@@ -88,7 +88,7 @@ class LabSpec:
     timers: Timers = Timers.NORMAL
     bfd: Bfd | None = None
     """If None, the BFD timers follow from `timers`."""
-    gateways: GatewayTimes = field(default_factory=GatewayTimes)
+    gateways: GatewaySettings = field(default_factory=GatewaySettings)
     """As in the Cluster object."""
     encrypted: bool = True
     """Whether the databases use TLS, as in clusters created by `ovenbird init`."""

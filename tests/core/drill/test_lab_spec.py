@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ovenbird.model.cluster import GatewayTimes, Neighbor, Role
+from ovenbird.model.cluster import GatewaySettings, Neighbor, Role
 from ovenbird.model.errors import UserError
 from ovenbird_lab.lab.spec import from_yaml, parse, sized, to_data
 from ovenbird_lab.lab.topology import OutsideAddress
@@ -91,7 +91,7 @@ def test_file_can_combine_roles_and_set_addresses_and_vlans() -> None:
     assert spec.underlay_prefix_length == 28
     assert spec.bfd is not None
     assert spec.bfd.detect_ms == 150
-    assert spec.cluster().gateways == GatewayTimes(hold_down_s=2, lost_after_s=60)
+    assert spec.cluster().gateways == GatewaySettings(hold_down_s=2, lost_after_s=60)
     assert parse(to_data(spec)) == spec
 
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 from tests.core.samples import BLUE, CONTEXT, PUBLIC, R1, SAMPLE, VM2
 
 from ovenbird.controller.gateways.scheduler import health_requirements
-from ovenbird.model.cluster import GatewayTimes
+from ovenbird.model.cluster import GatewaySettings
 from ovenbird.model.ipv6 import derived_address6
 from ovenbird.model.objects.kinds import Declared, Route, RouterGateways
 from ovenbird.plan.gateways.dead_next_hops import evaluate, installed, shared_hops, workload_hops, workload_state
@@ -20,7 +20,7 @@ from ovenbird.plan.objects.rows import UNREACHABLE_HOPS_KEY
 
 OK, BAD, UNKNOWN = State.OK, State.BAD, State.UNKNOWN
 HOP = ("r1", "172.16.0.50")
-HOLD_DOWN = HoldDown.of(GatewayTimes())
+HOLD_DOWN = HoldDown.of(GatewaySettings())
 THERE, ELSEWHERE = "10.50.0.0/16", "10.20.0.0/16"
 ROUTES = (
     Route(to=THERE, via="172.16.0.50"),

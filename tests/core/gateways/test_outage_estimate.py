@@ -102,7 +102,7 @@ def test_outage_does_not_end_before_the_upstream_router_replies() -> None:
         assert (found.detected_ms, found.outage_ms, found.outside) == (600, None, state)
     unprobed = seen("failover", {**lost, "state": "unknown"})
     assert unprobed.outage_ms == 630
-    assert "no upstream router to probe" in unprobed.evidence
+    assert "no upstream router was probed" in unprobed.evidence
 
 
 def test_no_estimate_for_initial_placement_partition_or_an_unrelated_claim() -> None:

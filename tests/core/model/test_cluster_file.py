@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ovenbird.model.cluster import Bfd, Cluster, GatewayTimes, Host, Role, Timers
+from ovenbird.model.cluster import Bfd, Cluster, GatewaySettings, Host, Role, Timers
 from ovenbird.model.errors import UserError
 from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
 
@@ -155,7 +155,7 @@ HOSTS = st.builds(
         timers=st.sampled_from(Timers),
         tls=st.sampled_from(["", "/etc/ovenbird/tls"]),
         gateways=st.builds(
-            GatewayTimes,
+            GatewaySettings,
             hold_down_s=st.integers(1, 600),
             longest_hold_down_s=st.integers(600, 86400),
             lost_after_s=st.integers(10, 86400),

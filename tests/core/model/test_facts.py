@@ -82,11 +82,11 @@ def run_all_readers(facts: str) -> None:
     }
     assert "BFD between g2 and h1 flapped" in "\n".join(warnings(CLUSTER, seen.cpu_pressure(), NOW_S))
     assert bfd_timers(CLUSTER, seen.cpu_pressure(), NOW_S).detect_ms <= 4 * CLUSTER.bfd.detect_ms
-    seen.observe()
+    gateways, _ = seen.observe()
     assert {host.name: host.bfd for host in seen.hosts()}["h1"] == {"g2": True, "h1": False}
     fitness = GatewayHealth(CLUSTER, EVENTS)
-    fitness.evaluate(STORE.state, 0.0, requirements_changed=True)
-    fitness.evaluate(STORE.state, 10.0, requirements_changed=True)
+    fitness.evaluate(STORE.state, seen, gateways, 0.0, requirements_changed=True)
+    fitness.evaluate(STORE.state, seen, gateways, 10.0, requirements_changed=True)
     assert gateway_measurements(CLUSTER, nodes, NOW_S)[1].physnets["ext"]["uplink"].evidence == "eth1: no carrier"
     acting = nodes["g1"].facts.acting
     problems_in(acting)

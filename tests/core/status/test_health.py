@@ -22,6 +22,7 @@ from ovenbird.model.reports.facts import (
     Withheld,
 )
 from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S
+from ovenbird.model.reports.loss import Loss, LossReport, UplinkLoss
 from ovenbird.plan.status.assessment import (
     CONFIRM_STALE_S,
     LAG_GRACE_S,
@@ -186,6 +187,15 @@ def reporting(**facts):
     return healthy(hosts=(host,), reports={"g1": Report(facts=HostFacts(**facts), host_now_s=100.0)})
 
 
+def lossy(*names, **facts):
+    def report(name):
+        loss = LossReport(uplinks={"ext": UplinkLoss(path=Loss(20, 10, 30) if name in names else Loss())})
+        fitness = GatewayHealthReport(physnets={"ext": {}}, loss=loss)
+        return Report(facts=HostFacts(fitness=fitness, **facts), host_now_s=0)
+
+    return healthy(reports={name: report(name) for name in ("g1", "g2")})
+
+
 def unanswered(for_s, needed="next hop of public"):
     finding = CheckResult(State.UNKNOWN, "it has never answered", 100.0 - for_s)
     seen = reporting(fitness=GatewayHealthReport(physnets={"ext": {"next hop of public": finding}}))
@@ -214,6 +224,8 @@ TRIGGERS = {
         healthy(cut_off=(CutOffFloatingIP(host="n2", floating_ip="web", evidence="silent"),)),
         HealthStatus.DEGRADED,
     ),
+    "gateway.loss": (lossy("g1"), HealthStatus.DEGRADED),
+    "gateway.yielded": (lossy(yielded="its uplink failed"), HealthStatus.DEGRADED),
     "gateway.unknown": (unanswered(UNKNOWN_GRACE_S), HealthStatus.DEGRADED),
     "database.no_quorum": (nb(D, A, A), HealthStatus.DOWN),
     "database.cut_off": (nb(D, U, U), HealthStatus.DOWN),
@@ -297,6 +309,8 @@ NEAR_MISSES = {
     "host.uplink": reporting(switch={"uplink of ext": CheckResult(State.OK)}),
     "host.certificate_rejected": healthy(contacts={"n2": Contact(reach=Reach.REACHABLE)}),
     "host.no_upstream": reporting(upstream={"next hop of public": CheckResult(State.BAD)}),
+    "gateway.loss": lossy("g1", "g2"),
+    "gateway.yielded": lossy(),
     "gateway.unknown": unanswered(UNKNOWN_GRACE_S - 1),
     "database.no_quorum": nb(L, F, A),
     "database.cut_off": nb(D, F, U),

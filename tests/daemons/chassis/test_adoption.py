@@ -23,6 +23,7 @@ from tests.waiting import eventually_sync
 
 from ovenbird.cli.hosts.adoption import Adopter, finish_adoption
 from ovenbird.host.adoption import existing_ovn, take_over
+from ovenbird.host.chassis.forwarding import Forwarding
 from ovenbird.host.chassis.startup_gate import FlowBlock, StartupGate
 from ovenbird.host.switch import daemons
 from ovenbird.host.switch.database import DATABASE, TABLES, transaction_of, view_of
@@ -179,9 +180,7 @@ async def run_agent(layout: Layout, cluster: Cluster, host: Host, datapath: Data
         wanted, view = keeping_flows(wanted_switch(cluster, host, datapath), host, has_flows=True), view_of(replica)
         await client.transact(transaction_of(plan_switch(wanted, view), view))
         others = (lambda: [replace(host, name="h3", address="10.0.0.3")]) if Role.GATEWAY in host.roles else None
-        gate = StartupGate(
-            client, replica, layout, daemons.ovn_controller(cluster, layout), underlay_bridge="", other_hosts=others
-        )
+        gate = StartupGate(client, replica, layout, Forwarding(), underlay_bridge="", other_hosts=others)
         await gate.rearm(daemon.process_of(os.getpid()))
 
 

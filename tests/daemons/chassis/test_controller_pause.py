@@ -7,10 +7,15 @@ import pytest
 from tests.ovsdb.servers import OvsdbServer
 from tests.waiting import eventually
 
-from ovenbird.host.switch.pause import paused, resume_if_paused
+from ovenbird.host.chassis.controller_pause import apply_pauses, paused
+from ovenbird.host.chassis.forwarding import Forwarding
+from ovenbird.plan.gateway_host.forwarding import Tunnels
+from ovenbird.plan.gateway_host.gate import Startup
+from ovenbird.plan.gateway_host.planned_move import Requests
 from ovenbird.process import command
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec
+from ovenbird.process.tasks import first_of
 
 
 async def test_controller_that_is_not_running_is_neither_paused_nor_resumed(
@@ -22,7 +27,7 @@ async def test_controller_that_is_not_running_is_neither_paused_nor_resumed(
     assert caplog.records == []
 
 
-async def test_pause_lasts_until_its_last_holder_ends_it(tmp_path, monkeypatch):
+async def test_planned_move_does_not_end_the_pause_of_the_startup_gate(tmp_path, monkeypatch):
     monkeypatch.setenv("OVN_RUNDIR", str(tmp_path))
     files = {
         "pidfile": tmp_path / "pid",
@@ -34,22 +39,28 @@ async def test_pause_lasts_until_its_last_holder_ends_it(tmp_path, monkeypatch):
     async def status():
         return (await daemon.appctl(spec, "debug/status")).strip()
 
+    async def is_running():
+        return await status() == "running"
+
+    async def interleave():
+        await eventually(is_running, within_s=5)
+        startup = Startup(has_links=True, has_flows=True, gateways=frozenset({"g2"}))
+        assert forwarding.observe(startup=startup, sessions={"g2": False}).tunnels is Tunnels.CLOSED
+        await forwarding.until(lambda decision: decision.tunnels is Tunnels.GATEWAYS_ONLY, 2)
+        for request in (7, 0):
+            forwarding.observe(requests=Requests(own=request))
+            assert [await status() for _ in range(3)] == ["paused"] * 3
+        forwarding.observe(sessions={"g2": True})
+        await eventually(is_running, within_s=3)
+
+    forwarding = Forwarding()
     async with OvsdbServer(schema=Path("/usr/share/openvswitch/vswitch.ovsschema")) as server:
         await command.run("ovs-vsctl", f"--db={server.unix}", "--no-wait", "init")
         process = await asyncio.create_subprocess_exec("ovn-controller", server.unix, f"--pidfile={spec.pidfile}")
         try:
             await eventually(lambda: list(tmp_path.glob("*.ctl")), within_s=10)
-            assert await status() == "running"
-            async with paused(spec):
-                await resume_if_paused(spec)
-                assert await status() == "paused"
-                async with paused(spec):
-                    pass
-                assert await status() == "paused"
-            assert await status() == "running"
             await daemon.appctl(spec, "debug/pause")  # as an agent that was killed leaves it
-            await resume_if_paused(spec)
-            assert await status() == "running"
+            await first_of(apply_pauses(forwarding, spec), interleave())
         finally:
             process.kill()
             await process.wait()

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 from tests.ovsdb.servers import OvsdbServer
 from tests.waiting import eventually
 
+from ovenbird.host.chassis.forwarding import Forwarding
 from ovenbird.host.chassis.southbound_rows import SouthboundRows
 from ovenbird.host.gateways.admission_flows import AdmissionFlows
 from ovenbird.host.gateways.announcer import Announcer
@@ -17,7 +18,11 @@ from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client
 from ovenbird.plan.gateway_host.announcing import Announcement
 
-HOST = Host(name="g1", address="10.0.0.1", roles=frozenset({Role.GATEWAY}))
+HOST = Host(name="g1", address="10.0.0.1", roles=frozenset({Role.GATEWAY}), uplinks={"p": "eth1"})
+
+
+def chassis():
+    return SimpleNamespace(forwarding=Forwarding(), cluster=Cluster(name="test", hosts=(HOST,)))
 
 
 async def test_sb_counts_as_read_if_it_was_lost_before_the_switch_was_ready(tmp_path, monkeypatch):
@@ -28,7 +33,7 @@ async def test_sb_counts_as_read_if_it_was_lost_before_the_switch_was_ready(tmp_
         Client(server.database, [server.unix]) as client,
     ):
         rows = SouthboundRows(Cluster(name="test", hosts=(HOST,)), client)
-        announcer = Announcer(HOST, None, Layout(tmp_path), rows, bool, bool, None, None)
+        announcer = Announcer(HOST, chassis(), Layout(tmp_path), rows, None, None)
         tasks = [asyncio.create_task(rows.run())]
         try:
             replica = await anext(rows.changes())
@@ -44,24 +49,22 @@ async def test_sb_counts_as_read_if_it_was_lost_before_the_switch_was_ready(tmp_
             await asyncio.wait(tasks)
 
 
-async def test_router_that_arrives_while_the_announcer_waits_for_the_switch_is_noticed(tmp_path, monkeypatch):
+async def test_router_that_arrives_while_the_announcer_waits_for_the_switch_is_noticed(tmp_path):
     left, arrived = (
         Announcement(localnet="ln", physnet="p", vlan=0, mac=f"0a:00:00:00:00:0{n}", address="") for n in (1, 2)
     )
-    served, noticed = set(), set()
+    host, noticed = chassis(), set()
+    host.forwarding.observe(served=frozenset({left}))
 
-    async def restore_learning(_):
-        served.add(arrived)
-        announcer.wake()
+    async def apply():
+        host.forwarding.observe(served=frozenset({arrived}))
+        announcer._schedule.set_addresses(frozenset(), 0)  # nothing else is due that would wake it
 
-    monkeypatch.setattr(Announcer, "served", served)
-    rules = SimpleNamespace(muted=(), restore_learning=restore_learning)
     confirmation = SimpleNamespace(set_served=noticed.update)
-    announcer = Announcer(HOST, None, Layout(tmp_path), None, bool, bool, confirmation, rules)
-    announcer._suppressed[left] = 0
+    announcer = Announcer(HOST, host, Layout(tmp_path), None, confirmation, SimpleNamespace(apply=apply))
     task = asyncio.create_task(announcer._announce())
     try:
-        await eventually(lambda: noticed == {arrived}, within_s=3)
+        await eventually(lambda: arrived in noticed, within_s=3)
     finally:
         task.cancel()
         await asyncio.wait([task])

@@ -25,7 +25,7 @@ HANDED_OVER_S = 3.0
 """The maximum time that a gateway keeps serving a router that has moved away."""
 BALANCED = "172.16.0.155"
 REPEATED = 5
-"""Announcements within two seconds. OVN itself sends only at 1 s and 3 s."""
+"""Announcements of a MAC address within two seconds. OVN itself sends only at 1 s and 3 s."""
 
 
 @pytest.fixture
@@ -53,7 +53,7 @@ async def test_each_address_is_announced_immediately_and_repeatedly(balanced: Si
     before, after = site.active("r1"), site.standby("r1")
     sockets = site.southbound_remotes()
     async with GatewayWatch(sockets, "cr-r1_public") as watch:
-        with site.capture("outside", "eth0", "arp") as seen:
+        with site.capture("outside", "eth0", "arp or rarp") as seen:
             assert site.cli("gateway", "move", "r1", "--to", after, "--wait").status == 0
             claim = await watch.wait_for({after}, timeout_s=10)
             times: dict[str, list[float]] = {}
@@ -62,7 +62,8 @@ async def test_each_address_is_announced_immediately_and_repeatedly(balanced: Si
                 for address in (R1, FLOATING, BALANCED):
                     words = (f"^[0-9.]+ {mac} > ff:ff:ff:ff:ff:ff", f"Request who-has {address} tell {address}")
                     times[address] = [seconds_of(line) - claim.at_ns / 1e9 for line in seen.matching(*words)]
-                return all(len([at for at in found if at < 2.5]) >= REPEATED for found in times.values())
+                rounds = {round(seconds_of(line) - claim.at_ns / 1e9, 2) for line in seen.matching(words[0])}
+                return len([at for at in rounds if at < 2.5]) >= REPEATED and min(map(len, times.values())) > 2
 
             await eventually(repeated, within_s=10)
             print("announced after the claim, s", times)  # noqa: T201 - `pytest -rP` shows it
@@ -116,8 +117,9 @@ async def test_upstream_router_is_probed_until_its_reply_reaches_the_new_gateway
             return any(before in one["message"] and R1 in one["message"] for one in reasons)
 
         await eventually(is_missed, within_s=30)
+        await eventually(lambda: site.active("r1") == after, within_s=15)
         assert site.status()["verdict"] == "degraded"
-    await eventually(lambda: claim(site, before, mac).get("state") == "answered", within_s=90)
+    await eventually(lambda: claim(site, after, mac).get("state") == "answered", within_s=90)
     site.settled()
 
 
@@ -141,8 +143,8 @@ async def test_router_whose_ports_share_a_mac_is_announced_only_by_its_active_ga
     def nbctl(words: str) -> None:
         breakable.central().run(["ovn-nbctl", "--no-leader-only", *words.split()], timeout_s=20).checked()
 
-    out = ("-Q", "out", "arp", "and", "ether", "src", FOREIGN_MAC)
-    announced = f"who-has {FOREIGN} tell {FOREIGN}"
+    out = ("-Q", "out", "(arp or rarp) and ether src", FOREIGN_MAC)
+    announced = f"who-has {FOREIGN} tell {FOREIGN}|who-is {FOREIGN_MAC}"
     with breakable.capture("g1", "eth1", *out) as first, breakable.capture("g2", "eth1", *out) as second:
         nbctl(ONE_MAC_ROUTER)
         try:

@@ -12,7 +12,7 @@ from tests.lab.cluster.site import COMPUTES, DISTRIBUTED, FLOATING, FULL, GATEWA
 from tests.lab.cluster.test_failover import PORTS
 from tests.waiting import eventually_sync
 
-from ovenbird_lab.lab.faults import Kill, LinkDown, NextHopCut, Stop
+from ovenbird_lab.lab.faults import LinkDown, NextHopCut, Stop
 from ovenbird_lab.lab.node import Node, restart_agent, start_agent
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
@@ -101,12 +101,13 @@ def test_missing_evidence_and_failed_tasks_are_reported_and_move_nothing(breakab
     try:
         restart_agent(broken)
         Stop(lab=site.lab, node="n1", daemon="ovn-controller").inject()
+        Stop(lab=site.lab, node="n2", daemon="ovn-controller").inject()  # or else it would be restarted at once
         site.lab.node("n2").run(["ovs-ofctl", "del-flows", "br-int"]).checked()
+        expect(site, "host.no_flows", "n2", "br-int")
         began_s, active = time.monotonic(), eventually_sync(lambda: site.active("stranded"), within_s=10)
         assert not ping(site.workload("vm2"), OUTSIDE)
 
         expect(site, "agent.task_failed", "g3", "ethtool")
-        expect(site, "host.no_flows", "n2", "br-int")
         expect(site, "host.unknown", "n1", "ovn-controller")
         for gateway in GATEWAYS:
             expect(site, "gateway.unknown", gateway, "172.18.0.254 has never answered ARP")
@@ -120,4 +121,3 @@ def test_missing_evidence_and_failed_tasks_are_reported_and_move_nothing(breakab
     finally:
         broken.run(["umount", program]).checked()
         site.delete(("Router", "stranded"), ("ExternalNetwork", "uncabled"))
-        Kill(lab=site.lab, node="n2", daemon="ovn-controller").inject()  # as the status advises

@@ -21,11 +21,11 @@ from tests.measuring import not_measured
 from tests.waiting import complete_lines, eventually, eventually_sync
 
 from ovenbird.controller.events import GATEWAY_UNFIT
-from ovenbird.host.gateways.announcer import SUPPRESS_S
 from ovenbird.host.gateways.bridge_rules import LIFETIME_S, STEERED
 from ovenbird.host.gateways.health import HEALTH_CHANGED
 from ovenbird.model.cluster import Database
 from ovenbird.ovsdb import Client, Replica, Transaction
+from ovenbird.plan.gateway_host.planned_move import SUPPRESS_S
 from ovenbird.plan.gateways.health import OVN_CONTROLLER, HealthPolicy
 from ovenbird.plan.objects.rows import row_uuid
 from ovenbird_lab.lab.faults import Kill, PowerOff

@@ -10,7 +10,7 @@ from tests.lab.cluster.test_failover import PORTS, outages_ms, traffic
 from tests.lab.cluster.test_gateway_health import HOLD_DOWN_S, answers
 from tests.waiting import eventually_sync
 
-from ovenbird.model.cluster import GatewayTimes
+from ovenbird.model.cluster import GatewaySettings
 from ovenbird_lab.lab.faults import Partition, PowerOff, Stop
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
@@ -58,7 +58,7 @@ def test_each_router_keeps_one_of_two_partitioned_gateways(breakable: Site) -> N
         healed_ns = time.time_ns()
         eventually_sync(lambda: members(site, "r1") == {active, standby}, within_s=40)
         together_s = time.monotonic() - healed_s
-        assert HOLD_DOWN_S <= together_s < GatewayTimes().hold_down_s, (
+        assert HOLD_DOWN_S <= together_s < GatewaySettings().hold_down_s, (
             "the configured hold-down applies, not the default"
         )
         outages = outages_ms(load.stop()[0], healed_ns, time.time_ns())
@@ -68,6 +68,21 @@ def test_each_router_keeps_one_of_two_partitioned_gateways(breakable: Site) -> N
     causes = {change["cause"] for change in changes if change["at_ms"] * 1_000_000 >= fault_ns}
     # While both gateways claimed it, the router moved back and forth, which is partly recorded as preemption.
     assert causes <= {"partition", "preempted", "failover"}
+
+
+def test_remaining_gateway_gets_the_traffic_even_if_the_other_has_claimed_last(breakable: Site) -> None:
+    site = breakable
+    active, standby = site.active("r1"), site.standby("r1")
+    site.controller(active, "debug/pause")  # as when it postpones its claim
+    try:
+        Partition(lab=site.lab, nodes=(active,), peers=(standby,), plane="data").inject()
+        eventually_sync(lambda: standby not in members(site, "r1"), within_s=10)
+        eventually_sync(
+            lambda: site.bound_to(PORTS["r1"]) == active and ping(site.workload("vm1"), OUTSIDE), within_s=3
+        )
+    finally:
+        site.controller(active, "debug/resume")
+        site.controller(active, "inc-engine/recompute")
 
 
 def test_isolated_gateway_stops_answering_even_if_its_ovn_controller_hangs(breakable: Site) -> None:

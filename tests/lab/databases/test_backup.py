@@ -264,12 +264,15 @@ def test_guests_of_another_system_keep_their_traffic_through_the_loss_and_the_re
         shutil.copyfile(Restore(lab=lab, node="c1").copy, central.path(BACKUP_FILE))
         create_central(lab, asked(central, "backup", "verify", BACKUP_FILE)["central_hosts"]["c1"])
         assert run(lab, "backup", "restore", BACKUP_FILE, "--hosts").stderr.count("warning") == 0
+        log = central.path("/var/log/ovn/ovn-controller.log")
+        logged = len(log.read_text())
         planned = asked(central, "backup", "restore", BACKUP_FILE, "--dry-run")
         assert {"outside", "inner", "edge"} <= {row["name"] for row in planned["foreign_rows"]["missing"]}
         (client,) = asked(central, "backup", "restore", BACKUP_FILE)["warnings"]
         # For longer than the failback delay: g1 and n1 would not follow the router to the new c1.
         lab.node("n1").workload("vm1").run(["ping", "-q", "-c75", UPSTREAM], timeout_s=100)
         assert state() == before
+        assert "Claiming lport cr-edge-gw" not in log.read_text()[logged:], "c1 is only the standby"
         for host in ("g1", "n1"):
             ovenbird(lab.node(host), "host", "reset").checked(subject=host)
             enter(lab.node(host), "join", token(lab, host), *shlex.split(OPTIONS[host]))

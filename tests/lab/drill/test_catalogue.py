@@ -12,7 +12,7 @@ from tests.lab.labs import Topology
 from tests.lab.verdicts import require_pass
 
 from ovenbird_lab.drill.catalogue.all import DRILLS, PACEMAKER
-from ovenbird_lab.drill.catalogue.gateways import GATEWAYS
+from ovenbird_lab.drill.catalogue.gateways import FORWARDING, GATEWAYS
 from ovenbird_lab.drill.catalogue.members import MEMBERS
 from ovenbird_lab.drill.catalogue.script import Drill, Needs
 from ovenbird_lab.drill.judge.judge import Outcome, judge
@@ -34,7 +34,8 @@ def topology(needs: Needs) -> Topology:
 
 def case(drill: Drill):
     """The first word of the ID selects the shard."""
-    group = "gateways" if drill in GATEWAYS else "members" if drill in MEMBERS + PACEMAKER else "control"
+    groups = {"gateways": GATEWAYS, "forwarding": FORWARDING, "members": MEMBERS + PACEMAKER}
+    group = next((name for name, drills in groups.items() if drill in drills), "control")
     return pytest.param(drill, id=f"{group}-{drill.name}", marks=pytest.mark.topology(topology(drill.needs)))
 
 

@@ -34,6 +34,7 @@ from ovenbird.model.reports.facts import (
 from ovenbird.model.reports.heartbeat import WATCHED
 from ovenbird.model.reports.sections import CpuPressureReport
 from ovenbird.ovsdb import OvsdbError
+from ovenbird.plan.gateway_host.forwarding import Tunnels
 from ovenbird.plan.repairs.activity import HUNG_TEXT, Activity
 from ovenbird.process.agent_state import withheld
 from ovenbird.process.daemons import daemon
@@ -87,7 +88,9 @@ async def gather_facts(
         if controller != NOT_KNOWN:
             answered.add(chassis.controller_spec.name)
         facts = replace(facts, controller=controller, bfd=chassis.bfd_sessions(), datapath=chassis.datapath.value)
-        facts = replace(facts, chassis=chassis.name)
+        decision = chassis.forwarding.decision
+        yielded = decision.reason if decision.tunnels is Tunnels.RECEIVE_ONLY else None
+        facts = replace(facts, chassis=chassis.name, yielded=yielded)
     specs += southbound.specs if southbound is not None else ()
     answers = await asyncio.gather(*(_daemon_report(spec, answered=spec.name in answered) for spec in specs))
     daemons = {spec.name: _explained(spec, answer) for spec, (answer, _) in zip(specs, answers, strict=True)}

@@ -105,8 +105,8 @@ def health_section(
     tasks: dict[str, Callable[[], Awaitable[None]]] = {"links": lambda: watch_links(news)}
     checks, upstream, grace = None, None, Grace(UNKNOWN_GRACE_S)
     if chassis is not None:
-        checks = SwitchChecks(host, chassis, layout)
-        tasks |= {"switch-checks": checks.run, "switch-drops": checks.drops.run}
+        checks = SwitchChecks(host, chassis)
+        tasks |= {"switch-checks": chassis.flows.run, "switch-drops": checks.drops.run}
         if host.uplinks and Role.GATEWAY not in host.roles:
             upstream = UpstreamProber(host, chassis, objects)
             tasks["upstream"] = upstream.run

@@ -5,7 +5,6 @@ This module is imported late, because starting the daemons does not need it.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from functools import partial
@@ -21,12 +20,13 @@ from ovenbird.host.gateways.address_conflicts import AddressProbing
 from ovenbird.host.gateways.announcer import Announcer
 from ovenbird.host.gateways.bridge_rules import BridgeRules
 from ovenbird.host.gateways.health import GatewayHealthChecks
-from ovenbird.host.gateways.isolation import IsolationGuard, StaleFlows
+from ovenbird.host.gateways.isolation import watch_isolation
 from ovenbird.host.gateways.neighbors import NeighborSharing
 from ovenbird.host.gateways.next_hops import NextHopConfirmation
 from ovenbird.host.gateways.pair import PeerWatch, run_responder
-from ovenbird.host.gateways.planned_move import MovePause
+from ovenbird.host.gateways.planned_move import MoveRequests
 from ovenbird.host.gateways.recompute import Recompute
+from ovenbird.host.gateways.yielding import watch_uplinks
 from ovenbird.host.replication.installer import Receiver
 from ovenbird.host.replication.sender import Sender
 from ovenbird.host.replication.table import PortTable
@@ -41,12 +41,12 @@ if TYPE_CHECKING:
 
 
 def address_section(
-    host: Host, chassis: Chassis, marks: MarkWatch, announcer: Announcer, may_probe: Callable[[], bool]
+    host: Host, chassis: Chassis, marks: MarkWatch, announcer: Announcer, health: GatewayHealthChecks
 ) -> Section:
     """Return the tasks that probe external addresses, with their report. Routed networks have no link to probe."""
     if not host.uplinks:
         return Section({}, lambda facts: facts)
-    probing = AddressProbing(host, announcer, may_probe, chassis.news)
+    probing = AddressProbing(host, announcer, chassis, health.conflict_budget)
     survey = AddressSurvey(host, chassis.news)
 
     async def run_surveys() -> None:
@@ -83,46 +83,39 @@ def gateway_tasks(
     bird: Bird | None,
 ) -> GatewayTasks:
     """Return the tasks that announce active gateway ports, hand them over without an outage, and release them."""
-    hosts = [each for each in cluster.hosts if Role.GATEWAY in each.roles]
-    gateways = [each.name for each in hosts]
+    gateways = [each.name for each in cluster.hosts if Role.GATEWAY in each.roles]
     rows = SouthboundRows(cluster, southbound.shared)
     outside = NextHopConfirmation(host, chassis, gateway_health.upstreams, gateways)
     rules = BridgeRules(host, chassis, layout)
-    moves = MovePause(host, chassis, marks.client, gateways=gateways)
-
-    def is_ours() -> bool:
-        return not (gateway_health.controller_is_bad or moves.holding)
-
-    def may_add() -> bool:
-        early = moves.senders_wait and not outside.lost_gateway(time.monotonic())
-        return is_ours() and not early and chassis.held is not True
-
-    announcer = Announcer(host, chassis, layout, rows, is_ours, lambda: moves.senders_wait, outside, rules)
-    left_behind = StaleFlows(host.chassis_name, rows, announcer, lambda: not gateway_health.controller_is_bad)
-    isolated = IsolationGuard(host, chassis, southbound, announcer, rules, hosts, left_behind)
+    announcer, forwarding = Announcer(host, chassis, layout, rows, outside, rules), chassis.forwarding
     tasks: dict[str, Callable[[], Awaitable[None]]] = {}
     routed = None
     if host.bgp is not None and bird is not None:
         from ovenbird.host.bgp.routes import Routed
 
-        arguments = (host.bgp, chassis, layout, marks.client)
-        routed = Routed(*arguments, may_add=may_add, is_blocked=lambda: isolated.is_blocked)
+        routed = Routed(host.bgp, chassis, layout, marks.client)
         tasks |= {"routed": routed.run, "bird": bird.run}
     tasks |= {
         "southbound-rows": rows.run,
         "announcer": partial(announcer.run, routed),
-        "isolation": isolated.run,
+        "bridge-rules": rules.run,
+        "isolation": partial(watch_isolation, host, chassis, southbound, rows, announcer),
+        "yielding": partial(watch_uplinks, chassis, gateway_health, rows, announcer),
         "recompute": Recompute(host.chassis_name, chassis, rows, announcer).run,
-        "handover": partial(moves.run, announcer),
+        "handover": MoveRequests(host, forwarding, marks.client, announcer).run,
         "neighbor-sharing": NeighborSharing(chassis, southbound, gateway_health, layout).run,
     }
     if len(gateways) == 2:
         peer = next(each for each in cluster.hosts if each.name in gateways and each.name != host.name)
         tasks["responder"] = partial(run_responder, host, chassis, layout)
-        tasks["peer-watch"] = PeerWatch(cluster, host, peer, chassis, southbound, rows, announcer, gateway_health).run
-    addresses = address_section(host, chassis, marks, announcer, lambda: is_ours() and not isolated.is_blocked)
+        tasks["peer-watch"] = PeerWatch(host, peer, chassis, rows, announcer, gateway_health).run
+    addresses = address_section(host, chassis, marks, announcer, gateway_health)
     found = GatewayTasks(
-        tasks, outside, lambda: len(rows.claimed_by(host.chassis_name)) + moves.holding, (addresses,), lambda: False
+        tasks,
+        outside,
+        lambda: len(rows.claimed_by(host.chassis_name)) + forwarding.decision.is_handing_over,
+        (addresses,),
+        lambda: False,
     )
     if (tls := tls_of(cluster)) is None or not cluster.replicates_connections:
         return found

@@ -40,6 +40,7 @@ from ovenbird.plan.diagnosis.topology import (
     Weakness,
     findings,
 )
+from ovenbird.plan.diagnosis.yielding import yield_findings
 
 READ_TIMEOUT_S = 3.0
 
@@ -87,6 +88,7 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
     kernel = {node.name for node in service.store.nodes() if node.facts.datapath == Datapath.SYSTEM.value}
     limits = (
         *replication_findings(service.cluster, kernel),
+        *yield_findings(topology),
         *fragment_findings(site.view, userspace),
         *path_mtu_findings(site.view, userspace),
         *flood_findings(site.view, topology.places or {}),

@@ -25,6 +25,8 @@ def gateways_json(view: GatewayOverview, running: WorkloadInventory) -> Gateways
                 "why": view.why(name),
                 "carries": sorted(router.name for router in view.routers if router.active == name),
                 "home_of": sorted(router.name for router in view.routers if router.preferred == name),
+                "tunnel_loss_percent": view.loss_percent.get(name, {}).get(""),
+                "uplink_loss_percent": {net: rate for net, rate in view.loss_percent.get(name, {}).items() if net},
             }
             for name in view.names
         ],

@@ -55,6 +55,10 @@ class Gateway(Reply):
     """The routers that are active on it."""
     home_of: list[str]
     """The routers that prefer it."""
+    tunnel_loss_percent: float | None
+    """The mean loss of full-size round trips through its tunnels."""
+    uplink_loss_percent: dict[str, float]
+    """By physical network, where it is measured."""
 
 
 class RouterPlacement(ActiveSince):

@@ -19,9 +19,11 @@ from ovenbird import __version__
 from ovenbird.api.monitoring.local_stats import LocalStats
 from ovenbird.model.reports.facts import HostFacts, NorthdState
 from ovenbird.model.reports.heartbeat import is_reporting
+from ovenbird.plan.gateways.path_loss import loss_rates
 from ovenbird.plan.status.assessment import SEVERITY, Health, active_controller
 from ovenbird.plan.status.conditions import Conditions
 from ovenbird.plan.status.observation import DatabaseView, MemberState, Snapshot
+from ovenbird.plan.status.rules.gateways import gateway_reports
 from ovenbird.plan.status.rules.load_balancers import TargetState, load_balancer_health
 from ovenbird.plan.workloads.inventory import State
 
@@ -216,6 +218,15 @@ def _gateways(conditions: Conditions) -> Iterator[Metric]:
     yield _gauge(
         "gateway_unfit", "Whether a gateway is unhealthy or in hold-down after a failure", ("host",), unhealthy
     )
+    reports = gateway_reports(snapshot)
+    rates = [(name, where, rate / 100) for name in reports for where, rate in loss_rates(name, reports).items()]
+    what = "Share of full-size round trips that a gateway's tunnels lose, on average"
+    yield _gauge(
+        "gateway_tunnel_loss_ratio", what, ("host",), [((name,), rate) for name, net, rate in rates if not net]
+    )
+    uplinks = [((name, net), rate) for name, net, rate in rates if net]
+    what = "Share of packets that a gateway's uplink loses"
+    yield _gauge("gateway_uplink_loss_ratio", what, ("host", "physnet"), uplinks)
 
 
 def _routers(conditions: Conditions, failovers: Mapping[str, int]) -> Iterator[Metric]:

@@ -31,12 +31,14 @@ from ovenbird.model.problems import first_few
 from ovenbird.model.replies import ActiveSince, GatewayChange, Reply
 from ovenbird.model.reports.facts import NorthdState
 from ovenbird.model.reports.heartbeat import is_silent
+from ovenbird.plan.gateways.path_loss import loss_rates
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.reachability import router_between
 from ovenbird.plan.status.assessment import Health, active_controller, gateway_liveness, why_unhealthy
 from ovenbird.plan.status.conditions import WORST_FIRST, Condition, Conditions
 from ovenbird.plan.status.diagram import Diagram, draw
 from ovenbird.plan.status.observation import RouterView, Snapshot
+from ovenbird.plan.status.rules.gateways import gateway_reports
 from ovenbird.plan.status.rules.load_balancers import load_balancer_health
 
 
@@ -311,6 +313,7 @@ def hosts(conditions: Conditions, declared: tuple[Host, ...]) -> PageHosts:
     northds = {one.host: one.state for one in snapshot.northds}
     silent = {one.name: one.heartbeat_age_s for one in snapshot.chassis}
     silent |= {one.host: one.age_s for one in snapshot.northds if one.host not in silent}
+    gateways = gateway_reports(snapshot)
     routers_by_gateway: dict[str, list[str]] = {}
     for router in snapshot.routers or ():
         routers_by_gateway.setdefault(router.active or "", []).append(router.name)
@@ -325,6 +328,8 @@ def hosts(conditions: Conditions, declared: tuple[Host, ...]) -> PageHosts:
             does.append(
                 f"active gateway for {', '.join(there[:3])}{f' and {len(there) - 3} more' if len(there) > 3 else ''}"
             )
+        if rates := loss_rates(host.name, gateways):
+            does.append("loss: " + ", ".join(f"{where or 'tunnels'} {rate:g}%" for where, rate in rates.items()))
         if count := len(snapshot.running.on(host.name)):
             does.append(f"{count} workload{'s' * (count != 1)}")
         return {

@@ -80,7 +80,7 @@ from ovenbird.plan.status.observation import (
 )
 from ovenbird.plan.status.rules.address_conflicts import address_owners
 from ovenbird.plan.status.rules.floating_ips import cut_off_floating_ips
-from ovenbird.plan.status.rules.gateways import FAILURE_CAUSES, flapping_warnings
+from ovenbird.plan.status.rules.gateways import FAILURE_CAUSES, flapping_warnings, loss_warnings
 from ovenbird.plan.status.rules.hosts import clock_warnings, cluster_file_warnings, priority_warnings, sender_warnings
 from ovenbird.plan.status.rules.load_balancers import target_warnings
 from ovenbird.plan.status.rules.operations import unfinished_warnings
@@ -239,6 +239,7 @@ class StatusReporter:
                 *unfinished_warnings(service.cluster, service.store.state.marks, reported_certificates(service)),
                 *cluster_file_warnings(reports),
                 *priority_warnings(reports),
+                *loss_warnings(reports),
                 *sender_warnings(service.gateways.stalled_senders()),
                 *workload_warnings(running),
                 *replication_warnings(service.cluster, reports),

@@ -194,7 +194,15 @@ def as_table(answer: Mapping[str, Any]) -> str:
     foreign = [one for one in answer.get("foreign_routers", ()) if not one.get("managed_as")]
     others = Counter(one["active"] for one in foreign)
     gateways = [
-        [one["name"], _HEALTHY[one["good"]], _state(one), _active_count(one, others), len(one["home_of"]), one["why"]]
+        [
+            one["name"],
+            _HEALTHY[one["good"]],
+            _state(one),
+            _active_count(one, others),
+            len(one["home_of"]),
+            _loss(one),
+            one["why"],
+        ]
         for one in answer["gateways"]
     ]
     routers = [
@@ -210,9 +218,17 @@ def as_table(answer: Mapping[str, Any]) -> str:
         for one in answer["routers"]
     ]
     routers += [[one["name"], "foreign", one["active"], "", "", "", ""] for one in foreign]
-    gateway_table = wrapped_table(["gateway", "healthy", "state", "routers", "preferred by", "reason"], gateways)
+    gateway_table = wrapped_table(
+        ["gateway", "healthy", "state", "routers", "preferred by", "loss", "reason"], gateways
+    )
     headers = ["router", "mode", "active", "since", "preferred", "order", "failback"]
     return f"{gateway_table}\n\n{table(headers, routers)}" if routers else gateway_table
+
+
+def _loss(gateway: Mapping[str, Any]) -> str:
+    rates = [("tunnels", gateway.get("tunnel_loss_percent")), *gateway.get("uplink_loss_percent", {}).items()]
+    lossy = ", ".join(f"{where} {rate:g}%" for where, rate in rates if rate)
+    return lossy or ("0%" if any(rate is not None for _, rate in rates) else "")
 
 
 def _with_label(name: str, label: str) -> str:

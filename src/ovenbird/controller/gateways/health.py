@@ -9,21 +9,26 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 
 from ovenbird.controller.events import GATEWAY_FIT, GATEWAY_UNFIT, Events
 from ovenbird.controller.gateways.foreign_ports import NO_PORTS
 from ovenbird.controller.gateways.scheduler import health_requirements
+from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.controller.store.records import NodeRecord
 from ovenbird.controller.store.state import DeclaredState
 from ovenbird.model.cluster import Cluster, Role
 from ovenbird.model.reports.heartbeat import REPORT_VALID_S, is_reporting
 from ovenbird.plan.gateways import health
+from ovenbird.plan.gateways.failback import Gateways
 from ovenbird.plan.gateways.foreign_lists import ForeignPort
 from ovenbird.plan.gateways.foreign_states import foreign_requirements
 from ovenbird.plan.gateways.health import HealthKey, HealthPolicy, HealthStatus, Measurements, Requirements
 from ovenbird.plan.gateways.hysteresis import HoldDown
+from ovenbird.plan.gateways.ranking import Ranking
 
-RECHECK_S = 0.05
+LOSS = "loss"
+RECHECK_S, CUT_RECHECK_S = 0.05, 0.2
 
 
 class GatewayHealth:
@@ -38,6 +43,7 @@ class GatewayHealth:
         self._events = events
         self._policy = HealthPolicy(hold_down=HoldDown.of(cluster.gateways))
         self._evaluated_s = 0.0
+        self.ranking = Ranking(self._policy.hold_down)
         self._found: dict[HealthKey, HealthStatus] = {}
         self._needs: tuple[int, dict[str, Requirements]] = (-1, {})
         """Revision of the desired state, and the requirements of each gateway port at that revision."""
@@ -50,14 +56,19 @@ class GatewayHealth:
     def unhealthy(self) -> dict[str, frozenset[str]]:
         """Gateway port -> gateways to avoid while others are available. Ports without such gateways are omitted."""
         found = health.unhealthy_gateways(self._found)
-        return {port: found[need] for port, need in self._needs[1].items() if need in found} if found else {}
+        failing = {port: found[need] for port, need in self._needs[1].items() if need in found} if found else {}
+        return self.ranking.unhealthy(failing)
 
     @property
     def next_check_s(self) -> float:
         """The maximum time until the next evaluation."""
-        return RECHECK_S if health.is_waiting(self._found, self._evaluated_s, self._policy) else math.inf
+        if health.is_waiting(self._found, self._evaluated_s, self._policy):
+            return RECHECK_S
+        return CUT_RECHECK_S if self.ranking.cuts.suspects.keys() - self.ranking.cuts.confirmed else math.inf
 
-    def evaluate(self, state: DeclaredState, now_s: float, *, requirements_changed: bool) -> None:
+    def evaluate(
+        self, state: DeclaredState, view: GatewayView, gateways: Gateways, now_s: float, *, requirements_changed: bool
+    ) -> None:
         """Evaluate the host reports, and emit an event for each gateway whose health changed.
 
         `now_s` is monotonic. `requirements_changed` means that the routers' requirements must be read again.
@@ -67,7 +78,14 @@ class GatewayHealth:
         self.measurements = {one.name: one for one in seen}
         needs = dict.fromkeys((self.requirements(state) if requirements_changed else self._needs[1]).values())
         self._found = health.evaluate(seen, needs, self._found, now_s, self._policy)
-        self.statuses = _by_physnet(self._found, seen)
+        paths, away = partial(view.paths, self._needs[1]), gateways.dead | gateways.drained
+        self.ranking.update(paths, seen, view.reports(), away, now_s)
+        self.statuses = {
+            (name, physnet): HealthStatus(cause=LOSS, why=why)
+            for port, avoided in self.ranking.lossy.items()
+            for name, why in avoided.items()
+            for physnet in (self._needs[1][port].physnets if port in self._needs[1] else ())
+        } | _by_physnet(self._found, seen)
         for gateway, physnet in sorted(before.keys() | self.statuses.keys()):
             was, now = (known.get((gateway, physnet), HealthStatus()) for known in (before, self.statuses))
             if was.is_healthy != now.is_healthy:
@@ -79,7 +97,9 @@ class GatewayHealth:
         need = self._needs[1].get(port)
         status = self._found.get((gateway, need), HealthStatus()) if need is not None else HealthStatus()
         if status.cause not in status.failing_since_s:
-            return None
+            cuts, is_avoided = self.ranking.cuts, gateway in self.ranking.lossy.get(port, ())
+            since_s = [cuts.suspects[link][0] for link in cuts.confirmed if link[0] == gateway and is_avoided]
+            return (health.TUNNELS, round(1000 * (time.monotonic() - max(since_s)))) if since_s else None
         return status.cause, round(1000 * (time.monotonic() - status.failing_since_s[status.cause]))
 
     def failed_checks(
@@ -102,11 +122,12 @@ class GatewayHealth:
             }
             reasons |= {name: why for name in reasons if (why := self._found.get((name, need), HealthStatus()).why)}
             known[need] = {name: why for name, why in reasons.items() if why}
-        return {port: known[need] for port, need in self.requirements(state).items() if known[need]}
+        ports = self.requirements(state).items()
+        return {port: found for port, need in ports if (found := self.ranking.lossy.get(port, {}) | known[need])}
 
     def reset(self) -> None:
         """Discard all state, because another controller is now active."""
-        self._found, self.statuses = {}, {}
+        self._found, self.statuses, self.ranking = {}, {}, Ranking(self._policy.hold_down)
 
     def requirements(self, state: DeclaredState) -> dict[str, Requirements]:
         """Return the requirements of each gateway port."""

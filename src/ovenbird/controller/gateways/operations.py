@@ -26,6 +26,7 @@ from ovenbird.model.reports.facts import HostFacts
 from ovenbird.ovsdb import Transaction
 from ovenbird.plan.gateways.failback import Cause, Gateways, RouterState
 from ovenbird.plan.gateways.moves import PendingFailback, drain_moves, rebalancing, single_move, undrain_moves
+from ovenbird.plan.gateways.path_loss import loss_rates
 from ovenbird.plan.gateways.readiness import Readiness
 from ovenbird.plan.gateways.rebalance import Move
 from ovenbird.plan.objects.rows import Placement
@@ -57,6 +58,8 @@ class GatewayOverview:
     """Router -> its latest change of active gateway."""
     unverified: Mapping[str, str] = field(default_factory=dict)
     """Gateway -> description of a missing measurement or a failing agent task."""
+    loss_percent: Mapping[str, Mapping[str, float]] = field(default_factory=dict)
+    """Gateway -> its `loss_rates`."""
 
     def is_healthy(self, name: str) -> bool | None:
         """Return the health shown to users. Placement evaluates readiness and health checks separately."""
@@ -214,7 +217,9 @@ class GatewayOperations:
         unverified = {
             name: why for name, node in self._store.state.nodes.items() if (why := _unverified_reason(node.facts))
         }
-        return GatewayOverview(view.names, seen, readiness, tuple(view.routers(placement)), failed, latest, unverified)
+        reports, routers = view.reports(), tuple(view.routers(placement))
+        loss = {name: loss_rates(name, reports) for name in view.names}
+        return GatewayOverview(view.names, seen, readiness, routers, failed, latest, unverified, loss)
 
 
 def _unverified_reason(facts: HostFacts) -> str:

@@ -35,6 +35,7 @@ def barred_gateways(
     placement: Placement,
     partitions: Mapping[Pair, Partition],
     active_gateways: Mapping[str, str | None],
+    unhealthy: Mapping[str, frozenset[str]] | None = None,
 ) -> dict[str, frozenset[str]]:
     """Return the gateways that must not be in each router's HA chassis group, omitting routers with none.
 
@@ -47,7 +48,9 @@ def barred_gateways(
         candidates = [name for name in order if name in eligible]
         candidates += sorted(eligible - set(candidates))
         gone = frozenset(candidates) - frozenset(
-            allowed_members(candidates, order, active_gateways.get(need.name), partitions)
+            allowed_members(
+                candidates, order, active_gateways.get(need.name), partitions, (unhealthy or {}).get(need.name, ())
+            )
         )
         if gone:
             found[need.name] = gone
@@ -134,10 +137,14 @@ class PartitionWatch:
         """Resume from the partitions that the previous controller recorded in NB."""
         self._watch = PartitionState(partitions=partitions)
 
-    def update(self, hosts: Sequence[Host], now_s: float, majority_age_s: float) -> None:
+    def update(
+        self, hosts: Sequence[Host], now_s: float, majority_age_s: float, unstable: Collection[Pair] = ()
+    ) -> None:
         """Evaluate the current state of the hosts. `now_s` is monotonic."""
         before = self._watch.partitions
-        self._watch = partition.evaluate(hosts, self._watch, now_s, self._hold_down, majority_age_s=majority_age_s)
+        self._watch = partition.evaluate(
+            hosts, self._watch, now_s, self._hold_down, majority_age_s=majority_age_s, unstable=unstable
+        )
         if now_s - self._requested_s >= CONFIRM_EVERY_S and partition.needs_confirmation(hosts):
             self._requested_s = now_s
             self._request_confirmation()

@@ -149,7 +149,9 @@ class GatewayScheduler:
         """Recompute the placement, and return the routers whose gateways changed."""
         before, troubles = self.placement, self.troubles
         hosts, needs = gateways(self._cluster, state.nodes), tuple(router_needs(state.inventory))
-        barred = barred_gateways(needs, hosts, before, observed.partitions, observed.active_gateways)
+        barred = barred_gateways(
+            needs, hosts, before, observed.partitions, observed.active_gateways, observed.unhealthy
+        )
         last, active_gateways = observed.gateways.last, observed.active_gateways
         scheduled = schedule(
             needs,
@@ -260,7 +262,8 @@ class GatewayScheduler:
             first = after.first(router)
             was = before.first(router)
             if was in gone and first:
-                self._moves[router] = (first, Cause.UNPAIRED, observed.now_s)
+                cause = Cause.UNFIT if was in observed.unhealthy.get(router, ()) else Cause.UNPAIRED
+                self._moves[router] = (first, cause, observed.now_s)
                 self._memories[router] = FailbackState(changed_s=observed.now_s)
 
     def _with_shared_order(self, ports: Collection[str]) -> set[str]:
@@ -288,7 +291,9 @@ def router_states(
     hosts = gateways(cluster, state.nodes)
     found = []
     needs = tuple(router_needs(state.inventory, names))
-    barred = barred_gateways(needs, hosts, placement, parse_partitions(placement.partitioned), active_gateways)
+    barred = barred_gateways(
+        needs, hosts, placement, parse_partitions(placement.partitioned), active_gateways, unhealthy
+    )
     for need in needs:
         order = tuple(name for name, _ in placement.routers.get(need.name, ()))
         spec = state.inventory.spec(Router, router_of(need.name))

@@ -11,14 +11,15 @@ import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 
 from ovenbird.controller.gateways.foreign_ports import ForeignPorts
-from ovenbird.controller.gateways.scheduler import router_states
+from ovenbird.controller.gateways.scheduler import gateways, router_needs, router_states
 from ovenbird.controller.ovn.sb_watch import SbWatch
 from ovenbird.controller.store.records import GatewayChangeRecord, NodeRecord
 from ovenbird.controller.store.store import Store
 from ovenbird.model.cluster import Role
+from ovenbird.model.objects.kinds import Network
 from ovenbird.model.replies import ActiveSince
-from ovenbird.model.reports.facts import CONNECTED, NO_FACTS, DaemonReport
-from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S, is_reporting, is_silent
+from ovenbird.model.reports.facts import CONNECTED, NO_FACTS, DaemonReport, HostFacts
+from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S, REPORT_VALID_S, is_reporting, is_silent
 from ovenbird.model.reports.sections import CpuPressureReport
 from ovenbird.plan.backups.sb_seed import RESTORED_KEY
 from ovenbird.plan.gateways import partition
@@ -26,10 +27,12 @@ from ovenbird.plan.gateways.bfd import BfdEndpoint, bfd_timers, dead_peers
 from ovenbird.plan.gateways.failback import Gateways, RouterState
 from ovenbird.plan.gateways.foreign_lists import ForeignPort
 from ovenbird.plan.gateways.foreign_states import gateway_physnets, router_state
-from ovenbird.plan.gateways.health import is_impaired
+from ovenbird.plan.gateways.health import Requirements, is_impaired
 from ovenbird.plan.gateways.partition import seen_by
+from ovenbird.plan.gateways.path_loss import Path
+from ovenbird.plan.gateways.placement import is_eligible
 from ovenbird.plan.gateways.readiness import GatewayFacts, Readiness, ReadinessWatch
-from ovenbird.plan.objects.gateway_ports import GatewayPort, gateway_ports_of
+from ovenbird.plan.objects.gateway_ports import GatewayPort, gateway_ports_of, router_of
 from ovenbird.plan.objects.rows import Placement
 from ovenbird.plan.status.drain import bfd_pair
 from ovenbird.plan.status.silence import MAX_GAP_S
@@ -212,6 +215,38 @@ class GatewayView:
         groups = {foreign[port].gateways.sb_name if port in foreign else port for port in ports}
         found = self._sb.senders(groups) if self._sb.synced else frozenset[str]()
         return frozenset(name for name in found if self.has_heartbeat(name))
+
+    def paths(self, needs: Mapping[str, Requirements]) -> dict[str, Path]:
+        """Return the path of each gateway port that has these requirements. Ports that move together share one."""
+        inventory, foreign, macs = self._store.inventory, self.foreign.tracked(), self.macs()
+        hosts, declared = gateways(self._store.cluster, self._store.state.nodes), tuple(router_needs(inventory))
+        groups = {one.name: one.name for one in declared} | {
+            name: one.gateways.sb_name for name, one in foreign.items()
+        }
+        senders = self._sb.senders_by_group(set(groups.values()))
+        lists: dict[str, object] = {one.name: (one.together, "" if one.together else one.name) for one in declared}
+        lists |= {name: one.gateways.uuid for name, one in foreign.items()}
+        eligible = {one.name: tuple(host.name for host in hosts if is_eligible(host, one)) for one in declared}
+        eligible |= {name: one.gateways.owner_order for name, one in foreign.items()}
+        found: dict[object, Path] = {}
+        for port in lists.keys() & needs.keys():
+            networks = (each.spec for each in inventory.networks_of(router_of(port)))
+            path = Path(
+                need=needs[port],
+                gateways=frozenset(eligible[port]),
+                senders=senders.get(groups[port], frozenset()),
+                vlans=frozenset(
+                    f"{one.physnet}:{one.vlan}" for one in networks if isinstance(one, Network) and one.vlan
+                ),
+                macs=frozenset({macs.get(port, "")}),
+            )
+            found[lists[port]] = found.get(lists[port], path) | path
+        return {port: found[key] for port, key in lists.items() if key in found}
+
+    def reports(self) -> dict[str, HostFacts]:
+        """Return the reports that are recent enough to move a router."""
+        nodes = self._store.state.nodes.items()
+        return {name: node.facts for name, node in nodes if is_reporting(self._heartbeat_age_s(name), REPORT_VALID_S)}
 
     def bfd_pairs(self, placement: Placement) -> dict[str, frozenset[str]]:
         """Return the gateway ports whose two gateways are each other's only BFD peer, with those gateways."""

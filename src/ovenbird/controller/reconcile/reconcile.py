@@ -258,9 +258,10 @@ class Reconciler:
     def _observe(self, *, requirements_changed: bool = False) -> Observation:
         self._checked_s = time.monotonic()
         hosts = self._gateways.hosts(self._placing.placement)
-        self.partition_watch.update(hosts, self._checked_s, self._gateways.majority_age_s(self._leadership.name))
-        self.gateway_health.evaluate(self._store.state, self._checked_s, requirements_changed=requirements_changed)
         gateways, now_s = self._gateways.observe()
+        health, majority_age_s = self.gateway_health, self._gateways.majority_age_s(self._leadership.name)
+        health.evaluate(self._store.state, self._gateways, gateways, now_s, requirements_changed=requirements_changed)
+        self.partition_watch.update(hosts, now_s, majority_age_s, health.ranking.unstable_pairs)
         unfit, measured = self.gateway_health.unhealthy, self.gateway_health.measurements
         active, partitions = self._gateways.active_gateways(), self.partition_watch.partitions
         return Observation(gateways, active, now_s, unfit, partitions, measured, self._bound, self._has_waiting_moves)

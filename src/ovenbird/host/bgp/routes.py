@@ -57,24 +57,12 @@ _log = logging.getLogger(__name__)
 class Routed:
     """The routes of one gateway."""
 
-    def __init__(
-        self,
-        bgp: Bgp,
-        chassis: Chassis,
-        layout: Layout,
-        client: Client,
-        *,
-        may_add: Callable[[], bool],
-        is_blocked: Callable[[], bool],
-    ) -> None:
-        """`may_add` returns whether new routes may be advertised, and `is_blocked` whether all must be withdrawn."""
+    def __init__(self, bgp: Bgp, chassis: Chassis, layout: Layout, client: Client) -> None:
         self._bgp = bgp
         self._filter = ManagedTable("ip", routed_links.NFT_TABLE)
         self._chassis = chassis
         self._layout = layout
         self._client = client
-        self._may_add = may_add
-        self._is_blocked = is_blocked
         self._served = ServedAddresses()
         self._woken = asyncio.Event()
         self._networks: tuple[RoutedNetwork, ...] = _remembered(layout.routed_networks)
@@ -155,12 +143,13 @@ class Routed:
 
     def _wanted(self, running_s: float) -> tuple[frozenset[AdvertisedRoute], bool]:
         """Return the desired routes, and whether others are being held back and need a check soon."""
-        if self._is_blocked():
+        decision = self._chassis.forwarding.decision
+        if decision.rules.is_blocked:
             return frozenset(), False
         if not self._served.is_known and running_s < UNSURE_S:
             return self._installed, False
         routes = advertised_routes(self._served.addresses, self._networks)
-        if routes <= self._installed or self._may_add():
+        if routes <= self._installed or decision.may_announce:
             return routes, False
         return routes & self._installed, True
 

@@ -14,6 +14,8 @@ import os
 import time
 from collections.abc import Iterator, Mapping
 
+from ovenbird.host.chassis.flows import FlowWatch
+from ovenbird.host.chassis.forwarding import Forwarding
 from ovenbird.host.chassis.pause_exception import suspend_pause_without_switch
 from ovenbird.host.chassis.provider_ports import ProviderPorts
 from ovenbird.host.chassis.startup_gate import StartupGate
@@ -58,6 +60,7 @@ from ovenbird.plan.chassis.switch import (
     plan_switch,
     vlan_bridge,
 )
+from ovenbird.plan.gateway_host.gate import Startup
 from ovenbird.process.agent_state import repair_pause
 from ovenbird.process.command import run
 from ovenbird.process.daemons import cpu_priority, daemon
@@ -104,6 +107,8 @@ class Chassis:
         self._names = cluster.chassis_names
         self.name = host.chassis_name
         self.addresses = addresses
+        gateways = frozenset(each.name for each in cluster.hosts if Role.GATEWAY in each.roles)
+        self.forwarding = Forwarding(gateways - {host.name} if host.name in gateways else frozenset())
         self._attached: dict[str, WantedPort] = {}
         self._absent: set[str] = set()
         self._uplinks: dict[str, int] = {}
@@ -133,6 +138,7 @@ class Chassis:
             daemons.vswitchd(layout, datapath), before_start=self._prepare_gate, on_up=self._bring_into_service
         )
         self._controller = DaemonSupervisor(daemons.ovn_controller(cluster, layout, host))
+        self.flows = FlowWatch(layout, self._controller.spec)
 
     @classmethod
     async def prepare(cls, cluster: Cluster, host: Host, layout: Layout) -> Chassis:
@@ -193,6 +199,13 @@ class Chassis:
             found.append(BfdReport(chassis=self.host_of(remote), state=state))
         return tuple(sorted(found, key=lambda one: one.chassis))
 
+    def observe_sessions(self) -> None:
+        """Put the BFD sessions into the forwarding snapshot."""
+        found: dict[str, bool | None] = {}
+        for one in self.bfd_sessions():
+            found[one.chassis] = found.get(one.chassis) or one.is_up
+        self.forwarding.observe(sessions=found if self.replica is not None and self.replica.synced else None)
+
     def logical_ports(self) -> set[str]:
         """Return the logical ports that this host forwards for: workload ports and localnet ports."""
         return {*filter(None, self.workloads()), *self.localnet_ports()}
@@ -249,7 +262,7 @@ class Chassis:
                 client,
                 replica,
                 self._layout,
-                self.controller_spec,
+                self.forwarding,
                 underlay_bridge=underlay_bridge,
                 other_hosts=self._other_hosts if Role.GATEWAY in self._host.roles else None,
                 has_host_addresses=bool(self.addresses.bridges),
@@ -257,6 +270,7 @@ class Chassis:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._reconcile_settings(client, replica))
                 group.create_task(self._watch_changes(replica))
+                group.create_task(supervise_task("tunnel-block", self._gate.run))
 
     async def run_pause_exception(self) -> None:
         """Repair the switch in spite of a pause. This is not part of `run_switch`, which fails with ovsdb-server."""
@@ -351,6 +365,7 @@ class Chassis:
 
     async def _watch_changes(self, replica: Replica) -> None:
         async for _ in replica.changes():
+            self.observe_sessions()
             self._changed.set()
             self.news.set()
 
@@ -417,19 +432,18 @@ class Chassis:
             await accept_small_fragments(self.vswitchd_spec)
         if self._gate.is_serving(running):
             await self._ensure_links()
-        else:
-            await self._gate.block_tunnels_only()
-            await first_of(self._ensure_links(), self._gate.keep_blocked())
-            with task_health.step("ovn-controller to install its flows; the tunnels stay closed until then"):
-                await self._gate.release(running)
-            if daemon.find(self.vswitchd_spec) != running:
-                return
+        elif running is not None and await self._gate.admit(running, self._ensure_links):
             await self._gate.rearm(running)
+        else:
+            return
+        self.forwarding.observe(startup=None)
         self._released = running
         self._expect_flows(are_there=True)
         self.news.set()
 
     def _expect_flows(self, *, are_there: bool) -> None:
+        if not are_there:
+            self.forwarding.observe(startup=Startup())
         if self._has_flows is not are_there:
             self._has_flows = are_there
             niceness = cpu_priority.AGENT if are_there else cpu_priority.AGENT_STARTING

@@ -15,16 +15,16 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import Callable, Collection
 from dataclasses import replace
 
+from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.switch.rebuilt import RebuiltSouthbound
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import SouthboundReport
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
-from ovenbird.plan.chassis.southbound_path import Path, SouthboundState, Step, next_step, works_alone
+from ovenbird.plan.chassis.southbound_path import Path, SouthboundState, Step, works_alone
 from ovenbird.plan.repairs import policy
 from ovenbird.process.atomic_file import copy_atomically, read_or_empty, rename, write_atomically
 from ovenbird.process.command import run
@@ -36,7 +36,6 @@ from ovenbird.process.daemons.supervisor import DaemonSupervisor
 from ovenbird.process.progress import idle_timeout
 from ovenbird.process.system.keys import tls_of, tls_options
 from ovenbird.process.task_supervisor import supervise_task
-from ovenbird.process.waiting import wait_event
 
 COPY_TAKEN = "southbound.copy_taken"
 RELAY_SAVED = "southbound.relay_saved"
@@ -108,32 +107,19 @@ async def omit_gateway(remote: str, name: str) -> bool:
 
 
 class Southbound:
-    """One host's access to SB. `use` points ovn-controller to a remote; "" selects the members."""
+    """One host's access to SB."""
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        layout: Layout,
-        controller: DaemonSpec,
-        use: Callable[[str], None],
-        *,
-        is_gateway: bool,
-        shared: Client,
-        served: Callable[[], Collection[str]],
-        news: asyncio.Event,
-    ) -> None:
-        """Take `served`, which returns the logical ports that this host forwards for.
-
-        Other hosts use the `shared` SB client. A gateway has its own, which notices a failed member sooner.
-        """
+    def __init__(self, cluster: Cluster, layout: Layout, chassis: Chassis, *, is_gateway: bool, shared: Client) -> None:
+        """Other hosts use the `shared` SB client. A gateway has its own, which notices a failed member sooner."""
         self.shared = shared
         self._cluster = cluster
         self._layout = layout
-        self._controller = controller
-        self._use = use
+        self._controller = chassis.controller_spec
+        self._use = chassis.use_southbound
+        self._forwarding = chassis.forwarding
         self._is_gateway = is_gateway
-        self._rebuilt = RebuiltSouthbound(served)
-        self._news = news
+        self._rebuilt = RebuiltSouthbound(chassis.logical_ports)
+        self._news = chassis.news
         self._relay = DaemonSupervisor(relay_spec(cluster, layout), before_renewal=self._save_relay)
         self._relay_remote = f"unix:{layout.southbound_relay}.sock"
         self._copy = DaemonSupervisor(copy_spec(layout), before_start=self._load_saved_copy)
@@ -146,12 +132,7 @@ class Southbound:
         self._filled: daemon.Running | None = None
         """The relay process that is known to hold SB."""
         self._had_members = False
-        self._changed_s = time.monotonic()
         self._report: SouthboundReport | None = None
-        self._woken = asyncio.Event()
-        self.failed_peer = ""
-        """The only other gateway, while it is known to have failed."""
-        self._needs_copy = False
         self._omitted: str | None = None
         """The gateway that the copy omits; None if that is unknown."""
         if is_gateway and daemon.find(self._copy.spec) is not None:
@@ -189,11 +170,9 @@ class Southbound:
         """Return the state for a gateway's host report; None on other hosts."""
         return self._report
 
-    def work_without(self, peer: str, *, needs_copy: bool = False) -> None:
-        """Set the failed peer, or "". `needs_copy` is whether SB still has it in the groups of routers."""
-        if (peer, needs_copy) != (self.failed_peer, self._needs_copy):
-            self.failed_peer, self._needs_copy = peer, needs_copy
-            self._woken.set()
+    @property
+    def _failed_peer(self) -> str:
+        return self._forwarding.decision.failed_peer
 
     async def run(self) -> None:
         """Manage the SB connection until cancelled."""
@@ -215,10 +194,11 @@ class Southbound:
 
     async def _choose_path(self, group: asyncio.TaskGroup, members: Client) -> None:
         while True:
-            self._woken.clear()
+            decided = self._forwarding.decision
             async with self._stepping:
                 await self._step(group, members)
-            await wait_event(self._woken, IDLE_POLL_S if self._had_members and not self._is_gateway else POLL_S)
+            poll_s = IDLE_POLL_S if self._had_members and not self._is_gateway else POLL_S
+            await self._forwarding.change_from(decided, poll_s)
 
     async def _restore_peer(self) -> None:
         """Leave no modified copy behind: without the agent, nothing would notice that the peer has returned."""
@@ -254,47 +234,52 @@ class Southbound:
                     _log.error(COPY_FAILED, extra={"error": str(error)})
 
     async def _step(self, group: asyncio.TaskGroup, client: Client) -> None:
-        members = client.connected and await self._members_usable(client)
-        if members != self._had_members:
-            self._had_members, self._changed_s = members, time.monotonic()
+        members = self._had_members = client.connected and await self._members_usable(client)
         if not self._is_gateway:
             return
         if self._relayed.connected and self._relay.running is not None:
             self._filled = self._relay.running
-        seen = self._observe(members)
         try:
             if self._path is Path.COPY and self._copy.up.is_set():
-                await self._omit(self.failed_peer)
-            match next_step(seen):
-                case Step.TAKE_COPY:
-                    _log.warning(COPY_TAKEN, extra=await self._make_copy())
-                    await self._serve_copy(group)
-                case Step.SERVE_OLD_COPY:
-                    await self._serve_copy(group)
-                case Step.LEAVE_COPY:
-                    await self._leave_copy()
-                case Step.DISCARD_COPY:
-                    self._discard_copy()
+                await self._omit(self._failed_peer)
+            self._observe(members)
+            await self._take(self._forwarding.decision.southbound, group)
         except (OvenbirdError, OvsdbError, TimeoutError) as error:
             _log.error(COPY_FAILED, extra={"error": str(error)})
             await asyncio.sleep(RETRY_S)
         self._update_report(self._observe(members))
 
+    async def _take(self, step: Step, group: asyncio.TaskGroup) -> None:
+        match step:
+            case Step.TAKE_COPY:
+                _log.warning(COPY_TAKEN, extra=await self._make_copy())
+                await self._serve_copy(group)
+            case Step.SERVE_OLD_COPY:
+                await self._serve_copy(group)
+            case Step.LEAVE_COPY:
+                await self._leave_copy()
+            case Step.RESTART_RELAY:
+                if await repairs.make(policy.RELAY_BACKS_OFF, self._relay.spec):
+                    self._filled = None
+            case Step.DISCARD_COPY:
+                self._discard_copy()
+
     def _observe(self, members: bool) -> SouthboundState:
-        return SouthboundState(
+        seen = SouthboundState(
             path=self._path,
             members=members,
-            for_s=time.monotonic() - self._changed_s,
             relay_filled=self._filled is not None and self._filled == self._relay.running,
             has_old_copy=self._layout.southbound_copy_served.exists() or self._layout.southbound_copy_file.exists(),
-            needs_copy=self._needs_copy,
+            relay_lags=not self._relayed.connected,
         )
+        self._forwarding.observe(southbound=seen)
+        return seen
 
     def _update_report(self, seen: SouthboundState) -> None:
         ready, why = works_alone(seen, copy_served=self._copy.up.is_set())
         relay = "connected" if self._relayed.connected else "not connected"
         report = SouthboundReport(
-            path=seen.path.value, relay=relay, works_alone=ready, why=why, failed_peer=self.failed_peer
+            path=seen.path.value, relay=relay, works_alone=ready, why=why, failed_peer=self._failed_peer
         )
         if report != self._report:
             self._report = report
@@ -330,7 +315,7 @@ class Southbound:
         async with idle_timeout(COPY_TIMEOUT_S, self._copy.spec.pids):
             await self._copy.up.wait()
         self._omitted = None
-        await self._omit(self.failed_peer)
+        await self._omit(self._failed_peer)
         self._switch_to(Path.COPY)
 
     async def _omit(self, peer: str) -> None:
@@ -353,7 +338,6 @@ class Southbound:
             await asyncio.gather(self._copy_task, return_exceptions=True)
             self._copy_task = None
         await self._copy.retire()
-        self._discard_copy()
         _log.info(COPY_LEFT)
 
     def _discard_copy(self) -> None:

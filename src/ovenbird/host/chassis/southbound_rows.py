@@ -1,4 +1,4 @@
-"""A read-only SB replica that all tasks of a gateway's agent share.
+"""An SB replica that all tasks of a gateway's agent share.
 
 It monitors the addresses to announce (`host/gateways/announcer.py`), HA chassis group membership and unclaimed ports
 (`host/gateways/recompute.py`), and other gateways' claims (`host/gateways/isolation.py`), but no logical flows. While
@@ -8,10 +8,10 @@ SB is unreachable, it keeps the last known rows.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Collection, Iterator
 
 from ovenbird.model.cluster import Cluster
-from ovenbird.ovsdb import Client, Replica, Row
+from ovenbird.ovsdb import Client, Replica, Row, Transaction
 from ovenbird.plan.objects.rows import OWNER
 
 TABLES = {
@@ -27,6 +27,7 @@ TABLES = {
 CLAIMED, PINNED = "chassisredirect", "l3gateway"
 KINDS = ("patch", PINNED, "localnet", CLAIMED)
 """The Port_Binding types that define what to announce, on which network, and where a router is active."""
+WRITE_S = 2.0
 WHERE = {"Port_Binding": [("type", "==", kind) for kind in KINDS]}
 
 
@@ -78,22 +79,43 @@ class SouthboundRows:
         rows = self._replica.table("Port_Binding").values()
         return frozenset(_router_port(row) for row in rows if row["type"] == CLAIMED and not row["chassis"])
 
+    @property
+    def is_current(self) -> bool:
+        """Whether SB is reachable."""
+        return self._replica is not None and self._replica.synced
+
+    def managed_orders(self) -> dict[str, tuple[str, ...]]:
+        """Return the chassis of each distributed gateway port that Ovenbird may move, by descending priority."""
+        return {_router_port(row): tuple(one["name"] for one in chassis) for row, chassis in self._managed()}
+
+    def _managed(self) -> Iterator[tuple[Row, list[Row]]]:
+        if self._replica is None:
+            return
+        chassis, members, groups = map(self._replica.table, ("Chassis", "HA_Chassis", "HA_Chassis_Group"))
+        for row in self._replica.table("Port_Binding").values():
+            is_managed = self._cluster.manage_foreign_routers or OWNER in row["external_ids"]
+            if row["type"] == CLAIMED and is_managed and row["ha_chassis_group"] in groups:
+                listed = (members[uuid] for uuid in groups[row["ha_chassis_group"]]["ha_chassis"] if uuid in members)
+                order = sorted(listed, key=lambda one: -one["priority"])
+                yield row, [chassis[one["chassis"]] for one in order if one["chassis"] in chassis]
+
     def share_a_router(self, chassis: Collection[str], ports: Collection[str]) -> bool:
         """Return whether one of these router ports is managed, and has all these chassis in its HA chassis group."""
-        if self._replica is None:
-            return False
-        names = {uuid: row["name"] for uuid, row in self._replica.table("Chassis").items()}
-        members = {uuid: names.get(row["chassis"]) for uuid, row in self._replica.table("HA_Chassis").items()}
-        used = {
-            row["ha_chassis_group"]
-            for row in self._replica.table("Port_Binding").values()
-            if row["type"] == CLAIMED and _router_port(row) in ports
-            if self._cluster.manage_foreign_routers or OWNER in row["external_ids"]
-        }
-        return any(
-            uuid in used and set(map(members.get, row["ha_chassis"])).issuperset(chassis)
-            for uuid, row in self._replica.table("HA_Chassis_Group").items()
-        )
+        return any(port in ports and set(order).issuperset(chassis) for port, order in self.managed_orders().items())
+
+    async def claim_as_sole_member(self, name: str, ports: Collection[str]) -> None:
+        """Bind those of these router ports to a chassis that have no other one in their group. Raises `OvsdbError`."""
+        found = [
+            (row, chassis[0].uuid)
+            for row, chassis in self._managed()
+            if [one["name"] for one in chassis] == [name] and row["chassis"] != chassis[0].uuid
+            if _router_port(row) in ports
+        ]
+        if found and self.is_current:
+            txn = Transaction("ovenbird agent: claim routers that have no other gateway")
+            for row, uuid in found:
+                txn.update("Port_Binding", {"chassis": uuid}, uuid=row.uuid)
+            await self._client.transact(txn, timeout_s=WRITE_S)
 
     async def changes(self, *tables: str) -> AsyncIterator[Replica]:
         """Yield the replica immediately, and again after each change to one of these tables."""

@@ -1,19 +1,12 @@
-"""Keeps the tunnels of a newly started ovs-vswitchd closed until ovn-controller has installed its flows.
+"""Closes the tunnels while ovs-vswitchd starts (`plan.gateway_host.gate`), and while a gateway yields.
 
-Open vSwitch brings up BFD on its tunnels automatically, so a restarted gateway would attract traffic before it has
-flows. There are two ways to keep BFD down. `flow-restore-wait` (ovs-vswitchd.conf.db(5), Open_vSwitch.other_config)
+There are two ways to keep BFD down. `flow-restore-wait` (ovs-vswitchd.conf.db(5), Open_vSwitch.other_config)
 stops ovs-vswitchd from processing any packet on any bridge. If the host's own traffic may pass through Open vSwitch,
 only the tunnels are blocked instead. A boot never uses `flow-restore-wait`:
 `packaging/open-vswitch` disables BFD before ovs-vswitchd starts, and leaves a file that requests the tunnel block.
 
-A gateway is released in two steps: first the tunnels to the other gateways open, then all others. If it saw a compute
-host before a router's current active gateway, it would consider itself the best live gateway and answer for the router
-too. The same would happen if it saw only some of the other gateways. Their sessions come up one at a time within a
-second, so ovn-controller is paused until all are up. A chassis that is not a host of this cluster may be a gateway too:
-during an adoption it has the other SB, and would never notice that its addresses were announced elsewhere.
-
-A gateway without flows is useless, so it waits for them indefinitely. A host that has its own workloads, or no other
-gateways, waits only a few seconds.
+A chassis that is not a host of this cluster may be a gateway too: during an adoption it has the other SB, and would
+never notice that its addresses were announced elsewhere.
 
 If there are other gateways, `flow-restore-wait` is set again as soon as ovs-vswitchd is in service. The running process
 ignores it, but one that its monitor restarts is held too.
@@ -23,25 +16,27 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import math
 import re
 import time
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from ovenbird.host.switch.database import bfd_interfaces, remote_address, remote_chassis, root_row
-from ovenbird.host.switch.pause import paused
+from ovenbird.host.chassis.forwarding import Forwarding
+from ovenbird.host.switch.database import remote_address, remote_chassis, root_row
 from ovenbird.host.wire.openflow import ANY_OPENFLOW
 from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host, Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, Replica, Transaction
 from ovenbird.plan.chassis.switch import MAPPINGS
+from ovenbird.plan.gateway_host.forwarding import Tunnels
+from ovenbird.plan.gateway_host.gate import Startup
 from ovenbird.process.command import run
 from ovenbird.process.daemons import daemon
-from ovenbird.process.daemons.daemon import DaemonSpec, Running
+from ovenbird.process.daemons.daemon import Running
 from ovenbird.process.system.ruleset import ManagedTable
+from ovenbird.process.task_health import task_health
 from ovenbird.process.waiting import async_attempts
 
 _log = logging.getLogger(__name__)
@@ -69,6 +64,11 @@ class FlowBlock:
         ]
         await run("ovs-ofctl", ANY_OPENFLOW, "add-flows", self.bridge, "-", stdin="\n".join(flows) + "\n", timeout_s=5)
 
+    async def block_output(self) -> None:
+        """Block what this host sends. Raises `OvenbirdError`."""
+        flow = f"cookie={COOKIE},hard_timeout={LIFETIME_S},priority=65000,in_port=LOCAL,udp,tp_dst={GENEVE_PORT}"
+        await run("ovs-ofctl", ANY_OPENFLOW, "add-flow", self.bridge, f"{flow},actions=drop", timeout_s=5)
+
     async def open(self) -> None:
         """Remove the block. Raises `OvenbirdError`."""
         await run("ovs-ofctl", ANY_OPENFLOW, "del-flows", self.bridge, f"cookie={COOKIE}/-1", timeout_s=5)
@@ -79,10 +79,17 @@ class FilterBlock:
 
     async def block(self, but: Iterable[str] = ()) -> None:
         """Block all tunnels except those to these addresses. Raises `OvenbirdError`."""
+        await self._filter("input", but)
+
+    async def block_output(self) -> None:
+        """Block what this host sends. Raises `OvenbirdError`."""
+        await self._filter("output", ())
+
+    async def _filter(self, hook: str, but: Iterable[str]) -> None:
         lines = (
             f"set ports {{ type inet_service; flags timeout; elements = {{ {GENEVE_PORT} timeout {LIFETIME_S}s }}; }}",
-            "chain input {",
-            "type filter hook input priority filter; policy accept;",
+            f"chain {hook} {{",
+            f"type filter hook {hook} priority filter; policy accept;",
             *(f"ip saddr {address} accept" for address in but),
             "udp dport @ports drop",
             "}\n",
@@ -97,8 +104,6 @@ class FilterBlock:
 SWITCH_RELEASED = "switch.released"
 SWITCH_NOT_HELD = "switch.not_held"
 KEY = "flow-restore-wait"
-MAX_WAIT_S = 10.0
-"""The maximum wait for flows if no other gateway can serve in the meantime."""
 POLL_S = 0.05
 RENEW_S = 3.0
 """Renewal interval of the tunnel block."""
@@ -106,8 +111,6 @@ BRIDGES_S = 3.0
 """How long a new ovs-vswitchd may take to create its bridges."""
 STABLE_POLLS = 4
 """The flows are considered complete when their count is unchanged for this many polls."""
-GATEWAYS_FIRST_S = 2.5
-"""How long to wait for BFD with the other gateways. A down session sends once a second (RFC 5880, 6.8.3)."""
 SERVING = "ovenbird-serving"
 """The external_ids key that identifies the released ovs-vswitchd, so that a restarted agent does not hold it again."""
 _FLOW_COUNT = re.compile(r"flow_count=(\d+)")
@@ -126,7 +129,7 @@ class StartupGate:
         client: Client,
         replica: Replica,
         layout: Layout,
-        controller: DaemonSpec,
+        forwarding: Forwarding,
         *,
         underlay_bridge: str,
         other_hosts: Callable[[], Iterable[Host]] | None,
@@ -135,14 +138,15 @@ class StartupGate:
         self._other_hosts = other_hosts
         self._has_host_addresses = has_host_addresses
         others = other_hosts() if other_hosts else ()
-        self._gateways = {host.chassis_name: host.address for host in others if Role.GATEWAY in host.roles}
-        self._renewed_s = 0.0
-        self._tunnels_blocked = False
-        """Whether the tunnels are blocked while all other traffic passes."""
+        self._gateways = {host.name: host.address for host in others if Role.GATEWAY in host.roles}
+        self._uses_block = False
+        """Whether a starting switch has its tunnels blocked while all other traffic passes."""
+        self._has_block = False
+        self._writing = asyncio.Lock()
         self._client = client
         self._replica = replica
         self._layout = layout
-        self._controller = controller
+        self._forwarding = forwarding
         self._underlay_bridge = underlay_bridge
         self._tunnels = FlowBlock(self._bridge(underlay_bridge)) if underlay_bridge else FilterBlock()
 
@@ -169,75 +173,97 @@ class StartupGate:
         txn.mutate("Open_vSwitch", "other_config", "insert", {KEY: "true"}, uuid=root.uuid)
         await self._client.transact(txn)
 
-    async def block_tunnels_only(self) -> None:
+    async def run(self) -> None:
+        """Apply the forwarding decision until cancelled, and renew a block before it expires."""
+        while True:
+            await self._keep(self._forwarding.decision.tunnels)
+
+    async def _keep(self, wanted: Tunnels) -> None:
+        try:
+            await self._write()
+        except OvenbirdError as error:
+            _log.warning(SWITCH_NOT_HELD, extra={"error": str(error)})
+        timeout_s = RENEW_S if self._has_block or wanted is not Tunnels.OPEN else None
+        await self._forwarding.until(lambda decision: decision.tunnels is not wanted, timeout_s)
+
+    async def _write(self) -> None:
+        async with self._writing:
+            wanted = self._forwarding.decision.tunnels
+            if wanted is Tunnels.OPEN:
+                if self._has_block:
+                    await self._tunnels.open()
+                self._has_block = False
+            elif wanted is Tunnels.RECEIVE_ONLY:
+                self._has_block = True
+                await self._tunnels.block_output()
+            elif self._uses_block:
+                self._has_block = True
+                await self._tunnels.block(self._first_peers().values() if wanted is Tunnels.GATEWAYS_ONLY else ())
+            elif wanted is Tunnels.GATEWAYS_ONLY:
+                await self._set_wait(False)
+
+    async def admit(self, running: Running, set_up_links: Callable[[], Awaitable[None]]) -> bool:
+        """Watch a new process until its tunnels are open. Return False if it exits first."""
+        startup = Startup(process=_process_id(running))
+        self._uses_block = False
+        self._forwarding.observe(startup=startup)
+        await self._block_tunnels_only()
+        await set_up_links()
+        began = time.monotonic()
+        if self._is_waiting or self._uses_block or self._underlay_bridge:
+            with task_health.step("ovn-controller to install its flows; the tunnels stay closed until then"):
+                flows = await self._watch_flows(running, replace(startup, has_links=True))
+            self._uses_block = False
+            if not _is_running(running):
+                self._forwarding.observe(startup=Startup())
+                return False
+            await self._write()
+            self._layout.hold_tunnels.unlink(missing_ok=True)
+            if self._is_waiting:
+                await self._set_wait(False)
+            _log.info(SWITCH_RELEASED, extra={"flows": flows, "took_ms": round((time.monotonic() - began) * 1000)})
+        return _is_running(running)
+
+    async def _block_tunnels_only(self) -> None:
         """Block only the tunnels: after a boot, or if `flow-restore-wait` would stop the host's own traffic."""
-        self._tunnels_blocked = False
+        self._has_block |= bool(self._underlay_bridge)  # an earlier agent may have left one
         stops_host_traffic = self._is_waiting and (
             self._underlay_bridge or self._has_host_addresses or self._has_other_bridges
         )
         if not (stops_host_traffic or self._layout.hold_tunnels.exists()):
             return
+        self._uses_block = True
         # An ovs-vswitchd that its monitor has just restarted has no bridges yet, and drops everything.
         async for _ in async_attempts(BRIDGES_S, POLL_S):
             try:
-                await self._tunnels.block()
+                await self._write()
             except OvenbirdError as error:
                 why = str(error)
             else:
-                self._tunnels_blocked, self._renewed_s = True, time.monotonic()
                 break
         else:
+            self._uses_block, self._has_block = False, bool(self._underlay_bridge)
             _log.warning(SWITCH_NOT_HELD, extra={"error": why})
         await self._set_wait(False)
 
-    async def _try_to_block(self, but: Iterable[str] = ()) -> None:
-        try:
-            await self._tunnels.block(but)
-            self._renewed_s = time.monotonic()
-        except OvenbirdError as error:
-            _log.warning(SWITCH_NOT_HELD, extra={"error": str(error)})
-
-    async def release(self, held: Running | None) -> None:
-        """Open the tunnels once the switch has its flows. Do nothing if the held process has exited.
-
-        If no other gateway can serve, the tunnels are opened after `MAX_WAIT_S` regardless.
-        """
-        if not (self._is_waiting or self._tunnels_blocked or self._underlay_bridge):
-            return
-        began = time.monotonic()
-        is_spare = self._gateways and self._is_held and not self._has_workloads
-        last = await self._wait_for_flows(held, longest_s=math.inf if is_spare else MAX_WAIT_S)
-        if not _is_running(held):
-            return
-        if self._is_held and (first := self._undeclared_peers() | self._gateways):
-            async with paused(self._controller):
-                await (self._try_to_block(first.values()) if self._tunnels_blocked else self._open())
-                await self._wait_for_gateways(first)
-        await self._open()
-        took_ms = round((time.monotonic() - began) * 1000)
-        _log.info(SWITCH_RELEASED, extra={"flows": last, "took_ms": took_ms})
-
-    async def _wait_for_flows(self, held: Running | None, *, longest_s: float) -> int:
-        """Wait until the flows are complete, the process exits or the time is up; return the number of flows."""
-        last, stable = 0, 0
-        async for _ in async_attempts(longest_s, POLL_S, strict=True):
-            if stable >= STABLE_POLLS or not _is_running(held):
+    async def _watch_flows(self, running: Running, startup: Startup) -> int:
+        """Report on the flows until the tunnels are to open or the process exits; return their number."""
+        is_held = self._uses_block or not self._underlay_bridge
+        startup = replace(startup, is_spare=bool(self._gateways) and is_held and not self._has_workloads)
+        last = stable = 0
+        while _is_running(running):
+            gateways = frozenset(self._first_peers() if is_held else ())
+            startup = replace(startup, has_flows=stable >= STABLE_POLLS, gateways=gateways)
+            if self._forwarding.observe(startup=startup).tunnels is Tunnels.OPEN:
                 break
-            count = await self._flow_count()
-            stable = stable + 1 if count == last and count > 0 else 0
-            last = count
-            await self._renew()
+            await asyncio.sleep(POLL_S)
+            if not startup.has_flows:
+                count = await self._flow_count()
+                last, stable = count, stable + 1 if count == last and count > 0 else 0
         return last
 
-    async def keep_blocked(self) -> None:
-        """Renew the tunnel block until cancelled, because setting up the links can take longer than it lasts."""
-        while True:
-            await asyncio.sleep(RENEW_S / 3)
-            await self._renew()
-
-    async def _renew(self) -> None:
-        if self._tunnels_blocked and time.monotonic() - self._renewed_s >= RENEW_S:
-            await self._try_to_block()
+    def _first_peers(self) -> dict[str, str]:
+        return self._undeclared_peers() | self._gateways
 
     def _undeclared_peers(self) -> dict[str, str]:
         """Return the tunnel endpoints of the chassis that may be gateways, although they are not declared."""
@@ -246,28 +272,6 @@ class StartupGate:
         declared = {host.chassis_name for host in self._other_hosts()}
         peers = {remote_chassis(port): remote_address(port) for port in self._replica.table("Port").values()}
         return {peer: address for peer, address in peers.items() if address and peer not in declared}
-
-    async def _wait_for_gateways(self, gateways: Collection[str]) -> None:
-        """Wait until BFD is up with all other gateways, or until the timeout."""
-        async for _ in async_attempts(GATEWAYS_FIRST_S, POLL_S):
-            if not self._gateways_down(gateways):
-                return
-
-    def _gateways_down(self, gateways: Collection[str]) -> frozenset[str]:
-        """Return the other gateways whose BFD session is enabled but not up."""
-        sessions = bfd_interfaces(self._replica)
-        return frozenset(peer for peer, row in sessions if peer in gateways and row["bfd_status"].get("state") != "up")
-
-    async def _open(self) -> None:
-        if self._tunnels_blocked or self._underlay_bridge:
-            await self._tunnels.open()
-        self._layout.hold_tunnels.unlink(missing_ok=True)
-        if self._is_waiting:
-            await self._set_wait(False)
-
-    @property
-    def _is_held(self) -> bool:
-        return self._tunnels_blocked or not self._underlay_bridge
 
     @property
     def _has_other_bridges(self) -> bool:

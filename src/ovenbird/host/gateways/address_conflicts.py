@@ -9,8 +9,9 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
+from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.gateways.announcer import Announcer
 from ovenbird.host.wire.arp_probe import ArpSocket, Target
 from ovenbird.model.cluster import Host
@@ -28,12 +29,15 @@ _log = logging.getLogger(__name__)
 class AddressProbing:
     """The address conflict probes of one gateway."""
 
-    def __init__(self, host: Host, announcer: Announcer, may_probe: Callable[[], bool], news: asyncio.Event) -> None:
-        """`may_probe` returns False while this gateway has flows for routers that may be active elsewhere."""
+    def __init__(
+        self, host: Host, announcer: Announcer, chassis: Chassis, budget: Callable[[], Mapping[str, float]]
+    ) -> None:
+        """`budget` returns the frames per second for each physical network."""
         self._uplinks = host.uplinks
         self._announcer = announcer
-        self._may_probe = may_probe
-        self._news = news
+        self._budget = budget
+        self._forwarding = chassis.forwarding
+        self._news = chassis.news
         self._watch = AddressWatch()
         self._sockets: dict[str, ArpSocket] = {}
         self._unchecked: dict[str, Unchecked] = {}
@@ -66,10 +70,11 @@ class AddressProbing:
         self._watch.watch(active, now_s)
         errors = dict.fromkeys(self._uplinks, self._announcer.unknown_reason)
         replies = [each for physnet in self._uplinks for each in self._read_replies(physnet, errors)]
-        if self._may_probe():
+        decision = self._forwarding.decision
+        if decision.has_current_flows and not decision.rules.is_blocked:
             # A second gateway's reply has redirected the switches to it. Announce again to take the traffic back.
             self._announcer.announce_again(self._watch.handle_replies(replies, now_s))
-            self._send(self._watch.due(now_s), errors)
+            self._send(self._watch.due(now_s, self._budget()), errors)
         self._unchecked = {
             physnet: Unchecked(why=why, since_s=self._unchecked.get(physnet, Unchecked(since_s=time.time())).since_s)
             for physnet, why in errors.items()

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING
 
 from ovenbird.host.chassis.chassis import Chassis
@@ -32,11 +32,13 @@ from ovenbird.plan.gateway_host.announcing import (
     Binding,
     Ingress,
     Owner,
+    Pacer,
     Schedule,
     ServedAddresses,
     announcements,
 )
 from ovenbird.plan.objects.rows import ANNOUNCED6
+from ovenbird.process.tasks import first_of
 from ovenbird.process.waiting import wait_event
 
 if TYPE_CHECKING:
@@ -47,13 +49,6 @@ UNSENT = "announce.not_sent"
 BATCH_SIZE = 256
 """The number of frames to send before yielding to other tasks."""
 RETRY_S = 0.1
-SUPPRESS_S = 2.5
-"""If an address is still served here this long after it should have moved, announcements resume."""
-WITHDRAW_DELAY_S = 0.05
-"""Delay before withdrawing a route once suppression starts.
-
-The new gateway advertises it only after it learns of that.
-"""
 
 _log = logging.getLogger(__name__)
 
@@ -67,52 +62,34 @@ class Announcer:
         chassis: Chassis,
         layout: Layout,
         rows: SouthboundRows,
-        trusted: Callable[[], bool],
-        early: Callable[[], bool],
         confirmation: NextHopConfirmation,
         rules: BridgeRules,
     ) -> None:
-        """Create the announcer.
-
-        `trusted` returns whether the flows are current, which they are not while ovn-controller hangs. `early` returns
-        whether hosts still send to the previous gateway, in which case replies should go there too.
-        """
         self._host = host
         self._chassis = chassis
         self._layout = layout
         self._rows = rows
-        self._trusted = trusted
-        self._is_early = early
+        self._forwarding = chassis.forwarding
         self._confirmation = confirmation
-        self._rules = rules
+        self.rules = rules
         self._routed: Routed | None = None
         self._has_read = False
         self._woken = asyncio.Event()
+        self._flows_changed = asyncio.Event()
         self._known: Mapping[Announcement, Owner] = {}
         self._schedule = Schedule()
-        self._admission = AdmissionFlows(layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt", self._woken.set)
+        self._admission = AdmissionFlows(layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt", self._flows_changed.set)
         self._bridges: dict[str, Connection] = {}
-        self._steered: frozenset[Announcement] = frozenset()
-        self._suppressed: dict[Announcement, float] = {}
-        """Addresses that another gateway now announces -> when to resume if still served here (monotonic)."""
-
-    @property
-    def known(self) -> frozenset[Announcement]:
-        """All addresses on this host's physical networks, whether or not it serves them."""
-        return frozenset(one for one in self._known if one.physnet in self._host.physnets)
-
-    @property
-    def served(self) -> frozenset[Announcement]:
-        """The addresses that this host answers for, according to its current flows."""
-        return frozenset(one for one in self.known if self._admission.admits(self._known[one].answering))
+        self._pacers = {physnet: Pacer(chassis.cluster.gateways.arp_frames_per_s) for physnet in host.uplinks}
 
     @property
     def active(self) -> dict[Announcement, Owner]:
         """The addresses of the routers that are active here and not muted, distributed floating IPs included."""
+        muted = {(one.localnet, one.mac) for one in self._forwarding.decision.rules.muted}
         return {
             one: owner
             for one, owner in self._known.items()
-            if self._admission.admits(owner.gateway) and (one.localnet, one.mac) not in self._rules.muted
+            if self._admission.admits(owner.gateway) and (one.localnet, one.mac) not in muted
         }
 
     @property
@@ -142,26 +119,10 @@ class Announcer:
         owner = self._known[one]
         return "" if owner.is_distributed else owner.port
 
-    def wake(self) -> None:
-        """Recheck which addresses are served, and announce new ones."""
-        self._woken.set()
-
     def repeat(self) -> None:
         """Restart the announcements of recently acquired addresses, now that the previous gateway has released them."""
-        self._steered = frozenset()
         self._schedule.restart_recent(time.monotonic())
         self._confirmation.reconfirm()
-        self._woken.set()
-
-    async def steer_inbound(self) -> None:
-        """Steer inbound traffic for all served addresses to OVN while another gateway also announces them."""
-        await self._rules.steer_inbound(self._announceable())
-
-    async def suppress(self, macs: Collection[str]) -> None:
-        """Stop announcing these MAC addresses, because they are moving to another gateway that announces them."""
-        lost = [one for one in self._known if one.mac in macs]
-        await self._rules.suppress_learning(lost)
-        self._suppressed |= dict.fromkeys(lost, time.monotonic() + SUPPRESS_S)
         self._woken.set()
 
     async def run(self, routed: Routed | None = None) -> None:
@@ -176,6 +137,7 @@ class Announcer:
                 group.create_task(self._admission.run())
                 group.create_task(self._confirmation.run())
                 group.create_task(self._watch_addresses())
+                group.create_task(self._watch_flows())
                 group.create_task(self._announce())
                 group.create_task(self._reannounce())
         finally:
@@ -189,44 +151,48 @@ class Announcer:
             known = announcements([_binding(row, keys) for row in replica.table("Port_Binding").values()])
             self._has_read = True  # even if disconnected since: a reconnect without changes yields nothing
             if known != self._known:
-                gone, self._known = self._known.keys() - known.keys(), known
-                self._woken.set()
-                await self._rules.stop_steering(gone)
+                self._known = known
+                self._observe(frozenset(one for one in known if one.physnet in self._host.physnets))
+
+    async def _watch_flows(self) -> None:
+        while True:
+            await self._flows_changed.wait()
+            self._observe(self._forwarding.seen.known)
+
+    def _observe(self, known: frozenset[Announcement]) -> None:
+        self._flows_changed.clear()
+        served = frozenset(one for one in known if self._admission.admits(self._known[one].answering))
+        self._forwarding.observe(known=known, served=served)
+        self._woken.set()
 
     async def _announce(self) -> None:
         while True:
             self._woken.clear()  # before the work, so that a change during it is not lost
-            now_s = time.monotonic()
-            served = self._announceable()
-            await self._end_suppression(served)
-            self._confirmation.set_served(served)
-            if self._routed is not None:
-                served = self._on_uplinks(served)
-                routes = self._announceable() - served - self._handed_over(now_s)
-                self._routed.set_served(
-                    ServedAddresses(addresses=routes, is_known=self._has_read and self._admission.is_followed)
-                )
-            new = self._schedule.set_addresses(served - self._suppressed.keys(), now_s)
-            if new:
-                _log.info(ANNOUNCED, extra={"addresses": len(new), "first": min(new).address})
-            if self._schedule.next_s <= now_s:
+            decision = self._forwarding.decision
+            self._follow_decision()
+            if decision.may_announce and self._next_s <= time.monotonic():
                 await self._send()
-            handed_s = (
-                at_s
-                for until_s in self._suppressed.values()
-                if (at_s := until_s - SUPPRESS_S + WITHDRAW_DELAY_S) > now_s
-            )
-            next_s = min((self._schedule.next_s, *self._suppressed.values(), *handed_s))
-            await wait_event(self._woken, max(0.0, next_s - time.monotonic()))
+            timeout_s = max(0.0, self._next_s - time.monotonic()) if decision.may_announce else None
+            await first_of(wait_event(self._woken, timeout_s), self._forwarding.change_from(decision))
 
-    async def _end_suppression(self, served: frozenset[Announcement]) -> None:
-        """End the suppression of addresses that have moved, or that stayed here although others announced them."""
-        now_s = time.monotonic()
-        ended = {one for one, until_s in self._suppressed.items() if one not in served or until_s <= now_s}
-        if ended:
-            await self._rules.restore_learning(ended)
-            for one in ended:
-                del self._suppressed[one]
+    @property
+    def _next_s(self) -> float:
+        return min([self._schedule.next_s, *(pacer.next_s for pacer in self._pacers.values())])
+
+    def _follow_decision(self) -> frozenset[Announcement]:
+        """Update the schedule and the routes, and return the addresses that are announced with frames."""
+        decision, now_s = self._forwarding.decision, time.monotonic()
+        self._confirmation.set_served(decision.answering)
+        framed = frozenset(one for one in decision.answering if one.physnet in self._host.uplinks)
+        if self._routed is not None:
+            routes, is_known = decision.answering - framed - decision.withdrawn, self._admission.is_followed
+            self._routed.set_served(ServedAddresses(addresses=routes, is_known=self._has_read and is_known))
+        framed -= decision.rules.suppressed
+        if new := self._schedule.set_addresses(framed, now_s):
+            _log.info(ANNOUNCED, extra={"addresses": len(new), "first": min(new).address})
+            for physnet in {one.physnet for one in new}:
+                self._pacers[physnet].note_takeover(now_s)
+        return framed
 
     async def _reannounce(self) -> None:
         """Announce again whenever another gateway fails or recovers: it may have announced the same addresses."""
@@ -241,51 +207,46 @@ class Announcer:
                 if self._confirmation.peers_changed.is_set():
                     break
 
-    def _announceable(self) -> frozenset[Announcement]:
-        return frozenset(one for one in self.served if (one.localnet, one.mac) not in self._rules.muted)
-
-    def _handed_over(self, now_s: float) -> set[Announcement]:
-        """Return the addresses that another gateway now advertises, and that this one forwards a little longer."""
-        return {one for one, until_s in self._suppressed.items() if now_s >= until_s - SUPPRESS_S + WITHDRAW_DELAY_S}
-
-    def _on_uplinks(self, addresses: frozenset[Announcement]) -> frozenset[Announcement]:
-        """Return the addresses that are announced with frames: those on physical networks with a local uplink."""
-        return frozenset(one for one in addresses if one.physnet in self._host.uplinks) if self._routed else addresses
-
     async def _send(self) -> None:
         """Send the announcements that are due for addresses that this host still serves."""
-        if not await self._admission.refresh() or not self._trusted():
+        await self.rules.apply()  # an address is not announced before it can reply
+        if not await self._are_flows_current():
             await asyncio.sleep(RETRY_S)
             return
-        now_s = time.monotonic()
-        # In a failover there is no reason to wait, because no other gateway serves these addresses.
-        if self._is_early() and not self._confirmation.lost_gateway(now_s):
-            await self._prepare()
-            return
-        self._schedule.set_addresses(self._on_uplinks(self._announceable()) - self._suppressed.keys(), now_s)
-        ready = self._schedule.due(now_s, self._confirmation.unconfirmed)
-        for start in range(0, len(ready), BATCH_SIZE):
-            if start:
-                await asyncio.sleep(0)
-                await self._admission.refresh()
-            served = self._announceable() - self._suppressed.keys() if start else frozenset(ready)
-            by_bridge: dict[str, list[tuple[int, bytes]]] = {}
-            for one in ready[start : start + BATCH_SIZE]:
-                port = self._chassis.patch_number(one.localnet)
-                if port and one in served:
-                    frames = by_bridge.setdefault(self._host.bridge(one.physnet), [])
-                    frames.append((port, frame(one)))
-                    if (request := self._confirmation.arp_request(one, now_s)) is not None:
-                        frames.append((port, request))
-            for bridge, frames in by_bridge.items():
-                await self._send_to(bridge, frames)
+        served, now_s = self._follow_decision(), time.monotonic()
+        due = self._schedule.due(now_s, self._confirmation.unconfirmed)
+        for physnet, pacer in self._pacers.items():
+            frames = self._frames(pacer, [one for one in due if one.physnet == physnet], served, now_s)
+            for start in range(0, len(frames), BATCH_SIZE):
+                if start:
+                    served = self._follow_decision() if await self._are_flows_current() else frozenset()
+                macs = {(one.localnet, one.mac) for one in served}
+                ports = {localnet: self._chassis.patch_number(localnet) for localnet in {each for each, _ in macs}}
+                batch = [
+                    (ports[one.localnet], data)
+                    for one, data in frames[start : start + BATCH_SIZE]
+                    if (one.localnet, one.mac) in macs and ports[one.localnet]
+                ]
+                await self._send_to(self._host.bridge(physnet), batch)
 
-    async def _prepare(self) -> None:
-        """Steer inbound traffic for newly acquired addresses, which will be announced shortly."""
-        taken = self._schedule.recent(time.monotonic())
-        new, self._steered = taken - self._steered, taken
-        await self._rules.steer_inbound(new)
-        await wait_event(self._woken, RETRY_S)
+    async def _are_flows_current(self) -> bool:
+        is_read = await self._admission.refresh()
+        if self._flows_changed.is_set():
+            self._observe(self._forwarding.seen.known)
+        return is_read and self._forwarding.decision.may_announce
+
+    def _frames(
+        self, pacer: Pacer, due: list[Announcement], served: frozenset[Announcement], now_s: float
+    ) -> list[tuple[Announcement, bytes]]:
+        paced = pacer.take(due, served, now_s)
+        frames = [(one, frame(one)) for one in paced]
+        urgent = [one for one in due if self._confirmation.is_urgent(one, now_s)]
+        for one in (*urgent, *(one for one in paced if one.address)):
+            if (request := self._confirmation.arp_request(one, now_s)) is not None:
+                frames.append((one, request))
+                if not self._confirmation.is_urgent(one, now_s):
+                    pacer.charge()
+        return frames
 
     async def _send_to(self, bridge: str, frames: list[tuple[int, bytes]]) -> None:
         # The cached connection is dead if ovs-vswitchd has restarted, so retry once immediately.

@@ -11,11 +11,13 @@ address, so each bridge learns from the other's announcements that the router is
 inbound traffic for up to half a second; the steering rule prevents that. Each late packet that the old gateway forwards
 would also redirect the physical switches back to it, so its source is rewritten to the uplink's own MAC address.
 
-All rules expire if the agent dies. The callers decide which addresses need them.
+All rules expire if the agent dies. `plan.gateway_host.forwarding` decides which addresses need them.
 """
 
 from __future__ import annotations
 
+import asyncio
+import logging
 import re
 import time
 from collections.abc import Collection, Iterable, Iterator
@@ -23,14 +25,16 @@ from collections.abc import Collection, Iterable, Iterator
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.wire.openflow import change_flows, try_flows
 from ovenbird.model.cluster import Host
+from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.plan.gateway_host.announcing import Announcement
+from ovenbird.plan.gateway_host.forwarding import Rules
 from ovenbird.process.command import run
 
 BLOCKED, MUTED, SUPPRESSED, STEERED = "0x6f766973", "0x6f76696d", "0x6f766f75", "0x6f766969"
 """One cookie for each kind of rule."""
 LIFETIME_S = 5
-"""Longer than a move's pause (`host.gateways.planned_move`).
+"""Longer than a move's pause (`plan.gateway_host.planned_move`).
 
 That is harmless: br-int drops steered traffic for routers that have left. Blocking and muting rules are renewed before
 they expire.
@@ -38,16 +42,21 @@ they expire.
 SUPPRESS_S = 3
 """If the agent dies, a router that stays here after all goes unannounced for this long."""
 RENEW_S = 1.5
+POLL_S = 0.5
+"""Dropping rules follow new patch ports within this time."""
 CHANGE_TIMEOUT_S = 2.0
 """Timeout for a flow change."""
 SHOW_TIMEOUT_S = 5.0
+BLOCK_FAILED = "isolation.not_silenced"
 STEER_FAILED = "bridge.not_led_in"
 SUPPRESS_FAILED = "bridge.not_quiet"
 _PATCH = re.compile(r"^\s*(\d+)\(patch-.*?\):", re.MULTILINE)
 
+_log = logging.getLogger(__name__)
+
 
 class BridgeRules:
-    """The rules of one host. Failures of steering and suppression are logged; others raise `OvenbirdError`."""
+    """The rules of one host."""
 
     def __init__(self, host: Host, chassis: Chassis, layout: Layout) -> None:
         self._host = host
@@ -58,30 +67,60 @@ class BridgeRules:
         self._matches: dict[str, set[str]] = {}
         """Bridge -> the matches of its muting flows."""
         self._renewed_s = 0.0
-        self.muted: frozenset[tuple[str, str]] = frozenset()
-        """The localnet port and MAC address of each muted address."""
+        self._applied = Rules()
+        self._known: frozenset[Announcement] = frozenset()
+        self._is_blocked = False
+        self._writing = asyncio.Lock()
 
-    async def block_all(self) -> None:
+    async def run(self) -> None:
+        """Apply the forwarding decision until cancelled."""
+        await self._chassis.settled.wait()
+        forwarding = self._chassis.forwarding
+        while True:
+            await self.apply()
+            has_drops = self._applied.is_blocked or self._applied.muted or self._is_blocked or self._matches
+            await forwarding.until(
+                lambda decision: decision.rules != self._applied or forwarding.seen.known is not self._known,
+                POLL_S if has_drops else None,
+            )
+
+    async def apply(self) -> None:
+        """Return once the bridges have the rules of the current decision. Failures are logged."""
+        async with self._writing:
+            before, wanted = self._applied, self._chassis.forwarding.decision.rules
+            self._applied, self._known = wanted, self._chassis.forwarding.seen.known
+            try:
+                await self._drop(wanted)
+            except OvenbirdError as error:
+                _log.error(BLOCK_FAILED, extra={"error": str(error)})
+            await self._steer_inbound(wanted.steered - before.steered)
+            await self._stop_steering()
+            await self._delete(SUPPRESSED, "dl_src", before.suppressed - wanted.suppressed, SUPPRESS_FAILED)
+            await self._suppress_learning(wanted.suppressed - before.suppressed)
+
+    async def _drop(self, wanted: Rules) -> None:
+        if wanted.is_blocked:
+            self._is_blocked = True
+            await self._block_all()
+        await self._mute(wanted.muted)
+        if self._is_blocked and not wanted.is_blocked:
+            self._is_blocked = False
+            for bridge in self._bridges():
+                await change_flows(self._layout, bridge, [f"delete cookie={BLOCKED}/-1"], timeout_s=CHANGE_TIMEOUT_S)
+
+    async def _block_all(self) -> None:
         """Drop all traffic from OVN for `LIFETIME_S`."""
         for bridge in self._bridges():
             for port in _PATCH.findall(await run("ovs-ofctl", "show", self._target(bridge), timeout_s=SHOW_TIMEOUT_S)):
                 flow = f"cookie={BLOCKED},priority=65000,hard_timeout={LIFETIME_S},in_port={port},actions=drop"
                 await change_flows(self._layout, bridge, [f"add {flow}"], timeout_s=CHANGE_TIMEOUT_S)
 
-    async def unblock_all(self) -> None:
-        """Remove the rules that `block_all` added."""
-        for bridge in self._bridges():
-            await change_flows(self._layout, bridge, [f"delete cookie={BLOCKED}/-1"], timeout_s=CHANGE_TIMEOUT_S)
-
-    async def mute(self, addresses: Collection[Announcement]) -> None:
+    async def _mute(self, addresses: Collection[Announcement]) -> None:
         """Drop traffic from exactly these addresses. Call it repeatedly to keep the rules from expiring."""
-        wanted, muted = self._from_routers(addresses), frozenset((one.localnet, one.mac) for one in addresses)
-        now_s = time.monotonic()
-        if (wanted, muted) == (self._matches, self.muted) and now_s - self._renewed_s < RENEW_S:
+        wanted, now_s = self._from_routers(addresses), time.monotonic()
+        if wanted == self._matches and now_s - self._renewed_s < RENEW_S:
             return
         before, self._matches = self._matches, wanted
-        # An address counts as muted until its rule is gone, so it is not announced before it can reply.
-        self.muted |= muted
         for bridge in sorted(before.keys() | wanted.keys()):
             gone = before.get(bridge, set()) - wanted.get(bridge, set())
             lines = [f"delete_strict cookie={MUTED}/-1,priority=64500,{match}" for match in sorted(gone)]
@@ -89,9 +128,8 @@ class BridgeRules:
             lines += [f"{how},{match},actions=drop" for match in sorted(wanted.get(bridge, ()))]
             await change_flows(self._layout, bridge, lines, timeout_s=CHANGE_TIMEOUT_S)
         self._renewed_s = now_s
-        self.muted = muted
 
-    async def steer_inbound(self, addresses: Collection[Announcement]) -> None:
+    async def _steer_inbound(self, addresses: Collection[Announcement]) -> None:
         """Send inbound traffic for these addresses to OVN for `LIFETIME_S`, regardless of MAC learning."""
         by_bridge: dict[str, set[str]] = {}
         for one in addresses:
@@ -103,22 +141,20 @@ class BridgeRules:
                 self._steered[one] = time.monotonic() + LIFETIME_S
         await try_flows(self._layout, by_bridge, STEER_FAILED)
 
-    async def stop_steering(self, gone: Collection[Announcement]) -> None:
+    async def _stop_steering(self) -> None:
         """Stop steering addresses that were deleted, because their network may get a different patch port."""
         now_s = time.monotonic()
-        ended = [one for one in self._steered.keys() & set(gone) if self._steered.pop(one) > now_s]
+        steered = {one: until_s for one, until_s in self._steered.items() if until_s > now_s}
+        self._steered = {one: until_s for one, until_s in steered.items() if one in self._known}
+        ended = steered.keys() - self._steered.keys()
         await self._delete(STEERED, "dl_dst", ended, STEER_FAILED)
 
-    async def suppress_learning(self, addresses: Collection[Announcement]) -> None:
+    async def _suppress_learning(self, addresses: Collection[Announcement]) -> None:
         """Keep forwarding for these addresses for `SUPPRESS_S`, but do not let switches or neighbors learn them."""
         by_bridge: dict[str, set[str]] = {}
         for one in addresses:
             by_bridge.setdefault(self._host.bridge(one.physnet), set()).update(self._suppression_flows(one))
         await try_flows(self._layout, by_bridge, SUPPRESS_FAILED)
-
-    async def restore_learning(self, addresses: Collection[Announcement]) -> None:
-        """Undo `suppress_learning` for these addresses."""
-        await self._delete(SUPPRESSED, "dl_src", addresses, SUPPRESS_FAILED)
 
     def _suppression_flows(self, one: Announcement) -> Iterator[str]:
         uplink = self._host.uplinks.get(one.physnet, "")

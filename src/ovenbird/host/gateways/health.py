@@ -1,4 +1,4 @@
-"""Runs a gateway's health checks for failures that tunnel BFD cannot detect: uplinks, next hops and hung daemons.
+"""Runs a gateway's health checks for failures that tunnel BFD cannot detect: uplinks, flows, loss, hung daemons.
 
 Results go into the host report immediately, and the active controller decides whether to move routers
 (`plan.gateways.health`).
@@ -7,24 +7,39 @@ Results go into the host report immediately, and the active controller decides w
 from __future__ import annotations
 
 import asyncio
-import json
 import logging
+import random
+import secrets
 import time
-from collections.abc import Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from itertools import islice
+from typing import TYPE_CHECKING
 
 from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.gateways.peers import Peers
+from ovenbird.host.gateways.uplink_probes import UplinkProbes
 from ovenbird.host.switch.uplinks import bridge_port, carrier
-from ovenbird.host.wire.arp_probe import Target
-from ovenbird.host.wire.next_hops import NextHops
 from ovenbird.model.cluster import Host
+from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import CheckResult, GatewayHealthReport, State
+from ovenbird.model.reports.loss import LossReport
+from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import Client, Replica
+from ovenbird.plan.gateway_host.forwarding import can_take_over
 from ovenbird.plan.gateway_host.next_hops import Upstream
-from ovenbird.plan.gateways.health import BRIDGE, NEXT_HOP, OVN_CONTROLLER, OVS_VSWITCHD, ROUTE, UPLINK
-from ovenbird.plan.gateways.hysteresis import NORMAL_INTERVAL_S
-from ovenbird.plan.gateways.next_hops import Hop, hops_to_probe
+from ovenbird.plan.gateway_host.peers import Message
+from ovenbird.plan.gateway_host.probing import TICK_S
+from ovenbird.plan.gateways.health import (
+    BRIDGE,
+    FLOWS,
+    NEXT_HOP,
+    OVN_CONTROLLER,
+    OVS_VSWITCHD,
+    ROUTE,
+    UPLINK,
+    is_connected,
+)
+from ovenbird.plan.gateways.next_hops import hops_to_probe, shared_vias
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.hang_detector import detector_of
 from ovenbird.process.daemons.repairs import repairs
@@ -36,6 +51,8 @@ if TYPE_CHECKING:
 
 HEALTH_CHANGED = "fitness.changed"
 DAEMON_POLL_S = 0.5
+LATE_S = 0.3
+MAX_UNREACHED = 16
 REPEATED_S = 30.0
 """An ovn-controller that hung twice within this time is reported as failed."""
 SETTLE_S = 5.0
@@ -51,7 +68,7 @@ _log = logging.getLogger(__name__)
 class GatewayHealthChecks:
     """The health checks of one gateway host. `report` returns the results."""
 
-    def __init__(self, host: Host, chassis: Chassis, client: Client, bird: Bird | None = None) -> None:
+    def __init__(self, host: Host, chassis: Chassis, layout: Layout, client: Client, bird: Bird | None = None) -> None:
         """`bird` provides the state of routed physical networks."""
         self._host = host
         self._bird = bird
@@ -61,11 +78,18 @@ class GatewayHealthChecks:
             OVS_VSWITCHD: detector_of(chassis.vswitchd_spec),
             OVN_CONTROLLER: detector_of(chassis.controller_spec),
         }
-        self._next_hops = {physnet: NextHops(host.bridge(physnet)) for physnet in host.uplinks}
+        self._token = secrets.randbits(32)
+        frames_per_s = chassis.cluster.gateways.arp_frames_per_s
+        self._uplinks = {
+            name: UplinkProbes(name, host.bridge(name), frames_per_s, self._token) for name in host.uplinks
+        }
+        self._woken = asyncio.Event()
+        self.peers = Peers(chassis, layout, self._woken.set)
+        self.connected: dict[str, bool | None] = {}
+        """Physical network -> whether this gateway reaches it."""
+        self._loss = LossReport()
         self._found: dict[tuple[str, str], CheckResult] = {}
         """(physical network, or "" for the host; measurement) -> result."""
-        self._hops: dict[str, dict[str, Hop]] = {}
-        """Physical network -> measurement -> the next hop that it probes."""
         self._macs: dict[str, str] = {}
         """Measurement -> the next hop's MAC address, as last reported."""
         self._vswitchd_alive_s = 0.0
@@ -79,13 +103,15 @@ class GatewayHealthChecks:
         for (physnet, what), finding in sorted(self._found.items()):
             (physnets[physnet] if physnet else host)[what] = finding
         upstream, neighbors = {}, dict[str, dict[str, str]]()
-        for hops in self._hops.values():
-            for name, hop in hops.items():
+        for uplink in self._uplinks.values():
+            for name, hop in uplink.hops.items():
                 if mac := self._macs.get(name):
                     neighbors.setdefault(hop.network, {})[hop.address] = mac
                     if hop.is_upstream and ":" not in hop.address:
                         upstream[hop.network] = mac
-        return GatewayHealthReport(host=host, physnets=physnets, next_hops=upstream, neighbors=neighbors)
+        return GatewayHealthReport(
+            host=host, physnets=physnets, next_hops=upstream, neighbors=neighbors, loss=self._loss
+        )
 
     def upstreams(self) -> list[Upstream]:
         """Return the current IPv4 upstream routers of the external networks."""
@@ -95,18 +121,16 @@ class GatewayHealthChecks:
                 vlan=hop.vlan,
                 address=hop.address,
                 cidr=hop.cidr,
-                mac=self._next_hops[physnet].mac(name),
+                mac=self._macs.get(name, ""),
             )
-            for physnet, hops in self._hops.items()
-            for name, hop in hops.items()
+            for physnet, uplink in self._uplinks.items()
+            for name, hop in uplink.hops.items()
             if hop.is_upstream and ":" not in hop.address
         ]
 
-    @property
-    def controller_is_bad(self) -> bool:
-        """Whether ovn-controller is known to have failed or not to have started, so that any flows are stale."""
-        found = self._found.get(("", OVN_CONTROLLER), CheckResult(State.OK))
-        return found.state is State.BAD or replace(found, since_s=0.0) == STARTING
+    def conflict_budget(self) -> dict[str, float]:
+        """Return the frames per second that are left for address conflict probes on each physical network."""
+        return {name: each.prober.shares.conflicts / each.prober.slowdown for name, each in self._uplinks.items()}
 
     async def run(self) -> None:
         """Run the checks until cancelled."""
@@ -114,12 +138,13 @@ class GatewayHealthChecks:
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._watch_uplinks())
+                group.create_task(self.peers.run())
                 group.create_task(self._watch_networks())
                 group.create_task(self._watch_vswitchd_loop())
                 for name in self._daemons:
                     group.create_task(self._watch_daemon(name))
         finally:
-            for probes in self._next_hops.values():
+            for probes in self._uplinks.values():
                 probes.close()
 
     def _note(self, physnet: str, what: str, finding: CheckResult) -> None:
@@ -130,40 +155,74 @@ class GatewayHealthChecks:
         since_s = before.since_s if before.state is finding.state and before.since_s else time.time()
         self._found[physnet, what] = replace(finding, since_s=since_s)
         fields = {"physnet": physnet, "what": what, "state": finding.state.value, "evidence": finding.evidence}
-        _log.info(HEALTH_CHANGED, extra=fields)
+        if (before.state, before.evidence) != (finding.state, finding.evidence):
+            _log.info(HEALTH_CHANGED, extra=fields)
+        if what == OVN_CONTROLLER:
+            self._chassis.forwarding.observe(is_controller_bad=finding.state is State.BAD or finding == STARTING)
         self._chassis.news.set()
 
     # Uplinks and next hops.
 
     async def _watch_uplinks(self) -> None:
-        last_s = time.monotonic()
+        last_s = rated_s = time.monotonic()
         while True:
-            late = time.monotonic() - last_s > 2 * NORMAL_INTERVAL_S
-            last_s = time.monotonic()
-            for physnet, interface in self._host.uplinks.items():
-                self._note(physnet, UPLINK, carrier(interface))
-                self._note(physnet, BRIDGE, bridge_port(self._chassis.replica, self._host, physnet, interface))
-                # If this process was delayed, a missing reply proves nothing. The same holds while the startup gate
-                # holds a new ovs-vswitchd, which forwards nothing.
-                is_held = self._next_hops[physnet].has_suspect and self._chassis.held is not False
-                found = self._next_hops[physnet].tick(
-                    count_misses=not (late or is_held), switch_alive_s=self._vswitchd_alive_s
-                )
-                for name, finding in found.items():
-                    self._note(physnet, name, finding)
+            self._woken.clear()
+            is_late, last_s = time.monotonic() - last_s > LATE_S, time.monotonic()
+            self._check_uplinks(is_late=is_late)
+            self._note("", FLOWS, self._chassis.flows.for_placement())
             self._note_macs()
-            if self._bird is not None:
-                for physnet in self._host.routed:
-                    self._note(physnet, UPLINK, self._bird.finding)
-                    bridge = bridge_port(self._chassis.replica, self._host, physnet, self._host.bridge(physnet))
-                    self._note(physnet, BRIDGE, bridge)
-            if any(probes.has_suspect for probes in self._next_hops.values()):
+            if last_s - rated_s >= 1:
+                rated_s = last_s
+                self._note_loss(last_s)
+            self._tell_peers()
+            pause_s = min((each.prober.pause_s for each in self._uplinks.values()), default=TICK_S)
+            # Without jitter, one gateway could always be just ahead of another at a policer.
+            await wait_event(self._woken, pause_s * random.uniform(1, 1.05))
+
+    def _check_uplinks(self, *, is_late: bool) -> None:
+        messages = self.peers.messages
+        for physnet, interface in self._host.uplinks.items():
+            uplink = self._uplinks[physnet]
+            # If this process was delayed, a missing reply proves nothing. The same holds while the startup gate
+            # holds a new ovs-vswitchd, which forwards nothing.
+            is_void = is_late or (uplink.prober.has_suspect and self._chassis.held is not False)
+            hops = uplink.tick(messages, None if is_void else self._vswitchd_alive_s)
+            self._note_physnet(physnet, interface, {UPLINK: carrier(interface), **hops})
+            if uplink.prober.has_suspect:
                 self._probe_missed.set()
-            await asyncio.sleep(min((probes.pause_s for probes in self._next_hops.values()), default=NORMAL_INTERVAL_S))
+        if self._bird is not None:
+            for physnet in self._host.routed:
+                self._note_physnet(physnet, self._host.bridge(physnet), {UPLINK: self._bird.finding})
+
+    def _note_physnet(self, physnet: str, port: str, found: dict[str, CheckResult]) -> None:
+        found[BRIDGE] = bridge_port(self._chassis.replica, self._host, physnet, port)
+        self.connected[physnet] = is_connected(found)
+        for name, finding in found.items():
+            self._note(physnet, name, finding)
+
+    def _note_loss(self, now_s: float) -> None:
+        tunnels, hosts = self.peers.sampler.report(now_s)
+        uplinks = {physnet: each.loss(now_s) for physnet, each in self._uplinks.items() if each.prober.sentinel}
+        self._loss = LossReport(tunnels=tunnels, hosts=hosts, uplinks=uplinks)
+
+    def _tell_peers(self) -> None:
+        forwarding = self._chassis.forwarding
+        is_ready = can_take_over(forwarding.seen, forwarding.decision) and self._found["", FLOWS].state is not State.BAD
+        down = (peer for peer, is_up in (forwarding.seen.sessions or {}).items() if not is_up)
+        message = Message(
+            token=self._token,
+            macs={physnet: each.own_mac for physnet, each in self._uplinks.items()},
+            probes={physnet: each.prober.experience for physnet, each in self._uplinks.items() if each.own_mac},
+            lossy_hosts=self.peers.sampler.lossy,
+            request=forwarding.seen.uplinks.request,
+            can_serve=tuple(physnet for physnet, is_up in self.connected.items() if is_up and is_ready),
+            unreached=tuple(islice(down, MAX_UNREACHED)),
+        )
+        self.peers.tell(message)
 
     def _note_macs(self) -> None:
         """Store the next hops' MAC addresses, and report a change immediately."""
-        macs = {name: mac for probes in self._next_hops.values() for name, mac in probes.macs().items()}
+        macs = {name: mac for probes in self._uplinks.values() for name, mac in probes.macs().items()}
         if macs != self._macs:
             self._macs = macs
             self._chassis.news.set()
@@ -182,12 +241,14 @@ class GatewayHealthChecks:
         where = {"Object": [("kind", "==", kind) for kind in ("ExternalNetwork", "Router")]}
         async with Replica(self._client, NETWORKS, where=where) as replica:
             async for _ in replica.changes():
-                rows = [(row["kind"], row["name"], _spec(row["spec"])) for row in replica.table("Object").values()]
+                rows = [
+                    (row["kind"], row["name"], read_object(row["spec"])) for row in replica.table("Object").values()
+                ]
                 routers = [spec for kind, _, spec in rows if kind == "Router" and spec.get("routes")]
-                for physnet, probes in self._next_hops.items():
+                for physnet, probes in self._uplinks.items():
                     networks = {name: spec for _, name, spec in rows if spec.get("physnet") == physnet}
-                    hops = self._hops[physnet] = hops_to_probe(networks, routers)
-                    probes.set_targets({name: Target(hop.address, hop.vlan) for name, hop in hops.items()})
+                    hops = hops_to_probe(networks, routers)
+                    probes.set_hops(hops, shared_vias(routers))
                     for key in [
                         key for key in self._found if key[0] == physnet and key[1].startswith((NEXT_HOP, ROUTE))
                     ]:
@@ -222,11 +283,3 @@ class GatewayHealthChecks:
         if finding.state is State.OK and kills > 1:
             return CheckResult(State.BAD, f"hung {kills} times within {REPEATED_S:.0f} s")
         return finding
-
-
-def _spec(text: str) -> Mapping[str, Any]:
-    try:
-        value = json.loads(text)
-    except ValueError:
-        return {}
-    return value if isinstance(value, dict) else {}

@@ -28,8 +28,6 @@ CONFIRMED = "outside.learnt"
 NOT_CONFIRMED = "outside.not_learnt"
 LISTEN_FAILED = "outside.uplink_not_heard"
 POLL_S = 1.0
-RECENT_LOSS_S = 2.0
-"""Longer than senders may be paused (`ovenbird.host.gateways.planned_move`)."""
 
 _log = logging.getLogger(__name__)
 
@@ -80,9 +78,9 @@ class NextHopConfirmation:
         """Confirm recently acquired addresses again, because the previous gateway has only now released them."""
         self._claims.reconfirm(time.monotonic(), RECENT_S)
 
-    def lost_gateway(self, now_s: float) -> bool:
-        """Return whether another gateway failed recently and has not recovered."""
-        return any(now_s - self._lost_s[peer] <= RECENT_LOSS_S for peer in self._gateways & self._lost_s.keys())
+    def is_urgent(self, one: Announcement, now_s: float) -> bool:
+        """Return whether an address' request goes out regardless of the budget."""
+        return self._claims.is_urgent(one.mac, now_s)
 
     def arp_request(self, one: Announcement, now_s: float) -> bytes | None:
         """Return the ARP request to send after an announcement, if any. `now_s` identifies the round (monotonic)."""
@@ -134,7 +132,8 @@ class NextHopConfirmation:
             return
         for reply in replies:
             mac = reply.destination.hex(":")
-            if self._claims.handle_reply(mac, reply.responder.address, reply.responder.vlan, now_s - reply.ago_s):
+            is_urgent, source = self._claims.is_urgent(mac, now_s), reply.responder
+            if self._claims.handle_reply(mac, source.address, source.vlan, now_s - reply.ago_s) and is_urgent:
                 claim = self._claims.report(now_s).claims.get(mac, ClaimReport())
                 _log.info(CONFIRMED, extra={"mac": mac, **to_json(claim)})
                 self._chassis.news.set()

@@ -9,6 +9,9 @@ ovn-controller 23.03 reevaluates a router's active gateway when BFD changes, but
 
 A recompute takes seconds in a large network. It is never triggered for a port that another gateway claims, because two
 partitioned gateways would then recompute continuously.
+
+With one chassis left in a group, senders follow the port binding instead of BFD. If a partitioned gateway claimed last,
+ovn-controller postpones its own claim for up to 0.5 s, so the agent makes that claim.
 """
 
 from __future__ import annotations
@@ -33,6 +36,8 @@ AFTER_S = (0.1, 0.5, 2.0)
 """Delays between recomputes after leaving a group. ovn-controller has its own SB connection and may learn of it later.
 """
 POLL_S = 0.5
+CLAIM_S = 3.0
+"""How long a gateway that was removed may still claim or release a port."""
 
 _log = logging.getLogger(__name__)
 
@@ -54,6 +59,18 @@ class Recompute:
             group.create_task(self._watch_groups())
             group.create_task(self._after_leaving_group())
             group.create_task(self._watch_unclaimed())
+            group.create_task(self._claim_at_once())
+
+    async def _claim_at_once(self) -> None:
+        members, until_s = set[str](), 0.0
+        async for replica in self._rows.changes("HA_Chassis", "Port_Binding"):
+            before, members = members, {uuid for uuid, row in replica.table("HA_Chassis").items() if row["chassis"]}
+            if before - members:
+                until_s = time.monotonic() + CLAIM_S
+            if time.monotonic() < until_s:
+                ports = set(map(self._announcer.gateway_port, self._chassis.forwarding.decision.answering))
+                with suppress(OvsdbError):
+                    await self._rows.claim_as_sole_member(self._name, ports)
 
     async def _watch_groups(self) -> None:
         groups: frozenset[str] = frozenset()
@@ -78,7 +95,9 @@ class Recompute:
         while True:
             now_s = time.monotonic()
             unclaimed = self._rows.unclaimed()
-            served = set(map(self._announcer.gateway_port, self._announcer.served)) if unclaimed else set()
+            served = (
+                set(map(self._announcer.gateway_port, self._chassis.forwarding.seen.served)) if unclaimed else set()
+            )
             since_s = {port: since_s.get(port, now_s) for port in unclaimed & served}
             lasted_s = now_s - min(since_s.values(), default=now_s)
             with suppress(OvsdbError, OSError):

@@ -1,7 +1,7 @@
-"""Probes the next hops on one physical network a few times per second.
+"""Probes a few next hops from a compute host. Gateways use `host.gateways.uplink_probes`.
 
 Each next hop's interval depends only on its own state (`plan.gateways.hysteresis`), and it has at most one probe
-outstanding. A probe that a stalled ovs-vswitchd did not forward does not count as missed.
+outstanding.
 """
 
 from __future__ import annotations
@@ -24,14 +24,10 @@ class _NextHop:
     probing: ProbeState = field(default_factory=ProbeState)
     mac: bytes = BROADCAST
     """The destination of the next probe."""
-    last_mac: str = ""
-    """The MAC address in its last reply."""
     is_pending: bool = False
     """Whether a probe is outstanding."""
     due_s: float = 0.0
     """When the last probe times out and the next one is due (monotonic)."""
-    sent_s: float = 0.0
-    """When the last probe was sent (monotonic)."""
 
 
 class NextHops:
@@ -41,15 +37,6 @@ class NextHops:
         self._bridge = bridge
         self._socket: ArpSocket | None = None
         self._hops: dict[str, _NextHop] = {}
-
-    def macs(self) -> dict[str, str]:
-        """Return the MAC addresses of the next hops that respond."""
-        return {name: hop.last_mac for name, hop in self._hops.items() if hop.probing.state is State.OK}
-
-    def mac(self, name: str) -> str:
-        """Return a next hop's MAC address, or "" as soon as it misses a probe."""
-        mac = self._hops[name].mac if name in self._hops else BROADCAST
-        return mac.hex(":") if mac != BROADCAST else ""
 
     def missed(self, name: str) -> int:
         """Return how many consecutive probes a next hop has missed."""
@@ -83,24 +70,20 @@ class NextHops:
         probings = (hop.probing for hop in self._hops.values())
         return any(each.state is not State.BAD and 0 < each.missed < FAILURE_THRESHOLD for each in probings)
 
-    def tick(self, *, count_misses: bool, switch_alive_s: float) -> dict[str, CheckResult]:
-        """Read the replies, send the probes that are due, and return the results. Call it every `pause_s`.
-
-        `switch_alive_s` is the latest time (monotonic) after which ovs-vswitchd is known to have run. After a first
-        miss, further misses count only if ovs-vswitchd ran after the probe was sent.
-        """
+    def tick(self, *, count_misses: bool) -> dict[str, CheckResult]:
+        """Read the replies, send the probes that are due, and return the results. Call it every `pause_s`."""
         if not self._hops:
             self.close()
             return {}
         try:
-            self._exchange(count_misses=count_misses, switch_alive_s=switch_alive_s)
+            self._exchange(count_misses=count_misses)
         except OSError as error:
             # The bridge is missing or was recreated. No probe could be sent, so the next hop's state is unknown.
             self.close()
             return {name: CheckResult(State.UNKNOWN, f"{self._bridge}: {error.strerror}") for name in self._hops}
-        return {name: _finding(hop) for name, hop in self._hops.items()}
+        return {name: finding_of(hop.target, hop.probing.state, hop.probing.missed) for name, hop in self._hops.items()}
 
-    def _exchange(self, *, count_misses: bool, switch_alive_s: float) -> None:
+    def _exchange(self, *, count_misses: bool) -> None:
         ipv6 = any(hop.target.is_ipv6 for hop in self._hops.values())
         if self._socket is not None and self._socket.ipv6 != ipv6:
             self.close()
@@ -111,26 +94,26 @@ class NextHops:
         replies, now_s = dict(self._socket.answers()), time.monotonic()
         for hop in self._hops.values():
             if (mac := replies.get(hop.target)) is not None:
-                hop.probing, hop.mac, hop.last_mac, hop.is_pending = hop.probing.after_reply(), mac, mac.hex(":"), False
+                hop.probing, hop.mac, hop.is_pending = hop.probing.after_reply(), mac, False
             if now_s < hop.due_s - EARLY_S:
                 continue
             if hop.is_pending:
-                if count_misses and (not hop.probing.missed or switch_alive_s >= hop.sent_s):
+                if count_misses:
                     hop.probing = hop.probing.after_timeout()
                 # Its MAC address may have changed, for example after an upstream failover.
                 hop.mac = BROADCAST
             self._socket.send(hop.target, hop.mac)
-            hop.is_pending, hop.sent_s, hop.due_s = True, now_s, now_s + hop.probing.pause_s
+            hop.is_pending, hop.due_s = True, now_s + hop.probing.pause_s
 
 
-def _finding(hop: _NextHop) -> CheckResult:
-    address = hop.target.address
-    how = "neighbor solicitations" if hop.target.is_ipv6 else "ARP"
-    match hop.probing.state:
+def finding_of(target: Target, state: State, missed: int) -> CheckResult:
+    """Return the result of probing a next hop."""
+    address, how = target.address, "neighbor solicitations" if target.is_ipv6 else "ARP"
+    match state:
         case State.OK:
             return CheckResult(State.OK, address)
         case State.BAD:
             return CheckResult(State.BAD, f"{address} does not answer {how}")
         case _:
-            unanswered = FAILURE_THRESHOLD if hop.probing.missed >= FAILURE_THRESHOLD else None
+            unanswered = FAILURE_THRESHOLD if missed >= FAILURE_THRESHOLD else None
             return CheckResult(State.UNKNOWN, f"{address} has never answered {how}", unanswered_probes=unanswered)

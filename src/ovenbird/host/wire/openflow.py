@@ -35,7 +35,7 @@ _STATS = struct.Struct("!HHII4x")
 _MONITOR = struct.Struct("!IHHHB5x")
 """nx_flow_monitor_request: id, flags, out_port, match_len, table_id."""
 _INITIAL, _ADDED, _DELETED, _MODIFIED = 1, 2, 4, 8
-_UPDATE = struct.Struct("!HHHHHHHB9x")
+_UPDATE = struct.Struct("!HHHHHHHBxQ")
 """nx_flow_update_full: length, event, reason, priority, idle and hard timeout, match_len, table_id, cookie."""
 _WITH_COOKIE = struct.Struct("!HHB3xIQ4x")
 """nx_flow_stats_request: out_port, match_len, table_id; then a match of one cookie, padded."""
@@ -78,6 +78,7 @@ class FlowChange:
     """Priority and match, which identify the flow."""
     ingress: Ingress | None
     """None unless it matches one datapath, one logical port and one destination MAC address."""
+    cookie: int = 0
 
 
 def flow_changes(body: bytes) -> Iterator[FlowChange]:
@@ -93,10 +94,10 @@ def flow_changes(body: bytes) -> Iterator[FlowChange]:
         if length < 8 or at + length > len(body):
             return
         if event != _EVENT_ABBREVIATED and length >= _UPDATE.size:
-            _, _, _, priority, _, _, match_length, _ = _UPDATE.unpack_from(body, at)
+            _, _, _, priority, _, _, match_length, _, cookie = _UPDATE.unpack_from(body, at)
             match = body[at + _UPDATE.size : at + _UPDATE.size + match_length]
             change = Change.GONE if event == _EVENT_DELETED else Change.PRESENT
-            yield FlowChange(change, struct.pack("!H", priority) + match, _ingress(match))
+            yield FlowChange(change, struct.pack("!H", priority) + match, _ingress(match), cookie)
         at += length
 
 

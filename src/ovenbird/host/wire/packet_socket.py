@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ctypes
+import errno
 import socket
 import struct
 import time
@@ -72,6 +73,14 @@ class PacketSocket:
     def close(self) -> None:
         """Close the socket."""
         self._socket.close()
+
+    def send_frame(self, frame: bytes) -> None:
+        """Send a probe. One that exceeds the interface's MTU, or that its queue drops, is lost like any other."""
+        try:
+            self._socket.send(frame)
+        except OSError as error:
+            if error.errno not in (errno.EMSGSIZE, errno.ENOBUFS):
+                raise
 
     def frames(self) -> Iterator[tuple[bytes, int, float]]:
         """Yield up to `MAX_FRAMES` untagged frames, each with its VLAN and the seconds since it was received."""

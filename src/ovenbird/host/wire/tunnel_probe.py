@@ -36,6 +36,7 @@ _IN = struct.Struct("!6xH2x")
 """ofp_packet_in: in_port."""
 _AGGREGATE_REQUEST = struct.Struct("!HHII4xHHB3x")
 """A vendor statistics request, then nx_flow_stats_request: out_port, match_len, table_id."""
+_MAX_QUEUED_BYTES = 1 << 20
 _FLOW_COUNT = struct.Struct("!32xI")
 
 
@@ -80,12 +81,30 @@ class ProbeConnection(Connection):
         """Send probes by port number; return the sizes that came back, or None if this host's flows are gone."""
         self._token, self._returned = os.urandom(8), {port: set() for port in sizes}
         for port, each in sizes.items():
-            output = _OUT.pack(_NO_BUFFER, CONTROLLER, 8, 0, 8, port, 0)
             for size in each:
-                self._send(_PACKET_OUT, output + request(self._token, size))
+                self.send_request(port, self._token, size)
         await asyncio.sleep(wait_s)
         # Replies are queued before this response, so none is missed even if this process is delayed.
         return self._returned if await self.has_flows() else None
+
+    def send_request(self, port: int, token: bytes, size: int) -> None:
+        """Send one probe, whose reply `receive` returns."""
+        self._output(port, request(token, size))
+
+    def send_message(self, port: int, token: bytes, payload: bytes) -> None:
+        """Send something to the peer's agent. It travels like a reply."""
+        self._output(port, _FRAME.pack(_REPLY, _SOURCE, _ETHERTYPE, token) + payload)
+
+    async def receive(self) -> tuple[int, bytes, bytes]:
+        """Return the port, token and payload of the next reply. Use either this or the other calls."""
+        while True:
+            kind, _, body = await self._next()
+            if kind == _PACKET_IN and len(body) >= _IN.size + _FRAME.size:
+                return _IN.unpack_from(body)[0], _FRAME.unpack_from(body, _IN.size)[3], body[_IN.size + _FRAME.size :]
+
+    def _output(self, port: int, frame: bytes) -> None:
+        if self._writer.transport.get_write_buffer_size() < _MAX_QUEUED_BYTES:  # ovs-vswitchd may hang
+            self._send(_PACKET_OUT, _OUT.pack(_NO_BUFFER, CONTROLLER, 8, 0, 8, port, 0) + frame)
 
     async def has_flows(self) -> bool:
         """Return whether the probe flows are installed. ovn-controller removes them when it connects."""

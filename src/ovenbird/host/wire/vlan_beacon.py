@@ -1,4 +1,4 @@
-"""The multicast frames by which hosts hear each other on a VLAN. No machine answers or interprets them."""
+"""The frames by which hosts hear each other on a VLAN. No machine answers or interprets them."""
 
 from __future__ import annotations
 
@@ -22,10 +22,26 @@ class BeaconSocket(PacketSocket):
 
     def send(self, vlan: int, payload: bytes = b"ovenbird VLAN check") -> None:
         """Send one beacon, untagged if the VLAN is 0."""
-        tag = struct.pack("!HH", ETH_P_8021Q, vlan) if vlan else b""
-        header = self._group + self.own + tag + ETHERTYPE.to_bytes(2)
-        self._socket.send((header + payload).ljust(MIN_FRAME_BYTES, b"\0"))
+        self._socket.send(_frame(self._group, self.own, vlan, payload))
 
     def heard(self) -> set[int]:
         """Return the VLANs on which another host has sent a beacon since the last call."""
         return {vlan for frame, vlan, _ in self.frames() if frame[6:12] != self.own}
+
+
+class PeerSocket(PacketSocket):
+    """Exchanges unicast frames of the same EtherType with other gateways."""
+
+    def __init__(self, interface: str) -> None:
+        super().__init__(
+            interface, lambda own: [*only_if(HALF, 12, ETHERTYPE), *only_if(WORD, 2, int.from_bytes(own[2:])), ACCEPT]
+        )
+
+    def send(self, destination: bytes, vlan: int, payload: bytes) -> None:
+        """Send one frame."""
+        self.send_frame(_frame(destination, self.own, vlan, payload))
+
+
+def _frame(destination: bytes, source: bytes, vlan: int, payload: bytes) -> bytes:
+    tag = struct.pack("!HH", ETH_P_8021Q, vlan) if vlan else b""
+    return (destination + source + tag + ETHERTYPE.to_bytes(2) + payload).ljust(MIN_FRAME_BYTES, b"\0")

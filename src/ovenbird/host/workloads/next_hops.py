@@ -101,7 +101,7 @@ class WorkloadHops:
             self._gone_s.pop(port, None)
             hops = self._probers[port][1]
             # Probes and replies do not pass through the switch, so its state cannot explain a missing reply.
-            found = hops.tick(count_misses=not late, switch_alive_s=time.monotonic())[port]
+            found = hops.tick(count_misses=not late)[port]
             # For the same reason, a workload that has never replied counts as dead, unlike an external next hop.
             is_dead = found.state is State.UNKNOWN and hops.missed(port) >= FAILURE_THRESHOLD
             return CheckResult(State.BAD, found.evidence) if is_dead else found

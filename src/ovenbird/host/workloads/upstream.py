@@ -7,7 +7,6 @@ host of a large cluster probes the same router.
 from __future__ import annotations
 
 import asyncio
-import time
 from contextlib import suppress
 
 from ovenbird.host.chassis.chassis import Chassis
@@ -57,5 +56,5 @@ class UpstreamProber:
             probes.set_targets(
                 {name: Target(hop.address, hop.vlan) for name, hop in hops.items() if ":" not in hop.address}
             )
-            found |= probes.tick(count_misses=self._chassis.held is False, switch_alive_s=time.monotonic())
+            found |= probes.tick(count_misses=self._chassis.held is False)
         self.report = found

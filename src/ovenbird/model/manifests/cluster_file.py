@@ -19,7 +19,7 @@ from ovenbird.model.cluster import (
     Bfd,
     Bgp,
     Cluster,
-    GatewayTimes,
+    GatewaySettings,
     Host,
     Neighbor,
     Role,
@@ -227,7 +227,7 @@ def cluster_fields(cluster: Cluster) -> dict[str, Any]:
         **({"inactivity_probe_ms": cluster.inactivity_probe_ms} if cluster.inactivity_probe_ms else {}),
         "timers": cluster.timers.value,
         **({"bfd": {"min_rx_ms": bfd.min_rx_ms, "min_tx_ms": bfd.min_tx_ms, "mult": bfd.mult}} if bfd else {}),
-        **({"gateways": asdict(times)} if times != GatewayTimes() else {}),
+        **({"gateways": GatewayFields(**asdict(times)).model_dump()} if times != GatewaySettings() else {}),
         **({"tls": cluster.tls} if cluster.tls else {}),
         **({"unencrypted": list(cluster.unencrypted)} if cluster.unencrypted else {}),
         **{
@@ -276,7 +276,7 @@ class _Reader:
         hosts = tuple(_host(host) for host in fields.hosts)
         plain = {name: value for name, value in fields if name not in ("hosts", "timers", "bfd", "gateways")}
         own_bfd = Bfd(**dict(fields.bfd)) if fields.bfd else None
-        times = GatewayTimes(**dict(fields.gateways))
+        times = GatewaySettings(**dict(fields.gateways))
         cluster = Cluster(**plain, hosts=hosts, timers=Timers(fields.timers), own_bfd=own_bfd, gateways=times)
         self.problems.extend(self._quorum(cluster))
         self.warnings.extend(self._warnings(cluster))

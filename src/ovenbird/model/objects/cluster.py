@@ -6,12 +6,13 @@ Each field is validated on its own. Rules that involve several fields are in `cl
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from typing import Annotated, Any, Literal
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field
 
 from ovenbird.model.addresses import parse_address, parse_mac
-from ovenbird.model.cluster import GATEWAY_TIME_BOUNDS_S, MAX_PROBE_MS, SB_PROBE_MS, Bfd, GatewayTimes
+from ovenbird.model.cluster import GATEWAY_BOUNDS, MAX_PROBE_MS, SB_PROBE_MS, Bfd, GatewaySettings
 from ovenbird.model.input.spellings import Spelling
 from ovenbird.model.names import Name, Physnet
 
@@ -104,13 +105,13 @@ class BfdFields(Fields):
     """Number of consecutive missed packets after which the peer is declared down."""
 
 
-def _bounded(name: str) -> Any:
-    least, most = GATEWAY_TIME_BOUNDS_S[name]
-    return Field(default=getattr(GatewayTimes(), name), ge=least, le=most)
+def _bounded(name: str, field: Callable[..., Any] = Field) -> Any:
+    least, most = GATEWAY_BOUNDS[name]
+    return field(default=getattr(GatewaySettings(), name), ge=least, le=most)
 
 
 class GatewayFields(Fields):
-    """Hold-down and loss timers for gateways."""
+    """Timers and limits of gateways."""
 
     hold_down_s: int = _bounded("hold_down_s")
     """Seconds that a failed gateway must stay healthy until it counts as recovered. Doubles with each new failure."""
@@ -118,6 +119,8 @@ class GatewayFields(Fields):
     """Upper limit of the doubled hold-down time, in seconds."""
     lost_after_s: int = _bounded("lost_after_s")
     """Seconds after which a gateway that has not been healthy gets the lowest priority wherever it is a standby."""
+    arp_frames_per_s: int = _bounded("arp_frames_per_s", _if_used)
+    """ARP and neighbor discovery frames per second that an idle gateway may send on each uplink."""
 
 
 class NeighborFields(Fields):

@@ -18,6 +18,7 @@ from ovenbird.model.records.bundle import LogReport
 from ovenbird.model.records.requests import FlowCountReport
 from ovenbird.model.reports.address_conflicts import AddressesReport
 from ovenbird.model.reports.connectivity import EchoReport
+from ovenbird.model.reports.loss import LossReport
 from ovenbird.model.reports.replication import ReplicationReport
 from ovenbird.model.reports.sections import CpuPressureReport, TunnelsReport, WorkloadsReport
 from ovenbird.model.untrusted_json import read_object
@@ -152,6 +153,8 @@ class CheckResult:
     """Unix time in seconds, by the host's clock; 0 if not reported."""
     unanswered_probes: int | None = None
     """Set for a next hop that has never answered, once it has ignored this many probes."""
+    missed_probes: int | None = None
+    """Set for a next hop that is not down yet, while it has missed at least this many probes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -165,6 +168,7 @@ class GatewayHealthReport:
     """ExternalNetwork -> MAC address of its upstream router."""
     neighbors: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     """ExternalNetwork -> IP address of a next hop -> its MAC address."""
+    loss: LossReport = field(default_factory=LossReport)
 
     def by_physnet(self) -> dict[str, dict[str, CheckResult]]:
         """Return the findings for each physical network, including the host-wide ones."""
@@ -341,6 +345,8 @@ class HostFacts:
     packages: PackagesReport = field(default_factory=PackagesReport)
     held: bool | None = False
     """Whether tunnel traffic to ovs-vswitchd is still blocked. Agents of 0.1 omit this, which means False."""
+    yielded: str | None = None
+    """Why a gateway keeps its BFD sessions down on purpose."""
     fitness: GatewayHealthReport = field(default_factory=GatewayHealthReport)
     outside: AnnouncementsReport = field(default_factory=AnnouncementsReport)
     strain: CpuPressureReport = field(default_factory=CpuPressureReport)

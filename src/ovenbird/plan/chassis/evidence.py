@@ -10,9 +10,8 @@ from dataclasses import dataclass, field
 
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.reports.facts import NORTHD, CheckResult, HostFacts, State
-from ovenbird.plan.gateways.health import BRIDGE, OVN_CONTROLLER, OVS_VSWITCHD, UPLINK
+from ovenbird.plan.gateways.health import BRIDGE, FLOWS, OVN_CONTROLLER, OVS_VSWITCHD, UPLINK
 
-FLOWS = "flows"
 DROPS = "drops"
 OPENFLOW_VERSION, TLS_KEYS = "OpenFlow version", "TLS keys"
 """Findings that are reported only if they are bad."""

@@ -39,7 +39,9 @@ class Step(Enum):
     """Serve the existing copy, because this host or its agent restarted while the central hosts were unreachable."""
     LEAVE_COPY = "leave copy"
     DISCARD_COPY = "discard copy"
-    """Set aside a copy that was not needed, so that it is not served in a later outage."""
+    """Set aside a copy that is not needed, so that it is not served in a later outage."""
+    RESTART_RELAY = "restart relay"
+    """Cut short the relay's reconnect backoff of up to 8 s, which cannot be configured. The copy stands in for it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,10 +51,12 @@ class SouthboundState:
     path: Path
     members: bool
     """Whether it is connected to a member that has quorum."""
-    for_s: float
+    for_s: float = 0.0
     """How long `members` has had its current value."""
     relay_filled: bool = False
     """Whether the local relay holds SB: it was connected to a member and has not restarted since."""
+    relay_lags: bool = False
+    """Whether the relay is not connected to a member."""
     has_old_copy: bool = False
     """Whether a copy from the current outage exists."""
     needs_copy: bool = False
@@ -64,7 +68,9 @@ def next_step(seen: SouthboundState) -> Step:
     if seen.path is Path.COPY:
         return Step.LEAVE_COPY if seen.members and seen.for_s >= BACK_S and not seen.needs_copy else Step.STAY
     if not seen.needs_copy and (seen.members or seen.for_s < LOST_S):
-        return Step.DISCARD_COPY if seen.members and seen.relay_filled and seen.has_old_copy else Step.STAY
+        if not (seen.members and seen.relay_filled and seen.has_old_copy):
+            return Step.STAY
+        return Step.RESTART_RELAY if seen.relay_lags else Step.DISCARD_COPY
     if seen.relay_filled:
         return Step.TAKE_COPY
     return Step.SERVE_OLD_COPY if seen.has_old_copy else Step.STAY

@@ -7,19 +7,21 @@ host answers for them with the floating IP's MAC address.
 
 from __future__ import annotations
 
-import heapq
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_interface, ip_network
+from itertools import groupby
+from operator import itemgetter
 
 from ovenbird.model.reports.address_conflicts import AddressConflict
 from ovenbird.plan.gateway_host.announcing import RECENT_S, Announcement, Owner
+from ovenbird.plan.gateway_host.budget import Bucket
 
 ROUND_S = 1.0
 PER_ROUND = 20
-"""The addresses probed per round, in addition to the suspects."""
+"""The most addresses that are probed per round, in addition to the suspects."""
 PERIOD_S = 5.0
 RECHECK_S = 2.0
 """The probe interval for a suspect."""
@@ -67,6 +69,9 @@ class AddressWatch:
         self._owners: Mapping[Announcement, Owner] = {}
         self._due_s: dict[Announcement, float] = {}
         self._suspects: dict[tuple[Announcement, str], _Suspect] = {}
+        self._buckets: dict[str, Bucket] = {}
+        self._half_done: dict[str, Probe] = {}
+        """Physical network -> the first of an address' two probes, if the second had to wait."""
         self._controls: set[Probe] = set()
         self._control_answers: dict[tuple[Probe, str], float] = {}
         """(control probe, responder's MAC address) -> time of the reply."""
@@ -99,8 +104,8 @@ class AddressWatch:
         self._suspects = {key: each for key, each in self._suspects.items() if not self._is_proxy(*key)}
         return duplicated
 
-    def due(self, now_s: float) -> list[Probe]:
-        """Return the probes to send now, and record them as sent."""
+    def due(self, now_s: float, frames_per_s: Mapping[str, float] | None = None) -> list[Probe]:
+        """Return the probes to send now, within each physical network's budget, and record them as sent."""
         soon_s = now_s + ROUND_S / 2  # rounds are never exactly on time
         again = {key: each for key, each in self._suspects.items() if each.due_s <= soon_s}
         for key, suspect in again.items():
@@ -109,11 +114,30 @@ class AddressWatch:
                 del self._suspects[key]
         suspected = {one for one, _ in self._suspects}
         waiting = (one for one, due_s in self._due_s.items() if due_s <= soon_s and one not in suspected)
-        chosen = [*heapq.nsmallest(PER_ROUND, waiting, key=self._due_s.__getitem__), *(one for one, _ in again)]
-        self._due_s |= dict.fromkeys(chosen, now_s + PERIOD_S)
+        regular = self._within_budget(sorted(waiting, key=self._due_s.__getitem__), frames_per_s or {}, now_s)
+        self._due_s |= {one: now_s + PERIOD_S for one, _ in again}
         controls = {probe for one, mac in again if mac != one.mac for probe in self._controls_of(one)}
         self._controls = {probe for one, mac in self._suspects if mac != one.mac for probe in self._controls_of(one)}
-        return list(dict.fromkeys((*self._probes(chosen), *controls)))
+        return list(
+            dict.fromkeys((*regular, *(probe for _, probe in self._probes(one for one, _ in again)), *controls))
+        )
+
+    def _within_budget(self, waiting: list[Announcement], rates: Mapping[str, float], now_s: float) -> list[Probe]:
+        found = []
+        for physnet in sorted({one.physnet for one in waiting}):
+            rate, bucket = rates.get(physnet, 2 * PER_ROUND), self._buckets.setdefault(physnet, Bucket())
+            bucket.fill(rate, rate * ROUND_S, now_s)
+            chosen = [one for one in waiting if one.physnet == physnet][:PER_ROUND]
+            for one, pairs in groupby(self._probes(chosen), key=itemgetter(0)):
+                probes = [probe for _, probe in pairs]
+                left = [probe for probe in probes if probe != self._half_done.get(physnet)]
+                found += (sent := [probe for probe in left if bucket.take()])
+                if sent != left:
+                    self._half_done |= {physnet: sent[0]} if sent else {}
+                    break
+                self._half_done.pop(physnet, None)
+                self._due_s[one] = now_s + PERIOD_S
+        return found
 
     @property
     def conflicts(self) -> tuple[AddressConflict, ...]:
@@ -132,7 +156,7 @@ class AddressWatch:
             if self._suspects[one, mac].answered >= CONFIRMATIONS
         )
 
-    def _probes(self, chosen: Iterable[Announcement]) -> Iterator[Probe]:
+    def _probes(self, chosen: Iterable[Announcement]) -> Iterator[tuple[Announcement, Probe]]:
         """Yield the probes for these addresses.
 
         Without NAT, OVN answers for a router's own address only to senders in its subnet. A router that has no other
@@ -140,11 +164,11 @@ class AddressWatch:
         """
         addresses = Counter((one.localnet, one.mac) for one in self._due_s if "." in one.address)
         for one in chosen:
-            yield Probe(one.physnet, one.vlan, one.address)
+            yield one, Probe(one.physnet, one.vlan, one.address)
             if "." in one.address and addresses[one.localnet, one.mac] == 1 and not self._owners[one].is_distributed:
                 subnet = self._subnet(one)
                 if subnet.num_addresses > 2:
-                    yield Probe(one.physnet, one.vlan, one.address, str(subnet.network_address))
+                    yield one, Probe(one.physnet, one.vlan, one.address, str(subnet.network_address))
 
     def _is_suspicious(self, one: Announcement, probe: Probe, mac: str) -> bool:
         if mac == one.mac:

@@ -11,10 +11,12 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from ipaddress import ip_address
 from zlib import crc32
+
+from ovenbird.plan.gateway_host.budget import Bucket, shares
 
 OFFSETS_S = (0.0, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 4.0)
 """The send times after an address is acquired."""
@@ -29,7 +31,7 @@ A gateway that becomes isolated loses its peers one at a time, briefly takes ove
 them, and then stops. Upstream traffic would be blackholed.
 """
 RECENT_S = 5.0
-"""Longer than a gateway may keep forwarding for an address that it lost (`ovenbird.host.gateways.planned_move`)."""
+"""Longer than a gateway may keep forwarding for an address that it lost (`plan.gateway_host.planned_move`)."""
 _MAC = re.compile(r"([0-9a-f]{2}:){5}[0-9a-f]{2}$", re.IGNORECASE)
 _RESIDENT = re.compile(r'is_chassis_resident\("(.+)"\)')
 
@@ -231,3 +233,48 @@ def _next_offset_s(one: Announcement, elapsed_s: float, offsets_s: tuple[float, 
     # Spread addresses that were acquired together over the interval in one-second batches.
     first_s = OFFSETS_S[-1] + 1 + crc32(f"{one.mac} {one.address}".encode()) % int(REFRESH_S)
     return first_s + max(0, math.floor((later_s - first_s) / REFRESH_S) + 1) * REFRESH_S
+
+
+TAKEOVER_S = 30.0
+"""How long after acquiring an address a gateway may use the extra share of its budget."""
+
+
+class Pacer:
+    """Keeps the announcements on one uplink within its budget.
+
+    A router keeps its MAC address when it moves, so only the switches must learn anything, and any frame tells them. A
+    MAC address that is due is therefore announced at once, by RARP if the budget is spent. IP addresses wait in turn.
+    """
+
+    def __init__(self, frames_per_s: int) -> None:
+        self._shares = shares(frames_per_s, 0)
+        self._bucket = Bucket()
+        self._waiting: dict[Announcement, None] = {}
+        self._taken_s = -math.inf
+        self.next_s = math.inf
+        """When the next waiting address can be sent."""
+
+    def note_takeover(self, now_s: float) -> None:
+        """Allow the extra share from now on."""
+        if now_s - self._taken_s >= 1:
+            self._bucket = Bucket()
+        self._taken_s = now_s
+
+    def charge(self) -> None:
+        """Count an additional frame."""
+        self._bucket.tokens -= 1
+
+    def take(self, due: Sequence[Announcement], served: Collection[Announcement], now_s: float) -> list[Announcement]:
+        """Return what to send now."""
+        is_recent = now_s - self._taken_s < TAKEOVER_S
+        rate = self._shares.extra if is_recent else self._shares.announcements
+        self._bucket.fill(rate, rate / 2, now_s)
+        self._waiting = dict.fromkeys(one for one in (*self._waiting, *due) if one in served and one.address)
+        found: list[Announcement] = []
+        while self._waiting and self._bucket.take():
+            found.append(next(iter(self._waiting)))
+            del self._waiting[found[-1]]
+        self.next_s = now_s + (1 - self._bucket.tokens) / rate if self._waiting else math.inf
+        covered = {(one.localnet, one.mac) for one in found}
+        macs = {(one.localnet, one.mac): one for one in due}
+        return [*(replace(one, address="") for key, one in macs.items() if key not in covered), *found]

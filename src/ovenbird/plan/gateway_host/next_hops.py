@@ -23,6 +23,9 @@ REPORT_FOR_S = 120.0
 """How long a confirmed or released MAC address stays in the report. The controller has read it by then."""
 LOST_S = 3600.0
 """A peer failure that is older than this is unrelated to a claim. A takeover may have had to wait for a controller."""
+MAX_TIMED = 4
+"""Of the MAC addresses that arrive together, this many are confirmed at once. The others wait for the budget."""
+PACED_REQUESTS = 3
 RELEASE_LEAD_S = 1.0
 """The agent may see the flows of an address disappear this long before it sees the BFD change that caused it."""
 
@@ -67,6 +70,9 @@ class Claim:
     reopened_s: float | None = None
     """When a new confirmation became necessary, because the previous gateway released the address only then."""
     state: ClaimState = ClaimState.WAITING
+    is_timed: bool = True
+    """Whether its requests go out at once. Otherwise the time of the reply says nothing, and only silence counts."""
+    requests: int = 0
 
     @property
     def is_open(self) -> bool:
@@ -80,6 +86,8 @@ class Claim:
 
     def report(self) -> ClaimReport:
         """Return the claim for the host report."""
+        if not (self.is_timed or self.state is ClaimState.SILENT):
+            return ClaimReport(taken_ms=self.taken_ms, state=ClaimState.UNKNOWN, lost=self.lost, gap_ms=self.gap_ms)
         # The kernel timestamps packets with the wall clock, which may have been adjusted in the meantime.
         answered_ms = None if self.answered_s is None else max(0, round(1000 * (self.answered_s - self.taken_s)))
         return ClaimReport(
@@ -113,11 +121,18 @@ class Claims:
             del self._claims[mac]
             self._released[mac] = (now_s, now_ms)
         before = {peer: round(1000 * (now_s - at_s)) for peer, at_s in lost.items() if now_s - at_s < LOST_S}
-        for mac in new:
+        timed = sum(one.is_timed and now_s - one.taken_s < 1 for one in self._claims.values()) if new else 0
+        for count, mac in enumerate(sorted(new), timed):
             released_s, _ = self._released.pop(mac, (-math.inf, 0))
             is_resumed = any(released_s >= at_s - RELEASE_LEAD_S for at_s in lost.values())
             self._claims[mac] = Claim(now_s, now_ms, before, round(1000 * (now_s - released_s)) if is_resumed else None)
+            self._claims[mac].is_timed = count < MAX_TIMED
         return bool(gone or new)
+
+    def is_urgent(self, mac: str, now_s: float) -> bool:
+        """Return whether a MAC address' request goes out regardless of the budget."""
+        claim = self._claims.get(mac)
+        return claim is not None and claim.is_timed and now_s - claim.open_since_s < REPLY_TIMEOUT_S
 
     @property
     def unconfirmed(self) -> frozenset[str]:
@@ -155,6 +170,7 @@ class Claims:
         """Record that a request was sent."""
         claim = self._claims[one.mac]
         claim.upstream, claim.address, claim.requested_s = upstream, one.address, now_s
+        claim.requests += 1
 
     def handle_reply(self, mac: str, next_hop: str, vlan: int, now_s: float) -> bool:
         """Process a reply to one of our MAC addresses, and return whether it was the expected one."""
@@ -166,7 +182,7 @@ class Claims:
         if claim.requested_s < claim.open_since_s:
             return False  # the reply to an earlier request
         claim.answered_s = now_s if claim.answered_s is None else claim.answered_s
-        claim.reopened_s, claim.state = None, ClaimState.ANSWERED
+        claim.reopened_s, claim.state, claim.requests = None, ClaimState.ANSWERED, 0
         self._proven.add(next_hop)
         return True
 
@@ -175,7 +191,8 @@ class Claims:
         changed = False
         alive = {each.address for each in upstreams if each.mac}
         for claim in self._claims.values():
-            if claim.is_open and now_s - claim.open_since_s >= REPLY_TIMEOUT_S:
+            was_asked = claim.is_timed or claim.requests > PACED_REQUESTS
+            if claim.is_open and was_asked and now_s - claim.open_since_s >= REPLY_TIMEOUT_S:
                 next_hop = claim.upstream.address if claim.upstream is not None else ""
                 found = ClaimState.SILENT if next_hop in alive & self._proven else ClaimState.UNKNOWN
                 changed |= claim.state is not found

@@ -46,7 +46,7 @@ class Round:
     """The observations of one probe interval."""
 
     peer: str
-    sessions: Mapping[str, bool | None]
+    sessions: Mapping[str, bool | None] = field(default_factory=dict)
     """The state of each BFD session, by chassis."""
     answered: Mapping[str, bool]
     """Physical network that has routers -> whether the peer answered there."""

@@ -40,7 +40,7 @@ def router_state(
     """Return a port's state. Only the gateways that its owner has listed are eligible; one that returns comes last."""
     listed = port.gateways.owner_order
     candidates = (*(host for host in order if host in listed), *(host for host in listed if host not in order))
-    allowed = allowed_members(candidates, order, active, partitions)
+    allowed = allowed_members(candidates, order, active, partitions, unhealthy)
     return RouterState(
         name=port.name,
         order=allowed,

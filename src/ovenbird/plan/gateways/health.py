@@ -14,7 +14,7 @@ import math
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from ovenbird.model.cluster import GatewayTimes
+from ovenbird.model.cluster import GatewaySettings
 from ovenbird.model.reports.facts import CheckResult, GatewayHealthReport, State
 from ovenbird.plan.gateways.hysteresis import HoldDown
 
@@ -22,12 +22,14 @@ OVN_CONTROLLER = "ovn-controller"
 OVS_VSWITCHD = "ovs-vswitchd"
 UPLINK = "uplink"
 BRIDGE = "bridge"
+FLOWS = "flows"
+TUNNELS = "tunnels"
 NEXT_HOP = "next hop of "
 BY_IPV6 = " by IPv6"
 """The suffix after a network's name for its IPv6 next hop."""
 ROUTE = "route via "
 
-_CUT_OFF = frozenset({UPLINK, BRIDGE, OVS_VSWITCHD})
+_CUT_OFF = frozenset({UPLINK, BRIDGE, FLOWS, OVS_VSWITCHD})
 """If one of these checks fails, no traffic passes."""
 _ALWAYS = _CUT_OFF | {OVN_CONTROLLER}
 
@@ -96,7 +98,7 @@ class HealthPolicy:
 
     It is also longer than `probing.SLOW_INTERVAL_S`, by which gateways differ in noticing that a next hop is back.
     """
-    hold_down: HoldDown = field(default_factory=lambda: HoldDown.of(GatewayTimes()))
+    hold_down: HoldDown = field(default_factory=lambda: HoldDown.of(GatewaySettings()))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -204,12 +206,32 @@ def failed_checks(gateway: Measurements, need: Requirements) -> tuple[str, ...]:
     )
 
 
+def severity(gateway: Measurements, need: Requirements) -> Score:
+    """Return how badly a gateway fails these requirements now."""
+    return _score(need, _failing(_relevant_findings(gateway, need)))
+
+
 def is_impaired(report: GatewayHealthReport) -> bool:
     """Return whether a gateway has any evidence that it does not forward."""
     findings = (
         each for found in report.by_physnet().values() for what, each in found.items() if what != OVN_CONTROLLER
     )
     return any(each.state is State.BAD or each.unanswered_probes is not None for each in findings)
+
+
+def is_connected(findings: Mapping[str, CheckResult]) -> bool | None:
+    """Return whether a physical network has a carrier, and not only dead next hops; None if that is in doubt."""
+    link = findings.get(UPLINK, CheckResult()).state
+    hops = [each for what, each in findings.items() if what.startswith((NEXT_HOP, ROUTE))]
+    known = [each for each in hops if each.state is not State.UNKNOWN]
+    if link is State.BAD or (known and all(each.state is State.BAD for each in known)):
+        return False
+    return (link is State.OK and (not known or any(_state(each) is State.OK for each in known))) or None
+
+
+def _state(finding: CheckResult) -> State:
+    """Return the state for a comparison. A gateway waits longer before it reports a failure that others share."""
+    return State.BAD if finding.missed_probes else finding.state
 
 
 def is_waiting(statuses: HealthStatuses, now_s: float, policy: HealthPolicy) -> bool:
@@ -283,7 +305,7 @@ def _shared_until_s(status: HealthStatus, reported: Findings, need: Requirements
     found = {}
     connected = [findings for findings in reported.values() if _CUT_OFF.isdisjoint(_failing(findings))]
     for what in status.failing_since_s.keys() & (need.next_hops | need.routes):
-        states = [findings[what].state for findings in connected if what in findings]
+        states = [_state(findings[what]) for findings in connected if what in findings]
         if State.OK not in states and states.count(State.BAD) > 1:
             found[what] = math.inf
         elif what in status.shared_until_s:
@@ -332,8 +354,12 @@ def _reason(need: Requirements, persistent: Sequence[str], other: Mapping[str, C
     bad = _failing(other)
     if OVN_CONTROLLER in bad or _score(need, bad) >= _score(need, persistent):
         return ""
-    better = [what for what in persistent if other.get(what, CheckResult()).state is State.OK]
+    better = [what for what in persistent if _state(other.get(what, _absent(what))) is State.OK]
     return min(better, key=lambda what: _order(need, what), default="")
+
+
+def _absent(what: str) -> CheckResult:
+    return CheckResult(State.OK if what == FLOWS else State.UNKNOWN)  # earlier versions do not report it here
 
 
 def _has_persisted(

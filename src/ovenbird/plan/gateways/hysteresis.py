@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from ovenbird.model.cluster import GatewayTimes
+from ovenbird.model.cluster import GatewaySettings
 from ovenbird.model.reports.facts import State
 
 
@@ -19,7 +19,7 @@ class HoldDown:
     """A relapse within this time doubles the hold-down."""
 
     @classmethod
-    def of(cls, times: GatewayTimes) -> HoldDown:
+    def of(cls, times: GatewaySettings) -> HoldDown:
         """Return the hold-down configured for a cluster's gateways."""
         return cls(first_s=times.hold_down_s, longest_s=times.longest_hold_down_s)
 

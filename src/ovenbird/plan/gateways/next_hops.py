@@ -30,6 +30,7 @@ class Hop:
     """0 if untagged."""
     is_upstream: bool
     """Whether it is the network's upstream router, as opposed to the next hop of a static route."""
+    mtu: int = 1500
 
 
 def hops_to_probe(networks: Mapping[str, Mapping[str, Any]], routers: Iterable[Mapping[str, Any]]) -> dict[str, Hop]:
@@ -48,7 +49,14 @@ def hops_to_probe(networks: Mapping[str, Mapping[str, Any]], routers: Iterable[M
         routes = (via for there, hops in ports if name in there for via in hops if _is_in(via, cidr, cidr6))
         for address in (*upstream, *routes):
             is_upstream = address in upstream
-            hop = Hop(network=name, cidr=cidr, address=address, vlan=vlan, is_upstream=is_upstream)
+            hop = Hop(
+                network=name,
+                cidr=cidr,
+                address=address,
+                vlan=vlan,
+                is_upstream=is_upstream,
+                mtu=int(spec.get("mtu") or 1500),
+            )
             found[hop_name(name, upstream, address)] = hop
     return found
 

@@ -103,12 +103,19 @@ def time_since_majority_s(standby_ages_s: Sequence[float | None]) -> float:
 
 
 def evaluate(
-    hosts: Sequence[Host], before: PartitionState, now_s: float, hold_down: HoldDown, *, majority_age_s: float = 0.0
+    hosts: Sequence[Host],
+    before: PartitionState,
+    now_s: float,
+    hold_down: HoldDown,
+    *,
+    majority_age_s: float = 0.0,
+    unstable: Collection[Pair] = (),
 ) -> PartitionState:
     """Return the updated state of all pairs. `now_s` is from any monotonic clock.
 
     A silent gateway counts as dead only if the databases have had the majority since contact was lost. Otherwise
     this side may be the one that is cut off, and its gateway would keep routers that the other side takes too.
+    An `unstable` pair loses so many packets that it counts as partitioned even while its session is up.
     """
     gateways = sorted((host for host in hosts if host.is_gateway), key=lambda host: host.name)
     seen = {host.name: before.seen_since_s.get(host.name, now_s) for host in gateways if _sees_others(host, partner="")}
@@ -119,12 +126,13 @@ def evaluate(
         pair = frozenset((one.name, other.name))
         if _has_lost_contact(one, other):
             cut[pair] = before.cut_since_s.get(pair, now_s)
-        why, lost = _suspected_fault(one, other, hosts)
+        why, lost = _suspected_fault(one, other, hosts, is_unstable=pair in unstable)
         is_alone = bool(lost) and (_outlives(one, other) or _outlives(other, one))
         if lost and not is_alone and now_s - cut[pair] < majority_age_s:
             why = None
         known = before.partitions.get(pair)
         now = _update_partition(known, one, other, hosts, now_s) if known is not None else None
+        now = replace(now, recovered_since_s=None) if now and pair in unstable else now
         if now is not None and _has_recovered(now, hold_down, now_s):
             now = None
         if why is not None and (now is None or (lost and now.lost != lost)):
@@ -144,12 +152,17 @@ def evaluate(
 
 
 def allowed_members(
-    candidates: Sequence[str], members: Collection[str], active: str | None, partitions: Mapping[Pair, Partition]
+    candidates: Sequence[str],
+    members: Collection[str],
+    active: str | None,
+    partitions: Mapping[Pair, Partition],
+    unhealthy: Collection[str] = (),
 ) -> tuple[str, ...]:
     """Return the candidates that may be in a router's group, in order. At least one is always kept.
 
     A dead gateway is removed if OVN did not replace it or the router has no active gateway (`active` is None). It is
-    also not added to a group that it is not already in (`members`).
+    also not added to a group that it is not already in (`members`). Of two partitioned gateways, the first stays
+    unless only the other is healthy.
     """
     lost = {
         one.lost
@@ -161,10 +174,10 @@ def allowed_members(
     alive = [name for name in candidates if name not in lost] or list(candidates)
     cut = {pair for pair, one in partitions.items() if not one.lost}
     chosen: list[str] = []
-    for name in alive:
+    for name in sorted(alive, key=lambda name: name in unhealthy):
         if all(frozenset((name, other)) not in cut for other in chosen):
             chosen.append(name)
-    return tuple(chosen)
+    return tuple(name for name in alive if name in chosen)
 
 
 def format_partitions(partitions: Mapping[Pair, Partition]) -> frozenset[str]:
@@ -217,17 +230,15 @@ def _has_lost_contact(one: Host, other: Host) -> bool:
     return False in ends and not (ends == (False, False) and both_report)
 
 
-def _suspected_fault(one: Host, other: Host, hosts: Sequence[Host]) -> tuple[PairFault | None, str]:
+def _suspected_fault(
+    one: Host, other: Host, hosts: Sequence[Host], *, is_unstable: bool
+) -> tuple[PairFault | None, str]:
     """Return the suspected fault of a pair, and the dead gateway if there is one."""
     for alive, dead in ((one, other), (other, one)):
         if _outlives(alive, dead) or (_misses(alive, dead) and _is_dead(dead, alive, hosts)):
             return PairFault.UNPAIRED, dead.name
-    if (
-        one.has_heartbeat
-        and other.has_heartbeat
-        and one.bfd.get(other.name) is False
-        and other.bfd.get(one.name) is False
-    ):
+    is_down = one.bfd.get(other.name) is False and other.bfd.get(one.name) is False
+    if one.has_heartbeat and other.has_heartbeat and (is_down or is_unstable):
         sees = _sees_others(one, other.name), _sees_others(other, one.name)
         nobody = _has_others(one, other.name), _has_others(other, one.name)
         # A gateway that sees none of its other peers, or that none of them sees, is isolated or dead, and OVN handles

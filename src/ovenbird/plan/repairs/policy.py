@@ -102,6 +102,9 @@ OTHER_SCHEMA = Rule(
 )
 OTHER_REMOTES = _required(Action.RESTART, "ovn-northd, or the SB relay", "has the addresses of former central hosts")
 OTHER_CLUSTER = _required(Action.KILL, "The SB relay", "has the content of an SB that was replaced")
+RELAY_BACKS_OFF = Rule(action=Action.RESTART, daemon="The SB relay", symptom="waits to reconnect after an outage of SB")
+FLOWS_LOST = Rule(action=Action.KILL, daemon=_CONTROLLER, symptom="has lost its flows in br-int", after_s=3)
+"""It does not notice that, and a recompute installs only differences. By then, a gateway's routers have moved."""
 STALE_FLOWS = Rule(
     action=Action.RECOMPUTE,
     daemon=_CONTROLLER,
@@ -121,7 +124,7 @@ MISSED_CHANGES = _required(Action.RECOMPUTE, _CONTROLLER, "was paused, or must s
 RULES = (
     *(EXITED, HUNG_AND_BLOCKING, HUNG_SWITCH, HUNG),
     *(PARTITIONED, OUTVOTED, JOIN_STUCK, LEAVING_LEADER, CANNOT_WRITE, MUST_NOT_VOTE, REWOUND, REJOINS),
-    *(OTHER_SCHEMA, OTHER_REMOTES, OTHER_CLUSTER, STALE_FLOWS, UNCLAIMED, MISSED_CHANGES),
+    *(OTHER_SCHEMA, OTHER_REMOTES, OTHER_CLUSTER, RELAY_BACKS_OFF, FLOWS_LOST, STALE_FLOWS, UNCLAIMED, MISSED_CHANGES),
 )
 
 

@@ -16,7 +16,7 @@ from ovenbird.model.replies import Outage
 from ovenbird.model.reports.facts import ClaimReport, ClaimState
 from ovenbird.plan.gateway_host.next_hops import REPORT_FOR_S
 from ovenbird.plan.gateways.failback import Cause
-from ovenbird.plan.gateways.health import BRIDGE, NEXT_HOP, OVN_CONTROLLER, OVS_VSWITCHD, UPLINK
+from ovenbird.plan.gateways.health import BRIDGE, FLOWS, NEXT_HOP, OVN_CONTROLLER, OVS_VSWITCHD, TUNNELS, UPLINK
 
 PREEMPTED = "preempted"
 PARTITION = "partition"
@@ -30,7 +30,7 @@ Only packets that need an upcall are affected.
 """
 NEAR_MS = 15_000
 """A claim further than this from the change seen in SB belongs to another change. The margin allows for clock skew."""
-DETECTION_MS = {UPLINK: 200, BRIDGE: 200, NEXT_HOP: 550, OVS_VSWITCHD: 650}
+DETECTION_MS = {UPLINK: 200, BRIDGE: 200, NEXT_HOP: 550, OVS_VSWITCHD: 650, FLOWS: 600, TUNNELS: 650}
 """Time for an agent to detect a failure (its retries) and report it (about 50 ms). Other checks cause no outage."""
 
 
@@ -119,7 +119,7 @@ def estimate(seen: FailoverEvidence) -> Estimate:
     reply = (
         f"the upstream router replied {answered_ms} ms after the claim"
         if answered_ms is not None
-        else "there was no upstream router to probe"
+        else "no upstream router was probed"
     )
     kept_forwarding = seen.kernel_kept_forwarding and seen.cause in BY_BFD | {Cause.UNFIT.value}
     if kept_forwarding:

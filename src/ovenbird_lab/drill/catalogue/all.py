@@ -13,7 +13,7 @@ from functools import partial
 
 from ovenbird.model.errors import UserError
 from ovenbird_lab.drill.catalogue.control import CONTROL, CONTROL_PLANE
-from ovenbird_lab.drill.catalogue.gateways import GATEWAYS
+from ovenbird_lab.drill.catalogue.gateways import FORWARDING, GATEWAYS
 from ovenbird_lab.drill.catalogue.many_routers import MANY
 from ovenbird_lab.drill.catalogue.members import MEMBERS
 from ovenbird_lab.drill.catalogue.script import HA, PEER_LOST, Drill, Needs, Return, once
@@ -72,6 +72,7 @@ DRILLS: tuple[Drill, ...] = (
         is_safe_live=True,
     ),
     *GATEWAYS,
+    *FORWARDING,
     *MANY,
     *CONTROL,
     *MEMBERS,

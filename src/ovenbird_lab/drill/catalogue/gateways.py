@@ -81,6 +81,17 @@ _unhealthy = partial(
     return_timeout_s=90.0,
     detector=Detector.NONE,
 )
+LOSSY_S = 30.0
+"""Time until a router has left a lossy gateway for good. Until then, TCP backs off with each lost retransmission."""
+_lossy = partial(
+    _unhealthy,
+    expect=Expect(
+        streams={**UNHEALTHY, "snat-tcp": 1000 * LOSSY_S, "from-outside-tcp": 1000 * LOSSY_S},
+        moves=True,
+        settles_s=LOSSY_S,
+        return_outage_ms=2500.0,
+    ),
+)
 _hung = partial(Drill, expect=Expect(), needs=PAIR, announced=PEER_LOST)
 _gateway_router = partial(
     Drill,
@@ -236,3 +247,50 @@ GATEWAYS: tuple[Drill, ...] = (
         has_sessions=True,
     ),
 )
+
+FORWARDING: tuple[Drill, ...] = (
+    _unhealthy(
+        name="gateway-cut-from-hosts",
+        what="the active gateway cannot send to the hosts with the workloads for 10 s; the standby can",
+        steps=once("partition", "gateway-active", hold_s=10, plane="data", direction="out", peers_target="computes"),
+    ),
+    _unhealthy(
+        name="gateway-no-flows",
+        what="the active gateway loses all flows of br-int",
+        steps=once("flows-lost", "gateway-active", hold_s=10),
+    ),
+    _lossy(
+        name="gateway-lossy-uplink",
+        what="the active gateway's uplink loses 20 % of the frames that it sends, for 40 s",
+        steps=once("uplink-loss", "gateway-active", hold_s=40, percent=20),
+    ),
+    _lossy(
+        name="gateway-lossy-underlay",
+        what="the active gateway's underlay link loses 10 % of its packets in each direction, for 40 s",
+        steps=once("loss", "gateway-active", hold_s=40, percent=10),
+    ),
+    Drill(
+        name="upstream-polices-arp",
+        what="the upstream router takes only five ARP requests a second for 45 s; nothing must move",
+        steps=once("arp-policer", "outside", hold_s=45),
+        expect=Expect(settles_s=0.0),
+        needs=PAIR,
+        writes_per_s=LOW_WRITE_RATE,
+    ),
+    _unhealthy(
+        name="central-off-uplink-cut",
+        what="all central hosts are off; 12 s later the active gateway's uplink is down for 10 s",
+        steps=(
+            Inject("power-off", "centrals"),
+            Hold(12.0),
+            Inject("link-down", "gateway-active", {"interface": "eth1"}),
+            Hold(10.0),
+            Heal(kind="link-down"),
+            Hold(3.0),
+            Heal(),
+        ),
+        return_timeout_s=120.0,
+        has_baseline=False,
+    ),
+)
+"""Faults that only measurements of the forwarding reveal, or that no controller sees."""

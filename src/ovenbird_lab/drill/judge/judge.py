@@ -14,10 +14,11 @@ from typing import Any
 from ovenbird_lab.drill.judge.expect import Expect, stream_limit_ms
 from ovenbird_lab.drill.judge.invariants import Violation, check
 from ovenbird_lab.drill.judge.validity import PACKETS, invalid_reasons, noise_ms, packet_streams, unobserved_nb_outage
-from ovenbird_lab.drill.record.outage import NS_PER_MS, SESSIONS, Record, largest, loss
-from ovenbird_lab.drill.record.record import RunRecord
+from ovenbird_lab.drill.record.outage import DATAGRAMS, NS_PER_MS, SESSIONS, Record, largest, loss
+from ovenbird_lab.drill.record.record import GATEWAY_CLAIMED, RunRecord
 from ovenbird_lab.drill.record.streams import fault_over_ns, flow_impact, outage_gap, return_gap, write_gap
 
+SETTLED_LOSS_RATIO = 0.01
 MEASUREMENTS = (
     "outage_ms",
     "path_outage_ms",
@@ -136,6 +137,7 @@ def judge(record: RunRecord, expect: Expect) -> Verdict:
             impact.failures(expect.unaffected_ms) if impact is not None and expect.unaffected_ms is not None else ()
         )
         over = (*flow_failures, *_over_limits(record, expect, measurements), *_broken_sessions(record, expect))
+        over += _unsettled(record, expect)
     failed = [*over, *(f"{one.invariant}: {one.what}" for one in violations)]
     outcome = Outcome.FAIL if failed else Outcome.PASS
     return Verdict(
@@ -183,6 +185,18 @@ def _all_measurements(record: RunRecord, counted: Sequence[Record]) -> Measureme
         lost_ms=worst(datagrams, "lost_ms"),
         lost_return_ms=worst(datagrams, "lost_return_ms") if recovered else None,
     )
+
+
+def _unsettled(record: RunRecord, expect: Expect) -> tuple[str, ...]:
+    """Return a failure reason for moves and for partial loss after the time that the drill allows."""
+    if expect.settles_s is None:
+        return ()
+    start_ns, end_ns = record.fault_ns + round(1e9 * expect.settles_s), fault_over_ns(record)
+    claims = [one for one in record.timeline if one.kind == GATEWAY_CLAIMED and start_ns < one.at_ns < end_ns]
+    lost = {one.name: 1 - one.delivered_ratio(start_ns, end_ns) for one in record.streams if one.kind in DATAGRAMS}
+    found = [f"{name} lost {ratio:.0%} of its packets" for name, ratio in lost.items() if ratio > SETTLED_LOSS_RATIO]
+    found += ["the router changed its gateway"] if claims else []
+    return tuple(f"{text} later than {expect.settles_s:g} s after the fault" for text in found)
 
 
 def _broken_sessions(record: RunRecord, expect: Expect) -> list[str]:

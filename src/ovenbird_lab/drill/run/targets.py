@@ -2,7 +2,8 @@
 
 These targets resolve to one node: `nb-leader`, `sb-leader`, `ovenbird-leader`, `northd-active`, `controller-leader`,
 `gateway-active`, `gateway-standby`, `carrier-of:PORT` (the active gateway of that gateway port), `one-central`
-(preferably one without a leader role), `central-left` (one without a fault) and `one-compute` (the last one).
+(preferably one without a leader role), `central-left` (one without a fault), `one-compute` (the last one) and
+`outside` (the upstream host).
 
 These resolve to several: `centrals`, `minority-centrals`, `majority-centrals`, `two-others` (not central), `gateways`,
 `computes` and `everything`.
@@ -19,6 +20,7 @@ from typing import Any
 
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.errors import Refused
+from ovenbird_lab.lab.topology import OUTSIDE
 
 IT = "it"
 ACTIVE_GATEWAY_OF = "carrier-of:"
@@ -36,6 +38,7 @@ SINGLE = (
     "one-central",
     CENTRAL_LEFT,
     "one-compute",
+    OUTSIDE,
 )
 SEVERAL = ("centrals", "minority-centrals", "majority-centrals", "two-others", "gateways", "computes", "everything")
 
@@ -73,8 +76,8 @@ def resolve(
 
 def _single(target: str, hosts: Sequence[Host], status: Mapping[str, Any], active_gateway: str, it: str) -> str:
     leaders = _leaders(status)
-    if target == IT:
-        return it
+    if target in (IT, OUTSIDE):
+        return it if target == IT else OUTSIDE
     if target == "gateway-active":
         return active_gateway
     if target.startswith(ACTIVE_GATEWAY_OF):

@@ -10,14 +10,14 @@ from typing import Any
 
 from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.lab.faults.clock import ClockJump
-from ovenbird_lab.lab.faults.daemons import CrashLoop, Exit, Kill, Stop
+from ovenbird_lab.lab.faults.daemons import CrashLoop, Exit, FlowsLost, Kill, Stop
 from ovenbird_lab.lab.faults.database_file import DatabaseDamage
 from ovenbird_lab.lab.faults.databases import Backup, MoveLeader, Recover, Restore
 from ovenbird_lab.lab.faults.failpoint import RaftFailpoint
 from ovenbird_lab.lab.faults.fault import Fault, NoEffect, inject
 from ovenbird_lab.lab.faults.gateways import Drain, Rebalance
 from ovenbird_lab.lab.faults.hosts import CentralRole, DiskReplaced, NewAddress
-from ovenbird_lab.lab.faults.network import Delay, Loss, NextHopCut, Partition, Rate
+from ovenbird_lab.lab.faults.network import ArpPolicer, Delay, Loss, NextHopCut, Partition, Rate, UplinkLoss
 from ovenbird_lab.lab.faults.resources import CpuLoad, DiskFull
 from ovenbird_lab.lab.faults.slowness import CpuQuota, DiskStall
 from ovenbird_lab.lab.faults.still import StandStill
@@ -26,6 +26,7 @@ from ovenbird_lab.lab.lab import Lab
 
 __all__ = [
     "KINDS",
+    "ArpPolicer",
     "Backup",
     "CentralRole",
     "ClockJump",
@@ -40,6 +41,7 @@ __all__ = [
     "Drain",
     "Exit",
     "Fault",
+    "FlowsLost",
     "Kill",
     "LinkDown",
     "LinkFlap",
@@ -57,6 +59,7 @@ __all__ = [
     "Restore",
     "StandStill",
     "Stop",
+    "UplinkLoss",
     "active",
     "heal",
     "inject",
@@ -75,6 +78,9 @@ _CLASSES: Sequence[type[Fault]] = (
     Loss,
     Rate,
     NextHopCut,
+    UplinkLoss,
+    ArpPolicer,
+    FlowsLost,
     Delay,
     DiskFull,
     DiskReplaced,

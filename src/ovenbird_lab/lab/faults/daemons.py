@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from ovenbird.model.errors import OvenbirdError, UserError
-from ovenbird_lab.lab.faults.fault import Fault
+from ovenbird_lab.lab.faults.fault import Act, Fault
 from ovenbird_lab.lab.node import ALIASES, start_agent
 from ovenbird_lab.lab.process import Process
 
@@ -206,3 +206,29 @@ def control_socket(daemon: str, process: Process) -> str:
         raise OvenbirdError(f"{daemon} has no control socket", subject=daemon)
     by_pid = name in ("ovn-controller", "ovs-vswitchd", "ovsdb-server")
     return f"/run/{directory}/{name}.{process.inner_pid}.ctl" if by_pid else f"/run/{directory}/{name}.ctl"
+
+
+@dataclass(kw_only=True)
+class FlowsLost(Act):
+    """Delete all flows of br-int, which ovn-controller does not notice. The agent has them installed again."""
+
+    kind: ClassVar[str] = "flows-lost"
+    stored: ClassVar[tuple[str, ...]] = ("node",)
+    node: str
+
+    def describe(self) -> str:
+        """Return a one-line description of the fault."""
+        return f"deletion of all flows in br-int of {self.node}"
+
+    def available(self) -> str | None:
+        """Refuse if the node has no switch."""
+        node = self.lab.node(self.node)
+        return None if node.is_up and "ovn-controller" in node.pids() else "it runs no ovn-controller"
+
+    def act(self) -> None:
+        """Delete the flows."""
+        self.lab.node(self.node).run(["ovs-ofctl", "del-flows", "br-int"]).checked(subject=self.node)
+
+    def took_effect(self) -> bool:
+        """Return True: ovs-ofctl has waited for the switch, and the repair may be complete by now."""
+        return True

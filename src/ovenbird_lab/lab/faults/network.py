@@ -217,10 +217,15 @@ class NextHopCut(Fault):
         """Send a frame in each direction, and check in the rule counters that it was dropped."""
         for node in (self.lab.node(self.node), self.lab.outside):
             if node.is_up and (veth := self._cable(node)) is not None:
-                _broadcast(node, veth)
+                _broadcast(node, veth, self._payloads)
         counted = partition.dropped(self.lab.fabric.require_init())
-        ways = Cut(fault=self.number, nodes=self.nodes, peers=self.peers, outside=True).ways
-        return all(counted.get((self.number, way), 0) > 0 for way in ways)
+        (cut,) = partition.cuts([{"id": self.number, "kind": self.kind, **self.parameters()}])
+        return all(counted.get((self.number, way), 0) > 0 for way in cut.ways)
+
+    @property
+    def _payloads(self) -> list[bytes]:
+        """Frames, from their EtherType on, of which the fault should drop some. Nothing answers them."""
+        return [_EXPERIMENTAL.to_bytes(2)]
 
     def undo(self) -> None:
         """Load the rules of the remaining faults."""
@@ -233,12 +238,73 @@ class NextHopCut(Fault):
         return next((veth for veth in self.lab.veth_pairs(node) if veth.switch == OUTSIDE_SWITCH), None)
 
 
-def _broadcast(node: Node, veth: VethPair) -> None:
-    """Broadcast a frame with an unused EtherType on the external switch."""
+@dataclass(kw_only=True)
+class UplinkLoss(NextHopCut):
+    """Drop a percentage of the frames on a node's uplink at random."""
+
+    kind: ClassVar[str] = "uplink-loss"
+    stored: ClassVar[tuple[str, ...]] = (*NextHopCut.stored, "direction", "percent", "over_bytes")
+    direction: Direction = "out"
+    percent: float = 20.0
+    over_bytes: int = 0
+
+    def __post_init__(self) -> None:
+        self.nodes = (self.node,)
+
+    def describe(self) -> str:
+        """Return a one-line description of the fault."""
+        size = f" above {self.over_bytes} bytes" if self.over_bytes else ""
+        return f"loss of {self.percent:g}%{size} on the uplink of {self.node} ({self.direction})"
+
+    def available(self) -> str | None:
+        """Validate the parameters."""
+        if self.direction not in ("in", "out", "both") or not (
+            1 <= self.percent <= 100 and 0 <= self.over_bytes < 1480
+        ):
+            hint = "direction: in, out or both; percent: 1 to 100; over_bytes: 0 to 1479"
+            raise UserError(f"invalid {self.describe()}", subject=self.node, hint=hint)
+        return super().available()
+
+    @property
+    def _payloads(self) -> list[bytes]:
+        return [_EXPERIMENTAL.to_bytes(2) + bytes(self.over_bytes + 20)] * math.ceil(100 / self.percent)
+
+
+@dataclass(kw_only=True)
+class ArpPolicer(NextHopCut):
+    """Drop the ARP requests to a node above a rate, as a router's control plane policing does."""
+
+    kind: ClassVar[str] = "arp-policer"
+    stored: ClassVar[tuple[str, ...]] = (*NextHopCut.stored, "direction", "requests_per_s")
+    direction: Direction = "in"
+    requests_per_s: int = 5
+
+    def __post_init__(self) -> None:
+        self.nodes = (self.node,)
+
+    def describe(self) -> str:
+        """Return a one-line description of the fault."""
+        return f"limit of {self.requests_per_s} ARP requests per second for {self.node}"
+
+    def available(self) -> str | None:
+        """Validate the parameters."""
+        if self.direction not in ("in", "out") or self.requests_per_s not in range(1, 1001):
+            hint = "direction: in or out; requests_per_s: 1 to 1000"
+            raise UserError(f"invalid {self.describe()}", subject=self.node, hint=hint)
+        return super().available()
+
+    def took_effect(self) -> bool:
+        """Return whether the rule is loaded. Quiet hosts may never exceed it."""
+        return (self.number, self.direction) in partition.dropped(self.lab.fabric.require_init())
+
+
+def _broadcast(node: Node, veth: VethPair, payloads: list[bytes]) -> None:
+    """Broadcast frames on the external switch."""
     source = bytes.fromhex(veth.mac.replace(":", ""))
     with socket_of(node.require_init(), socket.SOCK_RAW, 0, family=socket.AF_PACKET) as endpoint:
         endpoint.bind((veth.interface, 0))
-        endpoint.send((b"\xff" * 6 + source + _EXPERIMENTAL.to_bytes(2, "big")).ljust(60, b"\0"))
+        for payload in payloads:
+            endpoint.send((b"\xff" * 6 + source + payload).ljust(60, b"\0"))
 
 
 _RETRY_S = 0.2

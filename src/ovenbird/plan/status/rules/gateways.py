@@ -6,20 +6,24 @@ Each finding makes the status DEGRADED.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from ovenbird.model.problems import first_few
-from ovenbird.model.reports.facts import State
+from ovenbird.model.reports.facts import NO_FACTS, HostFacts, State
+from ovenbird.model.reports.loss import NO_LOSS, UplinkLoss
 from ovenbird.plan.chassis.evidence import OPENFLOW_VERSION
 from ovenbird.plan.gateways.failback import Cause
 from ovenbird.plan.gateways.partition import PairFault, parse_partitions
+from ovenbird.plan.gateways.path_loss import MTU_PERCENT, has_loss, is_loss, tunnel_loss, uplink_loss
 from ovenbird.plan.status.observation import Report, Snapshot
 from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Reason, degraded, unknown
 
 
 def gateway_findings(snapshot: Snapshot) -> Iterator[Reason]:
     """Yield the gateways' faults."""
-    yield from _failed_checks(snapshot)
+    losses = list(_losses(gateway_reports(snapshot)))
+    yield from losses
+    yield from _failed_checks(snapshot, {one.subject for one in losses})
     yield from _autonomy(snapshot)
     yield from _separated_pairs(snapshot)
     yield from _unlearned_addresses(snapshot)
@@ -54,13 +58,68 @@ def is_gateway_healthy(snapshot: Snapshot, name: str) -> bool | None:
     return None if any(_unanswered(snapshot, report)) else True
 
 
-def _failed_checks(snapshot: Snapshot) -> Iterator[Reason]:
+def gateway_reports(snapshot: Snapshot) -> dict[str, HostFacts]:
+    """Return the gateways' current reports."""
+    return {name: one.facts for name, one in sorted(snapshot.reports.items()) if one.facts.fitness.physnets}
+
+
+def _losses(gateways: Mapping[str, HostFacts]) -> Iterator[Reason]:
+    for name, facts in gateways.items():
+        if facts.yielded:
+            hint = "It returns automatically once a controller has moved them"
+            yield degraded("gateway.yielded", name, f"gateway {name} keeps BFD down: {facts.yielded}", hint)
+        hint = f"On {name}, run `ip -s link`, and check the cables, and the errors and MTU of its switch ports"
+        own = [tunnel_loss(name, facts, _own_tunnels(name, gateways))]
+        for physnet in facts.fitness.loss.uplinks:
+            # Loss of probes that no other gateway contradicts may be the upstream router's policing.
+            found = {other: uplink_loss(other, physnet, gateways) for other in _measuring(physnet, gateways)}
+            if name in found and any(loss.most < found[name][0].least for loss, _ in found.values()):
+                own.append(found[name])
+        yield from (degraded("gateway.loss", name, f"gateway {name}: {why}", hint) for loss, why in own if loss.least)
+
+
+def _measuring(physnet: str, gateways: Mapping[str, HostFacts]) -> list[str]:
+    return [name for name, facts in gateways.items() if facts.fitness.loss.uplinks.get(physnet, UplinkLoss()).path]
+
+
+def _own_tunnels(name: str, gateways: Mapping[str, HostFacts]) -> set[str]:
+    """Return a gateway's peers, except gateways with more lossy tunnels, and those that `tunnel.mtu` covers."""
+    counts = {one: sum(bool(loss.least) for loss in its.fitness.loss.hosts.values()) for one, its in gateways.items()}
+    facts = gateways[name]
+    narrow = {host for host, loss in facts.fitness.loss.hosts.items() if loss.percent >= MTU_PERCENT}
+    return {host for host in facts.bfd_up if counts.get(host, 0) <= counts[name]} - narrow
+
+
+def loss_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
+    """Yield the losses on physical networks that cannot be attributed to a gateway."""
+    gateways = {name: one.facts for name, one in sorted(reports.items()) if one.facts.fitness.loss.uplinks}
+    for physnet in sorted({physnet for facts in gateways.values() for physnet in facts.fitness.loss.uplinks}):
+        uplinks = {name: one for name, facts in gateways.items() if (one := facts.fitness.loss.uplinks.get(physnet))}
+        if slowed := [name for name, one in uplinks.items() if one.slowdown > 1]:
+            yield (
+                f"the next hops on {physnet} police or lose ARP requests, so {first_few(slowed)} probe them less "
+                "often; see `ovenbird docs physical-network`"
+            )
+        lossy = [
+            (loss.percent, by, to) for to, one in uplinks.items() for by, loss in one.inbound.items() if loss.least
+        ]
+        if lossy and len({bool(uplink_loss(name, physnet, gateways)[0].least) for name in uplinks}) == 1:
+            percent, sender, receiver = max(lossy)
+            yield f"{physnet} loses {percent:.0f} % of the full-size frames from {sender} to {receiver}"
+
+
+def _failed_checks(snapshot: Snapshot, lossy: Collection[str]) -> Iterator[Reason]:
     for gateway in snapshot.fitness:
         place = f"{gateway.name} on physical network {gateway.physnet}"
         hint = "declared routers fail over to a healthier gateway, if there is one" if gateway.unfit else ""
         for what in gateway.bad:
             yield degraded("gateway.bad", gateway.name, f"gateway {place}: {what}", hint)
-        if gateway.unfit and not gateway.bad:
+        if not gateway.unfit or gateway.bad or gateway.name in lossy:
+            continue
+        facts = snapshot.reports[gateway.name].facts if gateway.name in snapshot.reports else NO_FACTS
+        if is_loss(gateway.unfit) and (False in facts.bfd_up.values() or has_loss(facts)):
+            yield degraded("gateway.loss", gateway.name, f"routers avoid gateway {gateway.name}: {gateway.unfit}")
+        else:
             message = f"gateway {place} has recovered and is in hold-down; the failure was: {gateway.unfit}"
             yield degraded(
                 "gateway.held_down", gateway.name, message, "it becomes eligible for routers again automatically"
@@ -97,7 +156,14 @@ def _separated_pairs(snapshot: Snapshot) -> Iterator[Reason]:
     for pair, known in sorted(parse_partitions(snapshot.apart).items(), key=lambda item: sorted(item[0])):
         first, second = sorted(pair)
         subject = f"{first}-{second}"
-        if known.why is PairFault.PARTITION:
+        ends = ((snapshot.reports.get(one), other) for one, other in ((first, second), (second, first)))
+        is_lossy = any(one and one.facts.fitness.loss.hosts.get(other, NO_LOSS).least for one, other in ends)
+        if known.why is PairFault.PARTITION and is_lossy:
+            message = (
+                f"the tunnel between {first} and {second} is too lossy for BFD: each router keeps only one of them"
+            )
+            hint = "they are paired again automatically"
+        elif known.why is PairFault.PARTITION:
             message = (
                 f"gateways {first} and {second} are partitioned from each other: each router keeps only one of them"
             )

@@ -17,6 +17,7 @@ import signal
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
+from ovenbird.host.chassis.forwarding import Forwarding
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.repairs import policy
 from ovenbird.process.daemons import daemon
@@ -35,8 +36,23 @@ RESUME_TIMEOUT_S = 2.0
 """How long to retry resuming an ovn-controller that does not respond."""
 
 _log = logging.getLogger(__name__)
-_pauses: set[int] = set()
-"""The pids of the watchdogs of this agent's pauses. Those of the startup gate and of a planned move can overlap."""
+
+
+async def apply_pauses(forwarding: Forwarding, controller: DaemonSpec) -> None:
+    """Pause ovn-controller whenever the forwarding decision says so, until cancelled. Nothing else may pause it."""
+    await _resume_if_paused(controller)
+    while True:
+        await forwarding.until(lambda decision: decision.pause)
+        await _hold(forwarding, controller, forwarding.decision.pause)
+
+
+async def _hold(forwarding: Forwarding, controller: DaemonSpec, reason: str) -> None:
+    try:
+        async with paused(controller) as is_paused:
+            forwarding.observe(paused_for=reason, is_paused=is_paused)
+            await forwarding.until(lambda decision: decision.pause != reason)
+    finally:
+        forwarding.observe(paused_for="", is_paused=False)
 
 
 @asynccontextmanager
@@ -46,12 +62,10 @@ async def paused(controller: DaemonSpec) -> AsyncIterator[bool]:
         yield False
         return
     watchdog = await _start_watchdog(controller)
-    _pauses.add(watchdog.pid)
     try:
         yield await _pause(controller)
     finally:
-        _pauses.discard(watchdog.pid)
-        if _pauses or await resume(controller):
+        if await resume(controller):
             with suppress(ProcessLookupError):
                 os.killpg(watchdog.pid, signal.SIGKILL)
         await watchdog.wait()
@@ -75,10 +89,10 @@ async def resume(controller: DaemonSpec) -> bool:
     return False
 
 
-async def resume_if_paused(controller: DaemonSpec) -> None:
+async def _resume_if_paused(controller: DaemonSpec) -> None:
     """Resume ovn-controller if an earlier agent left it paused."""
     with suppress(OvsdbError, OSError):
-        if (await daemon.appctl(controller, STATUS)).strip() == "paused" and not _pauses:
+        if (await daemon.appctl(controller, STATUS)).strip() == "paused":
             await resume(controller)
 
 

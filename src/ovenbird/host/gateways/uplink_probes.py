@@ -1,0 +1,130 @@
+"""Probes one physical network from a gateway's provider bridge: its next hops, and the other gateways.
+
+The gateways send each other bursts of full-size frames. Those show loss that no policer causes, and the loss of large
+inbound frames, which a next hop's small replies cannot show.
+"""
+
+from __future__ import annotations
+
+import struct
+import time
+from collections import Counter, defaultdict
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from dataclasses import replace
+
+from ovenbird.host.wire.arp_probe import BROADCAST, ArpSocket, Target, request
+from ovenbird.host.wire.next_hops import finding_of
+from ovenbird.host.wire.vlan_beacon import PeerSocket
+from ovenbird.model.reports.facts import CheckResult, State
+from ovenbird.model.reports.loss import UplinkLoss
+from ovenbird.plan.gateway_host.loss import BURST, LossWindow
+from ovenbird.plan.gateway_host.peers import ROUND_S, Message
+from ovenbird.plan.gateway_host.probing import DOUBT_MISSES, NextHop, Prober, Subject
+from ovenbird.plan.gateways.next_hops import Hop
+
+HEADER_BYTES, TAG_BYTES = 14, 4
+_BEACON = struct.Struct("!IHB")
+"""The sender's token and round. The last frame of a burst also has the number of the others."""
+
+
+class UplinkProbes:
+    """The probes on one provider bridge."""
+
+    def __init__(self, physnet: str, bridge: str, frames_per_s: int, token: int) -> None:
+        self.prober = Prober(frames_per_s)
+        self.hops: Mapping[str, Hop] = {}
+        self._physnet = physnet
+        self._bridge = bridge
+        self._token = token
+        self._targets: dict[str, Target] = {}
+        self._sockets: tuple[ArpSocket, PeerSocket] | None = None
+        self._inbound = defaultdict[str, LossWindow](LossWindow)
+        self._received = Counter[tuple[int, int]]()
+        self._round, self._round_s = 0, 0.0
+
+    @property
+    def own_mac(self) -> str:
+        """The address for the other gateways' frames."""
+        return self._sockets[1].own.hex() if self._sockets else ""
+
+    def set_hops(self, hops: Mapping[str, Hop], with_alternatives: Collection[str]) -> None:
+        """Set the next hops, by measurement name."""
+        self.hops, self._targets = hops, {name: Target(hop.address, hop.vlan) for name, hop in hops.items()}
+        self.prober.set_subjects(
+            {
+                name: Subject(target=self._targets[name], mtu=hop.mtu, has_alternative=hop.address in with_alternatives)
+                for name, hop in hops.items()
+            }
+        )
+
+    def macs(self) -> dict[str, str]:
+        """Return the MAC addresses of the next hops that respond."""
+        return {name: hop.mac for name, hop in self.prober.hops.items() if self.prober.state_of(hop) is State.OK}
+
+    def loss(self, now_s: float) -> UplinkLoss:
+        """Return the loss rates."""
+        inbound = {peer: loss for peer, window in self._inbound.items() if (loss := window.loss(now_s))}
+        self.prober.loses_frames = any(each.least for each in inbound.values())
+        return replace(self.prober.loss(now_s), inbound=inbound)
+
+    def close(self) -> None:
+        """Stop probing."""
+        for each in self._sockets or ():
+            each.close()
+        self._sockets = None
+
+    def tick(self, messages: Mapping[str, Message], switch_alive_s: float | None) -> dict[str, CheckResult]:
+        """Read the replies, send what is due, and return the results. See `Prober.tick`."""
+        if not self.hops:
+            self.close()
+            return {}
+        self.prober.hear([each.probes[self._physnet] for each in messages.values() if self._physnet in each.probes])
+        try:
+            if self._sockets is None:
+                self._sockets, switch_alive_s = (ArpSocket(self._bridge, ipv6=True), PeerSocket(self._bridge)), None
+            self._probe(self._sockets[0], switch_alive_s)
+            self._read_bursts(self._sockets[1], messages)
+            if time.monotonic() - self._round_s >= ROUND_S:
+                self._send_bursts(self._sockets[1], messages)
+        except OSError as error:
+            # The bridge is missing or was recreated. No probe could be sent, so the next hop's state is unknown.
+            self.close()
+            return {name: CheckResult(State.UNKNOWN, f"{self._bridge}: {error.strerror}") for name in self.hops}
+        return {name: self._finding(hop) for name, hop in self.prober.hops.items()}
+
+    def _finding(self, hop: NextHop) -> CheckResult:
+        found = finding_of(self._targets[hop.name], self.prober.state_of(hop), hop.missed)
+        is_doubtful = found.state is State.OK and self.prober.is_doubtful(hop)
+        return replace(found, missed_probes=DOUBT_MISSES) if is_doubtful else found
+
+    def _probe(self, socket: ArpSocket, switch_alive_s: float | None) -> None:
+        answers = socket.answers()
+        replies = [(name, mac.hex(":")) for one, mac in answers for name, its in self._targets.items() if its == one]
+        for probe in self.prober.tick(replies, time.monotonic(), switch_alive_s):
+            target = self._targets[probe.name]
+            frame = request(target, socket.own, bytes.fromhex(probe.mac.replace(":", "")) or BROADCAST)
+            socket.send_frame(frame.ljust(probe.size_bytes + HEADER_BYTES + TAG_BYTES * bool(target.vlan), b"\0"))
+
+    def _read_bursts(self, socket: PeerSocket, messages: Mapping[str, Message]) -> None:
+        senders = {message.token: peer for peer, message in messages.items()}
+        for frame, _, _ in socket.frames():
+            with suppress(struct.error):
+                token, number, sent = _BEACON.unpack_from(frame, HEADER_BYTES)
+                if token in senders and sent:
+                    lost = max(0, sent - self._received.pop((token, number), 0))
+                    self._inbound[senders[token]].add(sent, lost, time.monotonic())
+                    self._received = Counter({key: count for key, count in self._received.items() if key[0] != token})
+                elif token in senders:
+                    self._received[token, number] += 1
+
+    def _send_bursts(self, socket: PeerSocket, messages: Mapping[str, Message]) -> None:
+        self._round, self._round_s = (self._round + 1) % (1 << 16), time.monotonic()
+        hop = self.hops[self.prober.sentinel.name if self.prober.sentinel else next(iter(self.prober.hops))]
+        macs = [mac for message in messages.values() if (mac := message.macs.get(self._physnet))]
+        for mac in macs:
+            with suppress(ValueError):
+                destination, count = bytes.fromhex(mac), max(1, BURST // len(macs))
+                for _ in range(count):
+                    socket.send(destination, hop.vlan, _BEACON.pack(self._token, self._round, 0).ljust(hop.mtu, b"\0"))
+                socket.send(destination, hop.vlan, _BEACON.pack(self._token, self._round, count))

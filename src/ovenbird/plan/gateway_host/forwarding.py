@@ -1,0 +1,263 @@
+"""Decides whether, and for which addresses, a host may forward now (ADR 0048). Pure.
+
+Watchers fill the `Snapshot`, `decide` turns it into a `Decision`, and one writer per resource applies that. All timers
+of the decision are in its `State`. The neighboring modules are its parts.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from enum import Enum
+
+from ovenbird.plan.chassis.southbound_path import Path, SouthboundState, Step, next_step
+from ovenbird.plan.gateway_host import gate, isolation, pair, planned_move, yielding
+from ovenbird.plan.gateway_host.announcing import Announcement
+from ovenbird.plan.gateway_host.gate import Gate, Phase, Sessions, Startup
+from ovenbird.plan.gateway_host.isolation import Isolation
+from ovenbird.plan.gateway_host.pair import PairState
+from ovenbird.plan.gateway_host.planned_move import Move, Requests
+from ovenbird.plan.gateway_host.yielding import Uplinks, Yield
+
+RECENT_LOSS_S = 2.0
+"""Longer than senders may be paused."""
+STEADY_S = 0.5
+"""How long an isolated gateway must have served an address. Its flows may be ahead of the BFD state."""
+
+Addresses = frozenset[Announcement]
+
+
+class Tunnels(Enum):
+    """What the tunnels pass."""
+
+    OPEN = "open"
+    CLOSED = "closed"
+    GATEWAYS_ONLY = "gateways only"
+    RECEIVE_ONLY = "receive only"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Snapshot:
+    """What a host observes. Each field has one watcher, and a default that restricts nothing."""
+
+    gateways: frozenset[str] = frozenset()
+    """On a gateway: the other gateways."""
+    sessions: Sessions | None = None
+    startup: Startup | None = None
+    paused_for: str = ""
+    """The `Decision.pause` that has been attempted."""
+    is_paused: bool = False
+    requests: Requests = field(default_factory=Requests)
+    southbound: SouthboundState | None = None
+    known: Addresses = frozenset()
+    served: Addresses = frozenset()
+    """The addresses that the flows answer for."""
+    is_controller_bad: bool = False
+    """Whether ovn-controller has failed or has not started, so that any flows are stale."""
+    claimed_elsewhere: Addresses = frozenset()
+    follows_sb: bool | None = None
+    """Whether ovn-controller responds and has a working SB connection; measured while `Decision.is_isolated`."""
+    isolated_peers_s: Mapping[str, float] = field(default_factory=dict)
+    """Gateway -> when it last said that it is isolated."""
+    peer_round: pair.Round | None = None
+    """The latest probes of the only other gateway."""
+    shares_routers: bool = False
+    """Whether SB still has both of two gateways in the group of a managed router."""
+    uplinks: Uplinks = field(default_factory=Uplinks)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Muting:
+    """The addresses that an isolation or stale flows affect. Times are monotonic."""
+
+    served_since_s: Mapping[Announcement, float] = field(default_factory=dict)
+    stale_since_s: Mapping[Announcement, float] = field(default_factory=dict)
+    by_isolation: Addresses = frozenset()
+    by_stale_flows: Addresses = frozenset()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class State:
+    """What is kept between decisions. Times are monotonic."""
+
+    seen: Snapshot = field(default_factory=Snapshot)
+    gate: Gate = field(default_factory=Gate)
+    first_sessions_s: float = -math.inf
+    lost_gateway_s: float = -math.inf
+    members_changed_s: float = 0.0
+    move: Move = field(default_factory=Move)
+    pair: PairState = field(default_factory=PairState)
+    yielding: Yield = field(default_factory=Yield)
+    isolation: Isolation = field(default_factory=Isolation)
+    muting: Muting = field(default_factory=Muting)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Rules:
+    """The rules of the provider bridges (`host.gateways.bridge_rules`)."""
+
+    is_blocked: bool = False
+    muted: Addresses = frozenset()
+    suppressed: Addresses = frozenset()
+    steered: Addresses = frozenset()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Decision:
+    """The wanted state of each resource."""
+
+    reason: str = ""
+    """Why the host does not simply forward as OVN says; "" if it does."""
+    tunnels: Tunnels = Tunnels.OPEN
+    pause: str = ""
+    """Why ovn-controller is paused. It is resumed whenever this changes."""
+    is_handing_over: bool = False
+    southbound: Step = Step.STAY
+    failed_peer: str = ""
+    rules: Rules = Rules()
+    answering: Addresses = frozenset()
+    """The addresses that are served and not muted."""
+    withdrawn: Addresses = frozenset()
+    """Those among them that get no BGP route."""
+    has_current_flows: bool = True
+    may_announce: bool = True
+    is_isolated: bool = False
+    probes_peer: bool = False
+    has_timers: bool = False
+    """Whether time alone may change the decision soon."""
+
+
+def decide(before: State, seen: Snapshot, now_s: float) -> tuple[State, Decision]:
+    """Return the next state and the decision. It may be called at any rate."""
+    state = _advance(before, seen, now_s)
+    move, muted = state.move, state.muting.by_isolation | state.muting.by_stale_flows
+    is_moving = now_s < move.pause_until_s
+    pause = f"planned move {seen.requests.own}" if is_moving else ""
+    if state.gate.phase is Phase.GATEWAYS or state.first_sessions_s > -math.inf:
+        pause = Phase.GATEWAYS.value
+    is_handing_over = is_moving and seen.is_paused and seen.paused_for == pause
+    answering = _without_macs(seen.served, muted)
+    # In a failover there is no reason to wait for the senders, because no other gateway serves the addresses.
+    is_early = now_s < move.early_until_s and now_s - state.lost_gateway_s > RECENT_LOSS_S
+    arriving = answering - move.served_before if is_early else frozenset()
+    has_current_flows = not (seen.is_controller_bad or seen.is_paused)
+    failed_peer = seen.peer_round.peer if seen.peer_round and state.pair.phase is pair.Phase.ALONE else ""
+    reason = _reason(state, pause, is_early=is_early)
+    return state, Decision(
+        reason=reason,
+        tunnels=_tunnels(state),
+        pause=pause,
+        is_handing_over=is_handing_over,
+        southbound=_southbound_step(state, now_s, needs_copy=bool(failed_peer) and seen.shares_routers),
+        failed_peer=failed_peer,
+        rules=Rules(
+            is_blocked=state.isolation.blocked,
+            muted=muted,
+            suppressed=frozenset(move.suppressed_s),
+            steered=answering if is_handing_over else arriving,
+        ),
+        answering=answering,
+        withdrawn=move.withdrawn(now_s),
+        has_current_flows=has_current_flows,
+        may_announce=has_current_flows and not is_early and seen.startup is None,
+        is_isolated=state.isolation.alone_since_s is not None or state.isolation.restricted,
+        probes_peer=state.pair.phase is not pair.Phase.IDLE,
+        has_timers=bool(pause or is_early or move.suppressed_s) or state.isolation.recovering,
+    )
+
+
+def can_take_over(seen: Snapshot, decision: Decision) -> bool:
+    """Return whether OVN would activate routers here if another gateway yielded. That needs SB, and a third host."""
+    has_sb = seen.southbound is not None and (seen.southbound.members or seen.southbound.path is Path.COPY)
+    up = [peer for peer, is_up in (seen.sessions or {}).items() if is_up]
+    has_witness = len(up) > 1 or any(peer not in seen.gateways for peer in up)
+    return has_sb and has_witness and decision.tunnels is Tunnels.OPEN and not seen.is_controller_bad
+
+
+def _advance(before: State, seen: Snapshot, now_s: float) -> State:
+    was = before.seen
+    sessions = seen.sessions or {} if seen.startup is None else {}
+    paired = before.pair
+    if seen.peer_round is not was.peer_round:  # silence is counted in probes
+        paired = (
+            pair.next_state(paired, replace(seen.peer_round, sessions=sessions)) if seen.peer_round else PairState()
+        )
+    yielded = yielding.advance(before.yielding, seen.uplinks, now_s) if seen.startup is None else Yield()
+    # A gateway whose only peer has failed is not isolated.
+    isolated = _isolation(before.isolation, seen, {} if paired.phase is pair.Phase.ALONE else sessions, yielded, now_s)
+    has_lost = any((was.sessions or {}).get(peer) and not sessions.get(peer) for peer in seen.gateways)
+    has_same_sb = was.southbound and seen.southbound and was.southbound.members == seen.southbound.members
+    is_first = gate.are_first_sessions(was.sessions, sessions) and not seen.served
+    first_s = now_s if is_first and before.first_sessions_s == -math.inf else before.first_sessions_s
+    return State(
+        seen=seen,
+        gate=gate.advance(before.gate, seen.startup, seen.sessions or {}, now_s),
+        first_sessions_s=first_s if gate.awaits_gateways(sessions, seen.gateways, now_s - first_s) else -math.inf,
+        lost_gateway_s=now_s if has_lost else before.lost_gateway_s,
+        members_changed_s=before.members_changed_s if has_same_sb else now_s,
+        move=planned_move.advance(before.move, seen.requests, seen.served, now_s),
+        pair=paired,
+        yielding=yielded,
+        isolation=isolated,
+        muting=_muting(before.muting, seen, isolated, now_s),
+    )
+
+
+def _isolation(before: Isolation, seen: Snapshot, sessions: Sessions, yielded: Yield, now_s: float) -> Isolation:
+    # In both cases no other gateway serves the routers, so muting would only prolong the outage.
+    is_recalled = yielded.recalled_s is not None and now_s - yielded.recalled_s < isolation.MAX_RECOVERY_S
+    is_shared = is_recalled or (
+        bool(seen.isolated_peers_s)
+        and isolation.are_all_isolated(sessions, seen.gateways, seen.isolated_peers_s, now_s)
+    )
+    fresh = seen.southbound is None or seen.southbound.path is Path.MEMBERS
+    sessions = sessions if seen.southbound else {}  # only gateways have that
+    return isolation.evaluate(sessions, seen.gateways, seen.follows_sb, before, now_s, fresh=fresh, is_shared=is_shared)
+
+
+def _muting(before: Muting, seen: Snapshot, isolated: Isolation, now_s: float) -> Muting:
+    is_watched = isolated.restricted or isolated.alone_since_s is not None
+    served_s = {one: before.served_since_s.get(one, now_s) for one in seen.served} if is_watched else {}
+    steady = frozenset(one for one, since_s in served_s.items() if now_s - since_s >= STEADY_S)
+    works = not seen.is_controller_bad
+    stale_s = isolation.stale_addresses(seen.served, seen.claimed_elsewhere, works, before.stale_since_s, now_s)
+    return Muting(
+        served_since_s=served_s,
+        stale_since_s=stale_s,
+        by_isolation=isolation.muted(seen.known, steady, before.by_isolation, isolated),
+        by_stale_flows=frozenset(one for one, at_s in stale_s.items() if now_s - at_s >= isolation.STALE_AFTER_S),
+    )
+
+
+def _without_macs(addresses: Addresses, muted: Addresses) -> Addresses:
+    macs = {(one.localnet, one.mac) for one in muted}
+    return frozenset(one for one in addresses if (one.localnet, one.mac) not in macs) if macs else addresses
+
+
+def _tunnels(state: State) -> Tunnels:
+    if state.gate.phase is Phase.OPEN:
+        return Tunnels.RECEIVE_ONLY if state.yielding.duties else Tunnels.OPEN
+    is_paused = state.gate.phase is Phase.GATEWAYS and state.seen.paused_for == Phase.GATEWAYS.value
+    return Tunnels.GATEWAYS_ONLY if is_paused else Tunnels.CLOSED
+
+
+def _southbound_step(state: State, now_s: float, *, needs_copy: bool) -> Step:
+    if state.seen.southbound is None:
+        return Step.STAY
+    return next_step(replace(state.seen.southbound, for_s=now_s - state.members_changed_s, needs_copy=needs_copy))
+
+
+def _reason(state: State, pause: str, *, is_early: bool) -> str:
+    reasons = (
+        (state.gate.phase.value, state.gate.phase.value),
+        (state.yielding.duties, "it has yielded its routers, because its uplink failed and no controller moved them"),
+        (state.isolation.blocked, "it is isolated, and ovn-controller cannot release its routers"),
+        (state.isolation.recovering, "it was isolated, and does not know the active gateways yet"),
+        (state.isolation.restricted, "all its BFD sessions are down"),
+        (state.muting.by_stale_flows, "ovn-controller has failed, and other gateways have claimed its routers"),
+        (pause, pause),
+        (state.pair.phase is pair.Phase.ALONE, "the only other gateway has failed"),
+        (is_early, "the senders of a planned move still use the old gateway"),
+    )
+    return next((text for holds, text in reasons if holds), "")

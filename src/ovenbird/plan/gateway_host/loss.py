@@ -1,0 +1,129 @@
+"""Estimates loss rates over a window, and decides which tunnels to sample. Pure; times are monotonic.
+
+Samples are bursts of full-size probes that end with a small one. A burst counts only if that last probe arrives, so a
+stalled process or an outage, which other checks cover, never looks like loss.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Collection, Mapping, Sequence
+
+from ovenbird.model.reports.loss import NO_LOSS, Loss
+
+WINDOW_S = 30
+LASTING_S = 5
+"""Loss counts once it has occurred in this many different seconds."""
+SIGNIFICANT_PERCENT = 2.0
+ENDED_AFTER = 12
+"""Loss has ended when this many further probes should have been lost, and none was."""
+REPORT_EVERY_S = 2.0
+BURST = 8
+"""Full-size probes per round: for each suspect, and for all other tunnels together."""
+MAX_SUSPECTS = 4
+SUSPECT_S = 5.0
+"""How long after its last loss a tunnel gets its own bursts."""
+
+
+class LossWindow:
+    """The recent samples of one path."""
+
+    def __init__(self) -> None:
+        self._seconds: deque[list[int]] = deque()
+        """The time, the probes sent and the probes lost."""
+        self._reported: Loss | None = None
+        self._reported_s = -math.inf
+
+    def add(self, sent: int, lost: int, now_s: float) -> None:
+        """Record a sample. A negative loss takes back that of a probe that was only late."""
+        if lost < 0:
+            if last := next((each for each in reversed(self._seconds) if each[2]), None):
+                last[2] -= 1
+            return
+        if not self._seconds or self._seconds[-1][0] != int(now_s):
+            self._seconds.append([int(now_s), 0, 0])
+            self._expire(now_s)
+        self._seconds[-1][1] += sent
+        self._seconds[-1][2] += lost
+
+    def loss(self, now_s: float) -> Loss | None:
+        """Return the rate. It changes rarely, because each change of a host report is a database write."""
+        if now_s - self._reported_s >= (REPORT_EVERY_S if self._reported and self._reported.least else 1.0):
+            self._expire(now_s)
+            found, self._reported_s = self._estimate(), now_s
+            if not (found and self._reported and _is_close(found, self._reported)):
+                self._reported = found
+        return self._reported
+
+    def _expire(self, now_s: float) -> None:
+        while self._seconds and self._seconds[0][0] < now_s - WINDOW_S:
+            self._seconds.popleft()
+
+    def _estimate(self) -> Loss | None:
+        seconds = list(self._seconds)
+        lossy = [at for at, each in enumerate(seconds) if each[2]]
+        if not lossy:
+            return NO_LOSS if len(seconds) >= (1 if self._reported else LASTING_S) else None
+        _, sent, lost = map(sum, zip(*seconds, strict=True))
+        # The bounds cover the whole window, so that those of two gateways can be compared.
+        least, most = _wilson_percent(lost, sent, -3), _wilson_percent(lost, sent, 2)
+        during, after = (sum(each[1] for each in part) for part in (seconds[lossy[0] :], seconds[lossy[-1] + 1 :]))
+        if len(lossy) < LASTING_S or least < SIGNIFICANT_PERCENT:
+            return Loss(round(100 * lost / sent, 1), 0.0, most)
+        if after * lost / (during - after) >= ENDED_AFTER and len(seconds) - lossy[-1] > LASTING_S:
+            self._seconds = deque(seconds[lossy[-1] + 1 :])
+            return NO_LOSS
+        return Loss(round(100 * lost / during, 1), least, most)
+
+
+def _wilson_percent(lost: int, sent: int, z: float) -> float:
+    """Return a bound of the Wilson score interval, `z` standard deviations away."""
+    spread = z * math.sqrt(lost * (sent - lost) / sent + z * z / 4)
+    return round(100 * (lost + z * z / 2 + spread) / (sent + z * z), 1)
+
+
+def _is_close(one: Loss, other: Loss) -> bool:
+    pairs = (one.percent, other.percent), (one.least, other.least), (one.most, other.most)
+    return all(bool(new) == bool(old) and math.isclose(new, old, rel_tol=0.2, abs_tol=1) for new, old in pairs)
+
+
+class TunnelSampler:
+    """Samples a gateway's tunnels at a rate that does not depend on their number."""
+
+    def __init__(self) -> None:
+        self._pool = LossWindow()
+        self._suspects: dict[str, LossWindow] = {}
+        self._lost_s: dict[str, float] = {}
+        self._turn = 0
+
+    @property
+    def lossy(self) -> tuple[str, ...]:
+        """The hosts that have just lost probes. The other gateways sample them too, for comparison."""
+        return tuple(sorted(self._lost_s))
+
+    def due(self, peers: Sequence[str], asked: Collection[str], now_s: float) -> dict[str, int]:
+        """Return how many full-size probes to send to each host in this round."""
+        self._lost_s = {peer: at_s for peer, at_s in self._lost_s.items() if now_s - at_s < SUSPECT_S}
+        lasting = (peer for peer, one in self._suspects.items() if (one.loss(now_s) or NO_LOSS).least)
+        wanted = [peer for peer in dict.fromkeys((*lasting, *self._lost_s, *sorted(asked))) if peer in peers]
+        self._suspects = {peer: self._suspects.get(peer) or LossWindow() for peer in wanted[:MAX_SUSPECTS]}
+        others = [peer for peer in peers if peer not in self._suspects]
+        self._turn += BURST
+        chosen = [others[(self._turn + at) % len(others)] for at in range(min(BURST, len(others)))]
+        if not chosen:
+            self._pool.add(0, 0, now_s)
+        return {peer: BURST // len(chosen) for peer in chosen} | dict.fromkeys(self._suspects, BURST)
+
+    def add(self, peer: str, sent: int, returned: int, now_s: float) -> None:
+        """Record a burst whose last probe has returned."""
+        lost = max(0, sent - returned)
+        if lost and (peer in self._suspects or len(self._suspects) < MAX_SUSPECTS):
+            self._suspects.setdefault(peer, LossWindow())
+            self._lost_s[peer] = now_s
+        self._suspects.get(peer, self._pool).add(sent, lost, now_s)
+
+    def report(self, now_s: float) -> tuple[Loss | None, Mapping[str, Loss]]:
+        """Return the loss of the tunnels in general, and of those that differ."""
+        pool = self._pool.loss(now_s)
+        return pool, {peer: loss for peer, one in self._suspects.items() if (loss := one.loss(now_s)) and loss != pool}

@@ -1,0 +1,70 @@
+"""Decides a host's part in a planned move (ADR 0010). Every step ends by itself if the controller fails. Pure."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from ovenbird.plan.gateway_host.announcing import Announcement
+
+MAX_PAUSE_S = 3.5
+EARLY_S = 1.8
+"""Senders are resumed within this time. If not, the new gateway stops waiting for them."""
+SUPPRESS_S = 2.5
+"""If an address is still served here this long after it should have moved, announcements resume."""
+WITHDRAW_DELAY_S = 0.1
+"""Delay before a suppressed address' route is withdrawn. The new gateway advertises it when it learns of that."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Requests:
+    """What the controller asks for. Requests are identified by their numbers; 0 means none."""
+
+    own: int = 0
+    """The request that this host pause."""
+    silence: frozenset[str] = frozenset()
+    """The router MAC addresses that this host must stop announcing."""
+    senders: int = 0
+    """The request for which senders are paused, so that they still use the old gateways."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Move:
+    """The state that is kept between decisions. Times are monotonic."""
+
+    requests: Requests = Requests()
+    pause_until_s: float = -math.inf
+    early_until_s: float = -math.inf
+    served_before: frozenset[Announcement] = frozenset()
+    """What this host served when the senders were paused."""
+    suppressed_s: Mapping[Announcement, float] = field(default_factory=dict)
+    """Address that another gateway now announces -> since when."""
+
+    def withdrawn(self, now_s: float) -> frozenset[Announcement]:
+        """Return the addresses that another gateway now advertises, and that this one forwards a little longer."""
+        return frozenset(one for one, at_s in self.suppressed_s.items() if now_s - at_s >= WITHDRAW_DELAY_S)
+
+
+def advance(before: Move, requests: Requests, served: frozenset[Announcement], now_s: float) -> Move:
+    """Return the state after these observations."""
+    was = before.requests
+    if requests == was and not before.suppressed_s:
+        return before
+    pause_until_s = _deadline_s(was.own, requests.own, before.pause_until_s, now_s + MAX_PAUSE_S)
+    suppressed_s = {one: at_s for one, at_s in before.suppressed_s.items() if now_s - at_s < SUPPRESS_S}
+    if requests.silence != was.silence and now_s < pause_until_s:
+        suppressed_s |= {one: now_s for one in served if one.mac in requests.silence}
+    return Move(
+        requests=requests,
+        pause_until_s=pause_until_s,
+        early_until_s=_deadline_s(was.senders, requests.senders, before.early_until_s, now_s + EARLY_S),
+        served_before=before.served_before if was.senders == requests.senders else served,
+        suppressed_s={one: at_s for one, at_s in suppressed_s.items() if one in served},
+    )
+
+
+def _deadline_s(was: int, request: int, before_s: float, new_s: float) -> float:
+    if not request:
+        return -math.inf
+    return before_s if request == was else new_s

@@ -1,0 +1,385 @@
+"""Decides which next hops a gateway probes on one uplink, and when one is down. Pure; times are monotonic.
+
+One next hop, the sentinel, is probed often and stands for the whole path. The others take turns within the budget.
+
+A router may police or delay its replies while it forwards normally. So a next hop is down only after a silence that
+chance cannot explain, at the rate at which this gateway or the luckiest other one misses probes. The gateways tell each
+other of a miss at once, and the others then probe too. If all of them lose probes, all slow down.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import pairwise
+from zlib import crc32
+
+from ovenbird.model.reports.facts import State
+from ovenbird.model.reports.loss import NO_LOSS, UplinkLoss
+from ovenbird.plan.gateway_host.budget import Bucket, shares
+from ovenbird.plan.gateway_host.loss import LossWindow
+from ovenbird.plan.gateways.hysteresis import FAILURE_THRESHOLD, FAST_INTERVAL_S, SUCCESS_THRESHOLD
+
+TICK_S = 0.1
+"""Also the time allowed for a reply."""
+EARLY_S = 0.005
+CHANCE = 1e-6
+SHARED_MISSES, LOSSY_MISSES = 25, 60
+"""The most misses that are ever needed: if no gateway gets replies, and if all lose some."""
+DOUBT_MISSES = 3
+FULL_SIZE_EVERY = 5
+WITNESSES = 2
+"""If this many other next hops fall silent with the sentinel, all count as down."""
+CROSS_CHECKS = 3
+LOSSY_GAPS, LOSSY_S = 3, 10.0
+FOCUS_INTERVAL_S = 0.3
+"""For one next hop that loses probes while the sentinel does not."""
+MAX_SLOWDOWN, SLOWER_AFTER_S, FASTER_AFTER_S = 8, 2.0, 120.0
+SLOW_REPLIES, SLOW_FACTOR, SLOW_S = 3, 5, 60.0
+"""After this many late replies, a router gets this much more time, for this long."""
+MAX_SILENT = 32
+PEAK = 1.3
+"""With retries, the probes of any second stay below this multiple of the budget."""
+POLICED_RATE = 0.15
+"""If all gateways miss this many probes, the misses may not be independent: a policer can starve one of them."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Experience:
+    """What a gateway tells the others about its probes on one physical network."""
+
+    silent: tuple[int, ...] = ()
+    """The CRC-32 of the names of the next hops that have missed their last probe."""
+    missed_percent: int = 0
+    is_lossy: bool = False
+    """Whether it keeps losing probes, or has slowed down for that reason."""
+    loses_frames: bool = False
+    """Whether it also loses other gateways' frames, which no policer explains."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Subject:
+    """A next hop to probe."""
+
+    target: object
+    """Its address. If that changes, probing starts afresh."""
+    mtu: int = 1500
+    has_alternative: bool = False
+    """Whether it is one of several for a prefix, so that a failure matters even if all gateways share it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Probe:
+    """A probe to send."""
+
+    name: str
+    mac: str
+    """Empty for a broadcast."""
+    size_bytes: int = 0
+    """The size to which its payload is padded."""
+
+
+@dataclass(slots=True, eq=False)
+class NextHop:
+    """The probes of one next hop."""
+
+    name: str
+    subject: Subject
+    state: State = State.UNKNOWN
+    mac: str = ""
+    missed: int = 0
+    """Consecutive misses, apart from those of full-size probes."""
+    answered: int = 0
+    pending: Probe | None = None
+    sent_s: float = -math.inf
+    lost_full_size: bool = False
+    owed: deque[tuple[float, LossWindow]] = field(default_factory=lambda: deque(maxlen=2 * FAILURE_THRESHOLD))
+    """The last misses, whose replies may still arrive: when and where each was counted."""
+    checks: int = 1
+    """Probes to send out of turn."""
+    lost_s: float = -math.inf
+    window: LossWindow = field(default_factory=LossWindow)
+
+    @property
+    def key(self) -> int:
+        """Its entry in `Experience.silent`."""
+        return crc32(self.name.encode())
+
+    @property
+    def is_suspect(self) -> bool:
+        """Whether it has missed a probe, but is not down yet."""
+        return self.state is State.OK and (self.missed > 0 or self.lost_full_size)
+
+
+class Prober:
+    """The next hops of one uplink. Call `tick` every `pause_s`, and after `hear`."""
+
+    def __init__(self, frames_per_s: int) -> None:
+        self.hops: dict[str, NextHop] = {}
+        self.shares = shares(frames_per_s, 0)
+        self.slowdown = 1
+        self.loses_frames = False
+        self.sentinel: NextHop | None = None
+        self._frames_per_s = frames_per_s
+        self._peers: Sequence[Experience] = ()
+        self._turns, self._extra = Bucket(), Bucket()
+        self._results: deque[bool] = deque(maxlen=60)
+        """Whether each recent probe was missed. Misses enter when a reply ends them."""
+        self._gaps_s: deque[float] = deque([-math.inf], maxlen=LOSSY_GAPS)
+        self._late_s: deque[float] = deque([-math.inf], maxlen=SLOW_REPLIES)
+        self._sent_s: deque[float] = deque()
+        self._full_size = LossWindow()
+        self._witnesses: list[NextHop] = []
+        self._is_path_down = False
+        self._path_probes = 0
+        self._now_s = self._path_due_s = self._slowed_s = -math.inf
+
+    def set_subjects(self, wanted: Mapping[str, Subject]) -> None:
+        """Set the next hops to probe. Those with the same address keep their state."""
+        before, self.hops = self.hops, {}
+        for name, subject in sorted(wanted.items(), key=lambda each: (-each[1].mtu, each[0])):
+            is_known = name in before and before[name].subject.target == subject.target
+            self.hops[name] = before[name] if is_known else NextHop(name, subject)
+            self.hops[name].subject = subject
+        self.shares = shares(self._frames_per_s, len(wanted))
+        self._is_path_down &= self.sentinel in self.hops.values()
+        self._choose_sentinel()
+
+    def hear(self, peers: Sequence[Experience]) -> None:
+        """Take the other gateways' experience, and verify it where it has changed."""
+        if peers == self._peers:
+            return
+        for hop in self.hops.values():
+            before, now = (sum(hop.key in peer.silent for peer in each) for each in (self._peers, peers))
+            if now > before and hop.state is State.OK and not self._has_gaps:
+                hop.checks = CROSS_CHECKS
+            elif now < before and hop.state is not State.OK:
+                hop.checks = 1
+        self._peers = peers
+
+    @property
+    def experience(self) -> Experience:
+        """What to tell the other gateways."""
+        silent = sorted((hop.state is not State.OK, hop.key) for hop in self.hops.values() if hop.missed)
+        last = list(self._results)[-CROSS_CHECKS - 1 :]
+        return Experience(
+            silent=tuple(key for _, key in silent[:MAX_SILENT]),
+            missed_percent=5 * round(20 * max(self._miss_rate, sum(last) / (CROSS_CHECKS + 1))),
+            is_lossy=self._has_gaps or self.slowdown > 1,
+            loses_frames=self.loses_frames,
+        )
+
+    @property
+    def pause_s(self) -> float:
+        """The time until the next `tick`."""
+        is_urgent = any(hop.is_suspect or hop.checks for hop in self.hops.values()) and not self._is_path_down
+        return FAST_INTERVAL_S if is_urgent else TICK_S
+
+    @property
+    def has_suspect(self) -> bool:
+        """Whether it matters now that ovs-vswitchd forwards the probes."""
+        return not self._is_path_down and any(
+            hop.is_suspect or (hop.state is State.UNKNOWN and 0 < hop.missed < FAILURE_THRESHOLD)
+            for hop in self.hops.values()
+        )
+
+    def state_of(self, hop: NextHop) -> State:
+        """Return whether a next hop is reachable."""
+        return State.BAD if self._is_path_down and hop.state is State.OK else hop.state
+
+    def is_doubtful(self, hop: NextHop) -> bool:
+        """Return whether a next hop that is not down yet would be a poor reason to move a router here."""
+        return max(hop.missed, self.sentinel.missed if self.sentinel and self._witnesses else 0) >= DOUBT_MISSES
+
+    def loss(self, now_s: float) -> UplinkLoss:
+        """Return the loss rates."""
+        others = ((name, hop.window.loss(now_s)) for name, hop in self.hops.items() if hop is not self.sentinel)
+        return UplinkLoss(
+            path=self.sentinel.window.loss(now_s) if self.sentinel else None,
+            full_size=self._full_size.loss(now_s),
+            next_hops={name: loss for name, loss in others if loss and loss != NO_LOSS},
+            slowdown=self.slowdown,
+        )
+
+    def tick(self, replies: Iterable[tuple[str, str]], now_s: float, switch_alive_s: float | None) -> list[Probe]:
+        """Take the names and MAC addresses of the replies, and return the probes to send.
+
+        After a first miss, further ones count only if ovs-vswitchd has run since the probe. Without `switch_alive_s`,
+        none counts.
+        """
+        self._now_s = now_s
+        for name, mac in dict(replies).items():  # both routers of a pair may answer a broadcast
+            self._reply(self.hops[name], mac)
+        for hop in self.hops.values():
+            if hop.pending and now_s - hop.sent_s >= self._timeout_s(hop) - EARLY_S:
+                if switch_alive_s is not None and (not hop.missed or switch_alive_s >= hop.sent_s):
+                    self._miss(hop, hop.pending)
+                hop.pending = None
+        self._choose_sentinel()
+        self._adapt_rate()
+        return self._due()
+
+    def _choose_sentinel(self) -> None:
+        first = next((hop for hop in self.hops.values() if hop.state is State.OK), None)
+        if first is not self.sentinel and not self._is_path_down:
+            self.sentinel, self._witnesses, self._full_size = first, [], LossWindow()
+
+    @property
+    def _is_slow(self) -> bool:
+        return self._now_s - self._late_s[0] < SLOW_S
+
+    def _timeout_s(self, hop: NextHop) -> float:
+        return SLOW_FACTOR * TICK_S if self._is_slow else FAST_INTERVAL_S if hop.is_suspect else TICK_S
+
+    def _reply(self, hop: NextHop, mac: str) -> None:
+        if self._is_path_silent:  # an outage has ended, which says nothing about single next hops
+            for each in self.hops.values():
+                if each.state is not State.OK:
+                    each.checks = 1
+                elif each not in (hop, self.sentinel):
+                    each.missed, each.checks, each.pending = 0, 0, None
+        hop.mac, self._witnesses, self._is_path_down = mac, [], False
+        if self._is_slow and self._now_s - hop.sent_s > TICK_S + FAST_INTERVAL_S / 2:
+            self._late_s.append(self._now_s)
+        if hop.state is State.OK and not (hop.pending or hop.is_suspect):
+            self._take_back_miss(hop)
+            return
+        hop.answered += 1
+        if hop.state is State.OK:
+            self._count(hop)
+            if not hop.pending:
+                self._take_back_miss(hop)
+        elif hop.state is State.UNKNOWN or hop.answered >= SUCCESS_THRESHOLD:
+            hop.state = State.OK
+        else:
+            hop.checks = 1
+        hop.missed, hop.pending, hop.lost_full_size = 0, None, False
+
+    def _count(self, hop: NextHop) -> None:
+        """Count a reply, and the misses before it. A long silence is an outage, which says nothing about loss."""
+        if hop.pending and hop.pending.size_bytes:
+            self._full_size.add(1, 0, self._now_s)
+            return
+        if hop.lost_full_size:
+            self._full_size.add(1, 1, self._now_s)
+        lost = min(hop.missed, FAILURE_THRESHOLD)
+        hop.window.add(lost + 1, lost, self._now_s)
+        self._results.extend([*[True] * hop.missed, False])
+        hop.owed.extend([(self._now_s, hop.window)] * lost + [(self._now_s, self._full_size)] * hop.lost_full_size)
+        if lost:
+            hop.lost_s = self._now_s
+            self._gaps_s.append(self._now_s)
+
+    def _take_back_miss(self, hop: NextHop) -> None:
+        if hop.owed and self._now_s - hop.owed[-1][0] < 1:
+            hop.owed.pop()[1].add(0, -1, self._now_s)
+            was_slow = self._is_slow
+            self._late_s.append(self._now_s)
+            self._gaps_s.append(-math.inf)
+            if self._is_slow and not was_slow:
+                self._results.clear()
+                self.slowdown, hop.window, self._full_size = 1, LossWindow(), LossWindow()
+
+    def _miss(self, hop: NextHop, probe: Probe) -> None:
+        if self._is_path_down and hop.state is State.OK:
+            return
+        hop.answered, hop.checks = 0, 0
+        hop.lost_full_size |= bool(probe.size_bytes)
+        hop.missed += not probe.size_bytes
+        misses = hop.missed + hop.lost_full_size
+        if hop is self.sentinel and misses == 2:
+            others = [each for each in self.hops.values() if each.state is State.OK and each is not hop]
+            self._witnesses = sorted(others, key=lambda each: each.mac == hop.mac)[:WITNESSES]
+            for each in self._witnesses:
+                each.checks = 1
+        has_witnesses = hop is not self.sentinel or all(each.missed for each in self._witnesses)
+        if hop.state is State.OK and misses >= self._misses_needed(hop) + (0 if has_witnesses else FAILURE_THRESHOLD):
+            hop.state, hop.checks = State.BAD, 1
+            self._is_path_down = hop is self.sentinel and self._is_path_silent
+        elif hop.state is State.OK and misses % FAILURE_THRESHOLD == 0 and self._miss_rate >= POLICED_RATE:
+            self._gaps_s.append(self._now_s)
+
+    @property
+    def _is_path_silent(self) -> bool:
+        return bool(self._witnesses) and all(each.missed for each in self._witnesses)
+
+    @property
+    def _has_gaps(self) -> bool:
+        return self._now_s - min(self._gaps_s) < LOSSY_S
+
+    @property
+    def _miss_rate(self) -> float:
+        if self._results.count(True) < 2:
+            return 0.0
+        results = list(self._results)
+        gaps = sum(missed and not following for missed, following in pairwise(results))
+        return max(sum(results[-20:]) / 20, sum(results) / len(results)) if gaps > 1 else 0.0
+
+    def _misses_needed(self, hop: NextHop) -> int:
+        peers, own = () if hop.subject.has_alternative else self._peers, self._miss_rate
+        theirs = min((1 if hop.key in peer.silent else peer.missed_percent / 100 for peer in peers), default=0)
+        if min(own, theirs) >= POLICED_RATE:
+            return LOSSY_MISSES
+        rate = min(0.99, max(own, theirs, CHANCE))
+        is_lossy = own > 0 or any(peer.missed_percent for peer in peers)
+        most = LOSSY_MISSES if is_lossy else SHARED_MISSES
+        return max(FAILURE_THRESHOLD, min(most, math.ceil(math.log(CHANCE, rate))))
+
+    def _adapt_rate(self) -> None:
+        is_real = self.loses_frames or any(peer.loses_frames or not peer.is_lossy for peer in self._peers)
+        is_losing = self._has_gaps and self._gaps_s[-1] - self._slowed_s >= SLOWER_AFTER_S * self.slowdown
+        if is_losing and not is_real:
+            self.slowdown, self._slowed_s = min(MAX_SLOWDOWN, 2 * self.slowdown), self._now_s
+        elif self.slowdown > 1 and self._now_s - self._slowed_s >= FASTER_AFTER_S:
+            self.slowdown, self._slowed_s = self.slowdown // 2, self._now_s
+
+    def _due(self) -> list[Probe]:
+        now_s, rates, sentinel = self._now_s, self.shares, self.sentinel
+        turns_per_s = (rates.other_next_hops + (0 if sentinel else rates.path)) / self.slowdown
+        self._turns.fill(turns_per_s, 2 * TICK_S * turns_per_s, now_s)
+        self._extra.fill(rates.extra / self.slowdown, rates.extra + 1, now_s)
+        while self._sent_s and now_s - self._sent_s[0] >= 1:
+            self._sent_s.popleft()
+        found, peak = [], max(PEAK * self._frames_per_s, self._frames_per_s + 3)
+        if sentinel and not sentinel.pending and len(self._sent_s) < peak and now_s >= self._path_due_s - EARLY_S:
+            self._path_due_s, self._path_probes = now_s + self.slowdown / rates.path, self._path_probes + 1
+            is_plain = (
+                sentinel.missed or sentinel.lost_full_size or sentinel.checks or self._path_probes % FULL_SIZE_EVERY
+            )
+            found.append(self._send(sentinel, 0 if is_plain else sentinel.subject.mtu))
+        idle = sorted((hop for hop in self.hops.values() if not hop.pending), key=lambda hop: hop.sent_s)
+        focus = max(self.hops.values(), key=lambda hop: hop.lost_s, default=None)
+        for hop in sorted(idle, key=lambda hop: (hop is not sentinel, hop not in self._witnesses)):
+            if len(self._sent_s) >= peak - (0 if hop is sentinel or hop in self._witnesses else 3):
+                break
+            waited_s = now_s - hop.sent_s + EARLY_S
+            is_turn = hop is not sentinel and waited_s >= self.slowdown / rates.each_next_hop
+            is_urgent = self._is_urgent(hop, waited_s, is_focus=hop is focus)
+            if (is_turn and self._turns.take()) or (is_urgent and self._extra.take()):
+                found.append(self._send(hop, 0))
+        return found
+
+    def _is_urgent(self, hop: NextHop, waited_s: float, *, is_focus: bool) -> bool:
+        """Return whether to probe a next hop out of turn."""
+        if hop.checks:
+            return True
+        if self._is_path_down or (hop is not self.sentinel and self._witnesses):
+            return False
+        if hop.is_suspect:  # quick retries would only feed a policer
+            is_quick = self._misses_needed(hop) <= 2 * FAILURE_THRESHOLD
+            return is_quick or (hop is not self.sentinel and waited_s >= FOCUS_INTERVAL_S * self.slowdown)
+        if hop.state is State.UNKNOWN:
+            return hop.missed < FAILURE_THRESHOLD and waited_s >= 1
+        is_alone = (
+            self.sentinel is not None and self._now_s - self.sentinel.lost_s >= LOSSY_S > self._now_s - hop.lost_s
+        )
+        return is_focus and is_alone and self.slowdown == 1 and waited_s >= FOCUS_INTERVAL_S
+
+    def _send(self, hop: NextHop, size_bytes: int) -> Probe:
+        # After a miss it is a broadcast, because the MAC address may have changed in an upstream failover.
+        hop.pending = Probe(hop.name, "" if hop.missed else hop.mac, size_bytes)
+        hop.sent_s, hop.checks = self._now_s, max(0, hop.checks - 1)
+        self._sent_s.append(self._now_s)
+        return hop.pending

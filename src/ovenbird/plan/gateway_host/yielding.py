@@ -1,0 +1,102 @@
+"""Decides when a gateway with a dead uplink gives up its routers without a controller (ADR 0049). Pure.
+
+It stops sending on its tunnels, so that BFD makes OVN fail over. First it asks the other gateways, with a number that
+is new for each failure. Only one whose own uplink works after that request consents, so the last to fail never yields.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field, replace
+
+CONTROLLER_S = 1.0
+"""How long a controller may take to move the routers."""
+RETURN_S = 15.0
+"""How long the uplinks and SB must work before the gateway returns, even if it will preempt."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Offer:
+    """What another gateway has recently said."""
+
+    physnets: frozenset[str] = frozenset()
+    """The physical networks on which it can take over routers."""
+    request: int = 0
+    """The last request that it has heard from this gateway."""
+    unreached: frozenset[str] = frozenset()
+    """The hosts with which its BFD sessions are down."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Duty:
+    """A gateway port that is active on this gateway."""
+
+    port: str
+    physnet: str
+    standbys: frozenset[str]
+    """Empty if OVN or Ovenbird may not move it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Uplinks:
+    """The observations. The details are needed only while a physical network is dead, or the gateway has yielded."""
+
+    dead: frozenset[str] = frozenset()
+    request: int = 0
+    """Changes whenever another physical network fails."""
+    duties: frozenset[Duty] = frozenset()
+    is_needed: bool = False
+    """Whether it has workloads, which need their own tunnels, or the cluster is paused."""
+    offers: Mapping[str, Offer] = field(default_factory=dict)
+    heard: frozenset[str] = frozenset()
+    """The peers whose BFD packets arrive."""
+    first_for: frozenset[str] | None = None
+    """The gateway ports for which it has the highest priority; None while SB is unreachable."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Yield:
+    """The state that is kept between decisions. Times are monotonic."""
+
+    possible_since_s: float | None = None
+    duties: frozenset[Duty] = frozenset()
+    """What it has given up; empty unless it yields."""
+    sound_since_s: float | None = None
+    recalled_s: float | None = None
+    """When it returned because no other gateway could serve any longer."""
+
+
+def advance(before: Yield, seen: Uplinks, now_s: float) -> Yield:
+    """Return the state after these observations."""
+    if before.duties:
+        return _continue(before, seen, now_s)
+    if not seen.duties or any(duty.physnet not in seen.dead for duty in seen.duties):
+        return Yield(recalled_s=before.recalled_s)
+    since_s = now_s if before.possible_since_s is None else before.possible_since_s
+    willing = {
+        peer: offer.physnets
+        for peer, offer in seen.offers.items()
+        if offer.request == seen.request and offer.unreached.isdisjoint(seen.heard)
+    }
+    if seen.is_needed or not _are_covered(seen.duties, willing):
+        return Yield(recalled_s=before.recalled_s)
+    # The time counts from the consent, because gateways do not notice the end of a shared outage together.
+    return Yield(duties=seen.duties) if now_s - since_s >= CONTROLLER_S else replace(before, possible_since_s=since_s)
+
+
+def _continue(before: Yield, seen: Uplinks, now_s: float) -> Yield:
+    """Keep yielding even if the uplink recovers: without a controller, a return would preempt and lose packets."""
+    # On a physical network that is still dead here, any live gateway does at least as well.
+    able = dict.fromkeys(seen.heard, seen.dead) | {peer: one.physnets | seen.dead for peer, one in seen.offers.items()}
+    if seen.is_needed or not _are_covered(before.duties, able):
+        return Yield(recalled_s=now_s)
+    if seen.first_for is not None and seen.first_for.isdisjoint(duty.port for duty in before.duties):
+        return Yield()
+    if seen.dead or seen.first_for is None:
+        return replace(before, sound_since_s=None)
+    since_s = now_s if before.sound_since_s is None else before.sound_since_s
+    return Yield() if now_s - since_s >= RETURN_S else replace(before, sound_since_s=since_s)
+
+
+def _are_covered(duties: Collection[Duty], physnets: Mapping[str, frozenset[str]]) -> bool:
+    return all(any(duty.physnet in physnets.get(peer, ()) for peer in duty.standbys) for duty in duties)

@@ -1,0 +1,223 @@
+"""Derives from the host reports how much of a router's traffic each gateway would lose (ADR 0048). Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+
+from ovenbird.model.problems import first_few
+from ovenbird.model.reports.facts import NO_FACTS, ClaimState, HostFacts
+from ovenbird.model.reports.loss import NO_LOSS, Loss, UplinkLoss
+from ovenbird.plan.gateways.health import Requirements
+
+CUT_S, SLOW_CUT_S = 0.8, 5.0
+"""How long a host must have been cut off: if both ends have just seen their session fail, and otherwise."""
+ONE_WAY_PERCENT = 12.0
+"""The sender's own full-size probes would show loss of this size."""
+STRAY_PERCENT = 5.0
+"""One lost full-size probe is less than this."""
+MTU_PERCENT = 90.0
+"""If this many full-size packets are lost while small ones pass, the cause is the MTU."""
+ALL = Loss(100.0, 100.0, 100.0)
+
+Reports = Mapping[str, HostFacts]
+"""The current reports, by host."""
+Link = tuple[str, str]
+"""A gateway and a host."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Path:
+    """What the traffic of a gateway port passes, besides its gateway."""
+
+    need: Requirements
+    gateways: frozenset[str]
+    """The eligible ones."""
+    senders: frozenset[str] = frozenset()
+    """The hosts with its workloads."""
+    vlans: frozenset[str] = frozenset()
+    """`PHYSNET:VLAN` of the VLAN networks behind the router."""
+    macs: frozenset[str] = frozenset()
+
+    def __or__(self, other: Path) -> Path:
+        """Return the path of ports that move together."""
+        return Path(
+            need=self.need | other.need,
+            gateways=self.gateways & other.gateways,
+            senders=self.senders | other.senders,
+            vlans=self.vlans | other.vlans,
+            macs=self.macs | other.macs,
+        )
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PathLoss:
+    """What one gateway loses on one path."""
+
+    cut_percent: float = 0.0
+    """The share of the workloads' hosts that it does not reach at all."""
+    loss: Loss = NO_LOSS
+    is_measured: bool = True
+    why: str = ""
+
+    @property
+    def percent(self) -> float:
+        """The estimated total."""
+        return self.cut_percent + self.loss.percent
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Cuts:
+    """The tunnels that are down at a working gateway, although another gateway reaches that host."""
+
+    up: frozenset[Link] | None = None
+    """None before the first update."""
+    suspects: Mapping[Link, tuple[float, float]] = field(default_factory=dict)
+    """Since when, and how long that must last if the host agrees."""
+    confirmed: frozenset[Link] = frozenset()
+
+
+def find_cuts(before: Cuts, gateways: Collection[str], reports: Reports, now_s: float) -> Cuts:
+    """Return the updated cuts. The sessions of a host that fails or boots change one by one, which must not count."""
+    links = {(name, host): up for name in gateways if name in reports for host, up in _reach(name, reports).items()}
+    up = frozenset(link for link, is_up in links.items() if is_up)
+
+    def agrees(gateway: str, host: str) -> bool:
+        return (gateway, host) in up and reports.get(host, NO_FACTS).bfd_up.get(gateway) is not False
+
+    down = [link for link, is_up in links.items() if is_up is False]
+    alive = {name for name in {name for name, _ in down} if any(agrees(name, host) for host in reports[name].bfd_up)}
+    suspects, confirmed = {}, set()
+    for name, host in down:
+        if name in alive and reports[name].held is False and any(agrees(other, host) for other in gateways):
+            is_sudden = before.up is None or (name, host) in before.up
+            since_s, wait_s = before.suspects.get((name, host), (now_s, CUT_S if is_sudden else SLOW_CUT_S))
+            suspects[name, host] = since_s, wait_s
+            if now_s - since_s >= (wait_s if reports.get(host, NO_FACTS).bfd_up.get(name) is False else SLOW_CUT_S):
+                confirmed.add((name, host))
+    return Cuts(up=up, suspects=suspects, confirmed=frozenset(confirmed))
+
+
+def _reach(gateway: str, reports: Reports) -> dict[str, bool | None]:
+    facts = reports[gateway]
+    silent = (one.peer for one in (facts.tunnels.faults if facts.tunnels else ()) if not one.path_mtu)
+    return facts.bfd_up | {
+        host: False for host in silent if (its := reports.get(host, NO_FACTS).tunnels) and its.answers
+    }
+
+
+def has_loss(facts: HostFacts) -> bool:
+    """Return whether a gateway's report has anything that `path_loss` could count, apart from cuts."""
+    report = facts.fitness.loss
+    rates = [report.tunnels, *report.hosts.values()]
+    for one in report.uplinks.values():
+        rates += [one.path, one.full_size, *one.next_hops.values(), *one.inbound.values()]
+    is_unlearned = any(claim.state is ClaimState.SILENT for claim in facts.outside.claims.values())
+    return any(one and one.least for one in rates) or is_unlearned or False in facts.vlans.values()
+
+
+def path_loss(gateway: str, path: Path, gateways: Reports, cuts: Collection[Link]) -> PathLoss:
+    """Return what a gateway loses on a path. `gateways` has the reports of the gateways."""
+    facts = gateways[gateway]
+    report = facts.fitness.loss
+    parts = [tunnel_loss(gateway, facts, path.senders), *_unlearned(facts, path)]
+    parts += [uplink_loss(gateway, physnet, gateways, path.need.measured) for physnet in sorted(path.need.physnets)]
+    reasons = [why for loss, why in parts if loss.least]
+    cut_percent = 0.0
+    if cut := sorted(host for name, host in cuts if name == gateway and host in path.senders):
+        cut_percent = 100 * len(cut) / len(path.senders)
+        reasons.insert(0, f"its tunnels to {first_few(cut)} are down")
+    for vlan in sorted(path.vlans):
+        if facts.vlans.get(vlan) is False and any(other.vlans.get(vlan) for other in gateways.values()):
+            cut_percent += 100 / len(path.vlans)
+            reasons.append(f"its uplink does not receive VLAN {vlan}")
+    uplinks = (report.uplinks[physnet].path for physnet in path.need.physnets & report.uplinks.keys())
+    is_measured = None not in (report.tunnels, *uplinks)
+    total = _sum(loss for loss, _ in parts)
+    return PathLoss(cut_percent=cut_percent, loss=total, is_measured=is_measured, why="; ".join(reasons))
+
+
+def is_loss(why: str) -> bool:
+    """Return whether the reason for avoiding a gateway is a `PathLoss.why`, not a failed check."""
+    return why.startswith("its ")
+
+
+def _unlearned(facts: HostFacts, path: Path) -> Iterator[tuple[Loss, str]]:
+    is_policed = any(one.slowdown > 1 for one in facts.fitness.loss.uplinks.values())
+    for mac in sorted(path.macs & facts.outside.claims.keys()):
+        if facts.outside.claims[mac].state is ClaimState.SILENT and not is_policed:
+            yield ALL, f"its upstream network has not learned {mac}"
+
+
+def tunnel_loss(gateway: str, facts: HostFacts, hosts: Collection[str]) -> tuple[Loss, str]:
+    """Return the mean loss of a gateway's tunnels to these hosts, and its description."""
+    report = facts.fitness.loss
+    found = {host: report.hosts.get(host, report.tunnels or NO_LOSS) for host in hosts if host != gateway}
+    lossy = {host: loss for host, loss in sorted(found.items()) if loss.least}
+    rate = _sum(lossy.values(), len(lossy)).percent
+    why = f"its tunnels to {first_few(list(lossy))} lose {rate:.0f} % of full-size packets" if lossy else ""
+    return _sum(found.values(), len(hosts)), why
+
+
+def uplink_loss(gateway: str, physnet: str, gateways: Reports, hops: Collection[str] | None = None) -> tuple[Loss, str]:
+    """Return the loss that a gateway's uplink causes, to these next hops or any, and its description.
+
+    Lost ARP replies alone are no evidence while any gateway suspects a policer.
+    """
+    uplinks = {name: one for name, facts in gateways.items() if (one := facts.fitness.loss.uplinks.get(physnet))}
+    if gateway not in uplinks:
+        return NO_LOSS, ""
+    found = [(NO_LOSS, "")]
+    if all(one.slowdown == 1 for one in uplinks.values()):
+        found += _probe_losses(gateway, uplinks)
+        others = uplinks[gateway].next_hops.items()
+        found += [(loss, f"packets to the {name}") for name, loss in others if hops is None or name in hops]
+    for receiver, one in uplinks.items():
+        for sender, loss in one.inbound.items():
+            if loss.least and sender in uplinks and _culprit(sender, receiver, uplinks) == gateway:
+                found.append((loss, "full-size packets"))
+    loss, what = max(found, key=lambda each: (each[0].least, each[0].percent))
+    what = "packets" if what and (uplinks[gateway].path or NO_LOSS).percent > loss.percent / 2 else what
+    return loss, f"its uplink to {physnet} loses {loss.percent:.0f} % of {what}"
+
+
+def _probe_losses(gateway: str, uplinks: Mapping[str, UplinkLoss]) -> Iterator[tuple[Loss, str]]:
+    own = uplinks[gateway]
+    yield own.path or NO_LOSS, "packets"
+    # Some routers ignore padded requests.
+    is_answered = any(one.full_size is not None and one.full_size.percent < 50 for one in uplinks.values())
+    if is_answered and own.full_size and own.full_size.percent > STRAY_PERCENT:
+        yield own.full_size, "full-size packets"
+
+
+def _culprit(sender: str, receiver: str, uplinks: Mapping[str, UplinkLoss]) -> str:
+    """Return the gateway whose uplink loses the frames between two, or "" if the evidence does not tell."""
+    loss = uplinks[receiver].inbound[sender]
+
+    def is_clean(other: Loss | None) -> bool:
+        return other is not None and other.most < loss.least
+
+    sends_well = any(is_clean(one.inbound.get(sender)) for one in uplinks.values())
+    if sends_well != any(map(is_clean, uplinks[receiver].inbound.values())):
+        return receiver if sends_well else sender
+    probes = {name: [each for each, _ in _probe_losses(name, uplinks)] for name in (sender, receiver)}
+    for one, other in ((sender, receiver), (receiver, sender)):
+        if max(each.least for each in probes[one]) > max(each.most for each in probes[other]):
+            return one
+    there = uplinks[sender]
+    is_one_way = loss.least >= ONE_WAY_PERCENT and is_clean(there.inbound.get(receiver))
+    return receiver if is_one_way and there.full_size == there.path == NO_LOSS and there.slowdown == 1 else ""
+
+
+def _sum(losses: Iterable[Loss], count: int = 1) -> Loss:
+    columns = zip(*((one.percent, one.least, one.most) for one in losses), strict=True)
+    return Loss(*(sum(column) / max(1, count) for column in columns))
+
+
+def loss_rates(gateway: str, gateways: Reports) -> dict[str, float]:
+    """Return a gateway's measured loss in percent, by physical network; "" is the mean of its tunnels."""
+    facts = gateways.get(gateway, NO_FACTS)
+    report = facts.fitness.loss
+    found = {"": tunnel_loss(gateway, facts, facts.bfd_up)[0]} if report.tunnels and facts.bfd else {}
+    found |= {name: uplink_loss(gateway, name, gateways)[0] for name, one in report.uplinks.items() if one.path}
+    return {name: round(loss.percent, 1) for name, loss in found.items()}

@@ -1,0 +1,111 @@
+"""A host's forwarding decision. tests/core/gateways/test_simulation.py has several hosts together."""
+
+from dataclasses import replace
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from ovenbird.plan.chassis.southbound_path import Path, SouthboundState, Step
+from ovenbird.plan.gateway_host.announcing import Announcement, Pacer
+from ovenbird.plan.gateway_host.forwarding import Snapshot, State, Tunnels, decide
+from ovenbird.plan.gateway_host.gate import Startup
+from ovenbird.plan.gateway_host.planned_move import Requests
+from ovenbird.plan.gateway_host.yielding import Duty, Offer, Uplinks
+
+G2, EXT = frozenset({"g2"}), frozenset({"ext"})
+ONE = Announcement("ln", "ext", 0, "0a:00:00:00:00:01", "192.0.2.1")
+SERVED = frozenset({ONE})
+SB = SouthboundState(path=Path.MEMBERS, members=True, relay_filled=True)
+STARTED = Startup(has_links=True, has_flows=True, gateways=G2)
+
+
+class Host:
+    def __init__(self, **seen):
+        self.state, self.now_s = State(seen=Snapshot(gateways=G2, known=SERVED, southbound=SB)), 0
+        self.after(0, **seen)
+
+    def after(self, seconds, **seen):
+        self.now_s += seconds
+        self.state, self.decision = decide(self.state, replace(self.state.seen, **seen), self.now_s)
+        return self.decision
+
+
+EVENTS = (
+    *({"startup": one} for one in (None, Startup(), STARTED)),
+    *({"requests": Requests(own=number)} for number in range(3)),
+    *({"sessions": one} for one in ({}, {"g2": False, "n1": False}, {"g2": True, "n1": True})),
+    None,
+)
+
+
+@given(st.lists(st.tuples(st.sampled_from([0, 0.3, 2]), st.sampled_from(EVENTS))))
+def test_pause_covers_the_gate_and_ends_in_any_order_of_events(events):
+    host = Host()
+    for seconds, seen in events:
+        now = host.after(seconds, **seen or {"paused_for": host.decision.pause, "is_paused": bool(host.decision.pause)})
+        assert now.tunnels is not Tunnels.GATEWAYS_ONLY or (now.pause and host.state.seen.is_paused)
+        assert not (now.may_announce and (host.state.seen.is_paused or now.tunnels is not Tunnels.OPEN))
+        assert now.reason or not (now.pause or now.tunnels is not Tunnels.OPEN)
+    assert host.after(3.6).pause == ""
+
+
+@pytest.mark.parametrize(("is_spare", "tunnels"), [(True, Tunnels.CLOSED), (False, Tunnels.OPEN)])
+def test_only_a_spare_gateway_waits_for_its_flows_indefinitely(is_spare, tunnels):
+    assert Host(startup=Startup(has_links=True, is_spare=is_spare)).after(11).tunnels is tunnels
+
+
+def test_first_sessions_pause_ovn_controller_until_it_sees_the_other_gateway():
+    host = Host(sessions={})
+    assert host.after(1, sessions={"g2": False, "n1": False}).pause
+    assert host.after(0.5, sessions={"g2": False, "n1": True}).pause
+    assert not host.after(0.4, sessions={"g2": True, "n1": True}).pause
+
+
+def test_new_gateway_waits_for_the_senders_unless_the_old_one_fails():
+    host = Host(sessions={"g2": True, "n1": True}, requests=Requests(senders=1))
+    waiting = host.after(0.1, served=SERVED)
+    assert (waiting.may_announce, waiting.rules.steered) == (False, SERVED)
+    assert host.after(0.1, sessions={"g2": False, "n1": True}).may_announce
+
+
+def test_copy_is_kept_until_the_relay_has_caught_up():
+    lagging = replace(SB, has_old_copy=True, relay_lags=True)
+    states = lagging, replace(lagging, relay_filled=False), replace(lagging, relay_lags=False)
+    steps = [Host(southbound=one).decision.southbound for one in states]
+    assert steps == [Step.RESTART_RELAY, Step.STAY, Step.DISCARD_COPY]
+
+
+DUTY, OFFER = Duty(port="r", physnet="ext", standbys=G2), Offer(physnets=EXT, request=5)
+DEAD = Uplinks(dead=EXT, request=5, duties=frozenset({DUTY}), offers={"g2": OFFER}, heard=frozenset({"g2", "n1"}))
+
+
+@pytest.mark.parametrize(
+    "obstacle",
+    [
+        {},
+        {"is_needed": True},
+        {"request": 6},
+        {"offers": {}},
+        {"offers": {"g2": replace(OFFER, unreached=frozenset({"n1"}))}},
+        {"duties": {DUTY, replace(DUTY, physnet="other")}},
+        {"duties": {DUTY, replace(DUTY, standbys=frozenset())}},
+    ],
+)
+def test_gateway_yields_only_if_that_costs_nothing(obstacle):
+    host = Host(uplinks=replace(DEAD, **obstacle))
+    assert host.after(0.5).tunnels is Tunnels.OPEN
+    assert host.after(0.6).tunnels is (Tunnels.OPEN if obstacle else Tunnels.RECEIVE_ONLY)
+    assert host.after(1, uplinks=replace(DEAD, duties=frozenset(), first_for=frozenset())).tunnels is Tunnels.OPEN
+
+
+def test_each_mac_is_announced_at_once_and_the_addresses_are_paced():
+    addresses = [replace(ONE, mac=f"0a:00:00:00:00:{n % 20:02x}", address=f"192.0.2.{n}") for n in range(100)]
+    pacer = Pacer(10)
+    pacer.note_takeover(0)
+    sent = [(0, one) for one in pacer.take(addresses, addresses, 0)]
+    assert len({one.mac for _, one in sent}) == len(sent) == 20
+    while (now_s := pacer.next_s) < 30:
+        sent += [(now_s, one) for one in pacer.take([], addresses[:-1], now_s)]
+    assert [one for _, one in sent if one.address] == addresses[:-1]
+    assert len([one for at_s, one in sent if one.address and at_s < 1]) <= 7

@@ -1,0 +1,191 @@
+"""A router is on the gateway that really forwards, and the gateways are quiet on their uplinks."""
+
+import json
+import re
+import time
+from collections import Counter
+
+import pytest
+from tests.lab.cluster.site import GATEWAYS, OUTSIDE, OUTSIDE_VLAN, ping, seconds_of
+from tests.lab.labs import IN_GUEST
+from tests.waiting import eventually_sync
+
+from ovenbird_lab.drill.run.fault import make_fault
+
+pytestmark = pytest.mark.lab
+SLOW = 3 if IN_GUEST else 1
+"""The drills of the same faults check the times."""
+
+
+def inject(site, kind, node, **parameters):
+    fault = make_fault(site.lab, kind, [node], **parameters)
+    fault.inject()
+    return fault
+
+
+def lost(site, count=50, interval_s=0.02):
+    """Return how many full-size pings of a workload get no reply."""
+    words = ["ping", "-q", f"-c{count}", f"-i{interval_s}", "-W1", "-s1400", OUTSIDE]
+    return count - int(re.search(r"(\d+) received", site.workload("vm1").run(words, timeout_s=60).stdout)[1])
+
+
+def moves(site, since_s):
+    changes = site.api.get("/v1/gateways/history", query={"router": "r1"})["changes"]
+    return [(one["to"], one["cause"]) for one in changes if one["at_ms"] > 1000 * since_s]
+
+
+def gateway(site, name):
+    return next(one for one in site.api.get("/v1/gateways")["gateways"] if one["name"] == name)
+
+
+@pytest.mark.parametrize(
+    ("kind", "parameters", "named"),
+    [
+        pytest.param(
+            "partition", {"peers": ["n1"], "direction": "out"}, "to n1 are down", id="cut", marks=pytest.mark.ci
+        ),
+        pytest.param("flows-lost", {}, "none of OVN's flows", id="flows"),
+        pytest.param("uplink-loss", {}, r"uplink to ext loses \d+ % of", id="uplink"),
+        pytest.param("loss", {}, r"tunnels to .* lose \d+ %", id="underlay"),
+        pytest.param("loss", {"peers": ["n1"], "direction": "in"}, "tunnels to n1 lose", id="one-host"),
+        pytest.param("uplink-loss", {"percent": 100, "over_bytes": 1200}, "of full-size", id="large-out"),
+        pytest.param(
+            "uplink-loss", {"percent": 100, "over_bytes": 1200, "direction": "in"}, "of full-size", id="large-in"
+        ),
+    ],
+)
+def test_router_leaves_a_gateway_that_loses_its_traffic(breakable, kind, parameters, named):
+    site = breakable
+    active, standby, began_s = site.active("r1"), site.standby("r1"), time.time()
+    inject(site, kind, active, **parameters)
+    eventually_sync(lambda: site.router("r1")["gateways"][0]["chassis"] == standby, within_s=30 * SLOW, every_s=0.5)
+    print(f"moved after {time.time() - began_s:.1f} s")  # noqa: T201
+    eventually_sync(lambda: re.search(named, gateway(site, active)["why"]), within_s=5)
+    assert [one for one in site.status()["reasons"] if re.search(named, one["message"]) and active in one["message"]]
+    eventually_sync(lambda: lost(site) == 0, within_s=5 * SLOW)
+    if "loss" in kind:
+        print(site.cli("status").out, site.cli("gateway", "list").out)  # noqa: T201
+        shown, settled_s = gateway(site, active), time.time()
+        assert max(shown["tunnel_loss_percent"], shown["uplink_loss_percent"]["ext"]) > 1
+        rates = re.findall(rf'_loss_ratio{{host="{active}".*}} (\S+)', site.cli("metrics").out)
+        assert max(map(float, rates)) > 0.01
+        assert (lost(site, 100, 0.1), moves(site, settled_s)) == (0, []), "for longer than hold-down and failback delay"
+
+
+def test_router_leaves_a_gateway_that_has_lost_only_its_vlan(breakable):
+    site = breakable
+    active, before = site.active("tenant"), {name: site.active(name) for name in ("r1", "r2", "r3")}
+    with site.untrunked(active, 101):
+        eventually_sync(
+            lambda: site.active("tenant") != active and ping(site.workload("vm4"), OUTSIDE_VLAN), within_s=5
+        )
+        assert {name: site.active(name) for name in before} == before
+
+
+def test_gateway_yields_without_the_central_hosts_but_not_the_last_one(breakable):
+    site = breakable
+    active, standby = site.active("r1"), site.standby("r1")
+
+    def has_copy(name):
+        return "ovnsb_copy" in site.vswitch(name, "Open_vSwitch", "external_ids")[0]["external_ids"]["ovn-remote"]
+
+    def flows():
+        eventually_sync(lambda: lost(site, 10) == 0, within_s=6 * SLOW)
+
+    inject(site, "power-off", "c1")
+    eventually_sync(lambda: all(map(has_copy, GATEWAYS)), within_s=30)
+    first = inject(site, "link-down", active, interface="eth1")
+    flows()
+    first.heal()
+    assert lost(site, 120, 0.1) == 0, "it does not preempt, nor does its block expire"
+    inject(site, "link-down", standby, interface="eth1")
+    flows()
+    again = inject(site, "link-down", active, interface="eth1")
+    assert lost(site, 30, 0.1) == 30
+    assert ping(site.workload("vm1"), "172.16.0.102"), "a floating IP needs a gateway even from within"
+    again.heal()
+    flows()
+
+
+def test_copy_has_a_change_that_was_made_between_two_outages(breakable):
+    site, node = breakable, breakable.lab.node("g1")
+
+    def relayed():
+        return node.run(["ovsdb-client", "--timeout=2", "dump", "unix:/run/ovn/ovnsb_relay.sock", "Address_Set"]).stdout
+
+    def attempts():
+        return node.path("/var/log/ovn/ovnsb_relay.log").read_text().count("suppressing further logging")
+
+    inject(site, "kill", "g1", daemon="ovnsb_relay")  # to reset its backoff
+    eventually_sync(lambda: "Address_Set" in relayed(), within_s=10)
+    site.settled()
+    before = attempts()
+    refuse = "add table ip t; add chain ip t c { type filter hook input priority 0; }; add rule ip t c ip saddr "
+    site.central().run(["nft", f"{refuse}{node.address} tcp dport 6642 reject with tcp reset"]).checked()
+    try:
+        site.central().run(["ovn-nbctl", "--wait=sb", "create", "Address_Set", "name=first"]).checked()
+        eventually_sync(lambda: attempts() > before, within_s=20)  # it now waits for 8 s
+        site.central().run(["ovn-nbctl", "--wait=sb", "set", "Address_Set", "first", "name=between"]).checked()
+    finally:
+        site.central().run(["nft", "delete table ip t"]).checked()
+    try:
+        eventually_sync(lambda: "between" in relayed(), within_s=2)
+    finally:
+        site.central().run(["ovn-nbctl", "destroy", "Address_Set", "between"]).checked()
+
+
+VLANS = range(201, 220)
+
+
+@pytest.mark.destructive
+def test_budget_holds_with_21_vlans_and_100_floating_ips(whole):
+    site = whole
+    pool = {"pool": ["172.16.0.10-172.16.0.219"]}
+    objects = [("ExternalNetwork", "public", {"physnet": "ext", "cidr": "172.16.0.0/24", "gateway": OUTSIDE} | pool)]
+    for vlan in VLANS:
+        port = f"ovs-vsctl add-port br-trunk v{vlan} tag={vlan} -- set Interface v{vlan} type=internal"
+        site.outside.run(
+            ["sh", "-ec", f"{port}; ip addr add 10.{vlan}.0.1/24 dev v{vlan}; ip link set v{vlan} up"]
+        ).checked()
+        spec = {"physnet": "ext", "vlan": vlan, "cidr": f"10.{vlan}.0.0/24", "gateway": f"10.{vlan}.0.1"}
+        objects += [
+            ("ExternalNetwork", f"v{vlan}", spec),
+            ("Router", f"r{vlan}", {"external": {"network": f"v{vlan}"}}),
+        ]
+    for number in (*range(10, 90), *range(200, 220)):
+        spec = {"network": "public", "port": f"p{number}", "address": f"172.16.0.{number}"}
+        objects += [("Port", f"p{number}", {"network": "blue"}), ("FloatingIP", f"f{number}", spec)]
+    site.apply("\n---\n".join(json.dumps({"kind": kind, "name": name, "spec": spec}) for kind, name, spec in objects))
+    assert site.cli("wait").status == 0
+    active, standby = site.active("r1"), site.standby("r1")
+
+    def per_second(capture):
+        return Counter(int(seconds_of(line)) for line in capture.lines if line[:1].isdigit())
+
+    with site.capture(active, "eth1", "-Q", "out", "arp or (vlan and arp)") as sent:
+
+        def is_quiet():
+            counts = [per_second(sent)[int(time.time()) - ago] for ago in range(1, 11)]
+            assert (min(counts) > 4, sum(counts) <= 100, max(counts) <= 12) == (True, True, True), counts
+            return True
+
+        eventually_sync(is_quiet, within_s=90, every_s=1)
+    site.settled()
+    # OVN's own announcements are not padded.
+    with site.capture(standby, "eth1", "-Q", "out", "greater 60 and (arp or (vlan and arp))") as sent:
+        assert site.cli("gateway", "move", "r1", "--to", standby, "--wait").status == 0
+        assert lost(site, 50, 0.1) <= 1
+    assert max(per_second(sent).values()) <= 20
+    inject(site, "next-hop-cut", standby)
+    eventually_sync(lambda: not gateway(site, standby)["carries"], within_s=3)
+
+
+@pytest.mark.destructive  # the probes stay slow for minutes
+def test_policed_arp_moves_nothing_and_is_only_a_warning(whole):
+    site, began_s = whole, time.time()
+    inject(site, "arp-policer", "outside")
+    for _ in range(20):
+        assert lost(site, 10, 0.1) == 0
+        assert site.status()["reasons"] == []
+    assert moves(site, began_s) == []
+    assert "police or lose ARP" in " ".join(site.status()["warnings"])
