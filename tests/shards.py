@@ -92,13 +92,14 @@ _FOREIGN = _files("lab", "gateways/foreign_drain databases/backup")
 _RECOVERY = _files("lab", "hosts/removal_and_replacement databases/raft_members databases/raft_recovery")
 _CERTIFICATES = _files("lab", "access/certificates access/encryption access/ca_rotation")
 _DATABASES = _files("lab", "access/clients databases/conversion hosts/upgrade databases/pacemaker")
-_REPAIRS = _files("lab", "cluster/repairs databases/repairs hosts/failing_tasks")
+_REPAIRS = _files("lab", "cluster/causes cluster/repairs databases/repairs hosts/failing_tasks")
 _LABS = _files(
     "lab",
     "hosts/agent hosts/cluster_file drill/faults drill/faults_daemons lab/faults lab/command lab/join lab/lifecycle"
     " lab/members lab/nodes hosts/one_card lab/outside drill/probe lab/bgp drill/soak gateways/uplink_listener"
     " lab/volume",
 )
+_DRIFT, _EXHAUSTION = _files("lab", "drift/drift"), _files("lab", "drift/exhaustion")
 _DIFFERENTIAL = ("tests/lab/differential/",)
 _DRILLS = _files("lab", "drill/catalogue")
 _QUIET = ("tests/lab/cluster/", *_files("lab", "drill/drills drill/live drill/observed"))
@@ -123,7 +124,7 @@ CI = (
         paths=_GATEWAYS + _FOREIGN + _MEMBERSHIP + _SCALE + _RECOVERY + _CERTIFICATES + _DATABASES + _REPAIRS + _LABS,
         is_ci=True,
     ),
-    Shard(name="ci-features", paths=_FEATURES + _DIFFERENTIAL, is_ci=True),
+    Shard(name="ci-features", paths=_FEATURES + _DIFFERENTIAL + _DRIFT, is_ci=True),
     Shard(name="ci-cluster", paths=_CLUSTER + _FAILOVER + _FORWARDING, is_ci=True),
     Shard(name="ci-drill", paths=_QUIET, is_ci=True, is_quiet=True),
 )
@@ -144,6 +145,9 @@ OTHERS = (
     Shard(name="lab-databases", paths=_DATABASES),
     Shard(name="lab-faults", paths=_LABS),
     Shard(name="lab-repairs", paths=_REPAIRS),
+    Shard(name="lab-exhaustion", paths=_EXHAUSTION),
+    Shard(name="drift-databases", paths=_DRIFT, cases=("bound]", "[switch")),
+    Shard(name="drift-hosts", paths=_DRIFT, cases=("[flows", "[links", "[files")),
     Shard(name="soak-regressions", paths=_files("lab", "drill/soak_regressions")),
     Shard(name="idle-connections", paths=_files("lab", "drill/replication")),
     Shard(name="differential", paths=_DIFFERENTIAL),
@@ -179,6 +183,7 @@ OTHERS = (
     _kernel("filtering", _files("lab/cluster", _FILTERING)),
     _kernel("routing", _files("lab/cluster", _ROUTING), *_ROUTING_CASES.split()),
     _kernel("forwarding", _FORWARDING, "[cut", "[flows", "[uplink]", "[underlay", "yields"),
+    _kernel("limits", _EXHAUSTION, "untouched", "limit"),
     _kernel("neighbors", _files("lab/cluster", "traffic_without_sb"), "neighbors"),
     _kernel("workloads", _files("lab/cluster", "floods migration path_mtu vlans"), *_WORKLOAD_CASES.split()),
     Shard(name="quiet", paths=_QUIET, is_quiet=True),

@@ -22,7 +22,7 @@ from ovenbird.plan.northbound.view import (
 )
 from ovenbird.plan.objects.rows import Delete, Insert, Mutate, Plan, Update
 
-MAPS = {"external_ids", "options", "vips", "records", "ip_port_mappings", "bandwidth"}
+MAPS = {"external_ids", "options", "vips", "records", "ip_port_mappings", "bandwidth", "meters"}
 SETS = {"addresses", "port_security", "networks", "ports", "nat", "static_routes", "ha_chassis"}
 SETS |= {"load_balancer", "load_balancer_group", "selection_fields", "policies", "nexthops", "acls", "dns_records"}
 SETS |= {"health_check", "qos_rules", "bands"}
@@ -39,6 +39,7 @@ OPTIONAL = {
     "severity",
     "meter",
     "fair",
+    "copp",
 }
 
 

@@ -14,8 +14,12 @@ from pathlib import Path
 
 from tests.cache import CHECKOUT, cached, digest
 
-PYTHON = {"bookworm": "3.11", "trixie": "3.13"}
-"""The supported Debian releases and their Python versions."""
+PYTHON = {"bookworm": "3.11", "trixie": "3.13", "unstable": "3.14", "experimental": "3.14"}
+"""The Python version of each Debian suite."""
+SUPPORTED = ("bookworm", "trixie")
+SUITES = {"23.03": "bookworm", "25.03": "trixie", "26.03": "unstable", "26.09": "experimental"}
+"""The suite that has each tested release of OVN."""
+_PIN = r"Package: ovn-*\nPin: release a=experimental\nPin-Priority: 900\n"
 _SYSTEM = "systemd,systemd-sysv,dbus,iproute2,iputils-ping,procps,ca-certificates"
 _CERTIFICATES = "/etc/ssl/certs/ca-certificates.crt"
 _STEP_S = 3600
@@ -28,8 +32,24 @@ MOUNT_OVERLAY = (
 
 def root_of(release: str) -> Path:
     """Return the base root file system of a Debian release, and create it if necessary."""
+    if release == "experimental":
+        return _with_experimental(root_of("unstable"))
     name = f"{release}-{digest(json.dumps(_steps(release, Path('/'))))}"
     return cached(name, lambda root: _run(*_steps(release, root)))
+
+
+def _with_experimental(base: Path) -> Path:
+    """Return Debian unstable with the OVN of experimental."""
+    sources = f'echo deb "$1" experimental main >> "$0/sources.list"; printf "{_PIN}" > "$0/preferences.d/ovn"'
+    return derived_root(
+        base,
+        f"{base.name}-experimental",
+        lambda root: [
+            ["sh", "-ec", sources, f"{root}/etc/apt", _mirror()],
+            [*_apt(root), "update"],
+            [*_apt(root), "install", "--yes", "--no-install-recommends", "--download-only", *required_packages()],
+        ],
+    )
 
 
 def root_with(release: str, *packages: str) -> Path:
@@ -111,10 +131,13 @@ def _apt(root: Path, *options: str) -> list[str]:
 def _steps(release: str, root: Path) -> list[list[str]]:
     """Return the commands that create the base root file system."""
     apt = _apt(root)
+    # The Release files in a snapshot of unstable have expired.
+    dates = 'apt-config dump Acquire::Check-Valid-Until Acquire::Check-Date > "$0/etc/apt/apt.conf.d/50dates"'
     return [
         ["debootstrap", "--variant=minbase", f"--include={_SYSTEM}", release, str(root), _mirror()],
         ["chroot", str(root), "systemctl", "enable", "systemd-networkd"],
         ["chroot", str(root), "systemctl", "disable", "systemd-networkd-wait-online"],
+        *([] if release in SUPPORTED else [["sh", "-c", dates, str(root)]]),
         [*apt, "update"],
         [*apt, "install", "--download-only", "--yes", "--no-install-recommends", *required_packages()],
         _remove_identity(root),

@@ -359,7 +359,7 @@ class Agent:
         """Add the tasks for this chassis' workloads, tunnels and conntrack table."""
         if self.chassis is None:
             return []
-        from ovenbird.agent.tasks.chassis import follow_changes, tunnel_section, workload_section
+        from ovenbird.agent.tasks.chassis import drift_section, follow_changes, tunnel_section, workload_section
         from ovenbird.host.chassis.neighbors import learn_neighbors
 
         self._add("conntrack", partial(follow_changes, self._sb_client, self._layout, self.chassis))
@@ -370,7 +370,8 @@ class Agent:
             self._add("handover", MoveRequests(self._host, self.chassis.forwarding, objects.client).run)
         given = (self._cluster, self._host, self._layout, self.chassis)
         sections = workload_section(*given, objects, self._sb_client), tunnel_section(*given)
-        return [self._add_section(each) for each in sections]
+        drift = drift_section(*given[1:], objects, self._sb_client)
+        return [self._add_section(each) for each in (*sections, drift)]
 
     def _add_section(self, section: Section) -> Section:
         for name, run in section.tasks.items():

@@ -99,6 +99,16 @@ class Layout:
         return self.root / "run/ovenbird/api.sock"
 
     @property
+    def plugged_guests(self) -> Path:
+        """The guests that have been in br-int since the host booted, and are still running."""
+        return self.root / "run/ovenbird/guests.json"
+
+    @property
+    def limited_zones(self) -> Path:
+        """The conntrack zones whose limits the agent has set."""
+        return self.root / "run/ovenbird/limited-zones"
+
+    @property
     def metrics_socket(self) -> Path:
         """The socket on which a host that is not central serves its metrics."""
         return self.root / "run/ovenbird/metrics.sock"

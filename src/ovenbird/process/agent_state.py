@@ -38,3 +38,5 @@ repair_pause = RepairPause()
 withheld: dict[str, Withheld] = {}
 """The daemons that this agent has stopped or does not start, by name. The API reads them directly, because a host
 without its databases cannot report."""
+stalled_disks: dict[str, str] = {}
+"""The entries of `HostFacts.disks` that the API reads directly, for the same reason."""

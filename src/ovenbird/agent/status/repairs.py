@@ -25,6 +25,7 @@ from ovenbird.central.raft.member import (
 )
 from ovenbird.host.chassis.chassis import FILTER_RESTORED, SWITCH_REPAIRED
 from ovenbird.host.chassis.southbound import REBUILT
+from ovenbird.host.switch.daemons import CONF_DB_REPLACED, CONF_DB_RESTORED
 from ovenbird.model.problems import first_few
 from ovenbird.model.records.losses import CHANGES_LOST
 from ovenbird.model.reports.facts import RepairReport
@@ -47,6 +48,8 @@ _TEXTS: Mapping[str, Callable[[Mapping[str, Any]], str]] = {
         f"the nftables rules for {', '.join(fields['interfaces'])} were missing and have been restored"
     ),
     SWITCH_REPAIRED: lambda fields: f"reverted an external change to Open vSwitch: {fields['what']}",
+    CONF_DB_REPLACED: lambda fields: f"conf.db was damaged and has been recreated; the old file is {fields['to']}",
+    CONF_DB_RESTORED: lambda fields: f"{fields['file']} was missing and has been recreated",
     DATABASE_FAILED: lambda fields: (
         f"the {fields['database']} database server was stopped to protect its data: {fields['why']}"
     ),

@@ -15,25 +15,33 @@ from ovenbird.host.chassis.vlans import VlanChecks
 from ovenbird.host.conntrack.nat_sweep import NatSweep
 from ovenbird.host.conntrack.security_group_sweep import AclSweep
 from ovenbird.host.conntrack.table import Conntrack
+from ovenbird.host.drift.guests import GuestKeeper
+from ovenbird.host.drift.openflow import OpenFlowWatch
+from ovenbird.host.drift.settings import SettingsWatch
 from ovenbird.host.switch.link import possible_uplinks, watch_links
 from ovenbird.host.switch.uplinks import in_other_bridges
 from ovenbird.host.tunnels.checks import TunnelProbes
 from ovenbird.host.tunnels.next_hops import correct_tunnel_neighbors
 from ovenbird.host.workloads.attachments import Attachments
 from ovenbird.host.workloads.bridged_redirect import restore_bridged_redirects
+from ovenbird.host.workloads.connections import ConntrackUsage
 from ovenbird.host.workloads.declared_port import ObjectWatch
 from ovenbird.host.workloads.guests import GuestBinder
 from ovenbird.host.workloads.migration import MigrationCopier
 from ovenbird.host.workloads.next_hops import WorkloadHops
 from ovenbird.host.workloads.unbound_guests import UnboundGuests, release_deleted_devices
 from ovenbird.host.workloads.upstream import UpstreamProber
-from ovenbird.model.cluster import Cluster, Host, Role
+from ovenbird.model.cluster import UNDERLAY_BRIDGE, Cluster, Host, Role
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import HostFacts
 from ovenbird.ovsdb import Client
 from ovenbird.plan.chassis.evidence import Grace, missing_evidence
+from ovenbird.plan.chassis.switch import Datapath, managed_bridges
 from ovenbird.plan.status.reason import UNKNOWN_GRACE_S
 from ovenbird.process.task_health import task_health
+
+MAX_FINDINGS = 8
+"""For each kind of finding."""
 
 _log = logging.getLogger(__name__)
 
@@ -83,6 +91,27 @@ def tunnel_section(cluster: Cluster, host: Host, layout: Layout, chassis: Chassi
         {"tunnel-probes": probes.run, "silent-tunnels": lambda: correct_tunnel_neighbors(chassis, probes.is_silent)},
         lambda facts: replace(facts, tunnels=probes.report()),
     )
+
+
+def drift_section(host: Host, layout: Layout, chassis: Chassis, objects: ObjectWatch, southbound: Client) -> Section:
+    """Return the tasks that find what is changed or used up, and their report."""
+    bridges = managed_bridges(host) | ({UNDERLAY_BRIDGE} if chassis.datapath is Datapath.NETDEV else set())
+    settings, flows = SettingsWatch(chassis, layout, bridges), OpenFlowWatch(chassis, layout, bridges)
+    guests, usage = GuestKeeper(chassis, layout), ConntrackUsage(chassis, layout, objects, southbound)
+    tasks = {
+        "switch-settings": settings.run,
+        "openflow-state": flows.run,
+        "foreign-flows": flows.run_log,
+        "unplugged-guests": guests.run,
+        "conntrack-usage": usage.run,
+    }
+
+    def add_facts(facts: HostFacts) -> HostFacts:
+        findings = (one for source in (guests, settings, flows) for one in source.findings[:MAX_FINDINGS])
+        used = usage.report and replace(usage.report, copp_drops=flows.copp_drops)
+        return replace(facts, findings=(*facts.findings, *findings), usage=used)
+
+    return Section(tasks, add_facts)
 
 
 async def follow_changes(southbound: Client, layout: Layout, chassis: Chassis) -> None:

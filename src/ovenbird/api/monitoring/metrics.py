@@ -60,6 +60,7 @@ class CentralCollector(Collector):
         yield from _gateways(conditions)
         yield from _routers(conditions, self.failovers)
         yield from _replication(self.snapshot)
+        yield from _usage(self.snapshot)
         yield from _outages_and_versions(self.outage_ms, self.versions)
         yield from _workloads(self.snapshot)
         yield from _load_balancers(self.snapshot)
@@ -271,6 +272,22 @@ def _replication(snapshot: Snapshot) -> Iterator[Metric]:
     yield _gauge(
         "gateway_replication_degraded", "Whether a gateway fails to replicate connections", ("host",), degraded
     )
+
+
+def _usage(snapshot: Snapshot) -> Iterator[Metric]:
+    hosts = [(host, usage) for host, report in snapshot.reports.items() if (usage := report.facts.usage)]
+    tables = [((host,), usage.conntrack_percent / 100) for host, usage in hosts]
+    yield _gauge("conntrack_usage_ratio", "Share of a host's conntrack table that is in use", ("host",), tables)
+    ports = [((host, name), each / 100) for host, usage in hosts for name, each in usage.snat_percent.items()]
+    what = "Share of a router's SNAT ports that its busiest destination uses"
+    yield _gauge("snat_port_usage_ratio", what, ("host", "router"), ports)
+    limits = [((host, name), each / 100) for host, usage in hosts for name, each in usage.limit_percent.items()]
+    yield _gauge("connection_limit_usage_ratio", "Share of max_connections that is in use", ("host", "object"), limits)
+    drops = [((host, name), each) for host, usage in hosts for name, each in usage.copp_drops.items()]
+    what = "Packets that control plane protection has dropped in the last two minutes"
+    yield _gauge("copp_dropped_packets", what, ("host", "object"), drops)
+    rows = [((table, port), count) for table, counts in snapshot.learned.items() for port, count in counts.items()]
+    yield _gauge("learned_addresses", "Rows that a logical port has in MAC_Binding or FDB", ("table", "port"), rows)
 
 
 def _workloads(snapshot: Snapshot) -> Iterator[Metric]:

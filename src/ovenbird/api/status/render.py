@@ -68,6 +68,9 @@ def render_status(
                 "subject": reason.subject,
                 "message": reason.message,
                 "hint": reason.hint,
+                "repair": {"host": one.host, "command": one.command}
+                if (one := reason.remedy) and one.command
+                else None,
                 "unknown": reason.is_unknown,
             }
             for reason in health.reasons

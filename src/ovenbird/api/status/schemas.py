@@ -15,6 +15,13 @@ from ovenbird.plan.status.observation import Drift, GatewayHealthView, MemberSta
 from ovenbird.plan.status.reason import HealthStatus
 
 
+class Repair(Reply):
+    """A shell command that repairs a fault. An empty host stands for any central host."""
+
+    host: str
+    command: str
+
+
 class Reason(Reply):
     """A health rule that has fired."""
 
@@ -23,6 +30,7 @@ class Reason(Reply):
     subject: str
     message: str
     hint: str
+    repair: Repair | None
     unknown: bool
 
 

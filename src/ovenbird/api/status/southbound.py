@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import chain
 from typing import Any
 
@@ -38,6 +38,8 @@ class Southbound:
     """Chassis with both a Chassis and a Chassis_Private row. The host of an orphan with only one gets no service."""
     orphans: frozenset[str] = frozenset()
     """Chassis that have only a Chassis row."""
+    addresses: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    """Chassis -> its tunnel endpoints."""
     nb_cfg: Mapping[str, int] = field(default_factory=dict)
     """Chassis -> the nb_cfg that it has confirmed."""
     bindings: Mapping[str, Binding] = field(default_factory=dict)
@@ -66,7 +68,8 @@ def _address(remote: str) -> str:
 
 async def _read(client: Client, hosts: ChassisNames) -> Southbound:
     txn = Transaction()
-    txn.select("Chassis", columns=["name"])
+    txn.select("Chassis", columns=["name", "encaps"])
+    txn.select("Encap", columns=["ip"])
     txn.select("Chassis_Private", columns=["name", "nb_cfg"])
     txn.select("HA_Chassis_Group", columns=["ha_chassis", "ref_chassis"])
     txn.select("HA_Chassis", columns=["chassis", "priority", "external_ids"])
@@ -75,10 +78,13 @@ async def _read(client: Client, hosts: ChassisNames) -> Southbound:
             "Port_Binding", where=[("type", "==", kind)], columns=["logical_port", "chassis", "ha_chassis_group"]
         )
     result = await client.transact(txn, timeout_s=READ_TIMEOUT_S)
-    chassis, private, groups, members, *bindings = (
-        result.rows(index) for index in range(4 + len(GATEWAY_BINDING_TYPES))
+    chassis, encaps, private, groups, members, *bindings = (
+        result.rows(index) for index in range(5 + len(GATEWAY_BINDING_TYPES))
     )
-    return southbound(chassis, private, chain.from_iterable(bindings), groups, members, hosts)
+    ips = {row.uuid: row["ip"] for row in encaps}
+    addresses = {hosts.host(row["name"]): frozenset(ips[uuid] for uuid in row["encaps"]) for row in chassis}
+    found = southbound(chassis, private, chain.from_iterable(bindings), groups, members, hosts)
+    return replace(found, addresses=addresses)
 
 
 def southbound(

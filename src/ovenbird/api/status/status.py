@@ -10,11 +10,13 @@ import asyncio
 import time
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict, replace
+from functools import lru_cache
 
 from ovenbird.api.objects.load_balancers import load_balancer_views
 from ovenbird.api.operations.operations import open_operations
 from ovenbird.api.operations.pause import cluster_pause
 from ovenbird.api.status.contact import contact_hosts
+from ovenbird.api.status.learned import LearnedAddresses
 from ovenbird.api.status.northd_progress import NorthdProgress
 from ovenbird.api.status.render import render_status, render_summary
 from ovenbird.api.status.schemas import Activity, Status, StatusSummary
@@ -55,6 +57,7 @@ from ovenbird.plan.capabilities import feature_support
 from ovenbird.plan.diagnosis.replication import replication_warnings
 from ovenbird.plan.gateways.bfd import bfd_timers, warnings
 from ovenbird.plan.gateways.foreign_states import MODE as FOREIGN
+from ovenbird.plan.northbound.settings import setting_warnings
 from ovenbird.plan.objects.gateway_ports import GatewayPort, gateway_ports_of
 from ovenbird.plan.raft.peer_reports import log_warnings
 from ovenbird.plan.status.assessment import Health, evaluate_health
@@ -79,13 +82,20 @@ from ovenbird.plan.status.observation import (
     UnlearnedAddress,
 )
 from ovenbird.plan.status.rules.address_conflicts import address_owners
+from ovenbird.plan.status.rules.exhaustion import exhaustion_warnings
 from ovenbird.plan.status.rules.floating_ips import cut_off_floating_ips
 from ovenbird.plan.status.rules.gateways import FAILURE_CAUSES, flapping_warnings, loss_warnings
-from ovenbird.plan.status.rules.hosts import clock_warnings, cluster_file_warnings, priority_warnings, sender_warnings
+from ovenbird.plan.status.rules.hosts import (
+    clock_warnings,
+    cluster_file_warnings,
+    finding_warnings,
+    priority_warnings,
+    sender_warnings,
+)
 from ovenbird.plan.status.rules.load_balancers import target_warnings
 from ovenbird.plan.status.rules.operations import unfinished_warnings
 from ovenbird.plan.status.rules.workloads import workload_warnings
-from ovenbird.process.agent_state import withheld
+from ovenbird.process.agent_state import stalled_disks, withheld
 from ovenbird.process.system.cpu_time import Lateness
 
 MAX_DRIFT_SHOWN = 5
@@ -103,6 +113,8 @@ class StatusReporter:
         """Time of the last change seen, or of this object's creation."""
         self._northd = NorthdProgress(service)
         self._pacemaker = StatusCache()
+        self._learned = LearnedAddresses(service.sb.client)
+        self._settings = lru_cache(1)(lambda index, _version: setting_warnings(index))
         self._cache_lock = asyncio.Lock()
         self._cache: tuple[float, Snapshot, Health] | None = None
         service.nb.subscribe(self._on_nb_change)
@@ -152,7 +164,7 @@ class StatusReporter:
             )
             views = await reprobe_slow_members(views, service.cluster, {service.node, *alive})
         views = await with_raft_membership(views, service.cluster, own)
-        seen, why = await self._southbound(views)
+        (seen, why), learned = await asyncio.gather(self._southbound(views), self._learned.counts())
         running = service.running.now()
         now_s = time.time()
         nodes = {node.name: node for node in service.store.nodes()}
@@ -176,6 +188,8 @@ class StatusReporter:
             name: Report(facts=node.facts, host_now_s=node.heartbeat_s + node.written_age_s(now_s))
             for name, node in fresh.items()
         }
+        disks = {name: node.facts.disks for name, node in fresh.items()}
+        disks[service.node] = {**disks.get(service.node, {}), **stalled_disks}
         losses = read_losses(service.store.state.marks)
         snapshot = Snapshot(
             cluster=service.cluster.name,
@@ -191,6 +205,7 @@ class StatusReporter:
             second_cluster=service.installations.second_cluster,
             underlay_mtu=service.cluster.underlay_mtu,
             reports=reports,
+            learned=learned,
             cut_off=tuple(cut_off_floating_ips(reports, running, service.store.inventory)),
             contacts=contacts,
             running=running,
@@ -211,8 +226,8 @@ class StatusReporter:
             sb_cfg_due=self._northd.due,
             disks=tuple(
                 BadDisk(host=name, directory=directory, trouble=trouble)
-                for name, node in fresh.items()
-                for directory, trouble in node.facts.disks.items()
+                for name, troubles in disks.items()
+                for directory, trouble in troubles.items()
             ),
             certificates=reported_certificates(service),
             manual_tls_dir="" if service.cluster.declared else service.cluster.tls,
@@ -235,6 +250,8 @@ class StatusReporter:
             losses=len(losses) if service.store.state.cluster else None,
             warnings=(
                 *(loss.text for loss in losses),
+                *finding_warnings(reports),
+                *(self._settings(service.nb.index, service.nb.index.version) if service.nb.synced else ()),
                 *warnings(service.cluster, service.gateways.cpu_pressure(), now_s),
                 *unfinished_warnings(service.cluster, service.store.state.marks, reported_certificates(service)),
                 *cluster_file_warnings(reports),
@@ -243,13 +260,17 @@ class StatusReporter:
                 *sender_warnings(service.gateways.stalled_senders()),
                 *workload_warnings(running),
                 *replication_warnings(service.cluster, reports),
-                *self._flapping(now_s),
                 *log_warnings({name: node.facts.databases for name, node in nodes.items()}),
                 *clock_warnings(service.realisation.clock_ahead_s, service.node),
             ),
             drift=self._drift() if service.leadership.is_leader else None,
         )
-        more = (*target_warnings(snapshot), *client_warnings(snapshot.client_needs))
+        more = (
+            *exhaustion_warnings(snapshot),
+            *self._flapping(snapshot),
+            *target_warnings(snapshot),
+            *client_warnings(snapshot.client_needs),
+        )
         return replace(snapshot, warnings=(*snapshot.warnings, *more))
 
     def _joining(self) -> frozenset[str]:
@@ -270,11 +291,12 @@ class StatusReporter:
         found = self._service.problems
         return tuple(Problem(str(key), trouble.detail) for key, troubles in found.items() for trouble in troubles)
 
-    def _flapping(self, now_s: float) -> Iterable[str]:
+    def _flapping(self, snapshot: Snapshot) -> Iterable[str]:
         state = self._service.store.state
         elections = ((each.at_ms, each.subject) for each in state.events if each.kind == LEADER_CHANGED)
         losses = ((each.at_ms, each.router) for each in state.gateway_changes.values() if each.cause in FAILURE_CAUSES)
-        return flapping_warnings(elections, losses, now_s)
+        routers = {router.name for router in snapshot.all_routers}
+        return flapping_warnings(elections, (each for each in losses if each[1] in routers), snapshot.at_s)
 
     def _drift(self) -> tuple[Drift, ...]:
         latest = self._service.events.named(DRIFT_REPAIRED)[-MAX_DRIFT_SHOWN:]
@@ -372,6 +394,7 @@ class StatusReporter:
             yield Chassis(
                 name=name,
                 declared=name in declared,
+                addresses=seen.addresses.get(name, frozenset()) if seen else frozenset(),
                 registered=None if seen is None else name in seen.chassis,
                 nb_cfg=seen.nb_cfg.get(name) if seen else None,
                 heartbeat_age_s=self._service.realisation.heartbeat_age_s(name),

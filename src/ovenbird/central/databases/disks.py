@@ -11,7 +11,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from ovenbird.model.cluster import Database
-from ovenbird.model.reports.facts import Withheld
+from ovenbird.model.reports.facts import DISK_STALLED, Withheld
+from ovenbird.process.agent_state import stalled_disks
 from ovenbird.process.system.reserve import RESERVE_BYTES
 
 LOW_WATER_BYTES = 4 << 20
@@ -55,7 +56,7 @@ def free_bytes(directory: Path) -> int:
     return seen.f_bavail * seen.f_frsize
 
 
-CHECK_INTERVAL_S = 20.0
+CHECK_INTERVAL_S, STALLED_S = 10.0, 10.0
 SLOW_S = 0.5
 """If every small write takes this long, Raft leaders lose their leadership."""
 SAMPLES = 3
@@ -78,13 +79,13 @@ class Disks:
         while True:
             for directory, took_s in self._took_s.items():
                 with suppress(OSError):  # the disk is full, which `troubles` reports
-                    took_s.append(await asyncio.to_thread(_time_write_s, directory))
+                    took_s.append(await _watched_write_s(directory))
             await asyncio.sleep(CHECK_INTERVAL_S)
 
     def troubles(self) -> dict[str, str]:
         """Return the problems by directory."""
-        found = {}
-        for directory, took_s in self._took_s.items():
+        found = dict(stalled_disks)
+        for directory, took_s in () if found else self._took_s.items():  # even stat(2) can block then
             with suppress(OSError):
                 if text := self._space_problem(directory) or _latency_problem(took_s):
                     found[str(directory)] = text
@@ -102,6 +103,15 @@ class Disks:
 def _latency_problem(took_s: Collection[float]) -> str:
     is_slow = len(took_s) == SAMPLES and min(took_s) >= SLOW_S
     return f"each write takes more than {1000 * SLOW_S:.0f} ms" if is_slow else ""
+
+
+async def _watched_write_s(directory: Path) -> float:
+    timer = asyncio.get_running_loop().call_later(STALLED_S, stalled_disks.setdefault, str(directory), DISK_STALLED)
+    try:
+        return await asyncio.to_thread(_time_write_s, directory)
+    finally:
+        timer.cancel()
+        stalled_disks.pop(str(directory), None)
 
 
 def _time_write_s(directory: Path) -> float:

@@ -16,10 +16,14 @@ from ovenbird.controller.waiting import ChangeNotifier
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.objects.kinds import Key
 from ovenbird.ovsdb import ChangeSet, Client, DeadlineExceeded, Replica
+from ovenbird.ovsdb.schema import Schema, parse_schema
 from ovenbird.plan.capabilities import Capabilities
 from ovenbird.plan.election.leadership import CONTROL_TABLE, CONTROL_UUID, Control, read_control
 from ovenbird.plan.gateways.foreign_lists import TABLES as ROUTER_TABLES
-from ovenbird.plan.northbound.view import WATCHED_COLUMNS, NbIndex
+from ovenbird.plan.northbound.settings import OF_NORTHD, is_logging
+from ovenbird.plan.northbound.view import TABLES, WATCHED_COLUMNS, NbIndex
+from ovenbird.plan.objects.rows import Columns
+from ovenbird.process.daemons.schemas import packaged_schema
 from ovenbird.process.system.keys import tls_of
 
 GLOBAL_COLUMNS = ("nb_cfg", "sb_cfg", "hv_cfg", "nb_cfg_timestamp", "sb_cfg_timestamp", "options", "external_ids")
@@ -55,10 +59,11 @@ class NbWatch(Watch[[NbChange]]):
             backoff=FAST_BACKOFF,
             bulk_operations=BULK_OPERATIONS,
         )
+        schema = parse_schema(packaged_schema(Database.NB))
         replica = Replica(
             self.client,
             {
-                **WATCHED_COLUMNS,
+                **monitored_columns(schema),
                 CONTROL_TABLE: ("name", "external_ids"),
                 "NB_Global": GLOBAL_COLUMNS,
                 "Gateway_Chassis": WATCHED_COLUMNS["HA_Chassis"],
@@ -66,7 +71,7 @@ class NbWatch(Watch[[NbChange]]):
             where={CONTROL_TABLE: (("_uuid", "==", CONTROL_UUID),)},
         )
         super().__init__("nb-pump", replica, events, owned=self.client)
-        self.index = NbIndex()
+        self.index = NbIndex(column_defaults(schema))
         self.version = 0
         """Version of the replica that the index reflects."""
         self.routers_version = 0
@@ -121,7 +126,7 @@ class NbWatch(Watch[[NbChange]]):
 
     async def _pump(self) -> None:
         # Start from scratch: the first change set is the full content.
-        self.index, self._loaded = NbIndex(), False
+        self.index, self._loaded = NbIndex(self.index.defaults), False
         async for changes in self.replica.changes():
             self._notify(await self._apply(changes))
             self.changing.notify()
@@ -148,3 +153,20 @@ class NbWatch(Watch[[NbChange]]):
         merged = version - self.version > 1
         self.version = version
         return NbChange(frozenset(touched), control, is_one=not (merged or changes.initial or changes.resync))
+
+
+def monitored_columns(schema: Schema) -> dict[str, tuple[str, ...]]:
+    """Return all columns of Ovenbird's tables, except those that ovn-northd writes."""
+    return {table: tuple(name for name in schema.table(table).columns if name not in OF_NORTHD) for table in TABLES}
+
+
+def column_defaults(schema: Schema) -> dict[str, Columns]:
+    """Return the defaults of the plain columns."""
+    return {
+        table: {
+            name: kind.default()
+            for name in names
+            if not ((kind := schema.table(table).column(name)).is_map or kind.ref_table or is_logging(table, name))
+        }
+        for table, names in monitored_columns(schema).items()
+    }

@@ -338,6 +338,10 @@ class Chassis:
             self._attached[port.mark] = port
             self._request_reconcile()
 
+    def attached_mtu(self, interface: str) -> int:
+        """Return the MTU that an Attachment's interface should have; 0 for any other interface."""
+        return next((port.mtu for port in self._attached.values() if port.name == interface), 0)
+
     def has_port(self, port: WantedPort) -> bool:
         """Return whether the Open vSwitch database has a workload's port on br-int."""
         bridge = view_of(self.replica).bridges.get(INTEGRATION_BRIDGE) if self.replica is not None else None

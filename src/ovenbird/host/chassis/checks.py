@@ -15,13 +15,13 @@ from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host, Role
 from ovenbird.model.reports.facts import CheckResult, State
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.chassis.evidence import DROPS, OPENFLOW_VERSION, TLS_KEYS, uplink_name
-from ovenbird.plan.chassis.switch import OPENFLOW, Datapath, usable_protocols, vlan_bridge
+from ovenbird.plan.chassis.switch import OPENFLOW, Datapath, managed_bridges, usable_protocols
 from ovenbird.plan.gateways.health import FLOWS
 from ovenbird.process.daemons import daemon
 from ovenbird.process.system.keys import tls_of
 from ovenbird.process.system.log_files import LogFollower
 
-POLL_S = 5.0
+POLL_S = 10.0
 MEMORY_S = 120.0
 _LIMIT = re.compile(
     r"\|ofproto_dpif_xlate[^|]*\|WARN\|(over \d+ resubmit actions|over max translation depth \d+"
@@ -88,7 +88,7 @@ class SwitchChecks:
     def __init__(self, host: Host, chassis: Chassis) -> None:
         self._host = host
         self._chassis = chassis
-        self._managed = {INTEGRATION_BRIDGE, *map(host.bridge, host.physnets), *map(vlan_bridge, host.uplinks)}
+        self._managed = managed_bridges(host)
         self._uplinks = (
             {} if Role.GATEWAY in host.roles else host.uplinks
         )  # a gateway's health checks cover its uplinks

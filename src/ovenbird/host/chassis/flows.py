@@ -36,6 +36,8 @@ class FlowWatch:
         self._flows: set[bytes] | None = None
         """None while they cannot be read."""
         self._changed_s = 0.0
+        self.sessions = 0
+        """How often the bridge has closed the connection."""
         self._lost = asyncio.Event()
         self._unaware: Running | None = None
         """The ovn-controller that was running when the flows disappeared."""
@@ -78,6 +80,7 @@ class FlowWatch:
                         self._lost.set()
             finally:
                 self._flows = None
+                self.sessions += 1
                 self._lost.clear()
 
     async def _check_at_start(self) -> None:

@@ -37,6 +37,20 @@ class KernelConntrack:
         """Return the number of entries."""
         return _sysctl("count")
 
+    async def maximum(self) -> int:
+        """Return the size of the table; 0 if it is unlimited."""
+        return _sysctl("max")
+
+    async def sample(self, size: int) -> list[Entry] | None:
+        """Return random entries. The kernel dumps them in the order of their hashes."""
+        found: list[Entry] = []
+        async with aclosing(_dump(None)) as parts:
+            async for part in parts:
+                found += map(conntrack_netlink.entry_of, part)
+                if len(found) >= size:
+                    break
+        return found
+
     async def room(self) -> tuple[int, str]:
         """Return how many replicas may be added, and what limits them."""
         most = _sysctl("max")

@@ -69,6 +69,11 @@ class Conntrack:
             for at in range(0, len(messages), BATCH):
                 await bridge.execute(messages[at : at + BATCH])
 
+    async def dpctl(self, command: str, *arguments: str) -> str:
+        """Run a command of ovs-dpctl(8) on br-int's datapath."""
+        kind = self._chassis.datapath.value
+        return await self._run(f"dpctl/{command}", f"{kind}@ovs-{kind}", *arguments)
+
     async def _run(self, command: str, *arguments: str) -> str:
         return await daemon.appctl(self._chassis.vswitchd_spec, command, *arguments, timeout_s=COMMAND_S)
 

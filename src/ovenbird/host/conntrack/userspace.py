@@ -33,9 +33,20 @@ class UserspaceConntrack:
         """Return the number of entries."""
         return int(await self._dpctl("ct-get-nconns"))
 
+    async def maximum(self) -> int:
+        """Return the size of the table."""
+        return int(await self._dpctl("ct-get-maxconns"))
+
+    async def sample(self, size: int) -> list[Entry] | None:
+        """Return evenly spaced entries; None if the table is too large to read."""
+        if await self.count() > MAX_ENTRIES:
+            return None
+        lines = (await self._dpctl("dump-conntrack")).splitlines()
+        return list(parse_entries("\n".join(lines[:: 1 + len(lines) // size]), range(1 << 16)))
+
     async def room(self) -> tuple[int, str]:
         """Return how many replicas may be added, and what limits them."""
-        most = min(MAX_ENTRIES, int(await self._dpctl("ct-get-maxconns")))
+        most = min(MAX_ENTRIES, await self.maximum())
         return most - await self.count(), f"the conntrack table has reached {most:,} entries"
 
     async def require_replicable(self) -> None:

@@ -87,7 +87,9 @@ class Sender:
         return ReplicationReport(
             copied=tuple(sorted(self._copied)),
             ports=ports,
-            incomplete_moves={port: state for port, (_, state) in self._incomplete.items()},
+            incomplete_moves={
+                port: state for port, (_, state) in self._incomplete.items() if port in self._table.ports
+            },
             problem=self._problem,
         )
 

@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import logging
 import shutil
+from pathlib import Path
 
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.plan.chassis.switch import Datapath
 from ovenbird.plan.repairs import policy
-from ovenbird.process.command import run
-from ovenbird.process.daemons import cpu_priority
+from ovenbird.process.command import CommandFailed, run
+from ovenbird.process.daemons import cpu_priority, daemon
 from ovenbird.process.daemons import resources as allocator
 from ovenbird.process.daemons.daemon import DaemonSpec
 from ovenbird.process.system.keys import tls_of, tls_options
 
+CONF_DB_REPLACED, CONF_DB_RESTORED = "conf_db.replaced", "conf_db.restored"
 NOT_CONVERTED = "conf_db.not_converted"
 VSWITCH_SCHEMA = "/usr/share/openvswitch/vswitch.ovsschema"
 REALTIME_THREADS = {
@@ -100,6 +102,7 @@ def _environment(layout: Layout) -> dict[str, str]:
 async def ensure_conf_db(layout: Layout) -> None:
     """Create conf.db, or convert it to the installed schema and keep a backup, as ovs-ctl does."""
     file = layout.conf_db.resolve()
+    await _set_aside_if_damaged(file)
     if not file.exists() or file.stat().st_size == 0:  # a power loss can leave it empty
         file.parent.mkdir(parents=True, exist_ok=True)
         file.unlink(missing_ok=True)
@@ -112,3 +115,25 @@ async def ensure_conf_db(layout: Layout) -> None:
             await run("ovsdb-tool", "convert", str(file), VSWITCH_SCHEMA)
     except (OvenbirdError, OSError) as error:  # Open vSwitch also works with an older schema
         _log.warning(NOT_CONVERTED, extra={"error": str(error)})
+
+
+async def _set_aside_if_damaged(file: Path) -> None:
+    """Rename a file without a readable schema. ovsdb-server itself cuts off damage in later records."""
+    try:
+        if file.exists() and file.stat().st_size:
+            await run("ovsdb-tool", "db-version", str(file))
+    except CommandFailed as error:
+        if error.status == 1:
+            kept = file.rename(f"{file}.damaged")
+            _log.error(CONF_DB_REPLACED, extra={"to": str(kept), "error": error.evidence})
+
+
+async def restore_files(layout: Layout) -> None:
+    """Have the running server create its file and its socket again, if they were deleted. Raises `OvsdbError`."""
+    socket = layout.ovs_run / "db.sock"
+    remote = [(f"ovsdb-server/{verb}-remote", f"punix:{socket}") for verb in ("remove", "add")]
+    for file, commands in ((layout.conf_db, [("ovsdb-server/compact",)]), (socket, remote)):
+        if not file.exists():
+            for command in commands:
+                await daemon.appctl(ovs_database(layout), *command)
+            _log.warning(CONF_DB_RESTORED, extra={"file": str(file)})

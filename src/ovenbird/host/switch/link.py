@@ -76,6 +76,13 @@ def has_interface(name: str) -> bool:
     return (SYSFS / name).exists()
 
 
+def is_running_alone(name: str) -> bool:
+    """Return whether an interface has a carrier, and is in no Linux bridge or bond."""
+    with suppress(OSError):
+        return (SYSFS / name / "carrier").read_text("ascii").strip() == "1" and not _master(name)
+    return False
+
+
 def interface_indexes(names: Iterable[str]) -> dict[str, int]:
     """Return the index of each of these interfaces that exists. A recreated interface has a new index."""
     found = {}

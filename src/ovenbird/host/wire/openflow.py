@@ -10,6 +10,8 @@ import asyncio
 import itertools
 import logging
 import struct
+import time
+from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
@@ -17,6 +19,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
+from ovenbird.model.cluster import INTEGRATION_BRIDGE
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.plan.gateway_host.announcing import Ingress
@@ -131,7 +134,8 @@ def packet_out_with(in_port: int, frame: bytes, actions: bytes) -> bytes:
 class Connection:
     """One connection to a bridge: `async with Connection(path) as bridge`. Every call may raise OSError or EOFError."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, version: int = VERSION) -> None:
+        self._version = version
         self._path = path
         self._numbers = itertools.count(1)
         self._reader: asyncio.StreamReader
@@ -144,8 +148,9 @@ class Connection:
             try:
                 self._send(_HELLO)
                 kind, _, body = await self._receive()
-                if kind != _HELLO or not _offers_version(body):
-                    message = f"OpenFlow version negotiation with {self._path} failed: it does not allow OpenFlow10"
+                if kind != _HELLO or not _offers_version(body, self._version):
+                    name = f"OpenFlow1{self._version - 1}"
+                    message = f"OpenFlow version negotiation with {self._path} failed: it does not allow {name}"
                     raise Unavailable(message, subject=str(self._path))
             except BaseException:  # `__aexit__` is not called, and callers retry for as long as ovs-vswitchd hangs
                 self._writer.close()
@@ -204,6 +209,17 @@ class Connection:
             found.append(_COUNTED.unpack_from(body, _STATS.size))
         return found
 
+    async def ask(self, kind: int, body: bytes = b"", *, is_multipart: bool = True) -> list[bytes]:
+        """Send a request, and return the bodies of its replies."""
+        number, parts = self._send(kind, body), list[bytes]()
+        async with asyncio.timeout(HANDSHAKE_S):
+            while not parts or (is_multipart and parts[-1][3] & 1):
+                replied, answered, part = await self._next()
+                if replied == _ERROR:
+                    raise Unavailable(f"{self._path} rejected an OpenFlow request", evidence=part[:4].hex())
+                parts += [part] if answered == number else []
+        return parts
+
     async def next_changes(self) -> tuple[list[FlowChange], int | None]:
         """Return the flow updates in the next message, and its transaction ID if it is a barrier reply."""
         kind, number, body = await self._next()
@@ -229,24 +245,28 @@ class Connection:
         return number
 
     def _write(self, kind: int, number: int, body: bytes) -> None:
-        self._writer.write(_framed(kind, number, body))
+        self._writer.write(_framed(kind, number, body, self._version))
 
 
-def _offers_version(hello: bytes) -> bool:
-    """Return whether a hello allows `VERSION`. One without a version bitmap allows every version up to its own."""
+def _offers_version(hello: bytes, version: int = VERSION) -> bool:
+    """Return whether a hello allows a version. One without a version bitmap allows every version up to its own."""
     if len(hello) < _VERSIONS.size:
         return True
     kind, _length, bitmap = _VERSIONS.unpack_from(hello)
-    return kind != _VERSION_BITMAP or bool(bitmap >> VERSION & 1)
+    return kind != _VERSION_BITMAP or bool(bitmap >> version & 1)
 
 
-def _framed(kind: int, number: int, body: bytes) -> bytes:
-    return _HEADER.pack(VERSION, kind, _HEADER.size + len(body), number) + body
+def _framed(kind: int, number: int, body: bytes, version: int = VERSION) -> bytes:
+    return _HEADER.pack(version, kind, _HEADER.size + len(body), number) + body
 
 
 TRY_TIMEOUT_S = 0.5
 ANY_OPENFLOW = "--protocols=" + ",".join(f"OpenFlow1{minor}" for minor in range(6))
 """The option of ovs-ofctl for a bridge whose `protocols` the agent does not manage."""
+
+
+own_changes_s: deque[float] = deque(maxlen=100)
+"""When the agent itself has changed flows in br-int (monotonic)."""
 
 
 async def change_flows(layout: Layout, bridge: str, lines: Iterable[str], *, timeout_s: float) -> None:
@@ -257,6 +277,8 @@ async def change_flows(layout: Layout, bridge: str, lines: Iterable[str], *, tim
     """
     target = f"unix:{layout.ovs_run / bridge}.mgmt"
     text = "".join(f"{line}\n" for line in lines)
+    if bridge == INTEGRATION_BRIDGE:
+        own_changes_s.append(time.monotonic())
     await run("ovs-ofctl", "add-flows", target, "-", stdin=text, timeout_s=timeout_s)
 
 

@@ -47,7 +47,7 @@ class Workload:
     def switch_port(self) -> WantedPort:
         """Return its port on br-int. ovn-controller binds it by `iface-id`."""
         ids = {"iface-id": self.port, "attached-mac": self.settings.mac}
-        return WantedPort(name=self.interface, mark=self.mark, interface_ids=ids)
+        return WantedPort(name=self.interface, mark=self.mark, interface_ids=ids, mtu=self.settings.mtu)
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,6 +15,7 @@ from ovenbird.model.addresses import parse_address, parse_mac
 from ovenbird.model.cluster import GATEWAY_BOUNDS, MAX_PROBE_MS, SB_PROBE_MS, Bfd, GatewaySettings
 from ovenbird.model.input.spellings import Spelling
 from ovenbird.model.names import Name, Physnet
+from ovenbird.model.objects.spec import if_used
 
 MAX_TIMER_MS = 2**31 - 1
 """ovn-controller reads its timers as C integers."""
@@ -57,11 +58,6 @@ def _checked_cms_option(text: str) -> str:
     if text == "enable-chassis-as-gw":
         raise ValueError(f"{text!r} follows from the role gateway; give the host that role instead")
     return text
-
-
-def _if_used(default: Any, **limits: Any) -> Any:
-    """Return a field that is stored only if it is set, because hosts of older versions reject unknown fields."""
-    return Field(default=default, exclude_if=lambda value: value == default, **limits)
 
 
 def _checked_directory(text: str) -> str:
@@ -119,7 +115,7 @@ class GatewayFields(Fields):
     """Upper limit of the doubled hold-down time, in seconds."""
     lost_after_s: int = _bounded("lost_after_s")
     """Seconds after which a gateway that has not been healthy gets the lowest priority wherever it is a standby."""
-    arp_frames_per_s: int = _bounded("arp_frames_per_s", _if_used)
+    arp_frames_per_s: int = _bounded("arp_frames_per_s", if_used)
     """ARP and neighbor discovery frames per second that an idle gateway may send on each uplink."""
 
 
@@ -164,23 +160,23 @@ class HostSettings(Fields):
     """For a gateway: its share of the active routers, relative to the other gateways."""
     bgp: BgpFields | None = None
     """For a gateway: BGP settings for the physical networks that it reaches by routing."""
-    chassis: OvnName = _if_used("", max_length=64)
+    chassis: OvnName = if_used("", max_length=64)
     """OVN chassis name (`system-id`). Defaults to the host's name, and is fixed once the host has joined."""
-    hostname: OvnName = _if_used("", max_length=253)
+    hostname: OvnName = if_used("", max_length=253)
     """Hostname of the chassis in SB, by which Neutron and Nova know the host. Defaults to the host's name."""
-    bridges: dict[Physnet, Bridge] = _if_used({})
+    bridges: dict[Physnet, Bridge] = if_used({})
     """Names of the uplinks' provider bridges, e.g. {ext: br-ex}. The default is br-PHYSNET."""
-    bridge_mappings: dict[Physnet, Bridge] = _if_used({})
+    bridge_mappings: dict[Physnet, Bridge] = if_used({})
     """Additional entries for `ovn-bridge-mappings`. Ovenbird neither creates nor checks these bridges."""
-    cms_options: tuple[Annotated[str, AfterValidator(_checked_cms_option)], ...] = _if_used(())
+    cms_options: tuple[Annotated[str, AfterValidator(_checked_cms_option)], ...] = if_used(())
     """Additional entries for `ovn-cms-options`, e.g. [enable-chassis-as-extport-host]."""
-    chassis_macs: dict[Physnet, Annotated[str, AfterValidator(parse_mac)]] = _if_used({})
+    chassis_macs: dict[Physnet, Annotated[str, AfterValidator(parse_mac)]] = if_used({})
     """Entries for `ovn-chassis-mac-mappings`. They replace the addresses that Ovenbird derives."""
-    monitor_all: bool = _if_used(False)
+    monitor_all: bool = if_used(False)
     """`ovn-monitor-all`. It is always on for a gateway."""
-    sb_probe_ms: int = _if_used(SB_PROBE_MS, ge=0, le=MAX_TIMER_MS)
+    sb_probe_ms: int = if_used(SB_PROBE_MS, ge=0, le=MAX_TIMER_MS)
     """`ovn-remote-probe-interval`: ovn-controller's inactivity probe for SB. 0 disables it."""
-    wait_before_clear_ms: int = _if_used(0, ge=0, le=MAX_TIMER_MS)
+    wait_before_clear_ms: int = if_used(0, ge=0, le=MAX_TIMER_MS)
     """`ovn-ofctrl-wait-before-clear`: how long a restarted ovn-controller keeps the existing flows."""
 
 
@@ -200,7 +196,7 @@ class ClusterSettings(Fields):
     """MTU of the underlay network between the hosts."""
     election_timer_ms: Annotated[int, Field(ge=100, le=600000)] = 1000
     """Raft election timer in milliseconds: the minimum time before the databases elect a new leader."""
-    inactivity_probe_ms: Annotated[int, Field(ge=0, le=MAX_PROBE_MS)] = _if_used(0)
+    inactivity_probe_ms: Annotated[int, Field(ge=0, le=MAX_PROBE_MS)] = if_used(0)
     """With Raft: the minimum inactivity probe of the NB and SB servers, in milliseconds."""
     timers: Literal["conservative", "normal", "fast"] = "normal"
     """BFD timer preset, which determines how quickly a failed gateway is detected."""
@@ -222,7 +218,7 @@ class ClusterSettings(Fields):
     """With active-backup on two hosts: the address of the witness (quorum device). Set by `ovenbird host witness`."""
     accepted_risk: Literal["", "two-actives"] = ""
     """With active-backup: "two-actives" accepts the risk of split brain on two hosts without a witness or fencing."""
-    manage_foreign_routers: bool = _if_used(False)
+    manage_foreign_routers: bool = if_used(False)
     """Whether Ovenbird fails over, drains and moves the routers of other systems, such as Neutron and Incus."""
     connection_replication: Literal["planned", "continuous", "off"] = Field(
         default="planned", exclude_if=lambda value: value == "planned"

@@ -31,7 +31,7 @@ from ovenbird.model.objects.load_balancers import BalancedPort, LoadBalancer, Ta
 from ovenbird.model.objects.qos import Qos
 from ovenbird.model.objects.router_external import RouterExternal
 from ovenbird.model.objects.security_groups import GroupNames, GroupRules
-from ovenbird.model.objects.spec import Spec
+from ovenbird.model.objects.spec import Spec, if_used
 
 __all__ = [
     "CLUSTER_KINDS",
@@ -264,6 +264,8 @@ class Router(Spec):
     """Gateway selection and failover settings."""
     routes: tuple[Route, ...] = ()
     """Static routes. The default route through the external network's gateway is added automatically."""
+    max_connections: int | None = if_used(None, ge=1, le=2**31, strict=True)
+    """Limit on the connections through the router's NAT and load balancers, on each host. Unlimited by default."""
 
     @model_validator(mode="before")
     @classmethod
@@ -325,6 +327,8 @@ class Port(Spec):
     """SecurityGroups of the port. Defaults to those of the network. With "none", all traffic is allowed."""
     qos: Qos | None = None
     """Rate limits and DSCP marking for all traffic of the workload."""
+    max_connections: int | None = if_used(None, ge=1, le=2**31, strict=True)
+    """Limit on the workload's connections, in both directions together. Unlimited by default."""
     holders: tuple[Name, ...] = ()
     """Makes this port a virtual IP (VRRP, keepalived): the Ports in the same network that may hold its address.
 
@@ -344,6 +348,10 @@ class Port(Spec):
         if self.holders and self.qos is not None:
             raise ValueError(
                 "qos cannot be combined with holders: a virtual IP uses the QoS settings of the port that holds it"
+            )
+        if self.holders and self.max_connections:
+            raise ValueError(
+                "max_connections cannot be combined with holders: set it on the ports that hold the address"
             )
         if repeated := sorted({name for name in self.holders if self.holders.count(name) > 1}):
             raise ValueError(f"Port/{repeated[0]} is given twice as a holder")

@@ -20,7 +20,7 @@ from ovenbird.model.reports.address_conflicts import AddressesReport
 from ovenbird.model.reports.connectivity import EchoReport
 from ovenbird.model.reports.loss import LossReport
 from ovenbird.model.reports.replication import ReplicationReport
-from ovenbird.model.reports.sections import CpuPressureReport, TunnelsReport, WorkloadsReport
+from ovenbird.model.reports.sections import CpuPressureReport, HostFinding, TunnelsReport, UsageReport, WorkloadsReport
 from ovenbird.model.untrusted_json import read_object
 
 NORTHD = "ovn-northd"
@@ -30,6 +30,7 @@ PENDING = "pending"
 DIVERGED, OUTDATED = "diverged", "outdated"
 """Statuses of a member that is kept stopped: it has entries that its cluster lacks, or it has forgotten some."""
 CONNECTED = "connected"
+DISK_STALLED = "it has stalled: a write does not complete"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -394,6 +395,9 @@ class HostFacts:
     """The interfaces that could be uplinks. None if unknown or too many."""
     repairs: tuple[RepairReport, ...] = field(default_factory=tuple)
     """The most recent repairs, oldest first."""
+    findings: tuple[HostFinding, ...] = ()
+    usage: UsageReport | None = None
+    """None on a host that is not a chassis, and from older agents."""
     no_priority: str | None = None
     """Why the daemons have no precedence over other processes that want the CPUs."""
     ignores_cluster_file: bool = False

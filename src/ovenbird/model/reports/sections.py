@@ -1,4 +1,4 @@
-"""The sections of a host report about CPU pressure, tunnels and workloads."""
+"""The sections of a host report about CPU pressure, tunnels, workloads, and what is changed or used up."""
 
 from __future__ import annotations
 
@@ -76,3 +76,30 @@ class WorkloadsReport:
     """Attachments that the agent keeps plugged in although the databases were recreated without them."""
     not_copied: Mapping[str, str] = field(default_factory=dict)
     """Port that migrates here, or recently did -> why its connections were not copied."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HostFinding:
+    """Something that may stop traffic, and that the agent leaves as it is."""
+
+    message: str = ""
+    command: str = ""
+    """The shell command that undoes it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UsageReport:
+    """The use of what the workloads of one chassis share. Shares are rounded down to 5 %."""
+
+    conntrack_percent: int = 0
+    conntrack_max: int = 0
+    top_user: str = ""
+    """Who has the most entries, once there are many."""
+    snat_percent: Mapping[str, int] = field(default_factory=dict)
+    """Router -> the share of source ports that it uses for its busiest destination."""
+    snat_users: Mapping[str, str] = field(default_factory=dict)
+    """Router -> that destination, and the workload with the most connections to it."""
+    limit_percent: Mapping[str, int] = field(default_factory=dict)
+    """Kind/name -> the share of its `max_connections` that it uses."""
+    copp_drops: Mapping[str, int] = field(default_factory=dict)
+    """Kind/name -> the packets that control plane protection has dropped in the last two minutes."""

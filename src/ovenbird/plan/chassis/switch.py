@@ -51,6 +51,8 @@ class WantedPort:
     """external_ids of the Interface."""
     peer: str = ""
     """The other end, if this is a patch port."""
+    mtu: int = 0
+    """The MTU that the agent has given to a workload's interface."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -194,6 +196,11 @@ def vlan_bridge(physnet: str) -> str:
     They cannot share the provider bridge: Neutron rejects a chassis that maps one bridge twice.
     """
     return provider_bridge(vlan_physnet(physnet))
+
+
+def managed_bridges(host: Host) -> set[str]:
+    """Return br-int and the bridges of a host's uplinks and routed networks."""
+    return {INTEGRATION_BRIDGE, *map(host.bridge, host.physnets), *map(vlan_bridge, host.uplinks)}
 
 
 def localnet_patch(localnet: str) -> str:

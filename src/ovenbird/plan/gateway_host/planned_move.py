@@ -1,4 +1,4 @@
-"""Decides a host's part in a planned move (ADR 0010). Every step ends by itself if the controller fails. Pure."""
+"""Decides a host's part in a planned move (ADR 0010). Every step ends automatically if the controller fails. Pure."""
 
 from __future__ import annotations
 

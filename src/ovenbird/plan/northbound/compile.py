@@ -10,7 +10,8 @@
     FloatingIP       NAT; router policies
     LoadBalancer     Load_Balancer; in the port groups of its targets: hairpin ACLs
 
-Ports, floating IPs and gateway ports with QoS settings also have QoS rows.
+Ports, floating IPs and gateway ports with QoS settings also have QoS rows. Networks and routers have a Copp row and
+a meter, and a port with a connection limit has a Port_Group and an ACL.
 
 A row belongs to the object that most often causes it to change, so that few objects are recompiled after a change (see
 `plan.northbound.dirty`). Compilation never reads NB and never fails. An object with missing references gets only the
@@ -37,6 +38,7 @@ from ovenbird.plan.northbound.dns import filter_membership, record_rows, respond
 from ovenbird.plan.northbound.load_balancers import load_balancer_rows
 from ovenbird.plan.northbound.migration import arrival_policies
 from ovenbird.plan.northbound.network import external_network_rows, network_rows, snat_row, uses_dhcpv6
+from ovenbird.plan.northbound.protection import with_copp, with_tracking
 from ovenbird.plan.northbound.qos import qos_rows
 from ovenbird.plan.northbound.reply_routes import floating_ip_pin, reroute_policy, target_address
 from ovenbird.plan.northbound.router import router_rows
@@ -64,11 +66,12 @@ def compile_object(key: Key, inventory: InventoryView, context: CompileContext) 
     match declared.spec:
         case Port() as spec:
             rows = _port_rows(declared, spec, inventory, context)
+            rows = with_tracking(declared, rows) if rows and spec.max_connections else rows
         case Network() as spec:
-            rows = network_rows(declared, spec, inventory, context)
+            rows = with_copp(declared, "Logical_Switch", network_rows(declared, spec, inventory, context))
             rows += tuple(responder_rows(declared, spec, inventory, context.capabilities))
         case Router() as spec:
-            rows = router_rows(declared, spec, inventory, context)
+            rows = with_copp(declared, "Logical_Router", router_rows(declared, spec, inventory, context))
         case FloatingIP() as spec:
             rows = _floating_ip_rows(declared, spec, inventory)
         case LoadBalancer() as spec:

@@ -233,7 +233,7 @@ class _Differ:
             return
         if current is None:
             self._inserts[row.uuid] = row
-        elif changed := _changed(row, current.columns, self._unwanted):
+        elif changed := self._changed(row, current.columns):
             reason = f"{row.owner}: {', '.join(changed)}"
             maps = {name: current.columns.get(name) or {} for name, new in changed.items() if isinstance(new, Mapping)}
             self._updates.append(Update(row.table, row.uuid, changed, reason, maps))
@@ -242,6 +242,15 @@ class _Differ:
         self._ensure_listed(row)
         for column, members in row.members.items():
             self._ensure_members(row, column, members)
+
+    def _changed(self, row: NbRow, current: Mapping[str, Any]) -> dict[str, Any]:
+        changed = _changed(row, current, self._unwanted)
+        for column, default in self._actual.defaults.get(row.table, {}).items():
+            if column not in row.columns and current.get(column, default) != default:
+                changed[column] = default
+        if "copp" in changed and (other := self._actual.row("Copp", current["copp"])) and not other.owner:
+            del changed["copp"]  # an operator's own policy
+        return changed
 
     def _ensure_listed(self, row: NbRow) -> None:
         """Ensure that the row is in the sets of `row.listed` and in no other such set that Ovenbird owns."""

@@ -15,6 +15,7 @@ CHILD_SETS: dict[str, dict[str, str]] = {
     "Load_Balancer_Group": {"load_balancer": "Load_Balancer"},
     "Load_Balancer": {"health_check": "Load_Balancer_Health_Check"},
     "Port_Group": {"acls": "ACL"},
+    "Copp": {},
     "Logical_Switch": {"ports": "Logical_Switch_Port", "qos_rules": "QoS"},
     "Logical_Router": {
         "ports": "Logical_Router_Port",
@@ -45,6 +46,8 @@ LISTS: dict[str, dict[str, str]] = {
 """Sets of weak references (`NbRow.listed`). The server removes a deleted row from them automatically."""
 
 REFERENCES: dict[str, dict[str, str]] = {
+    "Logical_Switch": {"copp": "Copp"},
+    "Logical_Router": {"copp": "Copp"},
     "Logical_Router_Port": {"ha_chassis_group": "HA_Chassis_Group"},
     "Logical_Switch_Port": {
         "dhcpv4_options": "DHCP_Options",
@@ -64,6 +67,7 @@ NAME_SPACES: dict[str, str] = {
     "Load_Balancer_Group": "load balancer group",
     "Port_Group": "Port_Group",
     "Meter": "Meter",
+    "Copp": "Copp",
 }
 """Table -> the namespace in which its names must be unique. ovn-northd has one namespace for all logical ports."""
 
@@ -78,7 +82,8 @@ WATCHED_COLUMNS: dict[str, tuple[str, ...]] = {
     "ACL": ("direction", "priority", "match", "action", "log", "name", "severity", "meter", "external_ids"),
     "Meter": ("name", "unit", "fair", "bands", "external_ids"),
     "Meter_Band": ("action", "rate", "burst_size", "external_ids"),
-    "Logical_Switch": ("name", "ports", "qos_rules", "load_balancer_group", "dns_records", "external_ids"),
+    "Logical_Switch": ("name", "ports", "qos_rules", "load_balancer_group", "dns_records", "copp", "external_ids"),
+    "Copp": ("name", "meters", "external_ids"),
     "QoS": ("priority", "direction", "match", "action", "bandwidth", "external_ids"),
     "Logical_Router": (
         "name",
@@ -87,6 +92,7 @@ WATCHED_COLUMNS: dict[str, tuple[str, ...]] = {
         "nat",
         "policies",
         "load_balancer_group",
+        "copp",
         "options",
         "external_ids",
     ),
@@ -159,6 +165,9 @@ class Holder(NamedTuple):
 class NbView(Protocol):
     """Read access to the current NB."""
 
+    defaults: Mapping[str, Columns]
+    """Table -> the values that columns must have unless compilation writes them (`plan.northbound.settings`)."""
+
     def row(self, table: str, uuid: str) -> ActualRow | None:
         """Return the row, or None."""
 
@@ -211,7 +220,8 @@ class NbIndex:
     transaction before querying it.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, defaults: Mapping[str, Columns] | None = None) -> None:
+        self.defaults = defaults or {}
         self._rows: dict[str, dict[str, ActualRow]] = {table: {} for table in TABLES}
         self._owned: dict[Key, dict[str, ActualRow]] = {}
         self._holders: dict[str, tuple[Holder, ...]] = {}

@@ -10,6 +10,7 @@ from __future__ import annotations
 from functools import lru_cache
 
 from ovenbird.model.names import VLAN_SUFFIX
+from ovenbird.model.objects.kinds import Key
 from ovenbird.plan.objects.rows import row_uuid
 
 _CACHE_SIZE = 4096
@@ -126,3 +127,13 @@ def dhcp_options(network: str) -> str:
 def dhcpv6_options(network: str) -> str:
     """Return the UUID of a Network's DHCP_Options for IPv6."""
     return row_uuid("DHCP_Options", f"{network} IPv6")
+
+
+def copp_meter(owner: Key) -> str:
+    """Return the name of a Network's or Router's Copp row and of its meter."""
+    return f"copp_{owner.kind}_{owner.name}"
+
+
+def copp_owner(meter: str) -> str:
+    """Return the object, as Kind/name, of a meter that `copp_meter` has named; "" for another meter."""
+    return "/".join(meter.split("_")[1:]) if meter.startswith(("copp_Network_", "copp_Router_")) else ""

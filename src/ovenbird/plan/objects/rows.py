@@ -71,7 +71,7 @@ class Parent:
 
 @dataclass(frozen=True, slots=True)
 class NbRow:
-    """A desired NB row. Ovenbird owns only the columns in `columns`."""
+    """A desired NB row. `plan.northbound.settings` says what becomes of the columns that it omits."""
 
     table: str
     uuid: str

@@ -105,6 +105,9 @@ OTHER_CLUSTER = _required(Action.KILL, "The SB relay", "has the content of an SB
 RELAY_BACKS_OFF = Rule(action=Action.RESTART, daemon="The SB relay", symptom="waits to reconnect after an outage of SB")
 FLOWS_LOST = Rule(action=Action.KILL, daemon=_CONTROLLER, symptom="has lost its flows in br-int", after_s=3)
 """It does not notice that, and a recompute installs only differences. By then, a gateway's routers have moved."""
+FLOWS_CHANGED = Rule(
+    action=Action.RESTART, daemon=_CONTROLLER, symptom="has had its flows, groups or meters changed by another program"
+)
 STALE_FLOWS = Rule(
     action=Action.RECOMPUTE,
     daemon=_CONTROLLER,
@@ -124,7 +127,8 @@ MISSED_CHANGES = _required(Action.RECOMPUTE, _CONTROLLER, "was paused, or must s
 RULES = (
     *(EXITED, HUNG_AND_BLOCKING, HUNG_SWITCH, HUNG),
     *(PARTITIONED, OUTVOTED, JOIN_STUCK, LEAVING_LEADER, CANNOT_WRITE, MUST_NOT_VOTE, REWOUND, REJOINS),
-    *(OTHER_SCHEMA, OTHER_REMOTES, OTHER_CLUSTER, RELAY_BACKS_OFF, FLOWS_LOST, STALE_FLOWS, UNCLAIMED, MISSED_CHANGES),
+    *(OTHER_SCHEMA, OTHER_REMOTES, OTHER_CLUSTER, RELAY_BACKS_OFF),
+    *(FLOWS_LOST, FLOWS_CHANGED, STALE_FLOWS, UNCLAIMED, MISSED_CHANGES),
 )
 
 

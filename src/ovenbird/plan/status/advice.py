@@ -11,7 +11,9 @@ from dataclasses import dataclass
 
 from ovenbird.model.cluster import Database
 from ovenbird.model.reports.heartbeat import HEARTBEAT_DUE_S, is_reporting
-from ovenbird.plan.status.assessment import SEVERITY, Health
+from ovenbird.plan.status.assessment import SEVERITY, Health, worst
+from ovenbird.plan.status.bfd_sessions import reports_without_tunnels
+from ovenbird.plan.status.causes import explain
 from ovenbird.plan.status.observation import DatabaseView, MemberState, Reach, Snapshot
 from ovenbird.plan.status.reason import TRAFFIC_CONTINUES, HealthStatus, Reason
 from ovenbird.plan.status.rules.databases import RUNNING_STATES, is_overloaded
@@ -34,18 +36,12 @@ _STEPS = {
     "host": "On {subject}, run `journalctl -u ovenbird` to find the cause",
     "chassis": "On {subject}, run `journalctl -u ovenbird` to find the cause",
 }
-"""Section -> the default step for a reason whose hint has no command."""
+"""Section -> the default step for a reason without a remedy."""
 _DATABASE_SECTIONS = ("database", "northd", "controller")
 """Sections whose reasons are mere consequences while a database has no quorum."""
 _WITHDRAWN = ("database.diverged", "database.outdated")
-_ROOT_CAUSES = ("database.inconsistent", *_WITHDRAWN, "tunnel.mtu")
 _REJECTED = "host.certificate_rejected"
-_WITHHOLDS, _OVERLOADED = "agent.withholds", "host.overloaded"
-_EXPLAINS = {
-    _WITHHOLDS: ("database.member_missing", "database.disk", "chassis.daemon_dead", "northd.missing"),
-    _OVERLOADED: ("database.member_unknown", "northd.hangs", "northd.unknown"),
-}
-"""Rule -> the rules that describe its consequences."""
+_WITHHOLDS = "agent.withholds"
 _LAST_OF_TWO = "one central host remains, and there is no standby to take over from it"
 
 
@@ -70,15 +66,13 @@ def advise(snapshot: Snapshot, health: Health, addresses: Mapping[str, str]) -> 
         signs = tuple(_first_messages([one for one in health.reasons if one is not own], MAX_SYMPTOMS))
         return (Diagnosis(verdict=health.verdict, title=own.message, steps=(own.hint,), effects=effects, signs=signs),)
     found, left = _quorum_loss(snapshot, health.reasons, addresses)
-    own_causes, left = _own_causes(left)
     centrals = {one.host for one in snapshot.northds}
-    hosts = {reason.subject: True for reason in left if reason.rule in ("chassis.dead", _REJECTED)} if found else None
-    # Keep these apart from their hosts' other reasons. They are root causes: agents appear unresponsive while the
-    # Ovenbird database rejects writes, or while their full-size packets are dropped.
-    causes = [reason for reason in left if reason.rule in _ROOT_CAUSES]
-    found += [Diagnosis(verdict=each.verdict, title=each.message, steps=_steps(each)) for each in causes]
-    left = [reason for reason in left if reason not in causes]
-    for host, is_down in (unresponsive_hosts(snapshot, health) if hosts is None else hosts).items():
+    hosts = unresponsive_hosts(snapshot, health)
+    if found:
+        hosts = {reason.subject: True for reason in left if reason.rule == _REJECTED or _is_down(snapshot, reason)}
+    causes, left = explain(left, hosts)
+    stalled = {cause.subject for cause in causes if cause.rule == "database.disk_stalled"}
+    for host, is_down in (each for each in hosts.items() if each[0] not in stalled):
         about, others = list[Reason](), list[Reason]()
         names = re.compile(rf"(?<![\w.-]){re.escape(host)}(?![\w-])")
         for reason in left:
@@ -98,40 +92,35 @@ def advise(snapshot: Snapshot, health: Health, addresses: Mapping[str, str]) -> 
             found.append(_agent_unresponsive(host, about))
     problems = [reason for reason in left if reason.rule == "problem"]
     found += [_unrealised(problems)] if problems else []
+    found = [*_grouped(causes), *found, *_grouped({each: [] for each in left if each.rule != "problem"})]
+    return tuple(sorted(found, key=lambda diagnosis: SEVERITY.index(diagnosis.verdict), reverse=True))
+
+
+def _grouped(symptoms: Mapping[Reason, Sequence[Reason]]) -> Iterator[Diagnosis]:
+    """Yield one diagnosis for all reasons that have the same rule and steps."""
     alike: dict[tuple[str, tuple[str, ...]], list[Reason]] = {}
-    for reason in (each for each in left if each.rule != "problem"):
+    for reason in symptoms:
         alike.setdefault((reason.rule, _steps(reason)), []).append(reason)
     for (_, steps), (first, *others) in alike.items():
-        meaning = () if first.hint in steps else (first.hint,)
-        effects = tuple(filter(None, (*meaning, *_first_messages(others))))
-        found.append(Diagnosis(verdict=first.verdict, title=first.message, steps=steps, effects=effects))
-    return tuple(sorted((*own_causes, *found), key=lambda diagnosis: SEVERITY.index(diagnosis.verdict), reverse=True))
+        signs = [sign for reason in (first, *others) for sign in symptoms[reason]]
+        yield Diagnosis(
+            verdict=worst([first, *signs]),
+            title=first.message,
+            steps=steps,
+            effects=tuple(filter(None, ("" if first.remedy else first.hint, *_first_messages(others)))),
+            signs=tuple(_first_messages(signs, MAX_SYMPTOMS)),
+        )
 
 
-def _own_causes(reasons: Sequence[Reason]) -> tuple[list[Diagnosis], list[Reason]]:
-    """Return the causes that an agent knows from its own host, and the reasons that they do not explain.
-
-    They come first, and take the place of guesses such as "start the member" or "restart the server".
-    """
-    found, left = list[Diagnosis](), list(reasons)
-    for cause in (reason for reason in reasons if reason.rule in _EXPLAINS):
-        signs = [
-            one
-            for one in left
-            if one.rule in _EXPLAINS[cause.rule]
-            and (cause.rule == _OVERLOADED or cause.subject in (one.subject, *one.hosts))
-        ]
-        left = [one for one in left if one is not cause and one not in signs]
-        shown = tuple(_first_messages(signs, MAX_SYMPTOMS))
-        found.append(Diagnosis(verdict=cause.verdict, title=cause.message, steps=(cause.hint,), signs=shown))
-    return found, left
+def _is_down(snapshot: Snapshot, reason: Reason) -> bool:
+    return reason.rule == "chassis.dead" and not reports_without_tunnels(snapshot, reason.subject)
 
 
 def unresponsive_hosts(snapshot: Snapshot, health: Health) -> dict[str, bool]:
     """Return the unresponsive hosts: True if the host is down or unreachable, False if only its agent is."""
     if any(reason.rule == "database.cut_off" for reason in health.reasons):
         return {}  # the observer itself is partitioned
-    found = {reason.subject: True for reason in health.reasons if reason.rule == "chassis.dead"}
+    found = {reason.subject: True for reason in health.reasons if _is_down(snapshot, reason)}
     found |= dict.fromkeys(() if is_overloaded(snapshot) else unreachable_centrals(snapshot), True)
     for reason in health.reasons:
         if reason.rule in ("chassis.agent_silent", _REJECTED):
@@ -251,14 +240,15 @@ def _host_diagnosis(about: Sequence[Reason], title: str, steps: tuple[str, ...],
         (effects if is_effect else signs).append(reason)
     # List Pacemaker's reasons first: they say whether another host can take over, and how to make it.
     effects.sort(key=lambda each: each.section != "pacemaker")
-    hints = dict.fromkeys(
-        each.hint for each in effects if each.verdict is HealthStatus.DOWN or each.section == "pacemaker"
-    )
+    urgent = {
+        each.hint: each.remedy for each in effects if each.verdict is HealthStatus.DOWN or each.section == "pacemaker"
+    }
+    notes = (hint for hint, remedy in urgent.items() if not remedy)
     return Diagnosis(
         verdict=max((reason.verdict for reason in about), key=SEVERITY.index, default=HealthStatus.DEGRADED),
         title=title,
-        steps=(*steps, *(hint for hint in hints if "`" in hint)),
-        effects=tuple(filter(None, (margin, *_first_messages(effects), *(hint for hint in hints if "`" not in hint)))),
+        steps=(*steps, *(hint for hint, remedy in urgent.items() if remedy)),
+        effects=tuple(filter(None, (margin, *_first_messages(effects), *notes))),
         signs=tuple(_first_messages(signs, MAX_SYMPTOMS)),
     )
 
@@ -301,8 +291,8 @@ def _first_messages(reasons: Sequence[Reason], most: int = MAX_SIMILAR) -> Itera
 
 
 def _steps(reason: Reason) -> tuple[str, ...]:
-    if "`" in reason.hint:
-        return (reason.hint,)
+    if reason.remedy:
+        return (reason.remedy.text,)
     kind, _, name = reason.subject.partition("/")
     step = _STEPS.get(reason.section, "Run `ovenbird events --since 1h` to see what led to this")
     return (step.format(subject=f"{kind.lower()} {name}" if name else kind),)

@@ -6,20 +6,32 @@ package. A failed query alone never makes the status DOWN; `tests/core/status/te
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
 from ovenbird.model.reports.facts import NorthdState
 from ovenbird.model.reports.heartbeat import is_reporting, is_silent
 from ovenbird.plan.gateways.foreign_states import FOREIGN_KIND
-from ovenbird.plan.status.bfd_sessions import down_by_bfd, sessions_needed
+from ovenbird.plan.status.bfd_sessions import down_by_bfd, reports_without_tunnels, sessions_needed
 from ovenbird.plan.status.certificates import certificate_problems
 from ovenbird.plan.status.clients import client_reasons
 from ovenbird.plan.status.observation import Chassis, Controller, Northd, RouterView, Snapshot
-from ovenbird.plan.status.reason import TRAFFIC_CONTINUES, HealthStatus, Reason, because, degraded, down, unknown
+from ovenbird.plan.status.reason import (
+    TRAFFIC_CONTINUES,
+    HealthStatus,
+    Note,
+    Reason,
+    Remedy,
+    because,
+    degraded,
+    down,
+    unknown,
+)
 from ovenbird.plan.status.rules.active_backup import pacemaker_rules
 from ovenbird.plan.status.rules.address_conflicts import address_rules
 from ovenbird.plan.status.rules.databases import database_rules
+from ovenbird.plan.status.rules.exhaustion import exhaustion_rules
 from ovenbird.plan.status.rules.gateways import gateway_findings, unanswered_next_hops
 from ovenbird.plan.status.rules.hosts import host_rules
 from ovenbird.plan.status.rules.load_balancers import load_balancer_rules
@@ -77,7 +89,7 @@ def northd_rules(snapshot: Snapshot) -> Iterator[Reason]:
         )
     elif not active and not unresponsive:
         hint = f"changes do not reach the hosts; {TRAFFIC_CONTINUES}"
-        yield down("northd.none_active", "northd", f"no ovn-northd is active: {states}", hint).on(*hosts)
+        yield down("northd.none_active", "northd", f"no ovn-northd is active: {states}", Note(hint)).on(*hosts)
     elif not active:
         yield unknown("northd.unknown_active", "northd", f"no ovn-northd is known to be active: {states}").on(*hosts)
     if len(active) > 1:
@@ -96,7 +108,7 @@ def _northd(northd: Northd, *, is_covered: bool) -> Iterator[Reason]:
     elif northd.state is NorthdState.UNKNOWN and northd.hangs:
         message = f"ovn-northd on {northd.host} is running but not responding: it is hung or busy with a large change"
         hint = f"if this persists, kill ovn-northd on {northd.host}; the agent restarts it"
-        yield degraded("northd.hangs", "northd", message, hint).on(northd.host)
+        yield degraded("northd.hangs", "northd", message, Remedy(hint)).on(northd.host)
     elif northd.state is NorthdState.UNKNOWN and is_covered:
         message = f"the state of ovn-northd on {northd.host} is unknown{because(northd.why)}"
         yield unknown("northd.unknown", "northd", message).on(northd.host)
@@ -114,7 +126,7 @@ def progress_rules(snapshot: Snapshot) -> Iterator[Reason]:
     )
     log = f"ovn-northd.log on {active}" if active else "ovn-northd.log"
     hint = f"changes do not reach the hosts; {TRAFFIC_CONTINUES}. See {log}"
-    yield degraded("northd.behind", "northd", message, hint)
+    yield degraded("northd.behind", "northd", message, Note(hint))
 
 
 def _age_suffix(age_s: float | None) -> str:
@@ -164,9 +176,7 @@ def chassis_rules(snapshot: Snapshot) -> Iterator[Reason]:
     for chassis in snapshot.chassis:
         name = chassis.name
         if not chassis.declared:
-            message = f"{name} is a chassis in SB but not a host of this cluster"
-            hint = "add the host to the cluster, with --adopt if it still runs OVN, or delete the chassis from SB"
-            yield degraded("chassis.undeclared", name, message, hint)
+            yield _undeclared(snapshot, chassis)
             continue
         if chassis.registered is None:
             yield unknown(
@@ -188,13 +198,25 @@ def chassis_rules(snapshot: Snapshot) -> Iterator[Reason]:
             yield degraded("chassis.lagging", name, message)
 
 
+def _undeclared(snapshot: Snapshot, chassis: Chassis) -> Reason:
+    message = f"{chassis.name} is a chassis in SB but not a host of this cluster"
+    command = f"ovenbird db exec ovn-sbctl chassis-del {shlex.quote(chassis.name)}"
+    for host in snapshot.hosts:
+        if host.is_chassis and host.address in chassis.addresses:
+            message += f": it has the address of {host.name}, {host.address}, which therefore cannot register"
+            remedy = Remedy.run("", command, "to delete the stale chassis")
+            return degraded("chassis.undeclared", chassis.name, message, remedy).on(host.name)
+    hint = f"add the host to the cluster, with --adopt if it still runs OVN, or delete the chassis: `{command}`"
+    return degraded("chassis.undeclared", chassis.name, message, Remedy(hint))
+
+
 def _daemons(chassis: Chassis) -> Iterator[Reason]:
     for daemon in chassis.dead_daemons:
         yield degraded("chassis.daemon_dead", chassis.name, f"{daemon} is not running on {chassis.name}")
     if chassis.connected is False:
         message = f"ovn-controller on {chassis.name} is not connected to SB"
         hint = "a standby gateway cannot take over without this connection"
-        yield degraded("chassis.disconnected", chassis.name, message, hint)
+        yield degraded("chassis.disconnected", chassis.name, message, Note(hint))
 
 
 def _lags(snapshot: Snapshot, nb_cfg: int | None) -> bool:
@@ -208,10 +230,13 @@ def unreachable_rules(snapshot: Snapshot) -> Iterator[Reason]:
     """Report hosts that their BFD peers see as down. BFD detects this long before a heartbeat is missed."""
     for name in sorted(down_by_bfd(snapshot)):
         by = ", ".join(sorted({one.host for one in snapshot.bfd if one.peer == name and one.up is False}))
-        message = f"{name} is down or unreachable: BFD to it is down on {by}"
-        yield degraded(
-            "chassis.dead", name, message, f"check the power and network of {name}; its last report is out of date"
-        )
+        if reports_without_tunnels(snapshot, name):
+            message = f"{name} is up, but its tunnels carry no traffic: BFD to it is down on {by}"
+            hint = f"On {name}, run `ovs-vsctl show`, and check that UDP port 6081 is open in both directions"
+        else:
+            message = f"{name} is down or unreachable: BFD to it is down on {by}"
+            hint = f"check the power and network of {name}; its last report is out of date"
+        yield degraded("chassis.dead", name, message, Remedy(hint))
 
 
 def bfd_rules(snapshot: Snapshot) -> Iterator[Reason]:
@@ -307,12 +332,12 @@ def _no_gateway_reason(router: RouterView, verdict: HealthStatus) -> Reason:
     candidates = ", ".join(name for name, _ in router.gateways)
     # SB lists no candidates if no gateway is eligible, or if ovn-northd has not updated SB yet.
     hint = (
-        f"candidate gateways: {candidates}"
+        Note(f"candidate gateways: {candidates}")
         if candidates
-        else "SB lists no gateway for this router: run `ovenbird gateway list`"
+        else Remedy("SB lists no gateway for this router: run `ovenbird gateway list`")
     )
     message = f"{router.name} has no active gateway: {cause}"
-    return Reason(verdict=verdict, rule="router.no_gateway", subject=router.name, message=message, hint=hint)
+    return (down if verdict is HealthStatus.DOWN else degraded)("router.no_gateway", router.name, message, hint)
 
 
 def _moved(router: RouterView) -> Iterator[Reason]:
@@ -327,14 +352,14 @@ def _standby_reasons(router: RouterView, live: dict[str, bool | None], drained: 
     if len(router.gateways) > 1 and len(router.gateways) - len(dead) <= 1:
         message = f"{router.name} has no standby gateway (down: {', '.join(dead)})"
         yield degraded(
-            "router.last_gateway", router.name, message, "one more gateway failure stops its north-south traffic"
+            "router.last_gateway", router.name, message, Note("one more gateway failure stops its north-south traffic")
         )
         return
     others = standbys(router, live)
     if others and drained.issuperset(others):
         message = f"{router.name} has no standby gateway (drained: {', '.join(others)})"
         hint = f"Run `ovenbird gateway undrain {others[0]}` when the maintenance is finished"
-        yield degraded("router.drained_standby", router.name, message, hint)
+        yield degraded("router.drained_standby", router.name, message, Remedy(hint))
 
 
 def standbys(router: RouterView, live: Mapping[str, bool | None]) -> list[str]:
@@ -345,8 +370,10 @@ def standbys(router: RouterView, live: Mapping[str, bool | None]) -> list[str]:
 def certificate_rules(snapshot: Snapshot) -> Iterator[Reason]:
     """Check the hosts' certificates."""
     yield from (
-        degraded(*found)
-        for found in certificate_problems(snapshot.certificates, snapshot.at_s, snapshot.manual_tls_dir)
+        degraded(rule, subject, message, Remedy(hint))
+        for rule, subject, message, hint in certificate_problems(
+            snapshot.certificates, snapshot.at_s, snapshot.manual_tls_dir
+        )
     )
 
 
@@ -361,7 +388,7 @@ def problem_rules(snapshot: Snapshot) -> Iterator[Reason]:
         kind, _, name = problem.subject.partition("/")
         if kind == FOREIGN_KIND:
             hint = "Move it in that system, or run `ovenbird gateway move` to try again"
-            yield degraded("foreign_router.disputed", name, f"the foreign router {name} {problem.detail}", hint)
+            yield degraded("foreign_router.disputed", name, f"the foreign router {name} {problem.detail}", Remedy(hint))
         else:
             yield degraded("problem", problem.subject, f"{problem.subject}: {problem.detail}")
 
@@ -369,6 +396,7 @@ def problem_rules(snapshot: Snapshot) -> Iterator[Reason]:
 RULES: tuple[Callable[[Snapshot], Iterator[Reason]], ...] = (
     unreachable_rules,
     host_rules,
+    exhaustion_rules,
     database_rules,
     pacemaker_rules,
     northd_rules,

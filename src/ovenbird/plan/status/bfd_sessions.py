@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from itertools import combinations, product
 
-from ovenbird.model.reports.heartbeat import is_reporting
+from ovenbird.model.reports.heartbeat import MISSED_HEARTBEAT_S, is_reporting
 from ovenbird.plan.gateways.bfd import BfdEndpoint, dead_peers
+from ovenbird.plan.gateways.health import OVS_VSWITCHD
 from ovenbird.plan.status.observation import RouterView, Snapshot
 
 
@@ -31,3 +32,15 @@ def down_by_bfd(snapshot: Snapshot) -> frozenset[str]:
         BfdEndpoint(host=one.host, peer=one.peer, up=one.up, has_heartbeat=is_reporting(one.age_s))
         for one in snapshot.bfd
     )
+
+
+def reports_without_tunnels(snapshot: Snapshot, host: str) -> bool:
+    """Return whether a host that its peers see as down is known to be up, because its agent reports the failure too."""
+    report = snapshot.reports.get(host)
+    ages_s = (one.heartbeat_age_s for one in snapshot.chassis if one.name == host)
+    if report is None or report.facts.leaving or not is_reporting(next(ages_s, None), MISSED_HEARTBEAT_S):
+        return False
+    lost = (one.host for one in snapshot.bfd if one.peer == host and one.up is False)
+    switch = report.facts.daemons.get(OVS_VSWITCHD)
+    # Without ovs-vswitchd, its database keeps the last state of the sessions.
+    return (switch is not None and not switch.alive) or not any(map(report.facts.bfd_up.get, lost))

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from ovenbird.model.records.clients import DatabaseClient, Servers
 from ovenbird.model.reports.facts import CertificateReport
 from ovenbird.plan.status.certificates import describe_expiry, is_renewal_overdue
-from ovenbird.plan.status.reason import Finding, Reason, degraded
+from ovenbird.plan.status.reason import Finding, Reason, Remedy, degraded
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,7 +59,7 @@ def needs(client: DatabaseClient, site: ClientSite) -> list[Need]:
 
 def client_reasons(found: Iterable[Need]) -> Iterator[Reason]:
     """Yield the urgent needs."""
-    return (degraded(each.rule, each.client, each.message, each.hint) for each in found if each.is_urgent)
+    return (degraded(each.rule, each.client, each.message, Remedy(each.hint)) for each in found if each.is_urgent)
 
 
 def client_warnings(found: Iterable[Need]) -> Iterator[str]:

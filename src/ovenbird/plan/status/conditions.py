@@ -15,6 +15,7 @@ from ovenbird.model.objects.kinds import FloatingIP
 from ovenbird.plan.objects.gateway_ports import router_of
 from ovenbird.plan.status.advice import is_reachable, unresponsive_hosts
 from ovenbird.plan.status.assessment import Health, gateway_liveness, why_unhealthy
+from ovenbird.plan.status.bfd_sessions import reports_without_tunnels
 from ovenbird.plan.status.observation import RouterView, Snapshot
 from ovenbird.plan.status.reason import HealthStatus, Reason
 from ovenbird.plan.status.rules.gateways import is_gateway_healthy
@@ -127,6 +128,8 @@ class Conditions:
         return next(("; ".join(one.bad) or one.unfit or "in hold-down" for one in there), "")
 
     def _unreachable(self, name: str) -> Condition:
+        if name not in self._down and reports_without_tunnels(self.snapshot, name):
+            return Condition(BAD, "its tunnels are down")
         return Condition(BAD, "not responding" if is_reachable(self.snapshot, name) else "down or unreachable")
 
     def is_gateway_healthy(self, name: str) -> bool | None:

@@ -154,6 +154,8 @@ class Chassis:
 
     name: str
     declared: bool = True
+    addresses: frozenset[str] = frozenset()
+    """Its tunnel endpoints in SB."""
     registered: bool | None = None
     nb_cfg: int | None = None
     heartbeat_age_s: float | None = None
@@ -325,6 +327,8 @@ class Snapshot:
     """The declared hosts that are not in `hosts`, because the observer has not loaded that configuration yet."""
     duplicated: frozenset[str] = frozenset()
     """The hosts whose reports come from two machines."""
+    learned: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
+    """MAC_Binding or FDB -> logical port -> its rows in that table."""
     second_cluster: Mapping[str, str] = field(default_factory=dict)
     """Name -> address of the removed hosts that serve the databases of another cluster with this cluster's CA."""
     underlay_mtu: int = 1500

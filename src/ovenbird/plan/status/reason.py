@@ -10,7 +10,7 @@ UNKNOWN_GRACE_S = 15.0
 TRAFFIC_CONTINUES = (
     "existing traffic continues, with exceptions (ovenbird docs database-ha#traffic-while-the-databases-are-down)"
 )
-"""For an outage of the databases or ovn-northd. It has no backticks, which would turn a hint into a step."""
+"""For an outage of the databases or ovn-northd."""
 
 
 class HealthStatus(Enum):
@@ -31,6 +31,32 @@ class Finding:
     hint: str = ""
 
 
+@dataclass(frozen=True, slots=True)
+class Remedy:
+    """What an operator should do. It is always shown as a step."""
+
+    text: str
+    command: str = ""
+    """A shell command that repairs the fault without further steps."""
+    host: str = ""
+    """Where to run it; "" for any central host."""
+
+    @classmethod
+    def run(cls, host: str, command: str, purpose: str = "") -> Remedy:
+        """Return the remedy that is one command."""
+        return cls(f"On {host or 'a central host'}, run `{command}` {purpose}".rstrip(), command, host)
+
+
+@dataclass(frozen=True, slots=True)
+class Note:
+    """What a finding means, or what happens next. It asks for nothing."""
+
+    text: str = ""
+
+
+_NOTHING = Note()
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reason(Finding):
     """One reason why the cluster is not healthy. Its rule is named `section.rule`."""
@@ -38,6 +64,8 @@ class Reason(Finding):
     verdict: HealthStatus
     subject: str
     """The affected object: a database, a host or a router."""
+    remedy: Remedy | None = None
+    """Set if the hint says what to do."""
     is_unknown: bool = False
     """Whether evidence is missing, as opposed to evidence of a fault."""
     hosts: frozenset[str] = frozenset()
@@ -53,21 +81,20 @@ class Reason(Finding):
         return self.rule.partition(".")[0]
 
 
-def degraded(rule: str, subject: str, message: str, hint: str = "") -> Reason:
+def degraded(rule: str, subject: str, message: str, advice: Remedy | Note = _NOTHING) -> Reason:
     """Return a reason that makes the status DEGRADED."""
-    return Reason(verdict=HealthStatus.DEGRADED, rule=rule, subject=subject, message=message, hint=hint)
+    remedy = advice if isinstance(advice, Remedy) and advice.text else None
+    return Reason(rule, message, advice.text, verdict=HealthStatus.DEGRADED, subject=subject, remedy=remedy)
 
 
-def unknown(rule: str, subject: str, message: str, hint: str = "") -> Reason:
+def unknown(rule: str, subject: str, message: str, advice: Remedy | Note = _NOTHING) -> Reason:
     """Return a reason for missing evidence. It makes the status DEGRADED, never DOWN."""
-    return Reason(
-        verdict=HealthStatus.DEGRADED, rule=rule, subject=subject, message=message, hint=hint, is_unknown=True
-    )
+    return replace(degraded(rule, subject, message, advice), is_unknown=True)
 
 
-def down(rule: str, subject: str, message: str, hint: str = "") -> Reason:
+def down(rule: str, subject: str, message: str, advice: Remedy | Note = _NOTHING) -> Reason:
     """Return a reason that makes the status DOWN."""
-    return Reason(verdict=HealthStatus.DOWN, rule=rule, subject=subject, message=message, hint=hint)
+    return replace(degraded(rule, subject, message, advice), verdict=HealthStatus.DOWN)
 
 
 def because(why: str) -> str:

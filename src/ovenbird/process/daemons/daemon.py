@@ -22,10 +22,11 @@ from signal import SIGKILL, SIGTERM
 from ovenbird.model.errors import OvenbirdError, Timeout
 from ovenbird.ovsdb import DeadlineExceeded, OvsdbError, unixctl
 from ovenbird.plan.repairs.policy import HUNG, Rule
-from ovenbird.process.command import run
+from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.daemons import cpu_priority, unit
 from ovenbird.process.daemons import resources as open_files
 from ovenbird.process.progress import idle_timeout
+from ovenbird.process.system.log_files import LogFollower
 from ovenbird.process.waiting import async_attempts
 
 _MAX_READ_BYTES = 64 * 1024
@@ -35,6 +36,7 @@ CANCELLED_START_S = 5.0
 PIDFILE_TIMEOUT_S = 3.0
 """From detaching until the pidfile is written. Short, because a daemon that dies in that time is restarted after it."""
 STOP_TIMEOUT_S = 10.0
+_LOG_PREFIX = re.compile(r"^\S*\|\d+\|[^|]*\|\w+\|")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -214,12 +216,23 @@ async def _start(spec: DaemonSpec) -> Running:
     for path in (spec.pidfile, spec.log, Path(spec.control)):
         path.parent.mkdir(parents=True, exist_ok=True)
     command = ("nice", "-n", str(spec.niceness), *spec.command_line())
-    in_unit = unit.are_enabled() and await unit.start(
-        spec.name, command, env=spec.env, stop=_stop_command(spec), pids=spec.pids, timeout_s=START_TIMEOUT_S
-    )
-    if not in_unit:
-        open_files.raise_limit(os.getpid())  # the daemon inherits it
-        await run(*command, timeout_s=START_TIMEOUT_S, env=spec.env)
+    log = LogFollower(spec.log)
+    log.appended()
+    try:
+        in_unit = unit.are_enabled() and await unit.start(
+            spec.name, command, env=spec.env, stop=_stop_command(spec), pids=spec.pids, timeout_s=START_TIMEOUT_S
+        )
+        if not in_unit:
+            open_files.raise_limit(os.getpid())  # the daemon inherits it
+            await run(*command, timeout_s=START_TIMEOUT_S, env=spec.env)
+    except CommandFailed as error:
+        # Since Open vSwitch 3.3, only the log says why a database could not be opened.
+        lines = [
+            *re.findall(r"\|(?:ERR\||WARN\|(?=failed to open))(.*)", log.appended())[:1],
+            *error.evidence.splitlines(),
+        ]
+        cause = "\n".join(dict.fromkeys(_LOG_PREFIX.sub("", line) for line in lines if "fork child died" not in line))
+        raise CommandFailed((spec.program,), error.status, cause) from None
     async for _ in async_attempts(PIDFILE_TIMEOUT_S, 0.02):
         if (running := find(spec)) is not None:
             return running

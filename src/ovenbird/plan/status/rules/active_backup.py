@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from ovenbird.plan.pacemaker.promotion import MAY_BE_NEWER, NOT_DECLARED
 from ovenbird.plan.status.observation import DatabaseView, MemberState, Snapshot
-from ovenbird.plan.status.reason import Reason, because, degraded, down
+from ovenbird.plan.status.reason import Reason, Remedy, because, degraded, down
 
 
 def pacemaker_rules(snapshot: Snapshot) -> Iterator[Reason]:
@@ -19,13 +19,15 @@ def pacemaker_rules(snapshot: Snapshot) -> Iterator[Reason]:
         message = (
             f"Pacemaker on {observer} is not responding: this host can neither take over nor hand over the databases"
         )
-        yield degraded("pacemaker.silent", observer, message, "On that host, run `systemctl status pacemaker corosync`")
+        yield degraded(
+            "pacemaker.silent", observer, message, Remedy("On that host, run `systemctl status pacemaker corosync`")
+        )
     if report is None:
         return
     if report.in_maintenance:
         message = "Pacemaker is in maintenance mode: database failover is disabled"
         yield degraded(
-            "pacemaker.maintenance", observer, message, "Run `crm_attribute --name maintenance-mode --delete`"
+            "pacemaker.maintenance", observer, message, Remedy("Run `crm_attribute --name maintenance-mode --delete`")
         )
     if report.missing_votes > len(report.offline):
         message = "the witness is not voting: if a central host fails now, the databases stop"
@@ -33,15 +35,19 @@ def pacemaker_rules(snapshot: Snapshot) -> Iterator[Reason]:
             "On the witness, run `systemctl status corosync-qnetd`; to replace it, run `ovenbird host add NAME "
             "--witness`. If it serves several clusters, see `ovenbird docs two-hosts#share-a-witness`"
         )
-        yield degraded("pacemaker.no_witness", observer, message, hint)
+        yield degraded("pacemaker.no_witness", observer, message, Remedy(hint))
     serving = (MemberState.LEADER, MemberState.FOLLOWER)
     running = {one.host for database in snapshot.databases for one in database.members_in(*serving)}
     for host in sorted(running & set(report.offline)):  # the replica rules report a host that is down
         message = f"{host} runs its databases but is offline in Pacemaker, so it cannot take over"
-        yield degraded("pacemaker.offline", host, message, f"On {host}, run `systemctl status pacemaker corosync`")
+        yield degraded(
+            "pacemaker.offline", host, message, Remedy(f"On {host}, run `systemctl status pacemaker corosync`")
+        )
     for host in report.standby:
         hint = f"Run `crm_standby --node {host} --delete` to leave standby mode"
-        yield degraded("pacemaker.standby", host, f"{host} is in Pacemaker standby mode, so it cannot take over", hint)
+        yield degraded(
+            "pacemaker.standby", host, f"{host} is in Pacemaker standby mode, so it cannot take over", Remedy(hint)
+        )
     host, _, why = report.failed_fencing.partition(" at ")
     if host in report.offline:
         message = f"fencing {host} failed ({why}): no host can take over from it"
@@ -50,14 +56,14 @@ def pacemaker_rules(snapshot: Snapshot) -> Iterator[Reason]:
             "allow failover"
         )
         is_down = not set(report.promoted) & set(report.online)
-        yield (down if is_down else degraded)("pacemaker.fence_failed", host, message, hint)
+        yield (down if is_down else degraded)("pacemaker.fence_failed", host, message, Remedy(hint))
     elif report.is_fencing and report.idle_fences and not report.offline:
         message = (
             f"fencing is unavailable ({', '.join(report.idle_fences)}): if that host fails, no other can take "
             "over from it"
         )
         yield degraded(
-            "pacemaker.no_fence", observer, message, "Check that its BMC responds; run `crm_mon -1` for details"
+            "pacemaker.no_fence", observer, message, Remedy("Check that its BMC responds; run `crm_mon -1` for details")
         )
 
 
@@ -72,20 +78,20 @@ def replica_rules(database: DatabaseView, observer: str) -> Iterator[Reason]:
         unknown = database.members_in(MemberState.UNKNOWN)
         asked = f"; no response from {', '.join(one.host for one in unknown)}" if unknown else ""
         hint = _promotion_hint(observer, database.promotion_blocker)
-        yield down("database.no_active", name, f"{name} is not active on any host{asked}", hint).on(
+        yield down("database.no_active", name, f"{name} is not active on any host{asked}", Remedy(hint)).on(
             *(one.host for one in unknown)
         )
     elif len(active) > 1:
         hosts = " and ".join(one.host for one in active)
         hint = "Run `systemctl stop pacemaker` on the host whose changes you can afford to lose"
-        yield down("database.two_active", name, f"split brain: {name} is active on {hosts}", hint).on(
+        yield down("database.two_active", name, f"split brain: {name} is active on {hosts}", Remedy(hint)).on(
             *(one.host for one in active)
         )
     for one in database.members_in(MemberState.DISCONNECTED, MemberState.ABSENT, MemberState.UNKNOWN):
         if active:
             message = f"{name}: the standby on {one.host} is not replicating{because(one.why)} and cannot take over"
             yield degraded(
-                "database.copy_behind", name, message, f"Run `ovenbird status` on {one.host} for details"
+                "database.copy_behind", name, message, Remedy(f"Run `ovenbird status` on {one.host} for details")
             ).on(one.host)
     for one in database.members_in(MemberState.FOLLOWER):
         if one.behind_s is not None and one.behind_s >= MAX_LAG_S:
@@ -93,7 +99,7 @@ def replica_rules(database: DatabaseView, observer: str) -> Iterator[Reason]:
                 f"{name}: the standby on {one.host} is {one.behind_s} s behind; a failover now would lose those changes"
             )
             hint = f"check the load on {one.host} and the network between the two hosts"
-            yield degraded("database.copy_late", name, message, hint).on(one.host)
+            yield degraded("database.copy_late", name, message, Remedy(hint)).on(one.host)
 
 
 def _promotion_hint(observer: str, blocker: str) -> str:

@@ -14,7 +14,7 @@ from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.ipv6 import addresses6_of
 from ovenbird.plan.objects.names import localnet_port
 from ovenbird.plan.status.observation import Report, Snapshot
-from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Reason, degraded, unknown
+from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Reason, Remedy, degraded, unknown
 
 
 def address_rules(snapshot: Snapshot) -> Iterator[Reason]:
@@ -41,7 +41,7 @@ def _conflict(snapshot: Snapshot, host: str, conflict: AddressConflict) -> Reaso
         f"find {conflict.other_mac} in the switches' MAC tables and remove the address from that machine, or give "
         f"{owner or 'the router'} another address"
     )
-    return degraded("address.conflict", owner or conflict.address, message, hint)
+    return degraded("address.conflict", owner or conflict.address, message, Remedy(hint))
 
 
 def _duplicate(snapshot: Snapshot, by_host: Mapping[str, AddressConflict]) -> Reason:
@@ -62,7 +62,7 @@ def _duplicate(snapshot: Snapshot, by_host: Mapping[str, AddressConflict]) -> Re
             f"it may be {suspects}; find the switch port other than {host}'s that learns {conflict.mac}, "
             "and disconnect that machine or stop its Open vSwitch"
         )
-    return degraded("address.duplicate_gateway", router or conflict.port, message, hint)
+    return degraded("address.duplicate_gateway", router or conflict.port, message, Remedy(hint))
 
 
 def _unchecked(host: str, report: Report) -> Iterator[Reason]:
@@ -72,7 +72,7 @@ def _unchecked(host: str, report: Report) -> Iterator[Reason]:
         is_explained = any(each.state is State.BAD for each in findings.get(physnet, {}).values())
         if not is_explained and report.elapsed_s(unchecked.since_s) > UNKNOWN_GRACE_S:
             message = f"{host} does not check for address conflicts on physical network {physnet}: {unchecked.why}"
-            yield unknown("address.unchecked", host, message, f"see the agent's log on {host}")
+            yield unknown("address.unchecked", host, message, Remedy(f"see the agent's log on {host}"))
 
 
 def _segment(conflict: AddressConflict) -> str:

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from ovenbird.model.cluster import Database
-from ovenbird.model.reports.facts import DIVERGED
+from ovenbird.model.reports.facts import DISK_STALLED, DIVERGED
 from ovenbird.plan.raft.quorum import majority
 from ovenbird.plan.status.observation import DatabaseView, Member, MemberState, Snapshot
-from ovenbird.plan.status.reason import Reason, because, degraded, down, unknown
+from ovenbird.plan.status.reason import Note, Reason, Remedy, because, degraded, down, unknown
 from ovenbird.plan.status.rules.active_backup import replica_rules
 
 RUNNING_STATES = (MemberState.LEADER, MemberState.FOLLOWER, MemberState.DISCONNECTED)
@@ -38,11 +38,17 @@ def database_rules(snapshot: Snapshot) -> Iterator[Reason]:
     yield from _two_members(snapshot)
     for disk in snapshot.disks:
         message = f"the database disk on {disk.host} ({disk.directory}) has a problem: {disk.trouble}"
+        if disk.trouble == DISK_STALLED:
+            hint = (
+                f"On {disk.host}, run `dmesg`, and repair or thaw its storage; a restart of the servers does not help"
+            )
+            yield degraded("database.disk_stalled", disk.host, message, Remedy(hint))
+            continue
         hint = (
             "the databases stop before the disk is full and restart when space is freed; a slow disk delays "
             "every change"
         )
-        yield degraded("database.disk", disk.host, message, hint)
+        yield degraded("database.disk", disk.host, message, Note(hint))
 
 
 def _two_members(snapshot: Snapshot) -> Iterator[Reason]:
@@ -51,7 +57,7 @@ def _two_members(snapshot: Snapshot) -> Iterator[Reason]:
     if view is not None and not view.is_active_backup and len(view.members) == 2:
         message = f"the databases have two Raft members ({_hosts(view.members)}): if either fails, quorum is lost"
         hint = "Add a third central host with `ovenbird host add NAME`, or run `ovenbird db convert active-backup`"
-        yield degraded("database.two_members", "databases", message, hint).on(*_names(view.members))
+        yield degraded("database.two_members", "databases", message, Remedy(hint)).on(*_names(view.members))
 
 
 def _quorum(database: DatabaseView, observer: str) -> Iterator[Reason]:
@@ -62,34 +68,38 @@ def _quorum(database: DatabaseView, observer: str) -> Iterator[Reason]:
     unresponsive = [one for one in voters if one.state is MemberState.UNKNOWN]
     leaders = database.members_in(MemberState.LEADER)
     if not connected and len(voters) - len(lost) < database.quorum:
-        yield down("database.no_quorum", name, f"{name} has no quorum: {_states(lost)}", quorum_hint(database)).on(
-            *_names(lost)
-        )
+        yield down(
+            "database.no_quorum", name, f"{name} has no quorum: {_states(lost)}", Remedy(quorum_hint(database))
+        ).on(*_names(lost))
     elif not connected and disconnected and unresponsive:
         yield down(
             "database.cut_off",
             name,
             f"{name} has no quorum as seen from {observer}: {_states(disconnected)}; no response from "
             f"{_hosts(unresponsive)}",
-            f"{quorum_hint(database)}; if only {observer} is partitioned, check the status on another central host",
+            Remedy(
+                f"{quorum_hint(database)}; if only {observer} is partitioned, check the status on another central host"
+            ),
         ).on(observer, *_names(disconnected), *_names(unresponsive))
     elif connected and not leaders and not unresponsive and all(one.state is not MemberState.LEADER for one in voters):
         yield degraded("database.no_leader", name, f"{name} has no leader: an election is in progress")
     if len(leaders) > 1:
         former = min(leaders, key=lambda one: one.term or 0).host
         hint = f"The old leader cannot commit and steps down automatically; if not, run `ovenbird db restart {former}`"
-        yield degraded("database.two_leaders", name, f"{name}: {_hosts(leaders)} each claim to be the leader", hint).on(
-            *_names(leaders)
-        )
+        yield degraded(
+            "database.two_leaders", name, f"{name}: {_hosts(leaders)} each claim to be the leader", Remedy(hint)
+        ).on(*_names(leaders))
     if _is_split(database):
         ids = ", ".join(f"{member.host} {member.cid[:8]}" for member in database.members if member.cid)
         yield degraded(
             "database.two_clusters",
             name,
             f"split brain: the members of {name} belong to different Raft clusters: {ids}",
-            "On each host of the wrong cluster, run `systemctl stop ovenbird 'ovenbird-*_db'`, move the database "
-            f"file and /var/lib/ovenbird/replaced-{name}.cids away, and run `systemctl start ovenbird`; the host then "
-            "joins the other cluster",
+            Remedy(
+                "On each host of the wrong cluster, run `systemctl stop ovenbird 'ovenbird-*_db'`, move the database "
+                f"file and /var/lib/ovenbird/replaced-{name}.cids away, and run `systemctl start ovenbird`; the "
+                "host then joins the other cluster"
+            ),
         ).on(*(member.host for member in database.members if member.cid))
 
 
@@ -126,15 +136,15 @@ def _members(database: DatabaseView, *, is_overloaded: bool) -> Iterator[Reason]
         # The network is not why a member of another cluster is disconnected.
         if member.host in database.withdrawn or member.cid in others:
             continue
-        yield degraded("database.member_missing", name, f"{name}: {_states([member])}", _member_hint(member)).on(
-            member.host
-        )
+        yield degraded(
+            "database.member_missing", name, f"{name}: {_states([member])}", Remedy(_member_hint(member))
+        ).on(member.host)
     for member in database.members_in(MemberState.UNKNOWN):
         yield unknown(
             "database.member_unknown",
             name,
             f"{name}: no response from {member.host}{because(member.why)}",
-            "" if is_overloaded else _member_hint(member),
+            Remedy("" if is_overloaded else _member_hint(member)),
         ).on(member.host)
 
 
@@ -171,13 +181,13 @@ def _stale_members(database: DatabaseView) -> Iterator[Reason]:
             hint = (
                 f"With quorum it is removed automatically within seconds; if not, run `ovenbird host remove {one.sid}`"
             )
-            yield degraded("database.member_gone", name, message, hint).on(one.host)
+            yield degraded("database.member_gone", name, message, Remedy(hint)).on(one.host)
         else:
             message = f"{counts}: the member at {one.remote} is not a central host of this cluster ({one.state.value})"
             hint = f"Run `ovenbird host remove {one.host}` to remove that member"
             if one.state in (MemberState.LEADER, MemberState.FOLLOWER):
                 hint += ", unless another central host lists its host as central: this one may have missed the change"
-            yield degraded("database.member_undeclared", name, message, hint).on(one.host)
+            yield degraded("database.member_undeclared", name, message, Remedy(hint)).on(one.host)
 
 
 def _consistency(database: DatabaseView) -> Iterator[Reason]:
@@ -196,7 +206,7 @@ def _consistency(database: DatabaseView) -> Iterator[Reason]:
         hint = f"Too few consistent members remain to replace it: run `ovenbird db recover` on {where}"
     leads = any(one.host in database.inconsistent for one in database.members_in(MemberState.LEADER))
     message = f"{name} on {hosts} is inconsistent: it failed to apply a change and rejects writes"
-    yield (down if leads else degraded)("database.inconsistent", name, message, hint).on(*database.inconsistent)
+    yield (down if leads else degraded)("database.inconsistent", name, message, Remedy(hint)).on(*database.inconsistent)
 
 
 def _withdrawn(database: DatabaseView) -> Iterator[Reason]:
@@ -205,10 +215,10 @@ def _withdrawn(database: DatabaseView) -> Iterator[Reason]:
     for host, fault in sorted(database.withdrawn.items()):
         if fault == DIVERGED:
             message = f"{name} on {host} has diverged: it has applied changes that the leader does not have"
-            yield degraded("database.diverged", name, message, hint).on(host)
+            yield degraded("database.diverged", name, message, Remedy(hint)).on(host)
         else:
             message = f"{name} on {host} is outdated: its file is older than its last run, so it must not vote"
-            yield degraded("database.outdated", name, message, hint).on(host)
+            yield degraded("database.outdated", name, message, Remedy(hint)).on(host)
 
 
 def _names(members: Iterable[Member]) -> list[str]:

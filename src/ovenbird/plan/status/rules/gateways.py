@@ -15,8 +15,9 @@ from ovenbird.plan.chassis.evidence import OPENFLOW_VERSION
 from ovenbird.plan.gateways.failback import Cause
 from ovenbird.plan.gateways.partition import PairFault, parse_partitions
 from ovenbird.plan.gateways.path_loss import MTU_PERCENT, has_loss, is_loss, tunnel_loss, uplink_loss
+from ovenbird.plan.status.causes import causes_first
 from ovenbird.plan.status.observation import Report, Snapshot
-from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Reason, degraded, unknown
+from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Note, Reason, Remedy, degraded, unknown
 
 
 def gateway_findings(snapshot: Snapshot) -> Iterator[Reason]:
@@ -36,7 +37,7 @@ def unanswered_next_hops(snapshot: Snapshot) -> Iterator[Reason]:
         for physnet, what, evidence in _unanswered(snapshot, report) if name not in bad else ():
             message = f"gateway {name} on physical network {physnet}: {what} is unknown: {evidence}"
             hint = "Check the next hop's address and VLAN in `ovenbird get externalnetworks`, and the cabling"
-            yield unknown("gateway.unknown", name, message, hint)
+            yield unknown("gateway.unknown", name, message, Remedy(hint))
 
 
 def _unanswered(snapshot: Snapshot, report: Report) -> Iterator[tuple[str, str, str]]:
@@ -67,7 +68,7 @@ def _losses(gateways: Mapping[str, HostFacts]) -> Iterator[Reason]:
     for name, facts in gateways.items():
         if facts.yielded:
             hint = "It returns automatically once a controller has moved them"
-            yield degraded("gateway.yielded", name, f"gateway {name} keeps BFD down: {facts.yielded}", hint)
+            yield degraded("gateway.yielded", name, f"gateway {name} keeps BFD down: {facts.yielded}", Note(hint))
         hint = f"On {name}, run `ip -s link`, and check the cables, and the errors and MTU of its switch ports"
         own = [tunnel_loss(name, facts, _own_tunnels(name, gateways))]
         for physnet in facts.fitness.loss.uplinks:
@@ -75,7 +76,9 @@ def _losses(gateways: Mapping[str, HostFacts]) -> Iterator[Reason]:
             found = {other: uplink_loss(other, physnet, gateways) for other in _measuring(physnet, gateways)}
             if name in found and any(loss.most < found[name][0].least for loss, _ in found.values()):
                 own.append(found[name])
-        yield from (degraded("gateway.loss", name, f"gateway {name}: {why}", hint) for loss, why in own if loss.least)
+        yield from (
+            degraded("gateway.loss", name, f"gateway {name}: {why}", Remedy(hint)) for loss, why in own if loss.least
+        )
 
 
 def _measuring(physnet: str, gateways: Mapping[str, HostFacts]) -> list[str]:
@@ -112,8 +115,8 @@ def _failed_checks(snapshot: Snapshot, lossy: Collection[str]) -> Iterator[Reaso
     for gateway in snapshot.fitness:
         place = f"{gateway.name} on physical network {gateway.physnet}"
         hint = "declared routers fail over to a healthier gateway, if there is one" if gateway.unfit else ""
-        for what in gateway.bad:
-            yield degraded("gateway.bad", gateway.name, f"gateway {place}: {what}", hint)
+        for what in causes_first(gateway.bad):
+            yield degraded("gateway.bad", gateway.name, f"gateway {place}: {what}", Note(hint))
         if not gateway.unfit or gateway.bad or gateway.name in lossy:
             continue
         facts = snapshot.reports[gateway.name].facts if gateway.name in snapshot.reports else NO_FACTS
@@ -122,7 +125,7 @@ def _failed_checks(snapshot: Snapshot, lossy: Collection[str]) -> Iterator[Reaso
         else:
             message = f"gateway {place} has recovered and is in hold-down; the failure was: {gateway.unfit}"
             yield degraded(
-                "gateway.held_down", gateway.name, message, "it becomes eligible for routers again automatically"
+                "gateway.held_down", gateway.name, message, Note("it becomes eligible for routers again automatically")
             )
 
 
@@ -134,21 +137,21 @@ def _autonomy(snapshot: Snapshot) -> Iterator[Reason]:
                 "gateway.needs_central",
                 one.name,
                 message,
-                "see the logs of ovnsb_relay and the agent on that gateway",
+                Remedy("see the logs of ovnsb_relay and the agent on that gateway"),
             )
         if one.path == "copy" and one.failed_peer:
             message = (
                 f"{one.name} is serving the routers from its local replica of SB, because {one.failed_peer} failed"
             )
             hint = "it receives changes again once a controller is active and not in maintenance mode"
-            yield degraded("gateway.on_copy", one.name, message, hint)
+            yield degraded("gateway.on_copy", one.name, message, Note(hint))
         elif one.path == "copy":
             message = f"ovn-controller on {one.name} cannot reach any SB member and is using its local replica"
             yield degraded(
                 "gateway.on_copy",
                 one.name,
                 message,
-                "failover still works, but the gateway receives no changes; check its network",
+                Note("failover still works, but the gateway receives no changes; check its network"),
             )
 
 
@@ -171,7 +174,7 @@ def _separated_pairs(snapshot: Snapshot) -> Iterator[Reason]:
         else:
             message = f"gateway {known.lost} is down, so {first if known.lost == second else second} has no standby"
             hint = f"{known.lost} is added back automatically when it is reachable again"
-        yield degraded("gateway.apart", subject, message, hint).on(first, second)
+        yield degraded("gateway.apart", subject, message, Note(hint)).on(first, second)
 
 
 def _unlearned_addresses(snapshot: Snapshot) -> Iterator[Reason]:
@@ -184,7 +187,7 @@ def _unlearned_addresses(snapshot: Snapshot) -> Iterator[Reason]:
             f"{one.next_hop} replies to other addresses there, but not to this one"
         )
         hint = f"look up {one.mac} in the MAC tables of the switches upstream of {one.gateway}; announcements continue"
-        yield degraded("gateway.not_learnt", one.gateway, message, hint)
+        yield degraded("gateway.not_learnt", one.gateway, message, Remedy(hint))
 
 
 WINDOW_S = 3600

@@ -11,7 +11,7 @@ from ovenbird.plan.chassis.evidence import DROPS, MOVE, OPENFLOW_VERSION, TLS_KE
 from ovenbird.plan.gateways.health import FLOWS
 from ovenbird.plan.status.certificates import replace_ca_hint
 from ovenbird.plan.status.observation import MemberState, Reach, Report, Snapshot
-from ovenbird.plan.status.reason import Reason, because, degraded, unknown
+from ovenbird.plan.status.reason import Reason, Remedy, because, degraded, unknown
 from ovenbird.plan.status.rules.databases import is_overloaded
 
 _SETTING_HINTS = {
@@ -29,19 +29,19 @@ def host_rules(snapshot: Snapshot) -> Iterator[Reason]:
             "did not respond in time may be healthy"
         )
         hint = f"On {snapshot.observer}, run `top` to find the load, and check the status on another central host"
-        yield unknown("host.overloaded", snapshot.observer, message, hint)
+        yield unknown("host.overloaded", snapshot.observer, message, Remedy(hint))
     yield from _rejected_certificates(snapshot)
     for name in sorted(snapshot.joining):
         message = f"{name} is joining, and the agent on {snapshot.observer} has not loaded the new configuration yet"
         hint = f"Wait a few seconds; if this persists, run `journalctl -u ovenbird` on {snapshot.observer}"
-        yield degraded("host.joining", name, message, hint)
+        yield degraded("host.joining", name, message, Remedy(hint))
     yield from _stray_machines(snapshot)
     for name, group in groupby(snapshot.cut_off, key=lambda each: each.host):
         cut_off = list(group)
         names = first_few([f"FloatingIP/{each.floating_ip}" for each in cut_off])
         message = f"{name} cannot reach the upstream router, which disconnects {names}: {cut_off[0].evidence}"
         hint = f"Check the cabling and the VLANs of the uplink of {name}, or set `distributed: false`"
-        yield degraded("host.no_upstream", name, message, hint)
+        yield degraded("host.no_upstream", name, message, Remedy(hint))
     for host in snapshot.hosts:
         if (report := snapshot.reports.get(host.name)) is not None:
             yield from _tasks(host.name, report.facts)
@@ -56,7 +56,9 @@ def _withheld(snapshot: Snapshot) -> Iterator[Reason]:
         for one in dict.fromkeys(daemons.values()):
             names = ", ".join(sorted(name for name, other in daemons.items() if other == one))
             hint = f"On {host}, {one.hint or 'run `journalctl -u ovenbird` for details'}"
-            yield degraded("agent.withholds", host, f"the agent on {host} is not running {names}: {one.why}", hint)
+            yield degraded(
+                "agent.withholds", host, f"the agent on {host} is not running {names}: {one.why}", Remedy(hint)
+            )
 
 
 def _rejected_certificates(snapshot: Snapshot) -> Iterator[Reason]:
@@ -70,12 +72,12 @@ def _rejected_certificates(snapshot: Snapshot) -> Iterator[Reason]:
             f"{own} does not trust the CA of {first_few(others)}: it has missed a CA rotation, or was reverted to a "
             "snapshot from before one"
         )
-        yield degraded("host.certificate_rejected", own, message, replace_ca_hint(own))
+        yield degraded("host.certificate_rejected", own, message, Remedy(replace_ca_hint(own)))
         return
     for name, contact in sorted(snapshot.contacts.items()):
         if contact.reach is Reach.REJECTED:
             message = f"{name} is reachable, but its certificate is rejected{because(contact.why)}"
-            yield degraded("host.certificate_rejected", name, message, replace_ca_hint(name))
+            yield degraded("host.certificate_rejected", name, message, Remedy(replace_ca_hint(name)))
 
 
 def _stray_machines(snapshot: Snapshot) -> Iterator[Reason]:
@@ -83,11 +85,11 @@ def _stray_machines(snapshot: Snapshot) -> Iterator[Reason]:
     for name, address in sorted(snapshot.second_cluster.items()):
         message = f"split brain: the removed host at {address}, formerly {name}, is serving a second cluster"
         hint = f"Power off {address} now; with this version on it, run `ovenbird host reset` there before it is reused"
-        yield degraded("host.second_cluster", address, message, hint)
+        yield degraded("host.second_cluster", address, message, Remedy(hint))
     for name in sorted(snapshot.duplicated):
         message = f"two machines are reporting as {name}: one is a copy of the other"
         hint = "Power off the copy; to keep it, give it another address and run `ovenbird host reset` on it"
-        yield degraded("host.duplicate", name, message, hint)
+        yield degraded("host.duplicate", name, message, Remedy(hint))
 
 
 def _tasks(host: str, facts: HostFacts) -> Iterator[Reason]:
@@ -95,40 +97,48 @@ def _tasks(host: str, facts: HostFacts) -> Iterator[Reason]:
     for name, task in facts.tasks.items():
         if task.error:
             message = f"task {name} of the agent on {host} keeps failing: {task.error}"
-            yield degraded("agent.task_failed", host, message, hint)
+            yield degraded("agent.task_failed", host, message, Remedy(hint))
         else:
             message = f"task {name} of the agent on {host} is stuck waiting for {task.waits_for}"
-            yield degraded("agent.task_stuck", host, message, hint)
+            yield degraded("agent.task_stuck", host, message, Remedy(hint))
 
 
 def _not_repaired(host: str, facts: HostFacts) -> Iterator[Reason]:
     for name, daemon in facts.daemons.items():
         if daemon.not_repaired:
             hint = f"On {host}, find the cause in the daemon's log, then run `systemctl restart ovenbird-{name}`"
-            yield degraded("agent.repair_withheld", host, f"{name} on {host} {daemon.not_repaired}", hint)
+            yield degraded("agent.repair_withheld", host, f"{name} on {host} {daemon.not_repaired}", Remedy(hint))
 
 
 def _switch(host: str, facts: HostFacts) -> Iterator[Reason]:
     for what, finding in facts.switch.items():
         if finding.state is State.BAD and what == FLOWS:
-            hint = f"On {host}, run `systemctl restart ovenbird-ovn-controller` to reinstall the flows"
-            yield degraded("host.no_flows", host, f"{host}: {finding.evidence}", hint)
+            remedy = Remedy.run(host, "systemctl restart ovenbird-ovn-controller", "to reinstall the flows")
+            yield degraded("host.no_flows", host, f"{host}: {finding.evidence}", remedy)
         elif finding.state is State.BAD and what == DROPS:
             hint = "Run `ovenbird check` to find the cause; see `ovenbird docs networks#size-limits`"
-            yield degraded("host.switch_limit", host, f"{host}: {finding.evidence}", hint)
+            yield degraded("host.switch_limit", host, f"{host}: {finding.evidence}", Remedy(hint))
         elif finding.state is State.BAD and what in _SETTING_HINTS:
             yield degraded(
-                "host.switch_setting", host, f"{host}: {finding.evidence}", f"On {host}, {_SETTING_HINTS[what]}"
+                "host.switch_setting", host, f"{host}: {finding.evidence}", Remedy(f"On {host}, {_SETTING_HINTS[what]}")
             )
         elif finding.state is State.BAD and what.startswith(MOVE):
             hint = f"On {host}, correct the cause, then run `rm /var/lib/ovenbird/*-given-up.json` to retry"
-            yield degraded("host.move_given_up", host, f"{host}: {finding.evidence}", hint)
+            yield degraded("host.move_given_up", host, f"{host}: {finding.evidence}", Remedy(hint))
         elif finding.state is State.BAD:
             message = (
                 f"{host}: {what}: {finding.evidence}; its VLAN networks and distributed floating IPs are disconnected"
             )
             hint = f"On {host}, run `ip link`, then repair the link or correct the host's uplinks"
-            yield degraded("host.uplink", host, message, hint)
+            yield degraded("host.uplink", host, message, Remedy(hint))
+
+
+def finding_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
+    """Yield what the agents have found, but leave to the operator."""
+    for host, report in sorted(reports.items()):
+        for one in report.facts.findings:
+            undo = f"; if it is not intended, run `{one.command}` on {host}" if one.command else ""
+            yield f"{host}: {one.message}{undo}"
 
 
 def priority_warnings(reports: Mapping[str, Report]) -> Iterator[str]:

@@ -20,7 +20,7 @@ from ovenbird.model.problems import first_few
 from ovenbird.model.reports.load_balancers import Listener, TargetView
 from ovenbird.plan.status.bfd_sessions import down_by_bfd
 from ovenbird.plan.status.observation import LoadBalancerView, Snapshot
-from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Reason, degraded, unknown
+from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Reason, Remedy, degraded, unknown
 
 MAX_WARNINGS = 20
 
@@ -150,13 +150,15 @@ def load_balancer_rules(snapshot: Snapshot) -> Iterator[Reason]:
         )
         if dead := each.dead_listeners(by_cluster=True):
             message = f"{subject} has no live target for {first_few([one.socket for one in dead])} after losing {lost}"
-            yield degraded("load_balancer.no_target", subject, message, hint)
+            yield degraded("load_balancer.no_target", subject, message, Remedy(hint))
         elif lost:
             effect = "" if each.view.is_checked else "; it has no health check, so it still sends connections there"
-            yield degraded("load_balancer.target_lost", subject, f"{subject} lost {lost}{effect}", hint)
+            yield degraded("load_balancer.target_lost", subject, f"{subject} lost {lost}{effect}", Remedy(hint))
         if overdue := _describe_targets({one: health for one, health in each.targets.items() if health.is_overdue}):
             message = f"{subject} sends connections to targets of unknown health: {overdue}"
-            yield unknown("load_balancer.unknown", subject, message, f"see ovn-controller.log on that host; {hint}")
+            yield unknown(
+                "load_balancer.unknown", subject, message, Remedy(f"see ovn-controller.log on that host; {hint}")
+            )
 
 
 def _describe_targets(targets: Mapping[TargetView, TargetHealth]) -> str:

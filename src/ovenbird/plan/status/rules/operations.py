@@ -10,14 +10,14 @@ from ovenbird.model.reports.facts import CertificateReport
 from ovenbird.plan.operations.ca_rotation import ca_rotation, is_unfinished
 from ovenbird.plan.operations.conversion import TO_RESTORE, unrecorded_conversion, without_central_role
 from ovenbird.plan.status.observation import Snapshot
-from ovenbird.plan.status.reason import Reason, degraded
+from ovenbird.plan.status.reason import Reason, Remedy, degraded
 
 
 def operation_rules(snapshot: Snapshot) -> Iterator[Reason]:
     """Report the operations that are stuck, because they block others and may have left hosts out of service."""
     for operation, why in snapshot.stuck_operations:
         hint = f"Remove the cause and it continues automatically, or run `ovenbird operation abort {operation.id}`"
-        yield degraded("operation.stuck", operation.id, f"the {operation.title} is stuck: {why}", hint)
+        yield degraded("operation.stuck", operation.id, f"the {operation.title} is stuck: {why}", Remedy(hint))
 
 
 def unfinished_warnings(

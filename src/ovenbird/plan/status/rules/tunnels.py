@@ -10,6 +10,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
@@ -17,7 +18,7 @@ from ovenbird.model.reports.sections import TunnelsReport
 from ovenbird.plan.chassis.tunnels import FAILED_LOSSES, ROUND_S
 from ovenbird.plan.status.bfd_sessions import down_by_bfd, sessions_needed
 from ovenbird.plan.status.observation import Snapshot
-from ovenbird.plan.status.reason import Reason, degraded, unknown
+from ovenbird.plan.status.reason import Reason, Remedy, degraded, unknown
 
 MAX_NAMED = 5
 
@@ -53,7 +54,7 @@ def tunnel_down(host: str, peers: Sequence[str]) -> Reason:
     message = f"{_tunnels(host, peers)} {'is' if len(peers) == 1 else 'are'} down: probes get no reply"
     place = f"{host}, on {peers[0]} and between them" if len(peers) == 1 else f"{host} and upstream of it"
     hint = f"allow UDP port 6081 in both directions: check the firewalls on {place} (`nft list ruleset`)"
-    return degraded("tunnel.down", _subject(host, peers), message, hint).on(*_concerned(host, peers))
+    return degraded("tunnel.down", _subject(host, peers), message, Remedy(hint)).on(*_concerned(host, peers))
 
 
 def tunnel_too_small(host: str, peers: Sequence[str], path_mtu: int, underlay_mtu: int) -> Reason:
@@ -66,7 +67,7 @@ def tunnel_too_small(host: str, peers: Sequence[str], path_mtu: int, underlay_mt
         f"set MTU {underlay_mtu} on every interface and switch port on the path; "
         f"test it on {host} with `ping -M do -s {underlay_mtu - 28}` to {peers[0]}"
     )
-    return degraded("tunnel.mtu", _subject(host, peers), message, hint).on(*_concerned(host, peers))
+    return degraded("tunnel.mtu", _subject(host, peers), message, Remedy(hint)).on(*_concerned(host, peers))
 
 
 def _interface_mtu_too_small(host: str, report: TunnelsReport, mtu: int) -> Reason:
@@ -74,10 +75,9 @@ def _interface_mtu_too_small(host: str, report: TunnelsReport, mtu: int) -> Reas
         f"the underlay interface {report.interface} of {host} has MTU {report.interface_mtu}, "
         f"below the cluster's underlay_mtu of {mtu}: full-size packets are lost"
     )
-    hint = (
-        f"On {host}, run `ip link set {report.interface} mtu {mtu}` and set the same MTU in its network configuration"
-    )
-    return degraded("tunnel.nic_mtu", host, message, hint)
+    command = shlex.join(["ip", "link", "set", report.interface, "mtu", str(mtu)])
+    remedy = Remedy.run(host, command, "and set the same MTU in its network configuration")
+    return degraded("tunnel.nic_mtu", host, message, remedy)
 
 
 def _unmeasured(snapshot: Snapshot, reports: Mapping[str, TunnelsReport]) -> Iterator[Reason]:
@@ -85,7 +85,9 @@ def _unmeasured(snapshot: Snapshot, reports: Mapping[str, TunnelsReport]) -> Ite
     for one in registered if len(registered) > 1 else ():
         if one.name in reports and (why := reports[one.name].unmeasured) and not one.dead_daemons:
             hint = f"On {one.name}, run `ovs-vsctl show` and see ovs-vswitchd.log"
-            yield unknown("tunnel.unknown", one.name, f"the tunnels of {one.name} are not being probed: {why}", hint)
+            yield unknown(
+                "tunnel.unknown", one.name, f"the tunnels of {one.name} are not being probed: {why}", Remedy(hint)
+            )
 
 
 def _responsive_hosts(snapshot: Snapshot, reports: Mapping[str, TunnelsReport]) -> set[str]:

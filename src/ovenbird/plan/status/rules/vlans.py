@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from ovenbird.model.problems import first_few
 from ovenbird.plan.status.observation import Snapshot
-from ovenbird.plan.status.reason import Reason, degraded
+from ovenbird.plan.status.reason import Reason, Remedy, degraded
 
 
 def vlan_rules(snapshot: Snapshot) -> Iterator[Reason]:
@@ -27,4 +27,4 @@ def vlan_rules(snapshot: Snapshot) -> Iterator[Reason]:
             f"{vlans} passes no frames between {hosts_text}" if are_all else f"{vlans} does not reach {hosts_text}"
         )
         hint = f"Tag that VLAN on the switch ports of the uplinks of {hosts_text}, and between the switches"
-        yield degraded("host.vlan_missing", silent[0], message, hint).on(*silent)
+        yield degraded("host.vlan_missing", silent[0], message, Remedy(hint)).on(*silent)

@@ -19,7 +19,7 @@ from collections.abc import Iterator, Sequence
 
 from ovenbird.model.problems import first_few
 from ovenbird.plan.status.observation import Snapshot
-from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Reason, degraded, unknown
+from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Reason, Remedy, degraded, unknown
 from ovenbird.plan.workloads.inventory import Fault, GatewayPort, Workload, WorkloadInventory
 
 LIST_HINT = "run `ovenbird port list` to see the state of each workload"
@@ -60,7 +60,9 @@ def _down_hosts(running: WorkloadInventory) -> Iterator[Reason]:
         there += [f"foreign routers {routers}"] if routers else []
         if there:
             message = f"{' and '.join(there)} on {host} may have no network: {why}"
-            yield degraded("workload.host_down", host, message, f"bring {host} back, or start them on another host")
+            yield degraded(
+                "workload.host_down", host, message, Remedy(f"bring {host} back, or start them on another host")
+            )
 
 
 def _faults(running: WorkloadInventory) -> Iterator[Reason]:
@@ -72,8 +74,7 @@ def _faults(running: WorkloadInventory) -> Iterator[Reason]:
     for (fault, host), (first, *others) in alike.items():
         message = f"the workload on port {first.port} on {host} has no network: {first.detail}"
         message += f" (also affected: {first_few([each.port for each in others])})" if others else ""
-        hint = first.hint if "`" in first.hint else f"{first.hint}; {LIST_HINT}"
-        yield degraded(f"workload.{fault.value}", first.port, message, hint)
+        yield degraded(f"workload.{fault.value}", first.port, message, Remedy(f"{first.hint}; {LIST_HINT}")).on(host)
 
 
 def _contested(running: WorkloadInventory, contested: Sequence[Workload]) -> Iterator[Reason]:
@@ -84,7 +85,7 @@ def _contested(running: WorkloadInventory, contested: Sequence[Workload]) -> Ite
     for port, there in sorted(hosts.items()):
         places = " and ".join(sorted(there) if len(there) > 1 else [*there, "another host"])
         message = f"guests on {places} claim Port/{port}, so its binding flaps between them"
-        yield degraded("workload.contested", port, message, f"stop all but one of the guests; {LIST_HINT}")
+        yield degraded("workload.contested", port, message, Remedy(f"stop all but one of the guests; {LIST_HINT}"))
 
 
 def _unclaimed(running: WorkloadInventory) -> Iterator[Reason]:
@@ -92,7 +93,7 @@ def _unclaimed(running: WorkloadInventory) -> Iterator[Reason]:
     if ports:
         message = f"no chassis has claimed the gateway port of these foreign routers: {_routers(ports)}"
         hint = "assign them a gateway that is up, in the system that created them"
-        yield degraded("foreign_router.no_gateway", ports[0].router, message, hint)
+        yield degraded("foreign_router.no_gateway", ports[0].router, message, Remedy(hint))
 
 
 def _on_bad_gateways(snapshot: Snapshot) -> Iterator[Reason]:
@@ -105,7 +106,7 @@ def _on_bad_gateways(snapshot: Snapshot) -> Iterator[Reason]:
         if why := bad.get((host, physnet)) or ("" if ports[0].is_mapped else "it has no uplink to that network"):
             message = f"foreign routers {_routers(ports)} are active on {host}, which cannot reach {physnet}: {why}"
             hint = STUCK_HINT if ports[0].managed_as else MOVE_HINT
-            yield degraded("foreign_router.bad_gateway", host, message, hint)
+            yield degraded("foreign_router.bad_gateway", host, message, Remedy(hint))
 
 
 def _routers(ports: Sequence[GatewayPort]) -> str:

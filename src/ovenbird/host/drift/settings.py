@@ -1,0 +1,86 @@
+"""Watches all settings of the bridges that Ovenbird manages. The decisions are in `plan.chassis.settings`."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import shlex
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from ovenbird.host.chassis.chassis import SWITCH_REPAIRED, Chassis
+from ovenbird.host.switch.daemons import VSWITCH_SCHEMA, restore_files
+from ovenbird.host.switch.database import DATABASE
+from ovenbird.model.errors import OvenbirdError
+from ovenbird.model.layout import Layout
+from ovenbird.model.reports.sections import HostFinding
+from ovenbird.ovsdb import Client, OvsdbError, Replica, Row
+from ovenbird.plan.chassis.settings import Change, changes, is_generated, watched_columns
+from ovenbird.process.agent_state import repair_pause
+from ovenbird.process.command import run
+
+POLL_S = 2.0
+
+_log = logging.getLogger(__name__)
+
+
+class SettingsWatch:
+    """The settings of one chassis."""
+
+    def __init__(self, chassis: Chassis, layout: Layout, bridges: Collection[str]) -> None:
+        self._chassis = chassis
+        self._layout = layout
+        self._bridges = bridges
+        self._first: dict[str, Row | None] = {}
+        """Each row's original state. None for one poll, in which its creator may still complete it."""
+        self.findings: tuple[HostFinding, ...] = ()
+
+    async def run(self) -> None:
+        """Watch until cancelled."""
+        await self._chassis.settled.wait()
+        columns, version = watched_columns(json.loads(Path(VSWITCH_SCHEMA).read_bytes())), None
+        async with (
+            Client(DATABASE, [self._layout.ovs_socket], leader_only=False) as client,
+            Replica(client, columns) as replica,
+        ):
+            while True:
+                await asyncio.sleep(POLL_S)
+                with suppress(OvsdbError, OvenbirdError, OSError):  # other tasks report a server that is down
+                    if not repair_pause.is_active:
+                        await restore_files(self._layout)
+                    if replica.synced and (seen := replica.version) != version:
+                        version = seen if await self._check(replica) else None
+
+    async def _check(self, replica: Replica) -> bool:
+        """Revert or name the changes. Return False if there is more to do even if nothing else changes."""
+        rows = list(self._rows(replica))
+        self._first = {
+            row.uuid: self._first[row.uuid] or row if row.uuid in self._first else None for _, row, _ in rows
+        }
+        found: dict[Change, bool] = {}
+        for table, row, interface in rows:
+            if (first := self._first[row.uuid]) and first is not row:
+                is_ours = is_generated(self._first.get(interface) or {})
+                found |= {each: is_ours for each in changes(table, first, row) if not self._is_declared(each)}
+        named = (each for each, is_ours in found.items() if repair_pause.is_active or not is_ours)
+        self.findings = tuple(HostFinding(message=each.text, command=shlex.join(each.undo)) for each in named)
+        for change in () if repair_pause.is_active else filter(found.get, found):
+            await run("ovs-vsctl", f"--db={self._layout.ovs_socket}", "--no-wait", *change.undo[1:])
+            _log.warning(SWITCH_REPAIRED, extra={"what": change.text})
+        return all(self._first.values()) and not any(found.values())
+
+    def _is_declared(self, change: Change) -> bool:
+        return change.column == "mtu" and self._chassis.attached_mtu(change.row) == change.now
+
+    def _rows(self, replica: Replica) -> Iterator[tuple[str, Row, str]]:
+        """Yield each row with its table, and with the UUID of its interface if it has one."""
+        ports, interfaces = replica.table("Port"), replica.table("Interface")
+        yield from (("Open_vSwitch", row, "") for row in replica.table("Open_vSwitch").values())
+        for bridge in replica.table("Bridge").values():
+            if bridge["name"] in self._bridges:
+                yield "Bridge", bridge, ""
+                for port in map(ports.__getitem__, bridge["ports"]):
+                    yield "Port", port, min(port["interfaces"])
+                    yield from (("Interface", interfaces[uuid], uuid) for uuid in port["interfaces"])

@@ -1,0 +1,71 @@
+"""What becomes of the settings in Ovenbird's NB rows that it does not write itself. Pure.
+
+The schema decides, so that a column of a future OVN is covered too. A plain column is reset to its default. Options and
+references to other rows may be an operator's, so they are kept, and named in the status.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Mapping
+from itertools import islice
+
+from ovenbird.plan.northbound.diff import DEFAULTS, IDS, OWNED_KEYS
+from ovenbird.plan.northbound.gateway_router import MAC_BINDING_AGING
+from ovenbird.plan.northbound.view import CHILD_SETS, LISTS, MEMBER_SETS, TABLES, WATCHED_COLUMNS, ActualRow, NbIndex
+
+MAX_NAMED = 10
+OF_NORTHD = frozenset({"up", "dynamic_addresses", "ipv6_prefix", "status"})
+_ACL_LOGGING = frozenset({"log", "name", "severity", "meter", "label", "sample_new", "sample_est"})
+"""An operator may log any rule by hand, which does not affect traffic."""
+
+
+def is_logging(table: str, column: str) -> bool:
+    """Return whether a column only logs or samples packets."""
+    return table == "ACL" and column in _ACL_LOGGING
+
+
+def setting_warnings(index: NbIndex) -> list[str]:
+    """Return a warning for each setting that was kept. Within a table, the latest changes come first."""
+    found = (
+        (row, column, item)
+        for table in TABLES
+        for row in reversed(list(index.rows(table).values()))
+        if row.owner
+        for column, item in _foreign(row, index)
+    )
+    named = [_warning(*each) for each in islice(found, MAX_NAMED)]
+    more = sum(1 for _ in found)
+    return [*named, f"declared objects have {more} more settings in NB that are not Ovenbird's"] if more else named
+
+
+def _foreign(row: ActualRow, index: NbIndex) -> Iterator[tuple[str, str]]:
+    """Yield the column and the key or UUID of each foreign setting."""
+    table = row.table
+    plain, sets = index.defaults[table], _SETS[table]
+    for column, value in row.columns.items():
+        # Other systems plug their own ports into declared networks.
+        if not value or column in plain or column in (IDS, "ports") or is_logging(table, column):
+            continue
+        if (owned := OWNED_KEYS.get((table, column))) is not None:
+            usual = DEFAULTS.get((table, column), {})
+            keys = sorted(value.keys() - owned - MAC_BINDING_AGING.keys())
+            yield from ((column, key) for key in keys if usual.get(key) != value[key])
+        elif column in sets:
+            others = (index.row(sets[column], uuid) for uuid in sorted(value))
+            yield from ((column, other.uuid) for other in others if other and not other.owner)
+        elif column not in WATCHED_COLUMNS[table] or column == "gateway_chassis":
+            yield from ((column, item) for item in ([value] if isinstance(value, str) else sorted(value)))
+
+
+_SETS = {table: CHILD_SETS.get(table, {}) | MEMBER_SETS.get(table, {}) | LISTS.get(table, {}) for table in TABLES}
+
+
+def _warning(row: ActualRow, column: str, item: str) -> str:
+    value = row.columns[column]
+    what = f"{column}:{item}={value[item]}" if isinstance(value, Mapping) else f"{item} in {column}"
+    command = shlex.join(["ovenbird", "db", "exec", "ovn-nbctl", "remove", row.table, row.uuid, column, item])
+    return (
+        f"{row.owner} has a setting in NB that is not Ovenbird's: {row.table} {what}; if it is not intended, "
+        f"run `{command}`"
+    )

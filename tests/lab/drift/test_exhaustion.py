@@ -1,0 +1,128 @@
+"""What workloads share is measured and can be limited. All rates are modest, and all loops are bounded."""
+
+import contextlib
+import json
+import re
+import select
+import socket
+
+import pytest
+from tests.lab.cluster.site import OUTSIDE, R1, Site
+from tests.lab.drift.changes import output
+from tests.lab.drift.traffic import ECHO, EVERYTHING, QUERY, Traffic, udp_socket
+from tests.lab.labs import IN_GUEST
+from tests.waiting import eventually_sync
+
+from ovenbird_lab.lab.node import restart_agent
+
+pytestmark = [pytest.mark.lab, pytest.mark.topology(EVERYTHING)]
+
+
+@pytest.fixture(scope="module")
+def traffic(shared_lab):
+    return Traffic(Site(shared_lab))
+
+
+def connect(site, count):
+    """Return how many new connections of the guest get a reply."""
+    answered = 0
+    with contextlib.ExitStack() as stack:
+        server = stack.enter_context(udp_socket(site, "outside"))
+        server.bind(("::", ECHO))
+        for _ in range(count):
+            client = stack.enter_context(udp_socket(site, "guest", socket.AF_INET))
+            client.sendto(b"x", (OUTSIDE, ECHO))
+            if select.select([server], [], [], 0.1)[0]:
+                with contextlib.suppress(OSError):
+                    server.sendto(*server.recvfrom(9))
+                answered += bool(select.select([client], [], [], 0.1)[0])
+    return answered
+
+
+def warns(site, pattern):
+    warnings = site.status()["warnings"]
+    assert re.search(pattern, "\n".join(warnings)), warnings
+    return True
+
+
+def test_untouched_site_has_no_findings(traffic):
+    site = traffic.site
+    eventually_sync(lambda: site.cli("metrics").out.count("ovenbird_conntrack_usage_ratio{") == 4, within_s=15)
+    assert not [one for one in site.status()["warnings"] if re.search("not Ovenbird's|changed|floods", one)]
+
+
+def test_full_conntrack_table_is_named_with_its_user(traffic):
+    site, gateway = traffic.site, traffic.site.active("r1")
+    output(site, gateway, "ovs-appctl dpctl/flush-conntrack; ovs-appctl dpctl/ct-set-maxconns 300")
+    connect(site, 230)
+    eventually_sync(lambda: warns(site, rf"conntrack table on {gateway} is [78]. % full"), within_s=10)
+    connect(site, 100)
+    assert traffic.unanswered(["SNAT"])
+    (reason,) = eventually_sync(lambda: site.status()["reasons"], within_s=10)
+    assert "most entries belong to Router/r1, mostly from 192.168.1.70" in reason["message"]
+    assert f'conntrack_usage_ratio{{host="{gateway}"}} 1.0' in site.cli("metrics").out
+    output(site, reason["repair"]["host"], reason["repair"]["command"])
+    assert traffic.broken() == []
+    site.settled()
+
+
+@pytest.mark.parametrize(
+    ("kind", "name", "spec"),
+    [
+        ("Port", "guest", {"network": "blue", "address": "192.168.1.70", "mac": "52:54:00:00:00:70"}),
+        ("Router", "r1", {"external": {"network": "public", "address": R1}}),
+    ],
+    ids=["port", "router"],
+)
+def test_connection_limit_holds_and_spares_the_others(traffic, kind, name, spec):
+    site = traffic.site
+    host = "n1" if kind == "Port" else site.active("r1")
+
+    def limits():
+        return output(site, host, "ovs-appctl dpctl/ct-get-limits")
+
+    site.apply(json.dumps({"kind": kind, "name": name, "spec": spec | {"max_connections": 30}}))
+    assert site.cli("wait").status == 0
+    eventually_sync(lambda: "limit=30" in limits(), within_s=10)
+    output(site, host, "ovs-appctl dpctl/flush-conntrack")
+    answered = connect(site, 60)
+    # The userspace datapath forwards the excess of a port without tracking it.
+    assert 20 <= answered <= (30 if IN_GUEST or kind == "Router" else 60)
+    assert traffic.unanswered(["SNAT" if kind == "Port" else "external VLAN"]) == []
+    eventually_sync(lambda: warns(site, f"{kind}/{name} uses 100 % of its max_connections on {host}"), within_s=10)
+    restart_agent(site.lab.node(host))
+    site.apply(json.dumps({"kind": kind, "name": name, "spec": spec}))
+    eventually_sync(lambda: "limit=30" not in limits(), within_s=10)
+    eventually_sync(lambda: connect(site, 60) == 60, within_s=10)
+
+
+def test_flood_of_ovn_controller_is_limited_and_named(traffic):
+    site = traffic.site
+
+    def floods():
+        with udp_socket(site, "guest", socket.AF_INET) as sender:
+            for number in range(6000):
+                with contextlib.suppress(BlockingIOError):
+                    sender.sendto(QUERY, ("192.0.2.9", 53))
+                if number % 20 == 0:
+                    select.select([], [], [], 0.005)  # at most 4,000 a second
+        return warns(site, r"Network/blue floods ovn-controller on n1: .* dropped \d+ packets")
+
+    eventually_sync(floods, within_s=20, every_s=5)
+    assert 'copp_dropped_packets{host="n1",object="Network/blue"}' in site.cli("metrics").out
+    traffic.await_all()
+
+
+@pytest.mark.destructive
+def test_growth_of_learned_addresses_is_named(traffic):
+    site = traffic.site
+    (port,) = site.sb("Port_Binding", "datapath", "tunnel_key", where=["logical_port=guest"])
+    (switch,) = site.sb("Datapath_Binding", "tunnel_key", where=["external_ids:name=blue"])
+    for high in range(20):
+        keys = {"dp_key": switch["tunnel_key"], "port_key": port["tunnel_key"]}
+        macs = ("02:00:00:" + (high << 16 | low).to_bytes(3).hex(":") for low in range(500))
+        inserts = [{"op": "insert", "table": "FDB", "row": keys | {"mac": mac}} for mac in macs]
+        words = ["ovsdb-client", "transact", "unix:/run/ovn/ovnsb_db.sock", json.dumps(["OVN_Southbound", *inserts])]
+        site.central().run(words, timeout_s=30).checked()
+    eventually_sync(lambda: warns(site, "port guest has added 10,000 addresses to FDB"), within_s=20, every_s=1)
+    assert 'learned_addresses{port="r1_public",table="MAC_Binding"}' in site.cli("metrics").out
