@@ -50,6 +50,7 @@ nav:
       - Virtual IPs (VIP): how-to/virtual-ips.md
       - DHCP and DNS: how-to/dns-dhcp.md
       - QoS: how-to/qos.md
+      - Shared resources: how-to/shared-resources.md
       - IPv6: how-to/ipv6.md
       - VLAN networks and MTU: how-to/vlan-mtu.md
       - BGP: how-to/bgp.md
@@ -105,6 +106,7 @@ nav:
           - OvenbirdDiskFilling: runbooks/OvenbirdDiskFilling.md
           - OvenbirdDown: runbooks/OvenbirdDown.md
           - OvenbirdElections: runbooks/OvenbirdElections.md
+          - OvenbirdExhaustion: runbooks/OvenbirdExhaustion.md
           - OvenbirdGatewayDrained: runbooks/OvenbirdGatewayDrained.md
           - OvenbirdGatewayUnfit: runbooks/OvenbirdGatewayUnfit.md
           - OvenbirdHostGone: runbooks/OvenbirdHostGone.md
@@ -127,6 +129,7 @@ nav:
       - reference/cluster-file.md
       - reference/health.md
       - reference/repairs.md
+      - Changes by other programs: reference/drift.md
       - reference/metrics.md
       - reference/alerts.md
       - reference/events.md

@@ -155,6 +155,19 @@ groups:
           description: "Its guests are stopped or fail the health check. The cluster itself is not at fault."
           page: docs/runbooks/OvenbirdLoadBalancerNoTarget.md
 
+      - alert: OvenbirdExhaustion
+        expr: |
+          max without (instance) (
+            ovenbird_conntrack_usage_ratio >= 0.7 or ovenbird_snat_port_usage_ratio >= 0.7
+            or ovenbird_learned_addresses >= 10000 or ovenbird_copp_dropped_packets > 0
+          )
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Workloads are using up a shared resource. Run `ovenbird status` to see which, and who uses it."
+          description: "New connections fail once a conntrack table or the SNAT ports are full."
+          page: docs/runbooks/OvenbirdExhaustion.md
+
       - alert: OvenbirdNoStandby
         expr: max without (instance) (sum without (rule) (ovenbird_reasons{rule=~"router.last_gateway|router.drained_standby"})) > 0
         for: 10m
@@ -209,7 +222,7 @@ groups:
           page: docs/runbooks/OvenbirdBackupOld.md
 
       - alert: OvenbirdDisk
-        expr: max without (instance) (ovenbird_reasons{rule="database.disk"}) > 0
+        expr: max without (instance) (ovenbird_reasons{rule=~"database.disk|database.disk_stalled"}) > 0
         for: 5m
         labels: {severity: critical}
         annotations:

@@ -20,6 +20,7 @@ from tests.hosts.test_host_network_firewall import PACEMAKER, SSH_ON_ETH0
 from tests.hosts.test_pacemaker_commands import TOOLS as PACEMAKER_TOOLS
 from tests.hosts.test_package_contents import TOOLS
 from tests.hosts.test_package_upgrade import EARLIER
+from tests.hosts.test_upgrade import NEXT
 from tests.interfaces.monitoring.test_dashboard import grafana_types
 
 
@@ -49,7 +50,7 @@ _HOSTS: Mapping[str, Callable[[str], object]] = {
     "package": lambda release: (build(release), root_of(release)),
     "package_contents": lambda release: (build(release), root_with(release, *TOOLS)),
     "package_upgrade": lambda release: (build(release), root_with_file(release, of_commit(EARLIER, release))),
-    "upgrade": lambda _: (build("bookworm"), build("trixie"), root_to_upgrade("bookworm", "trixie")),
+    "upgrade": lambda release: (build(release), build(NEXT[release]), root_to_upgrade(release, NEXT[release])),
 }
 NEEDS: Mapping[str, Callable[[str], object]] = {
     **{f"tests/hosts/test_{name}.py": need for names, need in _HOSTS.items() for name in names.split()},

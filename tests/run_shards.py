@@ -21,6 +21,7 @@ from xml.etree import ElementTree
 
 import click
 from tests import shard_results
+from tests.hosts.images import SUITES
 from tests.kernel import uml_kernel
 from tests.measuring import NOT_MEASURED
 from tests.shard_results import OK, REPORTS, Result, source_state
@@ -59,9 +60,17 @@ class Job:
 CHECKS = Job("checks", ("sh", "-c", "scripts/check && scripts/docs"))
 
 
+def pytest_command(ovn: str, paths: Sequence[str], *, is_in_guest: bool = False) -> list[str]:
+    """Return the command that runs pytest with a release of OVN; "" selects this host's."""
+    python = [*(("env", f"OVENBIRD_TEST_OVN={ovn}") if ovn else ()), sys.executable, "-m"]
+    if ovn and not any("tests/hosts" in each for each in paths):  # machines have their own system
+        return [*python, "tests.hosts.inside", *(("--guest",) if is_in_guest else ())]
+    return [*python, *(("tests.kernel.uml",) if is_in_guest else ()), "pytest"]
+
+
 def job_of(shard: Shard, options: Sequence[str]) -> Job:
     """Return the command of a shard."""
-    pytest = [sys.executable, "-m", *(("tests.kernel.uml", "pytest") if shard.is_in_guest else ("pytest",))]
+    pytest = pytest_command(shard.ovn, shard.paths, is_in_guest=shard.is_in_guest)
     report = [
         f"--junitxml={REPORTS}/{shard.name}.xml",
         "-o",
@@ -69,7 +78,7 @@ def job_of(shard: Shard, options: Sequence[str]) -> Job:
         "--durations=10",
         "--tb=short",
     ]
-    selection = ["-v", "-p", "no:cacheprovider", "--shard", shard.name, *shard.paths]
+    selection = ["-v", "-p", "no:cacheprovider", "--shard", shard.selector, *shard.paths]
     selection += ["-o", "timeout_func_only=true"] if shard.is_in_guest else []  # creating a lab takes minutes there
     selection += ["-n", str(WORKERS)] if set(shard.paths) <= set(INDEPENDENT) else []
     return Job(shard.name, [*pytest, *report, *selection, *options], shard.is_quiet, shard.is_mostly_idle)
@@ -187,9 +196,10 @@ def install(packages: Sequence[str]) -> None:
         raise click.ClickException(f"scripts/setup failed:\n{done.stdout}{done.stderr}")
 
 
-def prepare(*arguments: str) -> None:
+def prepare(ovn: str, *arguments: str) -> None:
     """Download and build what pytest needs with these arguments."""
-    if subprocess.run([sys.executable, "-m", "tests.preparation", *arguments], check=False).returncode:
+    command = ["env", f"OVENBIRD_TEST_OVN={ovn}", sys.executable, "-m", "tests.preparation", *arguments]
+    if subprocess.run(command, check=False).returncode:
         raise click.ClickException("the preparation failed, so no test has run; it continues when you try again")
 
 
@@ -221,17 +231,22 @@ def select(patterns: Sequence[str]) -> list[Shard]:
     return [BY_NAME[name] for name in names] or list(OTHERS)
 
 
+ovn_option = click.option("--ovn", type=click.Choice(list(SUITES)), help="Use this release of OVN.")
+
+
 @click.command(context_settings={"ignore_unknown_options": True, "help_option_names": []})
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
-def test(arguments: tuple[str, ...]) -> None:
+@ovn_option
+def test(arguments: tuple[str, ...], ovn: str | None) -> None:
     """Run the checks and the shards of CI until one fails, or run pytest with the arguments."""
     began_s, order = time.monotonic(), order_options(os.environ.get("OVENBIRD_ORDER", ""))
-    install(CI_PACKAGES + HOST_PACKAGES * any("tests/hosts" in each for each in arguments))
+    install(CI_PACKAGES + HOST_PACKAGES * (bool(ovn) or any("tests/hosts" in each for each in arguments)))
     if arguments:
-        prepare(*arguments)
-        os.execv(sys.executable, [sys.executable, "-m", "pytest", *order, *arguments])
+        prepare(ovn or "", *arguments)
+        command = pytest_command(ovn or "", arguments)
+        os.execvp(command[0], [*command, *order, *arguments])
     run = Run(parallel=2, stops_early=True)
-    jobs = [job_of(shard, ["--maxfail=3", *order]) for shard in CI]
+    jobs = [job_of(shard.on(ovn), ["--maxfail=3", *order]) for shard in CI]
     run.run([CHECKS, *jobs])
     unmeasured = f"; {run.counts['not measured']} NOT MEASURED" if run.counts["not measured"] else ""
     click.echo(
@@ -251,19 +266,22 @@ def test(arguments: tuple[str, ...]) -> None:
 @click.option("--resume", is_flag=True, help="Skip the shards that have passed on the same sources and tests.")
 @click.option("--prepare", "prepares", is_flag=True, help="Only download and build what the shards need.")
 @click.option("--jobs", type=click.IntRange(1), default=2, show_default=True, help="Shards that run side by side.")
-def test_all(shards: tuple[str, ...], *, lists: bool, status: bool, resume: bool, prepares: bool, jobs: int) -> None:
+@ovn_option
+def test_all(
+    shards: tuple[str, ...], ovn: str | None, jobs: int, *, resume: bool, prepares: bool, **only: bool
+) -> None:
     """Run the tests that scripts/test leaves out, or the given shards. A name may have wildcards: 'hosts-*'."""
-    chosen = select(shards)
+    chosen, status = [shard.on(ovn) for shard in select(shards)], only["status"]
     for shard in [shard for shard in chosen if resume and shard_results.has_passed(shard.name)]:
         click.echo(f"{shard.name}: skipped, because it has passed on these sources", err=True)
         chosen.remove(shard)
-    if lists or status:
+    if only["lists"] or status:
         for shard in chosen:
             click.echo(status_line(shard.name) if status else shard.name)
         return
     install([package for shard in chosen for package in shard.packages])
     for shard in chosen:
-        prepare("--shard", shard.name, *shard.paths)
+        prepare(shard.ovn, "--shard", shard.selector, *shard.paths)
         if shard.is_in_guest:
             uml_kernel.kernel()
     if prepares:

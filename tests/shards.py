@@ -41,11 +41,27 @@ class Shard:
     is_repetition: bool = False
     """Whether its tests belong to other shards, which run them on this host's datapath."""
 
+    ovn: str = ""
+    """The release of OVN, if not this host's."""
+
+    @property
+    def selector(self) -> str:
+        return self.name.partition("@")[0]
+
+    def on(self, ovn: str | None) -> Shard:
+        """Return the shard that repeats this one with another release."""
+        packages = (*self.packages, *_MACHINES)
+        return (
+            replace(self, name=f"{self.selector}@{ovn}", ovn=ovn, packages=packages, is_repetition=True)
+            if ovn
+            else self
+        )
+
     def contains(self, test_id: str, marks: Set[str]) -> bool:
         is_selected = test_id.startswith(self.paths) and any(case in test_id for case in self.cases)
         is_selected = is_selected and not test_id.startswith(self.excluded)
         if self.is_repetition:
-            return is_selected and "quiet" not in marks
+            return is_selected and ("quiet" in marks) == self.is_quiet
         is_ci = "long" not in marks if test_id.startswith(_CHEAP) else "ci" in marks
         return is_selected and (is_ci, "quiet" in marks) == (self.is_ci, self.is_quiet)
 
@@ -92,7 +108,7 @@ _FOREIGN = _files("lab", "gateways/foreign_drain databases/backup")
 _RECOVERY = _files("lab", "hosts/removal_and_replacement databases/raft_members databases/raft_recovery")
 _CERTIFICATES = _files("lab", "access/certificates access/encryption access/ca_rotation")
 _DATABASES = _files("lab", "access/clients databases/conversion hosts/upgrade databases/pacemaker")
-_REPAIRS = _files("lab", "cluster/causes cluster/repairs databases/repairs hosts/failing_tasks")
+_REPAIRS = _files("lab", "cluster/causes cluster/internals cluster/repairs databases/repairs hosts/failing_tasks")
 _LABS = _files(
     "lab",
     "hosts/agent hosts/cluster_file drill/faults drill/faults_daemons lab/faults lab/command lab/join lab/lifecycle"
@@ -155,10 +171,12 @@ OTHERS = (
     Shard(name="alerts-databases", paths=("tests/alerts/",), cases=("[databases-",)),
     _hosts("debian12", "package package_contents", "[bookworm"),
     _hosts("debian13", "package package_contents", "[trixie"),
+    _hosts("26.03", "package", "[unstable"),
     _hosts("debian13-labs", "debian13"),
     replace(_hosts("debian13-demo", "debian13"), is_quiet=True),
     _hosts("install", "fencing_packages other_systems pacemaker_commands package_upgrade take_over wheel"),
-    replace(_hosts("upgrade", "upgrade"), is_quiet=True),
+    replace(_hosts("upgrade", "upgrade", "[bookworm"), is_quiet=True),
+    replace(_hosts("upgrade-26.03", "upgrade", "[trixie"), is_quiet=True),
     _hosts("manual", "manual"),
     _hosts("access", "access machine priority"),
     _hosts("recovery", "databases reset"),
@@ -194,7 +212,21 @@ OTHERS = (
     Shard(name="large-databases", paths=_files("lab", "databases/large"), is_quiet=True),
     Shard(name="steady", paths=_files("lab", "status/steady"), is_quiet=True),
 )
-BY_NAME = {shard.name: shard for shard in (*CI, *OTHERS)}
+_MAIN_DRILLS = "gateway-power-off] gateway-drain] gateway-uplink-cut] central-off-gateway-crash] gateway-return]"
+_INTERNALS = """
+    test_internals.py test_a_drain_moves_the_route only_while_its_guest_runs new_neighbors_are_learned
+    restart_of_ovn_controller test_dns_boundary.py untouched test_connection_limit
+"""
+_FOR_RELEASES = (
+    Shard(name="drills-main", paths=_DRILLS, cases=(*_MAIN_DRILLS.split(),), is_quiet=True, is_repetition=True),
+    Shard(name="lab-internals", paths=("tests/lab/",), cases=(*_INTERNALS.split(),), is_repetition=True),
+    _kernel("failover", _files("lab", "gateways/replication"), "survive_a_power_loss", "handover_before"),
+)
+"""What depends most on the release, and runs only with the newer ones."""
+_WITH_DAEMONS = [shard for shard in CI if shard.name in ("ci-daemons", "ci-labs", "ci-features", "ci-cluster")]
+OTHERS += tuple(shard.on(ovn) for ovn in ("26.03", "26.09") for shard in (*_WITH_DAEMONS, *_FOR_RELEASES[:2]))
+OTHERS += (_FOR_RELEASES[2].on("26.03"),)
+BY_NAME = {shard.name: shard for shard in (*CI, *OTHERS, *_FOR_RELEASES)}
 
 
 def containing(test_id: str, marks: Set[str]) -> list[str]:

@@ -9,6 +9,7 @@ import gzip
 import hashlib
 import shutil
 import subprocess
+import sysconfig
 import tempfile
 import zipfile
 from dataclasses import dataclass
@@ -26,7 +27,8 @@ from tools.version import CHECKOUT, TIME_FORMAT
 from ovenbird.cli.completion import script
 from ovenbird.install.system_setup import PACKAGE_HOME, files, is_program
 
-PYTHON = {"deb12": "3.11", "deb13": "3.13"}
+PYTHON = {"deb12": "3.11", "py3.12": "3.12", "deb13": "3.13", "py3.14": "3.14"}
+"""A package fits every Debian-family system with that Python."""
 _UNITS = Path("/usr/lib/systemd/system")
 _DOC = Path("/usr/share/doc/ovenbird")
 _COMPLETIONS = {
@@ -72,14 +74,14 @@ class Build:
 @click.argument("targets", nargs=-1, type=click.Choice(["wheel", *PYTHON]))
 @click.option("--directory", default="dist", show_default=True, type=click.Path(file_okay=False, path_type=Path))
 def main(targets: tuple[str, ...], directory: Path) -> None:
-    """Build the wheel and the packages for Debian 12 and 13, or only the given targets, and print their paths.
+    """Build the wheel and the packages for Debian 12, 13 and this system, or the given targets, and print the paths.
 
     Each build replaces earlier builds of the same target in the directory.
     """
     directory.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory() as work:
         (wheel,) = map(Path, WheelBuilder(str(CHECKOUT)).build(directory=work, versions=["standard"]))
-        for target in dict.fromkeys(targets or ("wheel", *PYTHON)):
+        for target in dict.fromkeys(targets or ("wheel", "deb12", "deb13", *_for_this_system())):
             if target == "wheel":
                 built, pattern = wheel, "ovenbird-*.whl"
             else:
@@ -88,6 +90,13 @@ def main(targets: tuple[str, ...], directory: Path) -> None:
             for earlier in directory.glob(pattern):
                 earlier.unlink()
             click.echo(shutil.copy(built, directory))
+
+
+def _for_this_system() -> list[str]:
+    python = sysconfig.get_python_version()  # scripts/setup uses the system's
+    if python not in PYTHON.values():
+        click.echo(f"warning: no package fits this system's Python {python}; install the wheel", err=True)
+    return [target for target, version in PYTHON.items() if version == python]
 
 
 def _package(build: Build) -> Path:

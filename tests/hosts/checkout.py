@@ -8,12 +8,14 @@ import sys
 from pathlib import Path
 
 from tests.cache import CHECKOUT, cached, digest
-from tests.hosts.images import PYTHON, derived_root, root_with_all
+from tests.hosts.images import PYTHON, chosen, derived_root, root_with_all
+from tests.shards import CI_PACKAGES
 
 PLACE = "/srv/ovenbird"
 _WHEELS = "/srv/wheels"
 NOT_COPIED = (".git", ".venv", ".*_cache", "__pycache__", "dist")
 _PIP_S = 1800
+TOOLS = (*CI_PACKAGES, "git", "gcc", "libc6-dev")
 
 
 def copy_checkout(disk: Path, release: str) -> None:
@@ -26,7 +28,7 @@ def copy_checkout(disk: Path, release: str) -> None:
 
 def root_with_tools(release: str) -> Path:
     """Return a root file system with all Debian packages and the checkout's virtual environment."""
-    base, found = root_with_all(release), wheels(release)
+    base, found = root_with_all(release, *TOOLS), wheels(release)
     inside = ["systemd-nspawn", "--quiet", "--register=no", "--keep-unit", "--pipe", f"--bind-ro={found}:{_WHEELS}"]
     pip = f"{PLACE}/.venv/bin/pip install --quiet --no-index --find-links {_WHEELS}"
     install = f"python3 -m venv {PLACE}/.venv && {pip} --requirement /srv/requirements.txt"
@@ -42,7 +44,7 @@ def root_with_tools(release: str) -> Path:
 
 def wheels(release: str) -> Path:
     """Return a directory with the wheels of requirements.txt for the Python version of a Debian release."""
-    python = PYTHON[release]
+    python = PYTHON[chosen(release)]
     requirements = CHECKOUT / "requirements.txt"
 
     def create(half: Path) -> None:

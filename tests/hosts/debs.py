@@ -10,11 +10,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 from tests.cache import CACHE, CHECKOUT, cached, digest, remove_unused
-from tests.hosts.images import PYTHON
+from tests.hosts.images import PYTHON, chosen
 from tools import libraries
 from tools.version import build_version, sources
 
-SUFFIXES = {"bookworm": "deb12", "trixie": "deb13"}
+SUFFIXES = {"bookworm": "deb12", "trixie": "deb13", "unstable": "py3.14", "experimental": "py3.14"}
 Packages = Callable[[str], Path]
 """Returns this checkout's package for a Debian release: `packages("bookworm")`."""
 _FAST = {"DPKG_DEB_COMPRESSOR_TYPE": "gzip", "DPKG_DEB_COMPRESSOR_LEVEL": "1"}
@@ -23,6 +23,7 @@ _FAST = {"DPKG_DEB_COMPRESSOR_TYPE": "gzip", "DPKG_DEB_COMPRESSOR_LEVEL": "1"}
 @functools.cache
 def build(release: str) -> Path:
     """Return this checkout's package, which is built once for each state of the sources."""
+    release = chosen(release)
 
     def create(directory: Path) -> None:
         remove_unused("build-")

@@ -7,6 +7,7 @@ The cache is outside the checkout, and is keyed by a hash of all inputs. Machine
 from __future__ import annotations
 
 import json
+import os
 import re
 import subprocess
 from collections.abc import Callable
@@ -30,10 +31,18 @@ MOUNT_OVERLAY = (
 """A shell script whose arguments are the read-only layers, a directory, and a command."""
 
 
+def chosen(release: str) -> str:
+    """Return the suite that `scripts/test --ovn` selects, or else the one that a test asks for."""
+    return SUITES.get(os.environ.get("OVENBIRD_TEST_OVN", ""), release)
+
+
 def root_of(release: str) -> Path:
     """Return the base root file system of a Debian release, and create it if necessary."""
-    if release == "experimental":
-        return _with_experimental(root_of("unstable"))
+    release = chosen(release)
+    return _with_experimental(_base("unstable")) if release == "experimental" else _base(release)
+
+
+def _base(release: str) -> Path:
     name = f"{release}-{digest(json.dumps(_steps(release, Path('/'))))}"
     return cached(name, lambda root: _run(*_steps(release, root)))
 
@@ -93,6 +102,7 @@ def root_to_upgrade(release: str, newer: str) -> Path:
         f"{base.name}-to-{newer}",
         lambda root: [
             ["sed", "-i", f"s/{release}/{newer}/", f"{root}/etc/apt/sources.list"],
+            *_accept_dates(newer, root),
             [*_apt(root), "update"],
             [*_apt(root), "full-upgrade", "--download-only", "--yes"],
         ],
@@ -131,17 +141,21 @@ def _apt(root: Path, *options: str) -> list[str]:
 def _steps(release: str, root: Path) -> list[list[str]]:
     """Return the commands that create the base root file system."""
     apt = _apt(root)
-    # The Release files in a snapshot of unstable have expired.
-    dates = 'apt-config dump Acquire::Check-Valid-Until Acquire::Check-Date > "$0/etc/apt/apt.conf.d/50dates"'
     return [
         ["debootstrap", "--variant=minbase", f"--include={_SYSTEM}", release, str(root), _mirror()],
         ["chroot", str(root), "systemctl", "enable", "systemd-networkd"],
         ["chroot", str(root), "systemctl", "disable", "systemd-networkd-wait-online"],
-        *([] if release in SUPPORTED else [["sh", "-c", dates, str(root)]]),
+        *_accept_dates(release, root),
         [*apt, "update"],
         [*apt, "install", "--download-only", "--yes", "--no-install-recommends", *required_packages()],
         _remove_identity(root),
     ]
+
+
+def _accept_dates(release: str, root: Path) -> list[list[str]]:
+    """Copy the host's settings for a snapshot mirror, in which the Release files of unstable have expired."""
+    dates = 'apt-config dump Acquire::Check-Valid-Until Acquire::Check-Date > "$0/etc/apt/apt.conf.d/50dates"'
+    return [] if release in SUPPORTED else [["sh", "-c", dates, str(root)]]
 
 
 def required_packages() -> list[str]:

@@ -1,4 +1,4 @@
-"""Runs tests in the root file system of another Debian release without booting it: `scripts/test-debian13`.
+"""Runs tests in the root file system of another Debian release without booting it: `scripts/test --ovn`.
 
 Daemon and lab tests need only that and a network namespace. Tests that need systemd are in `test_debian13.py`.
 """
@@ -11,8 +11,10 @@ import sys
 import tempfile
 from pathlib import Path
 
+from tests.cache import CACHE, CHECKOUT
 from tests.hosts.checkout import PLACE, copy_checkout, root_with_tools
 from tests.hosts.images import MOUNT_OVERLAY
+from tests.kernel.uml_kernel import kernel
 
 RELEASE = "trixie"
 CORE = (
@@ -43,13 +45,15 @@ _NSPAWN = (
 )
 _TEST = (
     ".venv/bin/pip install --quiet --no-deps --no-build-isolation --editable ."
-    ' && exec .venv/bin/pytest -p no:cacheprovider "$@"'
+    ' && .venv/bin/python -m compileall -q src && exec .venv/bin/python -m "$@"'
 )
 
 
 def main(tests: list[str]) -> int:
-    """Run the given tests, or else `CORE`, and return pytest's exit status."""
-    root = root_with_tools(RELEASE)
+    """Run the given tests, or else `CORE`, and return pytest's exit status. `--guest` comes first, if at all."""
+    root, reports = root_with_tools(RELEASE), CHECKOUT / "reports"
+    reports.mkdir(exist_ok=True)
+    guest, tests = (["tests.kernel.uml"], tests[1:]) if tests[:1] == ["--guest"] else ([], tests)
     with tempfile.TemporaryDirectory(prefix="ovenbird-debian-", ignore_cleanup_errors=True) as name:
         directory = Path(name)
         for part in ("disk", "work", "root", "labs"):
@@ -62,11 +66,14 @@ def main(tests: list[str]) -> int:
             f"--directory={name}/root",
             f"--bind={name}/labs:/var/lib/ovenbird-lab",
         ]  # labs cannot run on an overlay
+        inside += [f"--bind={reports}:{PLACE}/reports", f"--bind-ro={CHECKOUT}/.git:{PLACE}/.git", f"--bind={CACHE}"]
+        inside += ["--tmpfs=/dev/shm:size=8G,mode=1777", f"--setenv=OVENBIRD_TEST_KERNEL={kernel()}"] if guest else []
         inside += [f"--setenv={key}={value}" for key, value in os.environ.items() if key.startswith("OVENBIRD_")]
         if not tests:
             inside.append("--setenv=OVENBIRD_FEW_HOSTS=yes")  # smaller labs: tests/lab/cluster/site.py
         writable = {**os.environ, "SYSTEMD_NSPAWN_API_VFS_WRITABLE": "yes"}  # labs set the kernel's forwarding sysctls
-        pytest = ["sh", "-c", _TEST, "sh", *(tests or CORE)]
+        pytest = ["sh", "-c", _TEST, "sh", *guest, "pytest", "-p", "no:cacheprovider"]
+        pytest += [each.replace(str(CHECKOUT), PLACE) for each in tests or CORE]
         return subprocess.run([*inside, *pytest], env=writable, check=False).returncode
 
 

@@ -16,7 +16,7 @@ from threading import Event, Thread
 from typing import Any
 
 from tests.cache import CHECKOUT
-from tests.hosts.images import root_with_all
+from tests.hosts.images import chosen, root_with_all
 from tests.hosts.machine import Machine
 from tests.hosts.wires import UNDERLAY, Wires
 from tests.waiting import eventually_sync
@@ -51,7 +51,14 @@ print(json.dumps(asyncio.run(main()), default=dataclasses.asdict))
 def packages_of(release: str) -> tuple[str, ...]:
     """Return the Debian packages that active-backup hosts and their witness need."""
     corosync = ("corosync", "corosync-qdevice", "corosync-qnetd")
-    pacemaker = ("pacemaker", "pacemaker-cli-utils", "resource-agents", *_FENCES[release], "crmsh", "python3-click")
+    pacemaker = (
+        "pacemaker",
+        "pacemaker-cli-utils",
+        "resource-agents",
+        *_FENCES.get(chosen(release), _FENCES["trixie"]),
+        "crmsh",
+        "python3-click",
+    )
     return corosync + pacemaker
 
 

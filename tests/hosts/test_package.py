@@ -10,8 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from tests.hosts.debs import SUFFIXES, Packages
-from tests.hosts.images import root_of
+from tests.hosts.debs import Packages
+from tests.hosts.images import SUPPORTED, root_of
 from tests.hosts.machine import Machine, reboot
 from tests.hosts.trio import PACKAGE, UPLINKS, WORKLOADS, Trio
 from tests.hosts.wires import OUTSIDE, UNDERLAY, Wires
@@ -26,7 +26,7 @@ DEBIAN_UNITS = (
 """Debian's own units for the daemons that Ovenbird runs."""
 
 
-@pytest.fixture(scope="module", params=SUFFIXES)
+@pytest.fixture(scope="module", params=[*SUPPORTED, "unstable"])
 def trio(request: pytest.FixtureRequest, packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
     """Three machines with the package, and a network whose workloads reach each other."""
     package = packages(request.param)

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 from tests.documentation import references
-from tests.hosts.debs import SUFFIXES, Packages
-from tests.hosts.images import root_with
+from tests.hosts.debs import Packages
+from tests.hosts.images import SUPPORTED, root_with
 from tests.hosts.machine import Machine
 from tests.hosts.trio import PACKAGE
 from tests.hosts.wires import Wires
@@ -26,14 +26,14 @@ dpkg-deb --build broken
 """
 
 
-@pytest.mark.parametrize("release", SUFFIXES)
+@pytest.mark.parametrize("release", SUPPORTED)
 def test_lintian_has_no_error_or_warning(packages: Packages, release: str) -> None:
     words = ["lintian", "--allow-root", "--fail-on", "error,warning", packages(release)]
     done = subprocess.run(words, capture_output=True, text=True, timeout=900, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-@pytest.fixture(scope="module", params=SUFFIXES)
+@pytest.fixture(scope="module", params=SUPPORTED)
 def host(request: pytest.FixtureRequest, packages: Packages, disks: Path, wires: Wires) -> Iterator[Machine]:
     """The only host of a cluster."""
     made = Machine("h1", 24, root_with(request.param, *TOOLS), disks / "contents", wires)

@@ -1,4 +1,4 @@
-"""Upgrades a cluster from Debian 12 to 13, host by host, under traffic.
+"""Upgrades a cluster from OVN 23.03 to 25.03 and from 25.03 to 26.03 with its Debian, host by host, under traffic.
 
 The first host loses power during its upgrade.
 """
@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 from tests.cache import CHECKOUT
 from tests.hosts.debs import Packages
-from tests.hosts.images import root_to_upgrade
+from tests.hosts.images import SUITES, root_to_upgrade
 from tests.hosts.machine import BOOT_S, Machine, reboot
 from tests.hosts.trio import WORKLOADS, Trio
 from tests.hosts.wires import OUTSIDE, Wires
@@ -28,6 +28,7 @@ from ovenbird_lab.drill.report.environment import machine as this_machine
 
 pytestmark = [pytest.mark.lab, pytest.mark.quiet, pytest.mark.timeout(3600)]
 
+NEXT = {"bookworm": "trixie", "trixie": "unstable"}
 NEWER = "/root/newer.deb"
 OPTIONS = (
     "--yes --no-install-recommends --option DPkg::Options::=--force-confold --option DPkg::Options::=--force-unsafe-io"
@@ -59,16 +60,22 @@ while [ -e /run/declares ]; do
     sleep 1
 done > /run/declared 2> /run/not-declared
 """
+FOREIGN_VLAN = "ls-add theirs -- lsp-add theirs their-port -- set Logical_Switch_Port their-port tag=7"
 REPORT = CHECKOUT / "reports/upgrade"
 MAX_OUTAGE_S = 1.0
 MAX_WRITE_OUTAGE_S = 5.0
 
 
+@pytest.fixture(scope="module", params=NEXT)
+def release(request: pytest.FixtureRequest) -> str:
+    return str(request.param)
+
+
 @pytest.fixture(scope="module")
-def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
-    """A healthy cluster of three Debian 12 machines."""
-    older, newer = packages("bookworm"), packages("trixie")
-    made = Trio("bookworm", older, disks, wires, root=root_to_upgrade("bookworm", "trixie"))
+def site(release: str, packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
+    """A healthy cluster of three machines."""
+    older, newer = packages(release), packages(NEXT[release])
+    made = Trio(release, older, disks, wires, root=root_to_upgrade(release, NEXT[release]))
     try:
         for machine in made.all:
             machine.place(NEWER).write_bytes(newer.read_bytes())
@@ -170,7 +177,9 @@ def upgrade_status(site: Trio) -> dict[str, object]:
     return status
 
 
-def test_three_hosts_get_a_newer_debian_one_by_one(site: Trio, wires: Wires, tmp_path: Path) -> None:
+def test_three_hosts_get_a_newer_debian_one_by_one(site: Trio, release: str, wires: Wires, tmp_path: Path) -> None:
+    nbctl = ("ovenbird", "db", "exec", "ovn-nbctl")
+    site.all[0].do(*nbctl, *FOREIGN_VLAN.split())
     before = upgrade_status(site)["schemas"]
     print(site.all[0].do("ovenbird", "upgrade", "plan"))  # noqa: T201 - `pytest -rP` shows it
     impacts: list[dict[str, Any]] = []
@@ -183,13 +192,20 @@ def test_three_hosts_get_a_newer_debian_one_by_one(site: Trio, wires: Wires, tmp
             at_s[step] = time.monotonic() - first_s
         note = "power cut during the package upgrade" if is_cut_short else ""
         impacts.append({"host": machine.name, "note": note, "at_s": at_s, "gaps_s": watch.gaps_s()})
-        record(impacts)
+        if release == "bookworm":
+            record(impacts)
+        elif is_cut_short:
+            refused = site.all[1].run("ovenbird", "upgrade", "host", site.all[1].name, timeout_s=120)
+            assert (refused.ok, "clear the VLAN tags of their-port" in refused.stderr) == (False, True)
+            site.all[0].do(*nbctl, "set", "Logical_Switch_Port", "their-port", "tag_request=7")
         print(impacts[-1])  # noqa: T201
         assert (upgrade_status(site)["schemas"] == before) == (machine is not site.all[0])
     eventually_sync(
-        lambda: {one["versions"]["ovn"] for one in upgrade_status(site)["hosts"]} == {"25.03.0"}, within_s=60
+        lambda: {SUITES[one["versions"]["ovn"][:5]] for one in upgrade_status(site)["hosts"]} == {NEXT[release]},
+        within_s=60,
     )
     site.await_healthy()
+    assert site.all[0].do(*nbctl, "get", "Logical_Switch_Port", "their-port", "tag").strip() == "7"
     for gaps in (one["gaps_s"] for one in impacts):
         assert gaps.pop("changes") <= MAX_WRITE_OUTAGE_S, impacts
         assert max(gaps.values()) <= MAX_OUTAGE_S, impacts

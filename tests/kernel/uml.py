@@ -34,7 +34,7 @@ _NICENESS = -20
 
 def main() -> int:
     """Run the command given on the command line, and return its exit status."""
-    built, reports = kernel(), CHECKOUT / "reports"
+    built, reports = Path(os.environ.get("OVENBIRD_TEST_KERNEL") or kernel()), CHECKOUT / "reports"
     reports.mkdir(exist_ok=True)
     subprocess.run((sys.executable, "-m", "compileall", "-q", "src", "tests", "bench"), cwd=CHECKOUT, check=True)
     settings = [f"{name}={value}" for name, value in os.environ.items() if name.startswith("OVENBIRD_")]

@@ -16,6 +16,7 @@ from contextlib import nullcontext
 from dataclasses import replace
 from enum import Enum
 from functools import partial
+from logging.handlers import BufferingHandler
 from typing import TYPE_CHECKING
 
 from ovenbird.agent.clients import agent_client
@@ -67,6 +68,8 @@ STOP_TIMEOUT_S = 1.5
 """Time that the tasks get to finish after SIGTERM, before the process exits anyway."""
 
 _log = logging.getLogger(__name__)
+_early_records = BufferingHandler(1000)
+"""Keeps the repairs of a boot until the module that reports them is loaded."""
 
 
 class ExitReason(Enum):
@@ -114,6 +117,7 @@ class Agent:
             return await self._wait_for_address(error, ended)
         if await self._was_removed():
             return ExitReason.INSTALLATION_REMOVED
+        logging.getLogger("ovenbird").addHandler(_early_records)
         # Run every check that can refuse before starting anything.
         chassis = await Chassis.prepare(self._cluster, self._host, self._layout) if self._host.is_chassis else None
         client = agent_client(self._cluster, self._host, Database.OVENBIRD)
@@ -295,7 +299,7 @@ class Agent:
         from ovenbird.host.workloads.declared_port import ObjectWatch
         from ovenbird.host.workloads.requests import MarkWatch
 
-        logging.getLogger("ovenbird").addHandler(collector)
+        collector.take_over(_early_records)
         news = self.chassis.news if self.chassis else asyncio.Event()
         shutdown = Shutdown(self._layout, self.tier, news, is_urgent=not self._host.is_compute_only)
         bird = self._bird()

@@ -42,8 +42,8 @@ def is_tested(release: Mapping[str, str]) -> bool:
 
 
 def installs_packages() -> bool:
-    """Whether `init` and `join` install missing packages. On other systems, package names and versions are unknown."""
-    return is_tested(os_release()) and is_installed("apt-get") and is_installed("dpkg-query")
+    """Whether `init` and `join` install missing packages. Without apt, their names are unknown."""
+    return is_installed("apt-get") and is_installed("dpkg-query")
 
 
 PACKAGED = Path(__file__).parents[1] / "packaging"
@@ -59,6 +59,7 @@ OCF_AGENT = Path("/usr/lib/ocf/resource.d/ovenbird/databases")
 AGENT = "ovenbird.service"
 START_SWITCH = "ovenbird-switch.conf"
 _LEFT_ALONE, _WAIT_FOR_PEER = "ovenbird.conf", "ovenbird-peer.conf"
+_GENERATORS = "system-generators"
 _SYSTEMD = Path("/run/systemd/system")
 _STEP_S = 120
 _SCRIPT_S = 400
@@ -88,7 +89,9 @@ class MissingSetup:
             "install Debian packages:": self.packages,
             "keep these distribution units from starting while Ovenbird runs their daemons:": left_alone,
             f"write to {UNITS}:": [path.name for path in self.files if path.parent == UNITS],
-            "write": [str(path) for path in self.files if path in (NEEDRESTART, LOGROTATE, OCF_AGENT)],
+            "write": [
+                str(path) for path in self.files if not (path.is_relative_to(UNITS) or path.is_relative_to(WHEEL_HOME))
+            ],
             f"write to {WHEEL_HOME}/bin:": [path.name for path in self.files if path.is_relative_to(WHEEL_HOME)],
             "start Open vSwitch with": [path.parent.stem for path in drop_ins if path.name == START_SWITCH],
             "at boot, wait for BFD before": [path.parent.stem for path in drop_ins if path.name == _WAIT_FOR_PEER],
@@ -179,6 +182,7 @@ def files(python: str, home: Path = WHEEL_HOME, units: Path = UNITS) -> dict[Pat
         texts[units / f"{unit}.service.d" / _LEFT_ALONE] = left_alone.replace("@FILE@", marker)
     for unit in ("multi-user.target", "ovs-vswitchd.service"):
         texts[units / f"{unit}.d" / START_SWITCH] = (source / "start-switch.conf").read_text("utf-8")
+    texts[units.with_name(_GENERATORS) / "ovenbird"] = texts[home / "bin" / "conflicting-units"]
     texts[OCF_AGENT] = texts.pop(home / "bin" / "ocf-databases")
     texts[NEEDRESTART] = (source / "needrestart.conf").read_text("utf-8")
     texts[LOGROTATE] = (source / "logrotate.conf").read_text("utf-8")
@@ -187,7 +191,7 @@ def files(python: str, home: Path = WHEEL_HOME, units: Path = UNITS) -> dict[Pat
 
 def is_program(path: Path) -> bool:
     """Return whether one of these files is executable."""
-    return path.parent.name == "bin" or path == OCF_AGENT
+    return path.parent.name in ("bin", _GENERATORS) or path == OCF_AGENT
 
 
 def started_at_boot(texts: Mapping[Path, str]) -> list[str]:
@@ -258,7 +262,9 @@ def _text(path: Path) -> str:
 
 def missing(packages: Sequence[str]) -> Iterator[str]:
     """Yield the packages that are not installed. On systems other than Debian, it is enough to have their programs."""
-    by_programs = set() if installs_packages() else {program.package for program in programs.ALL}
+    by_programs = (
+        set() if is_tested(os_release()) and installs_packages() else {program.package for program in programs.ALL}
+    )
     yield from dict.fromkeys(program.package for program in programs.absent(by_programs.intersection(packages)))
     others = [package for package in packages if package not in by_programs]
     if others and programs.is_installed("dpkg-query") and programs.is_installed("apt-get"):

@@ -278,6 +278,7 @@ class UpgradePlan(Reply):
     next: str | None
     under_way: UpgradeInProgress | None
     """The current or most recent upgrade of a host."""
+    warnings: list[str]
     way_back: str
     """Describes the rollback."""
     ovn_path: str

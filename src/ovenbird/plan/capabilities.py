@@ -1,6 +1,6 @@
 """The features of the running OVN and Open vSwitch versions, and what Ovenbird provides in their place. Pure.
 
-Only this module knows which version introduced a feature; other code uses `Capabilities`. OVN's capabilities are
+Only this module knows how versions differ; other code uses `Capabilities` and `Internals`. OVN's capabilities are
 derived from the NB schema version. The schema is converted only after every host has the newer OVN, so all hosts
 support what it implies.
 """
@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import Enum
 
-from ovenbird.model.versions import is_older
+from ovenbird.model.versions import as_numbers, is_older
 
 NB_SCHEMAS = {"23.09": "7.1.0", "24.03": "7.3.0", "25.03": "7.11.0", "26.03": "7.18.0"}
 """OVN release -> its NB schema version (ovn-nb.ovsschema)."""
@@ -60,6 +60,69 @@ class Capabilities:
 
 
 BASELINE = Capabilities()
+
+
+NEWEST_TESTED = {"OVN": "26.09", "Open vSwitch": "4.0"}
+
+
+def untested_releases(ovn: str, openvswitch: str) -> Iterator[str]:
+    """Yield a warning for each of these versions that belongs to a release after the tested ones."""
+    for (name, newest), version in zip(NEWEST_TESTED.items(), (ovn, openvswitch), strict=True):
+        if as_numbers(version)[:2] > as_numbers(newest):
+            yield f"{name} {version} is newer than {newest}, the last release that this Ovenbird was tested with"
+
+
+def may_start_clearing_tags(running: str, coming: str) -> bool:
+    """Return whether an upgrade to the latest version of a release clears a `tag` that has no `tag_request`."""
+    return is_older(running, "26.03.2") and bool(coming) and not is_older(coming, "26.03")
+
+
+# The internals that all known releases share. `plan.chassis.assumptions` verifies them on each host.
+INGRESS_TABLE = 8
+"""The first table of the logical ingress pipeline (ovn-architecture(7))."""
+ACL_HINT_BITS = (8, 10)
+"""ovn-northd's hints "allow" and "block" in reg0."""
+NEIGHBOR_FOUND = "NXM_NX_REG10[6]"
+NAT_STAGES = ("lr_out_snat", "lr_in_dnat", "ls_in_lb")
+"""The pipeline stages (ovn-northd(8)) whose flows start a translation."""
+DROP_COUNTERS = {
+    "drop_action_too_many_resubmit": "over 4096 resubmit actions",
+    "datapath_drop_recirc_error": "Max recirculation depth exceeded",
+}
+DROP_LOG = r"over \d+ resubmit actions|over max translation depth \d+|resubmits yielded over 64 kB of \w+"
+SHORT_SESSION_LOG = r"\d+ flow_mods in the last [0-5] s"
+"""ovs-vswitchd logs a client's changes when it disconnects, and otherwise after 10 s at the earliest."""
+
+
+@dataclass(frozen=True, slots=True)
+class Internals:
+    """What differs between versions of ovn-controller. The NB schema cannot tell, because it lags during upgrades."""
+
+    version: str = ""
+    """That of the running daemon; "" until it has responded."""
+
+    def _is_at_least(self, version: str) -> bool:
+        return as_numbers(self.version) >= as_numbers(version)
+
+    @property
+    def neighbor_tables(self) -> tuple[int, int]:
+        """The OpenFlow tables of `get_arp` and `lookup_arp`."""
+        return (90, 91) if self._is_at_least("26.09") else (66, 67)
+
+    @property
+    def needs_marked_routes(self) -> bool:
+        """Whether marked DNS queries may enter tunnels. 24.03 still meets them during an upgrade."""
+        return not self._is_at_least("25.03")
+
+    @property
+    def clears_flows_early(self) -> bool:
+        """Whether it needs `ovn-ofctrl-wait-before-clear`."""
+        return not self._is_at_least("25.09")
+
+    @property
+    def omits_bridged_redirects(self) -> bool:
+        """Whether it needs a recompute after a restart for routers with `redirect-type=bridged`."""
+        return not self._is_at_least("26.03.2")
 
 
 def listener_dscp(openvswitch: str) -> int:

@@ -43,7 +43,8 @@ def limit_cpu(init: Process, processes: Iterable[Process], percent: float) -> No
 
 def unlimit_cpu(init: Process) -> None:
     """End a node's quota, if it has one. Its processes go to the root cgroup."""
-    group = cgroup_of(init)
+    if not (group := cgroup_of(init)).exists():  # in a container, even rmdir(2) would fail with EROFS
+        return
     while pids := read_or_empty(group / "cgroup.procs").split():
         for pid in pids:
             with suppress(ProcessLookupError):

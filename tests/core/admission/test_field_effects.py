@@ -159,7 +159,9 @@ VALUES: dict[str, dict[str, tuple[Any, ...]]] = {
         "redirect": ("overlay", "bridged"),
     },
     "Route": {"to": ("10.68.0.0/24",), "via": ("10.0.0.12",), "snat": (True,)},
+    "Router": {"max_connections": (100,)},
     "Port": {
+        "max_connections": (100,),
         "network": ("other",),
         "address": ("10.0.0.30",),
         "mac": ("0a:00:00:00:00:30",),
@@ -241,6 +243,7 @@ def effects(inventory: Inventory) -> dict[object, object]:
     context = CompileContext(placement=PLACEMENT)
     found: dict[object, object] = {each.key: compile_object(each.key, inventory, context) for each in inventory}
     found["interface"] = declared_settings("it", inventory, context.underlay_mtu)
+    found["zone limits"] = [getattr(each.spec, "max_connections", None) for each in inventory]
     for need in router_needs(inventory):
         gateways = inventory.spec(Router, router_of(need.name)).gateways
         found[need.name] = need, gateways.failback, gateways.failback_delay_s

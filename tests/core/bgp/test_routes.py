@@ -67,7 +67,8 @@ def test_router_traffic_never_uses_the_hosts_default_route() -> None:
     assert rules(["b", "a"], [NET, NET]) == (
         "iif br-a lookup 111",
         "iif br-b lookup 111",
-        "lookup 111 suppress_prefixlength 0",
+        "to 0.0.0.0/1 lookup 111 suppress_prefixlength 0",
+        "to 128.0.0.0/1 lookup 111 suppress_prefixlength 0",
         "iif br-a unreachable",
         "iif br-b unreachable",
         "to 172.20.0.0/24 lookup 111",

@@ -27,6 +27,8 @@ from ovenbird.plan.northbound.view import WATCHED_COLUMNS, ActualRow
 from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.objects.rows import NAMESPACE, OWNER, PREFERRED_KEY, NbRow, Placement, row_uuid
 
+COPP = ["Copp", "Meter", "Meter_Band"]
+
 
 def rows_of(*objects: Declared, key: Key, context: CompileContext = CONTEXT) -> list[NbRow]:
     return list(compile_object(key, Inventory(objects), context))
@@ -81,7 +83,7 @@ def test_external_network_with_and_without_vlan():
 def test_network_without_router_has_dhcp_without_router_option():
     alone = declared("alone", Network(cidr="10.0.0.0/24"))
     rows = rows_of(alone, key=alone.key)
-    assert tables(rows) == ["Logical_Switch", "DHCP_Options"]
+    assert tables(rows) == ["Logical_Switch", "DHCP_Options", *COPP]
     options = rows[1].columns["options"]
     assert "router" not in options
     assert options["server_id"] == "10.0.0.1"
@@ -90,7 +92,7 @@ def test_network_without_router_has_dhcp_without_router_option():
 
 def test_network_without_dhcp_has_no_options_row_and_its_ports_refer_to_none():
     quiet = declared("blue", Network(cidr="192.168.1.0/24", dhcp=False))
-    assert tables(rows_of(quiet, key=quiet.key)) == ["Logical_Switch"]
+    assert tables(rows_of(quiet, key=quiet.key)) == ["Logical_Switch", *COPP]
     assert only(rows_of(quiet, VM1, key=VM1.key), "Logical_Switch_Port").columns["dhcpv4_options"] is None
 
 
@@ -143,7 +145,7 @@ def test_external_port_is_a_distributed_gateway_port():
 
 def test_no_gateway_port_without_gateways():
     rows = rows_of(*SAMPLE, key=R1.key, context=replace(CONTEXT, placement=Placement()))
-    assert tables(rows) == ["Load_Balancer_Group", "Logical_Router"]
+    assert tables(rows) == ["Load_Balancer_Group", "Logical_Router", *COPP]
 
 
 def test_declared_default_route_replaces_the_implied_one():

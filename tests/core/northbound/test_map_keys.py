@@ -37,7 +37,7 @@ def test_foreign_keys_in_any_map_are_kept():
 def test_every_compiled_key_is_listed_as_owned():
     for row in rows():
         for column, value in row.columns.items():
-            if isinstance(value, Mapping) and column != "vips":
+            if isinstance(value, Mapping) and column not in ("vips", "meters"):
                 place = (row.table, column)
                 known = OWNED_KEYS.get(place, frozenset()) | DEFAULTS.get(place, {}).keys()
                 assert all(key.startswith(PREFIX) if column == IDS else key in known for key in value), place

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.reports.facts import (
+    DISK_STALLED,
     CertificateReport,
     CheckResult,
     DaemonReport,
@@ -23,6 +24,7 @@ from ovenbird.model.reports.facts import (
 )
 from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S
 from ovenbird.model.reports.loss import Loss, LossReport, UplinkLoss
+from ovenbird.model.reports.sections import UsageReport
 from ovenbird.plan.status.assessment import (
     CONFIRM_STALE_S,
     LAG_GRACE_S,
@@ -214,6 +216,13 @@ TRIGGERS = {
     "agent.task_stuck": (reporting(tasks={"switch": TaskReport(waits_for="bridges")}), HealthStatus.DEGRADED),
     "agent.repair_withheld": (reporting(daemons={"bird": DaemonReport(not_repaired="hung")}), HealthStatus.DEGRADED),
     "host.unknown": (reporting(unknown={"flows": "not measured"}), HealthStatus.DEGRADED),
+    "host.feature_off": (reporting(features_off={"announcements": "table 9"}), HealthStatus.DEGRADED),
+    "host.conntrack_full": (reporting(usage=UsageReport(conntrack_percent=90)), HealthStatus.DEGRADED),
+    "host.snat_ports": (reporting(usage=UsageReport(snat_percent={"r1": 90})), HealthStatus.DEGRADED),
+    "database.disk_stalled": (
+        healthy(disks=(BadDisk(host="c1", directory="/", trouble=DISK_STALLED),)),
+        HealthStatus.DEGRADED,
+    ),
     "host.no_flows": (reporting(switch={"flows": CheckResult(State.BAD)}), HealthStatus.DEGRADED),
     "host.switch_setting": (reporting(switch={"OpenFlow version": CheckResult(State.BAD)}), HealthStatus.DEGRADED),
     "host.switch_limit": (reporting(switch={"drops": CheckResult(State.BAD)}), HealthStatus.DEGRADED),
@@ -302,6 +311,10 @@ NEAR_MISSES = {
     "agent.task_stuck": reporting(tasks={"switch": TaskReport(error="no such device")}),
     "agent.repair_withheld": reporting(daemons={"bird": DaemonReport(activity="it is hung")}),
     "host.unknown": reporting(switch={"flows": CheckResult(State.UNKNOWN)}),
+    "host.feature_off": reporting(features_off={}),
+    "host.conntrack_full": reporting(usage=UsageReport(conntrack_percent=85)),
+    "host.snat_ports": reporting(usage=UsageReport(snat_percent={"r1": 85})),
+    "database.disk_stalled": healthy(disks=(BadDisk(host="c1", directory="/", trouble="it is full"),)),
     "host.no_flows": reporting(switch={"uplink of ext": CheckResult(State.BAD)}),
     "host.switch_setting": reporting(switch={"flows": CheckResult(State.BAD)}),
     "host.switch_limit": reporting(switch={"flows": CheckResult(State.BAD)}),

@@ -403,6 +403,7 @@ async def test_returning_host_reports_its_unreplicated_changes(
     await eventually(lambda: lag.behind_s == dict.fromkeys(Database, 0), within_s=10)
     copy = second.tier.members[Database.OVENBIRD].spec
     await daemon.appctl(copy, "ovsdb-server/set-active-ovsdb-server", "unix:/nobody")
+    await daemon.appctl(copy, "ovsdb-server/set-active-ovsdb-server-probe-interval", "5000")
     await daemon.appctl(copy, "ovsdb-server/connect-active-ovsdb-server")  # stops replication
     await declare(first, revision=2, name="lost")
     await eventually(lambda: lag.behind_s[Database.OVENBIRD] >= 2, within_s=10)

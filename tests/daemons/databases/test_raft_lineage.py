@@ -15,6 +15,7 @@ from tests.daemons.databases.test_raft_members import end
 from tests.daemons.databases.test_raft_recovery import add_switch, recover, switches
 from tests.daemons.hosts.test_moved import ask
 from tests.daemons.site import Site, cluster_of
+from tests.releases import HAS_PRE_VOTE
 from tests.waiting import eventually
 
 from ovenbird.central.databases.archives import read_position
@@ -118,6 +119,8 @@ async def raise_terms(site: Site, host: str, above: list[int]) -> None:
         return all(await terms(site, host))
 
     await eventually(are_running, within_s=WITHIN_S)
+    if HAS_PRE_VOTE:
+        return  # the term of a lone member never rises
     site.stop_agent(host)
     await eventually(are_higher, within_s=WITHIN_S, every_s=0.5)
     site.start(host)

@@ -110,6 +110,11 @@ CASES: dict[str, tuple[int, dict[str, str], dict[str, str]]] = {
         {NO_TARGET.format("cluster"): "0x2000", NO_TARGET.format("guests"): "1x2000"},
         {NO_TARGET.format("cluster"): "0x2000", NO_TARGET.format("guests"): LATELY},
     ),
+    "Exhaustion": (
+        3,
+        {'conntrack_usage_ratio{instance="a",host="g1"}': "0.7x2000"},
+        {'conntrack_usage_ratio{instance="a",host="g1"}': "0.65x2000"},
+    ),
     "Down": (
         7,
         {'verdict{instance="a"}': "2x2000", 'verdict{instance="b"}': "2x2000"},

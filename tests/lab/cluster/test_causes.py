@@ -16,8 +16,8 @@ def headline(site, text, *, after=""):
     def check():
         status = site.status()
         assert after in str(status["reasons"])
-        assert text in next((one["title"] for one in status["issues"]), ""), status["issues"]
-        return status["issues"]
+        assert text in next((one["title"] for one in status["matters"]), ""), status["matters"]
+        return status["matters"]
 
     return eventually_sync(check, within_s=15, every_s=0.5)
 

@@ -34,7 +34,8 @@ from tests.lab.labs import Topology
 from tests.lab.listening import is_served, serving
 from tests.waiting import eventually_sync
 
-from ovenbird.host.wire.neighbor_flows import BINDING_TABLE, COOKIE, LEASE_S, LOCAL_COOKIE, SHARED_COOKIE
+from ovenbird.host.wire.neighbor_flows import COOKIE, LEASE_S, LOCAL_COOKIE, SHARED_COOKIE
+from ovenbird.plan.capabilities import Internals
 from ovenbird.plan.chassis.neighbors import LIFETIME_S, REPEAT_S
 from ovenbird.process.system.reserve import BLOCK_BYTES, MIN_BYTES
 from ovenbird_lab.lab.faults import DiskFull, Kill, Partition, PowerOff
@@ -239,7 +240,8 @@ def test_known_neighbors_stay_reachable_if_sb_returns_to_a_compute_host_before_t
     def has_lost_bindings() -> bool:
         # As ovn-northd does after an outage that was longer than the age limit.
         site.lab.node("c1").run(["ovn-sbctl", "--timeout=1", "--all", "destroy", "MAC_Binding"])
-        flows = site.lab.node("n1").run(["ovs-ofctl", "dump-flows", "br-int", f"table={BINDING_TABLE}"]).checked()
+        table, _ = Internals(site.controller("n1", "version").split()[1]).neighbor_tables
+        flows = site.lab.node("n1").run(["ovs-ofctl", "dump-flows", "br-int", f"table={table}"]).checked()
         return "priority=100," not in flows.stdout
 
     eventually_sync(has_lost_bindings, within_s=30)

@@ -147,11 +147,11 @@ def test_another_gateway_takes_over(racks: Site, breakable: Site) -> None:
 
 def test_outbound_traffic_resumes_after_a_restart_of_ovn_controller(racks: Site, breakable: Site) -> None:
     def flows() -> str:
-        return shell(racks.lab.node("n1"), "ovs-ofctl dump-flows br-int table=64")
+        return shell(racks.lab.node("n1"), "ovs-ofctl dump-flows br-int table=0")
 
     web1 = vm(racks, "rack-web1")
     eventually_sync(lambda: ping(web1, OUTSIDE), within_s=30)
-    shell(racks.lab.node("n1"), "ovs-ofctl add-flow br-int table=64,cookie=0xdead,priority=1,metadata=0xdead,actions=")
+    shell(racks.lab.node("n1"), "ovs-ofctl add-flow br-int table=0,cookie=0xdead,priority=1,metadata=0xdead,actions=")
     Kill(lab=racks.lab, node="n1", daemon="ovn-controller").inject()
     eventually_sync(lambda: "0xdead" not in flows(), within_s=20)  # the new process has replaced the flows
     eventually_sync(lambda: ping(web1, OUTSIDE), within_s=5)

@@ -47,9 +47,9 @@ class Bench(Cluster):
 
     def is_forwarding(self, node: str) -> bool:
         """Whether a host's ovn-controller is connected and its switch has flows and takes tunnel traffic again."""
-        flows = self.lab.node(node).run(["ovs-ofctl", "dump-flows", "br-int", "table=64"]).stdout
+        flows = self.lab.node(node).run(["ovs-ofctl", "dump-flows", "br-int", "table=0"]).stdout
         facts = self.facts(node)
-        return "actions" in flows and facts.get("held") is False and facts.get("controller") == "connected"
+        return "resubmit" in flows and facts.get("held") is False and facts.get("controller") == "connected"
 
     def _shell(self, node: str, script: str) -> None:
         place = self.outside if node == OUTSIDE else self.lab.node(node)

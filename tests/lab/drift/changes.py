@@ -11,8 +11,9 @@ CONF = ("unix:/run/openvswitch/db.sock", "Open_vSwitch")
 APPLIED = {
     NB: "ovn-nbctl --timeout=3 --wait=hv sync",
     SB: "ovn-nbctl --timeout=3 --wait=hv sync",
-    CONF: "ovs-vsctl -t 3 set Open_vSwitch . external_ids:drift=$$",
+    CONF: "ovs-vsctl -t 3 set Open_vSwitch . external_ids:drift=$$; ovs-appctl -T 3 revalidator/purge",
 }
+RESTART = "kill -9 $(cat /run/openvswitch/ovs-vswitchd.pid)"
 REINSTALL = "kill -9 $(cat /run/ovn/ovn-controller.pid)"
 
 
@@ -154,7 +155,7 @@ def flows(site):
 
 def links(site):
     for host in ("n1", site.active("r1")):
-        for link in json.loads(output(site, host, "ip -j address show up")):
+        for link in filter(None, json.loads(output(site, host, "ip -j address show up"))):
             if (name := link["ifname"]) in ("fresh", "lo"):
                 continue
             pairs = [("down", "up"), ("mtu 1280", f"mtu {link['mtu']}"), ("arp off", "arp on")]

@@ -11,7 +11,7 @@ from collections import Counter
 
 import pytest
 from tests.lab.cluster.site import Site
-from tests.lab.drift.changes import AREAS, REINSTALL
+from tests.lab.drift.changes import AREAS, REINSTALL, RESTART
 from tests.lab.drift.traffic import EVERYTHING, Traffic
 from tests.waiting import eventually_sync
 
@@ -32,7 +32,7 @@ def findings(site):
     """Return what the status names, first things first, each with the host and the command of its repair."""
     status = site.status()
     repairs = {one["message"]: one.get("repair") for one in status["reasons"]}
-    found = {one["title"]: repairs.get(one["title"]) for one in status["issues"]}
+    found = {one["title"]: repairs.get(one["title"]) for one in status["matters"]}
     for warning in status["warnings"]:
         undo = re.search(r"not intended, run `(?P<command>.*)`( on (?P<host>\S+))?$", warning)
         found[warning] = undo and undo.groupdict()
@@ -41,6 +41,7 @@ def findings(site):
 
 def shell(site, host, script):
     script = script.replace("systemctl restart ovenbird-ovn-controller", REINSTALL)  # labs have no systemd
+    script = script.replace("systemctl restart ovenbird-ovs-vswitchd", RESTART)
     return site.lab.node(host or "c1").run(["sh", "-c", script], timeout_s=30)
 
 
@@ -68,6 +69,28 @@ def outcome(traffic, change):
     return "repaired", ""
 
 
+def renew_budget(node):
+    """An agent gives up after five restarts of ovn-controller."""
+    log = node.path("/var/log/ovenbird/agent.log")
+    before = log.read_text().count("switch.released")
+    restart_agent(node)
+    eventually_sync(lambda: log.read_text().count("switch.released") > before, within_s=15, every_s=0.5)
+
+
+def recover(traffic, change):
+    """Return what stays broken and unnamed after a change was undone. A restart of the switch lets the search go on."""
+    try:
+        traffic.await_all(within_s=10)
+    except AssertionError as error:
+        named = list(findings(traffic.site))
+        line = f"{'named' if named else 'missed'} after the undo: {change.name}: {error}: {named}"
+        print(line, flush=True)  # noqa: T201
+        shell(traffic.site, change.host, RESTART)
+        traffic.await_all()
+        return [] if named else [line]
+    return []
+
+
 def search(traffic, changes):
     site, counts, missed = traffic.site, Counter(), []
     for change in (one for one in changes if re.search(os.environ.get("OVENBIRD_DRIFT", ""), one.name)):
@@ -79,11 +102,13 @@ def search(traffic, changes):
         missed += [line] if result == "missed" else []
         if change.undo != REINSTALL or result != "repaired":
             shell(site, change.host, change.undo)
-        if "ovs-ofctl" in change.do and "br-int" in change.do:
-            restart_agent(site.lab.node(change.host))  # which renews its budget of restarts
-        if result != "harmless" or change.undo == REINSTALL:
+        if is_sticky := "rstp_enable" in change.name:  # its ports stay blocked
+            shell(site, change.host, RESTART)
+        if re.search(r"ovs-ofctl .*(flows?|groups|meters) br-int\b", change.do):
+            renew_budget(site.lab.node(change.host))
+        if result != "harmless" or is_sticky or change.undo == REINSTALL:
             shell(site, "n1", "ovs-vsctl -t 5 --may-exist add-port br-int guest")
-            traffic.await_all()
+            missed += recover(traffic, change)
             site.reset_hold_downs()
             site.settled(within_s=30)
             eventually_sync(site.is_on_preferred, within_s=30, every_s=0.5)

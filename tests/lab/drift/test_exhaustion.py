@@ -9,7 +9,7 @@ import socket
 import pytest
 from tests.lab.cluster.site import OUTSIDE, R1, Site
 from tests.lab.drift.changes import output
-from tests.lab.drift.traffic import ECHO, EVERYTHING, QUERY, Traffic, udp_socket
+from tests.lab.drift.traffic import ECHO, EVERYTHING, Traffic, udp_socket
 from tests.lab.labs import IN_GUEST
 from tests.waiting import eventually_sync
 
@@ -103,13 +103,13 @@ def test_flood_of_ovn_controller_is_limited_and_named(traffic):
         with udp_socket(site, "guest", socket.AF_INET) as sender:
             for number in range(6000):
                 with contextlib.suppress(BlockingIOError):
-                    sender.sendto(QUERY, ("192.0.2.9", 53))
-                if number % 20 == 0:
-                    select.select([], [], [], 0.005)  # at most 4,000 a second
-        return warns(site, r"Network/blue floods ovn-controller on n1: .* dropped \d+ packets")
+                    sender.sendto(b"x", ("192.168.2.200", ECHO))  # nobody answers ARP for it
+                if number % 100 == 0:
+                    select.select([], [], [], 0.01)  # at most 10,000 a second
+        return warns(site, r"Router/r1 floods ovn-controller on n1: .* dropped \d+ packets")
 
     eventually_sync(floods, within_s=20, every_s=5)
-    assert 'copp_dropped_packets{host="n1",object="Network/blue"}' in site.cli("metrics").out
+    assert 'copp_dropped_packets{host="n1",object="Router/r1"}' in site.cli("metrics").out
     traffic.await_all()
 
 

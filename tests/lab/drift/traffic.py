@@ -108,7 +108,7 @@ class Traffic:
 
     def await_all(self, within_s=15):
         def works():
-            assert self.broken() == []
+            assert not (broken := self.broken()), broken
             return True
 
         eventually_sync(works, within_s=within_s)

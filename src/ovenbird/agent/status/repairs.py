@@ -11,6 +11,7 @@ import re
 import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from logging.handlers import BufferingHandler
 from typing import Any
 
 from ovenbird.central.active_backup.promotion import FORMER_KEPT
@@ -104,6 +105,15 @@ class RepairCollector(logging.Handler):
         self._repeats: dict[str, Repeats] = {}
         self._occurrences: dict[str, tuple[int, str]] = {}
         """The time (Unix milliseconds) and text of each repair's last occurrence."""
+
+    def take_over(self, early: BufferingHandler) -> None:
+        """Start collecting, beginning with what was logged before this module was loaded."""
+        logger = logging.getLogger("ovenbird")
+        for record in () if self in logger.handlers else early.buffer:
+            self.handle(record)
+        early.flush()
+        logger.removeHandler(early)
+        logger.addHandler(self)
 
     def emit(self, record: logging.LogRecord) -> None:
         """Record a repair event, and ignore all other records."""

@@ -109,7 +109,8 @@ def drift_section(host: Host, layout: Layout, chassis: Chassis, objects: ObjectW
     def add_facts(facts: HostFacts) -> HostFacts:
         findings = (one for source in (guests, settings, flows) for one in source.findings[:MAX_FINDINGS])
         used = usage.report and replace(usage.report, copp_drops=flows.copp_drops)
-        return replace(facts, findings=(*facts.findings, *findings), usage=used)
+        off = {feature.value: why for feature, why in chassis.assumptions.off.items()}
+        return replace(facts, findings=tuple(findings), usage=used, features_off=off)
 
     return Section(tasks, add_facts)
 

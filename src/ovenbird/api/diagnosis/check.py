@@ -9,6 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
+from functools import partial
 
 from ovenbird.api.diagnosis.schemas import Findings
 from ovenbird.central.databases.probes import local_raft_statuses, probe_members, with_raft_membership
@@ -18,10 +19,12 @@ from ovenbird.model.cluster import Role
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import AccessReport
 from ovenbird.model.reports.heartbeat import is_reporting
+from ovenbird.model.versions import as_numbers
 from ovenbird.operations.access.certificates import reported_certificates
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.admission.review.concerns import Site
 from ovenbird.plan.admission.review.rules import stored_concerns
+from ovenbird.plan.capabilities import untested_releases
 from ovenbird.plan.chassis.switch import Datapath
 from ovenbird.plan.diagnosis.datapath_limits import (
     flood_findings,
@@ -41,6 +44,8 @@ from ovenbird.plan.diagnosis.topology import (
     findings,
 )
 from ovenbird.plan.diagnosis.yielding import yield_findings
+from ovenbird.plan.operations.upgrade import OVN, OVS, next_lts, release_of
+from ovenbird.plan.operations.vlan_tags import endangered_tags
 
 READ_TIMEOUT_S = 3.0
 
@@ -88,6 +93,7 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
     kernel = {node.name for node in service.store.nodes() if node.facts.datapath == Datapath.SYSTEM.value}
     limits = (
         *replication_findings(service.cluster, kernel),
+        *_release_findings(service),
         *yield_findings(topology),
         *fragment_findings(site.view, userspace),
         *path_mtu_findings(site.view, userspace),
@@ -120,6 +126,17 @@ def object_findings(site: Site) -> list[Weakness]:
         for one in stored_concerns(site)
     )
     return sorted(found, key=lambda one: (one.rule, one.subject))
+
+
+def _release_findings(service: ControllerService) -> Iterator[Weakness]:
+    warning = partial(Weakness, severity=Severity.WARNING, subject=service.cluster.name)
+    versions = {(node.facts.versions.get(OVN, ""), node.facts.versions.get(OVS, "")) for node in service.store.nodes()}
+    for text in sorted({text for each in versions for text in untested_releases(*each)}):
+        yield warning(rule="release.untested", message=text, hint="`ovenbird status` names features that do not work")
+    if oldest := min((ovn for ovn, _ in versions if release_of(ovn)), key=as_numbers, default=""):
+        ports = service.nb.index.rows("Logical_Switch_Port").values()
+        for one in endangered_tags(ports, [oldest], next_lts(release_of(oldest))):
+            yield warning(rule="release.vlan_tags", message=one.message, hint=one.hint)
 
 
 def _foreign_findings(service: ControllerService) -> Iterator[Weakness]:

@@ -245,6 +245,7 @@ class Server:
         """Start replicating from `host`, the active host of term `number`. Raises `OvsdbError` or `OSError`."""
         self.followed = 0
         await daemon.appctl(self.spec, "ovsdb-server/set-active-ovsdb-server", self._sources[host])
+        # Since Open vSwitch 3.3, this is what makes a standby change its source.
         await daemon.appctl(self.spec, "ovsdb-server/set-active-ovsdb-server-probe-interval", str(PROBE_MS))
         await daemon.appctl(self.spec, "ovsdb-server/connect-active-ovsdb-server")
         self.followed, self._source = number, self._sources[host]

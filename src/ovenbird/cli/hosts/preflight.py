@@ -20,6 +20,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.pacemaker.status import own_addresses
 from ovenbird.pki.join_client import JoinClient
 from ovenbird.pki.tokens import Token
+from ovenbird.plan.capabilities import untested_releases
 from ovenbird.plan.firewall.findings import FirewallProblem, Severity
 from ovenbird.plan.pacemaker.site import site_on
 
@@ -38,6 +39,11 @@ class Preflight:
         if not is_tested(release := os_release()):
             name = release.get("PRETTY_NAME", "this system")
             self._warn(f"{name} is untested: Ovenbird is tested on Debian 12 and 13 only")
+        versions = (
+            programs.version_in(programs.output_of(name, "--version")) for name in ("ovn-controller", "ovs-vswitchd")
+        )
+        for text in untested_releases(*versions):
+            self._warn(text)
         for program in () if installs_packages() else programs.HOST:
             if program.only_for and not programs.is_installed(program.name):
                 self._warn(f"{program.name} is not installed: {program.only_for} will not work")
@@ -86,6 +92,7 @@ class Preflight:
     @contextmanager
     def _new_host(self, found: ThisHost, host: Host, cluster: Cluster) -> Iterator[None]:
         """Raise the problems found in the `with` block together with those of the system and its firewall."""
+        self.warn_about_system()  # OVN may have been installed meanwhile
         problems: list[Problem] = []
         try:
             yield

@@ -41,7 +41,7 @@ def upgrade() -> None:
 @click.pass_obj
 def plan(servers: Servers, output: str) -> None:
     """Show the upgrade order, each host's impact and any blockers."""
-    seen = servers.client().get("/v1/upgrade")
+    seen = _view(servers)
     emit(seen, output, lambda: "\n".join(as_plan(seen)))
 
 
@@ -54,7 +54,7 @@ def status(servers: Servers, output: str) -> None:
     Hosts are listed in upgrade order. They are upgraded one at a time, while traffic and changes continue. The database
     schemas are upgraded after the last host.
     """
-    seen = servers.client().get("/v1/upgrade")
+    seen = _view(servers)
     emit(seen, output, lambda: as_text(seen))
 
 
@@ -102,10 +102,17 @@ def host(ctx: click.Context, /, name: str, timeout_s: float, output: str, **opti
         say(f"{name}: {NEXT[answer['stage']]}")
         _await_done(servers, name, deadline_s)
     seen, error = wait_until(servers, "healthy", max(0.0, deadline_s - time.monotonic()))
-    next_host = servers.client().get("/v1/upgrade")["next"]
+    next_host = _view(servers)["next"]
     result = answer | {"stage": "done", "verdict": seen["verdict"], "next": next_host}
     text = f"{name} is back in service, and the cluster is {seen['verdict']}"
     finish(ctx, result, output, f"{text}\nnext: `ovenbird upgrade host {next_host}`" if next_host else text, error)
+
+
+def _view(servers: Servers) -> dict[str, Any]:
+    seen: dict[str, Any] = servers.client().get("/v1/upgrade")
+    for warning in seen.get("warnings", ()):  # older versions have none
+        say(f"warning: {warning}")
+    return seen
 
 
 def _advance(servers: Servers, name: str, **options: bool) -> dict[str, Any]:

@@ -47,15 +47,30 @@ class DeadTargets:
     async def run(self) -> None:
         """Check periodically, and at once when a target is added."""
         rows = self._sb.replica.table
+        before: set[str] | None = None
         while True:
             known = set(rows("Service_Monitor"))
+            new, before = set() if before is None else known - before, known if self._sb.synced else None
             if known and self._is_leader() and (hosts := self._bound()) is not None:
                 with contextlib.suppress(OvsdbError):  # the next round retries
+                    await self._use_until_checked(new, hosts)
                     await self._mark_offline(hosts, self._dead())
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(CHECK_INTERVAL_S):
                     while rows("Service_Monitor").keys() <= known:
                         await self._sb.changing.next_change()
+
+    async def _use_until_checked(self, new: set[str], hosts: Mapping[str, str]) -> None:
+        """Clear the status "offline" that OVN 26.09 gives new targets. ovn-controller would restore a real result."""
+        found = self._sb.service_monitors() if new else {}
+        ports = {uuid: found[uuid].port for uuid in new if found[uuid].is_online is False}
+        if running := [uuid for uuid, port in ports.items() if port in hosts and self._is_declared(port)]:
+            txn = Transaction("load balancer targets without a first result")
+            for uuid in running:
+                txn.update(
+                    "Service_Monitor", {"status": None}, where=[("_uuid", "==", uuid), ("status", "==", "offline")]
+                )
+            await self._sb.client.transact(txn, timeout_s=WRITE_S)
 
     async def _mark_offline(self, hosts: Mapping[str, str], dead: Mapping[str, str]) -> None:
         self._marked = {uuid: host for uuid, host in self._marked.items() if host in dead}

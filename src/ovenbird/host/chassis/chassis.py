@@ -13,7 +13,9 @@ import math
 import os
 import time
 from collections.abc import Iterator, Mapping
+from functools import partial
 
+from ovenbird.host.chassis.assumptions import Assumptions
 from ovenbird.host.chassis.flows import FlowWatch
 from ovenbird.host.chassis.forwarding import Forwarding
 from ovenbird.host.chassis.pause_exception import suspend_pause_without_switch
@@ -50,10 +52,9 @@ from ovenbird.model.lenient_json import NOT_KNOWN
 from ovenbird.model.reports.facts import BfdReport
 from ovenbird.ovsdb import Client, Replica
 from ovenbird.plan.chassis.switch import (
-    AddBridge,
     Datapath,
-    SetBridge,
     WantedPort,
+    creates_link,
     describe_steps,
     keeping_flows,
     localnet_patch,
@@ -138,6 +139,7 @@ class Chassis:
             daemons.vswitchd(layout, datapath), before_start=self._prepare_gate, on_up=self._bring_into_service
         )
         self._controller = DaemonSupervisor(daemons.ovn_controller(cluster, layout, host))
+        self.assumptions = Assumptions(layout, self._controller, self._vswitchd)
         self.flows = FlowWatch(layout, self._controller.spec)
 
     @classmethod
@@ -296,7 +298,8 @@ class Chassis:
         if running is not None and not daemon.matches_spec(self.controller_spec, running):
             await daemons.set_tls_keys(self.cluster, self._host, self._layout)
         await self._await_sb()
-        await self._controller.run()
+        verify = partial(self.assumptions.run, lambda: (self.held, self.replica and self.replica.version))
+        await first_of(self._controller.run(), supervise_task("assumptions", verify))
 
     async def run_filter(self) -> None:
         """Keep the host's IP stack isolated from forwarded traffic, even if the firewall is reloaded."""
@@ -380,7 +383,9 @@ class Chassis:
             began = time.monotonic()
             view = view_of(replica)
             wanted = self.addresses.wanted_switch(view, tuple(self._attached.values()), self._absent, self._southbound)
-            steps = plan_switch(keeping_flows(wanted, self._host, has_flows=self._has_flows), view)
+            if self.assumptions.internals.clears_flows_early:
+                wanted = keeping_flows(wanted, self._host, has_flows=self._has_flows)
+            steps = plan_switch(wanted, view)
             if steps and repair_pause.is_active and self._configured.is_set():
                 await repair_pause.wait_until_over()
                 continue
@@ -393,7 +398,7 @@ class Chassis:
                 _log.info(SWITCH_SET, extra={"steps": [type(step).__name__ for step in steps], "took_ms": took_ms})
                 if not requested:
                     _log.warning(SWITCH_REPAIRED, extra={"what": describe_steps(steps, view)})
-                if self.settled.is_set() and any(isinstance(step, AddBridge | SetBridge) for step in steps):
+                if self.settled.is_set() and any(map(creates_link, steps)):
                     await self._await_settled(replica)
                     await self._set_links_up()
             self._configured.set()

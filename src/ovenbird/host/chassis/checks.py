@@ -14,6 +14,7 @@ from ovenbird.host.switch.uplinks import bridge_port, carrier
 from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host, Role
 from ovenbird.model.reports.facts import CheckResult, State
 from ovenbird.ovsdb import OvsdbError
+from ovenbird.plan.capabilities import DROP_COUNTERS, DROP_LOG
 from ovenbird.plan.chassis.evidence import DROPS, OPENFLOW_VERSION, TLS_KEYS, uplink_name
 from ovenbird.plan.chassis.switch import OPENFLOW, Datapath, managed_bridges, usable_protocols
 from ovenbird.plan.gateways.health import FLOWS
@@ -24,13 +25,8 @@ from ovenbird.process.system.log_files import LogFollower
 POLL_S = 10.0
 MEMORY_S = 120.0
 _LIMIT = re.compile(
-    r"\|ofproto_dpif_xlate[^|]*\|WARN\|(over \d+ resubmit actions|over max translation depth \d+"
-    r"|resubmits yielded over 64 kB of \w+) on bridge (\S+) while processing .*?\bin_port=(\w+)"
+    rf"\|ofproto_dpif_xlate[^|]*\|WARN\|({DROP_LOG}) on bridge (\S+) while processing .*?\bin_port=(\w+)"
 )
-_COUNTERS = {
-    "drop_action_too_many_resubmit": "over 4096 resubmit actions",
-    "datapath_drop_recirc_error": "Max recirculation depth exceeded",
-}
 
 
 class SwitchDrops:
@@ -67,7 +63,7 @@ class SwitchDrops:
             self._note(limit, f" from {sender}" if sender else "")
 
     async def _read_counters(self) -> None:
-        for counter, limit in _COUNTERS.items() if self._chassis.datapath is Datapath.NETDEV else ():
+        for counter, limit in DROP_COUNTERS.items() if self._chassis.datapath is Datapath.NETDEV else ():
             count = int(await daemon.appctl(self._chassis.vswitchd_spec, "coverage/read-counter", counter))
             if count > self._counts.get(counter, count):
                 self._note(limit, "")

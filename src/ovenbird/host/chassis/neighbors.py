@@ -9,13 +9,15 @@ import asyncio
 import logging
 import time
 
+from ovenbird.host.chassis.assumptions import Assumptions
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.wire.neighbor_flows import BINDING_TABLE, LEASE_S, LOOKUP_TABLE, flows, is_known_layout
+from ovenbird.host.wire.neighbor_flows import LEASE_S, flows, is_known_layout
 from ovenbird.host.wire.openflow import change_flows
 from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client
+from ovenbird.plan.chassis.assumptions import Feature
 from ovenbird.plan.chassis.southbound_path import LOST_S
 from ovenbird.process.command import run
 
@@ -38,7 +40,7 @@ async def learn_neighbors(southbound: Client, layout: Layout, chassis: Chassis, 
         # The startup gate would mistake these flows for ovn-controller's.
         elif time.monotonic() - connected_s >= LOST_S and chassis.held is False:
             try:
-                await _renew(host.address, layout)
+                await _renew(host.address, layout, chassis.assumptions)
                 obstacle = ""
             except OvenbirdError as error:
                 obstacle = error.message
@@ -47,9 +49,12 @@ async def learn_neighbors(southbound: Client, layout: Layout, chassis: Chassis, 
             logged = obstacle
 
 
-async def _renew(address: str, layout: Layout) -> None:
+async def _renew(address: str, layout: Layout, assumptions: Assumptions) -> None:
+    if not assumptions.internals.version or Feature.NEIGHBORS in assumptions.off:
+        raise Unavailable(assumptions.off.get(Feature.NEIGHBORS, "the version of ovn-controller is unknown"))
+    tables = assumptions.internals.neighbor_tables
     bridge = f"unix:{layout.ovs_run / INTEGRATION_BRIDGE}.mgmt"
-    for table in (BINDING_TABLE, LOOKUP_TABLE):
+    for table in tables:
         if not is_known_layout(await run("ovs-ofctl", "dump-flows", bridge, f"table={table}", timeout_s=COMMAND_S)):
             raise Unavailable(f"this version of OVN does not keep MAC bindings in OpenFlow table {table}")
-    await change_flows(layout, INTEGRATION_BRIDGE, flows(address), timeout_s=COMMAND_S)
+    await change_flows(layout, INTEGRATION_BRIDGE, flows(address, *tables), timeout_s=COMMAND_S)

@@ -12,9 +12,10 @@ from ovenbird.host.conntrack.table import BATCH, COMMAND_S, SETTLE_S, Conntrack,
 from ovenbird.ovsdb import Client, Replica, Transaction
 from ovenbird.ovsdb.schema import ZERO_UUID
 from ovenbird.ovsdb.transaction import Condition
+from ovenbird.plan.capabilities import NAT_STAGES
+from ovenbird.plan.chassis.assumptions import Feature
 from ovenbird.plan.conntrack.entries import Entry
 from ovenbird.plan.conntrack.nat import (
-    STAGES,
     InForce,
     Rule,
     Translations,
@@ -45,7 +46,7 @@ def _where(zones: Iterable[str]) -> dict[str, list[Condition]]:
     A row matches any one condition, so flows can be selected by stage or by router, but not by both. The stages are far
     fewer rows, because a router has flows for each port behind it.
     """
-    flows: list[Condition] = [("external_ids", "includes", {"stage-name": stage}) for stage in STAGES]
+    flows: list[Condition] = [("external_ids", "includes", {"stage-name": stage}) for stage in NAT_STAGES]
     local = sorted(datapaths_with_zones(zones))
     if len(local) > MAX_DATAPATHS:
         return {"Logical_Flow": flows}
@@ -85,6 +86,10 @@ class NatSweep:
                     old, new = self._translations.read_flow(uuid, row)
                     if old != new:
                         self._changed.append((old, new))
+                unknown = (
+                    f"cannot read the logical flow {each[:80]}" for each in self._translations.unreadable.values()
+                )
+                self._conntrack.assumptions.record(Feature.NAT_SWEEP, next(unknown, ""))
                 if changes.initial or self._changed:
                     self._due.set()
 
@@ -119,7 +124,7 @@ class NatSweep:
         await asyncio.sleep(SETTLE_S)
         await self._southbound.transact(Transaction("conntrack: is the replica current?"))
         in_force, routers, flushed = await self._in_force(zones), self._translations.routers(zones), 0
-        async for batch in batches(entries, BATCH):
+        async for batch in batches([] if self._translations.unreadable else entries, BATCH):
             stale = list(filter(in_force.is_stale, batch))
             await self._conntrack.table.delete(list(with_companions(stale, routers)))
             flushed += len(stale)

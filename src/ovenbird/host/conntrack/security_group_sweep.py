@@ -13,9 +13,10 @@ from ovenbird.host.conntrack.table import COMMAND_S, RETRY_S, UNAVAILABLE, Connt
 from ovenbird.host.wire.conntrack_messages import flush_zone
 from ovenbird.host.wire.openflow import CT_MARK_MASKED, REG0_MASKED
 from ovenbird.ovsdb import Client, Replica
+from ovenbird.plan.capabilities import ACL_HINT_BITS, INGRESS_TABLE
+from ovenbird.plan.chassis.assumptions import Feature
 from ovenbird.plan.conntrack.entries import Entry
 from ovenbird.plan.conntrack.security_groups import (
-    INGRESS_TABLE,
     AclTables,
     LocalPort,
     Probe,
@@ -31,7 +32,7 @@ from ovenbird.plan.objects.rows import OWNER
 
 MARKED = "conntrack.marked"
 TABLES = {"Port_Binding": ("logical_port", "mac", "port_security", "external_ids")}
-ACL_FLOWS = ((REG0_MASKED, 1 << 8), (REG0_MASKED, 1 << 10), (CT_MARK_MASKED, 1))
+ACL_FLOWS = (*((REG0_MASKED, 1 << bit) for bit in ACL_HINT_BITS), (CT_MARK_MASKED, 1))
 """The bits that identify ACL flows in any table: ovn-northd's hints "allow" and "block", and `ct_mark.blocked`."""
 MAX_VERDICTS = 10_000
 
@@ -80,7 +81,7 @@ class AclSweep:
             await asyncio.sleep(RETRY_S)
 
     async def _sweep(self) -> None:
-        if not (plugged := self._chassis.workloads()):
+        if not (plugged := self._chassis.workloads()) or Feature.ACL_SWEEP in self._chassis.assumptions.off:
             return
         bindings = await self._bindings_of(frozenset(plugged))
         zones = self._conntrack.zones()

@@ -42,6 +42,7 @@ class Conntrack:
     def __init__(self, chassis: Chassis, layout: Layout) -> None:
         self._chassis = chassis
         self._layout = layout
+        self.assumptions = chassis.assumptions
         is_userspace = chassis.datapath is Datapath.NETDEV
         self.table: Table = UserspaceConntrack(self._run, self.send) if is_userspace else KernelConntrack()
 

@@ -19,6 +19,8 @@ from ovenbird.host.wire.openflow import Connection, own_changes_s
 from ovenbird.model.cluster import INTEGRATION_BRIDGE
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.sections import HostFinding
+from ovenbird.plan.capabilities import SHORT_SESSION_LOG
+from ovenbird.plan.chassis.assumptions import Feature
 from ovenbird.plan.objects.names import copp_owner
 from ovenbird.plan.repairs import policy
 from ovenbird.process.agent_state import repair_pause
@@ -31,8 +33,7 @@ POLL_S, LOG_POLL_S = 12.0, 2.0
 CONFIRM_S = 3.0
 DROP_POLLS = 10
 OWN_CHANGE_S = 30.0
-_SHORT_SESSION = re.compile(rf"\|connmgr\|INFO\|{INTEGRATION_BRIDGE}<->\S+ \d+ flow_mods in the last [0-5] s")
-"""ovs-vswitchd logs a client's changes when it disconnects, and otherwise after 10 s at the earliest."""
+_SHORT_SESSION = re.compile(rf"\|connmgr\|INFO\|{INTEGRATION_BRIDGE}<->\S+ {SHORT_SESSION_LOG}")
 _FLOW = re.compile(r"^ (?:cookie=(\w+), )?(.*?) ?actions=(.*)$", re.M)
 
 _log = logging.getLogger(__name__)
@@ -78,7 +79,7 @@ class OpenFlowWatch:
             now = (running := daemon.find(self._controller), self._chassis.flows.sessions)
             if now != before:
                 self._unaware = None
-            elif sessions:
+            elif sessions and Feature.FOREIGN_FLOWS not in self._chassis.assumptions.off:
                 self._unaware = running
             elif self._unaware and await can_reinstall(self._controller):
                 with suppress(*UNAVAILABLE):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
-import shlex
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -17,9 +16,10 @@ from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.sections import HostFinding
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Row
-from ovenbird.plan.chassis.settings import Change, changes, is_generated, watched_columns
+from ovenbird.plan.chassis.settings import RESTART_SWITCH, RSTP, Change, changes, is_generated, watched_columns
 from ovenbird.process.agent_state import repair_pause
 from ovenbird.process.command import run
+from ovenbird.process.daemons.daemon import Running
 
 POLL_S = 2.0
 
@@ -35,7 +35,18 @@ class SettingsWatch:
         self._bridges = bridges
         self._first: dict[str, Row | None] = {}
         """Each row's original state. None for one poll, in which its creator may still complete it."""
-        self.findings: tuple[HostFinding, ...] = ()
+        self._named: list[Change] = []
+        self._rstp: dict[str, tuple[Running | None, bool]] = {}
+        """Bridge -> the ovs-vswitchd that has run RSTP on it, and whether it still does."""
+
+    @property
+    def findings(self) -> list[HostFinding]:
+        """What is not reverted."""
+        return [HostFinding(message=each.text, command=each.command) for each in self._named] + [
+            HostFinding(message=f"ports of {name} may still be blocked by RSTP", command=RESTART_SWITCH)
+            for name, state in self._rstp.items()
+            if state == (self._chassis.vswitchd, False)
+        ]
 
     async def run(self) -> None:
         """Watch until cancelled."""
@@ -59,13 +70,14 @@ class SettingsWatch:
         self._first = {
             row.uuid: self._first[row.uuid] or row if row.uuid in self._first else None for _, row, _ in rows
         }
+        self._rstp = {name: (running, False) for name, (running, _) in self._rstp.items()}
+        self._rstp |= {row["name"]: (self._chassis.vswitchd, True) for _, row, _ in rows if row.get(RSTP)}
         found: dict[Change, bool] = {}
         for table, row, interface in rows:
             if (first := self._first[row.uuid]) and first is not row:
                 is_ours = is_generated(self._first.get(interface) or {})
                 found |= {each: is_ours for each in changes(table, first, row) if not self._is_declared(each)}
-        named = (each for each, is_ours in found.items() if repair_pause.is_active or not is_ours)
-        self.findings = tuple(HostFinding(message=each.text, command=shlex.join(each.undo)) for each in named)
+        self._named = [each for each, is_ours in found.items() if repair_pause.is_active or not is_ours]
         for change in () if repair_pause.is_active else filter(found.get, found):
             await run("ovs-vsctl", f"--db={self._layout.ovs_socket}", "--no-wait", *change.undo[1:])
             _log.warning(SWITCH_REPAIRED, extra={"what": change.text})

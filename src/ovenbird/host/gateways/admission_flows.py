@@ -17,15 +17,11 @@ from pathlib import Path
 
 from ovenbird.host.wire.openflow import Change, Connection, FlowChange
 from ovenbird.model.errors import Unavailable
+from ovenbird.plan.capabilities import INGRESS_TABLE
 from ovenbird.plan.gateway_host.announcing import Ingress
 
 FOLLOWED = "announce.flows_followed"
 UNFOLLOWED = "announce.flows_not_followed"
-ADMISSION_TABLE = 8
-"""The first table of OVN's ingress pipeline, where a router admits packets by destination MAC address.
-
-Its number has been stable since OVN 20.03, unlike those of later tables.
-"""
 RETRY_S = 0.1
 BARRIER_TIMEOUT_S = 1.0
 
@@ -72,7 +68,7 @@ class AdmissionFlows:
         while True:
             try:
                 async with Connection(self._path) as connection:
-                    connection.monitor_table(ADMISSION_TABLE)
+                    connection.monitor_table(INGRESS_TABLE)
                     initial_barrier = connection.send_barrier()
                     self._connection = connection
                     _log.info(FOLLOWED, extra={"bridge": self._path.name})

@@ -26,6 +26,7 @@ from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Row
+from ovenbird.plan.chassis.assumptions import Feature
 from ovenbird.plan.gateway_host.announcing import (
     REANNOUNCE_OFFSETS_S,
     Announcement,
@@ -78,6 +79,7 @@ class Announcer:
         self._flows_changed = asyncio.Event()
         self._known: Mapping[Announcement, Owner] = {}
         self._schedule = Schedule()
+        self._off = chassis.assumptions.off
         self._admission = AdmissionFlows(layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt", self._flows_changed.set)
         self._bridges: dict[str, Connection] = {}
         self._pacers = {physnet: Pacer(chassis.cluster.gateways.arp_frames_per_s) for physnet in host.uplinks}
@@ -95,6 +97,8 @@ class Announcer:
     @property
     def unknown_reason(self) -> str:
         """Why the routers that are active here are unknown; "" if they are known."""
+        if why := self._off.get(Feature.ANNOUNCEMENTS):
+            return why
         if not self._admission.is_connected:
             return f"the flows of {INTEGRATION_BRIDGE} cannot be read"
         return "" if self._has_read else "the agent has not read SB yet"
@@ -185,7 +189,8 @@ class Announcer:
         self._confirmation.set_served(decision.answering)
         framed = frozenset(one for one in decision.answering if one.physnet in self._host.uplinks)
         if self._routed is not None:
-            routes, is_known = decision.answering - framed - decision.withdrawn, self._admission.is_followed
+            routes = decision.answering - framed - decision.withdrawn
+            is_known = self._admission.is_followed and Feature.ANNOUNCEMENTS not in self._off
             self._routed.set_served(ServedAddresses(addresses=routes, is_known=self._has_read and is_known))
         framed -= decision.rules.suppressed
         if new := self._schedule.set_addresses(framed, now_s):
@@ -233,7 +238,7 @@ class Announcer:
         is_read = await self._admission.refresh()
         if self._flows_changed.is_set():
             self._observe(self._forwarding.seen.known)
-        return is_read and self._forwarding.decision.may_announce
+        return is_read and self._forwarding.decision.may_announce and Feature.ANNOUNCEMENTS not in self._off
 
     def _frames(
         self, pacer: Pacer, due: list[Announcement], served: frozenset[Announcement], now_s: float

@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 
 from ovenbird.ovsdb import Client, ConstraintViolation, Replica, Row, Transaction
 from ovenbird.plan.chassis.switch import (
+    INTERNAL,
     MARK,
     AddBridge,
     AddPort,
@@ -102,7 +103,8 @@ def view_of(replica: Replica) -> SwitchView:
                 datapath_type=bridge["datapath_type"],
                 secure=bridge["fail_mode"] == "secure",
                 mac=bridge["other_config"].get("hwaddr", ""),
-                ports=_ports(replica, bridge),
+                ports=(ports := _ports(replica, bridge)),
+                lacks_own_port=bridge["name"] not in ports,
                 protocols=bridge["protocols"],
             )
             for bridge in (bridges[uuid] for uuid in root["bridges"] if uuid in bridges)
@@ -223,7 +225,8 @@ def _insert_bridge(txn: Transaction, bridge: WantedBridge) -> str:
 
 
 def _insert_port(txn: Transaction, port: WantedPort) -> str:
-    patch = {"type": "patch", "options": {"peer": port.peer}} if port.peer else {}
-    interface = txn.insert("Interface", {"name": port.name, "external_ids": dict(port.interface_ids), **patch})
+    kind: dict[str, Any] = {"type": INTERNAL} if port.mark == INTERNAL else {}
+    kind |= {"type": "patch", "options": {"peer": port.peer}} if port.peer else {}
+    interface = txn.insert("Interface", {"name": port.name, "external_ids": dict(port.interface_ids), **kind})
     columns = {"name": port.name, "interfaces": frozenset({interface}), "external_ids": {MARK: port.mark}}
     return txn.insert("Port", columns)

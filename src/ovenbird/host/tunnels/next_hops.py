@@ -71,13 +71,15 @@ async def keep_tunnel_neighbors(chassis: Chassis) -> None:
     routes, due_s = "", 0.0
     seen: object = None
     while True:
-        now = (chassis.vswitchd, chassis.replica and chassis.replica.version)
+        now = (chassis.vswitchd, chassis.replica and chassis.replica.version, chassis.assumptions.internals)
         if now != seen or time.monotonic() >= due_s:
             seen, due_s = now, 0.0
             next_hops = {remote: next_hops.get(remote, remote) for remote in _remotes(chassis)}
             with suppress(OvsdbError, OSError):  # ovs-vswitchd or the bridge is down; other checks report that
                 were_resolved = await _resolve(chassis.vswitchd_spec, next_hops)
-                before, routes = routes, await copy_routes(chassis.vswitchd_spec, routes)
+                before, internals = routes, chassis.assumptions.internals
+                if internals.version and internals.needs_marked_routes:  # they cannot be taken back
+                    routes = await copy_routes(chassis.vswitchd_spec, routes)
                 due_s = time.monotonic() + RESOLVED_S if were_resolved and routes == before else 0.0
         await asyncio.sleep(EVERY_S)
 

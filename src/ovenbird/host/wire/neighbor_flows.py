@@ -11,10 +11,9 @@ import struct
 from collections.abc import Iterable
 
 from ovenbird.host.wire.openflow import CONTROLLER, PACKET_OUT, Message, packet_out_with
+from ovenbird.plan.capabilities import NEIGHBOR_FOUND
 from ovenbird.plan.chassis.neighbors import LIFETIME_S, MAX_BINDINGS, Neighbor
 
-BINDING_TABLE, LOOKUP_TABLE = 66, 67
-"""Where ovn-controller implements `get_arp` and `lookup_arp` (ovn-architecture(7)). See `is_known_layout`."""
 COOKIE, SHARED_COOKIE, LOCAL_COOKIE = (int.from_bytes(b"ovennbr" + last) for last in (b"0", b"1", b"2"))
 """The flows that learn, and those that they learn from gateways and from ARP replies."""
 LEASE_S = 15
@@ -23,7 +22,7 @@ LOCAL_LIFETIME_S = 300
 """Nothing repeats an ARP reply, so each expiry costs a packet."""
 _ABOVE_OVN, _BELOW_OVN, _LAST_RESORT = 110, 90, 80
 """OVN's dynamic bindings have priority 100, and its static ones 50 or 150."""
-_FOUND = "load:0x1->NXM_NX_REG10[6]"
+_FOUND = f"load:0x1->{NEIGHBOR_FOUND}"
 """The last action of OVN's flows in both tables."""
 _FRAME = struct.Struct("!6s6sHIHBB16sQQ")
 _IPV6, _VERSION, _NO_NEXT_HEADER = 0x86DD, 6 << 28, 59
@@ -35,40 +34,42 @@ def is_known_layout(dumped: str) -> bool:
     return all(line.rstrip().endswith(_FOUND) for line in flows)
 
 
-def flows(address: str) -> list[str]:
+def flows(address: str, binding_table: int, lookup_table: int) -> list[str]:
     """Return the `ovs-ofctl add-flows` lines that install or renew the flows on the host with this tunnel endpoint."""
     add = f"add cookie={COOKIE:#x},hard_timeout={LEASE_S}"
     tunnel = f"{add},table=0,priority=65000,tun_id=0,tun_dst={address},ipv6"
     # The ARP reply to a distributed floating IP reaches no gateway.
     local = _learn(
+        binding_table,
         f"cookie={LOCAL_COOKIE:#x},priority={_BELOW_OVN},hard_timeout={LOCAL_LIFETIME_S},limit={MAX_BINDINGS},"
-        "OXM_OF_METADATA[],NXM_NX_REG15[]=NXM_NX_REG14[],NXM_NX_REG0[]"
+        "OXM_OF_METADATA[],NXM_NX_REG15[]=NXM_NX_REG14[],NXM_NX_REG0[]",
     )
     shared = (
-        f"{tunnel},dl_dst={_destination(version, is_new=is_new).hex(':')},actions={_learn_shared(version, priority)}"
+        f"{tunnel},dl_dst={_destination(version, is_new=is_new).hex(':')},"
+        f"actions={_learn_shared(binding_table, version, priority)}"
         for version in (4, 6)
         for is_new, priority in ((True, _ABOVE_OVN), (False, _LAST_RESORT))
     )
-    return [*shared, f"{add},table={LOOKUP_TABLE},priority=1,arp,arp_op=2,actions={local}"]
+    return [*shared, f"{add},table={lookup_table},priority=1,arp,arp_op=2,actions={local}"]
 
 
 def _destination(version: int, *, is_new: bool) -> bytes:
     return b"\x02oven" + bytes([version if is_new else 0x10 | version])
 
 
-def _learn_shared(version: int, priority: int) -> str:
+def _learn_shared(table: int, version: int, priority: int) -> str:
     flow = (
         f"cookie={SHARED_COOKIE:#x},priority={priority},hard_timeout={LIFETIME_S},limit={10 * MAX_BINDINGS},"
         "OXM_OF_METADATA[]=NXM_NX_IPV6_DST[64..127],NXM_NX_REG15[]=NXM_NX_IPV6_DST[0..31]"
     )
     if version == 4:
-        return _learn(f"{flow},NXM_NX_REG0[]=NXM_NX_IPV6_SRC[0..31]")
+        return _learn(table, f"{flow},NXM_NX_REG0[]=NXM_NX_IPV6_SRC[0..31]")
     # Some point releases of OVN keep an IPv6 next hop in xxreg0 and the router's address in xxreg1, others the reverse.
-    return ",".join(_learn(f"{flow},NXM_NX_XXREG{number}[]=NXM_NX_IPV6_SRC[]") for number in (0, 1))
+    return ",".join(_learn(table, f"{flow},NXM_NX_XXREG{number}[]=NXM_NX_IPV6_SRC[]") for number in (0, 1))
 
 
-def _learn(flow: str) -> str:
-    return f"learn(table={BINDING_TABLE},delete_learned,{flow},load:NXM_OF_ETH_SRC[]->NXM_OF_ETH_DST[],{_FOUND})"
+def _learn(table: int, flow: str) -> str:
+    return f"learn(table={table},delete_learned,{flow},load:NXM_OF_ETH_SRC[]->NXM_OF_ETH_DST[],{_FOUND})"
 
 
 def message(neighbor: Neighbor, ports: Iterable[int]) -> Message:

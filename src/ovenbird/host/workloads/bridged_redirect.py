@@ -43,7 +43,7 @@ async def _recompute(chassis: Chassis, southbound: Client) -> None:
                 return
             while (await daemon.appctl(chassis.controller_spec, "connection-status")).strip() != "connected":
                 await asyncio.sleep(POLL_S)
-            for delay_s in DELAYS_S:
+            for delay_s in DELAYS_S if chassis.assumptions.internals.omits_bridged_redirects else ():
                 await repairs.recompute(chassis.controller_spec, delay_s)
             return
         await asyncio.sleep(RETRY_S)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 
 from ovenbird.host.chassis.chassis import Chassis
@@ -18,7 +18,7 @@ from ovenbird.host.workloads.guests import DATABASE, WRITE_S, plugged_in
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.sections import WorkloadsReport
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Row, Transaction
-from ovenbird.plan.chassis.guests import MAX_REPORTED, Guest, port_of, update_guests
+from ovenbird.plan.chassis.guests import IFACE_ID, MAX_REPORTED, Guest, port_of, update_guests
 from ovenbird.plan.chassis.switch import Datapath
 from ovenbird.process.agent_state import repair_pause
 from ovenbird.process.daemons import daemon
@@ -38,6 +38,7 @@ class UnboundGuests:
         self._chassis = chassis
         self._southbound = southbound
         self._guests: Mapping[str, Guest] = {}
+        self._rows: set[str] = set()
         self._is_localport: Mapping[str, bool] = {}
         self.ports: tuple[str, ...] = ()
         self.macs: Mapping[str, str] = {}
@@ -56,10 +57,14 @@ class UnboundGuests:
                 self._chassis.news.set()
             await asyncio.sleep(POLL_S)
 
-    async def _update(self, interfaces: Iterable[Row], now_s: float) -> None:
+    async def _update(self, interfaces: Sequence[Row], now_s: float) -> None:
         ids, stale = _by_port(interfaces)
         installed_at = {port: one.get(INSTALLED_AT, "") if INSTALLED in one else "" for port, one in ids.items()}
-        self._guests = guests = update_guests(self._guests, installed_at, now_s)
+        # A guest that was plugged in again has not lost its binding to another.
+        new = {row["external_ids"].get(IFACE_ID) for row in interfaces if row.uuid not in self._rows}
+        self._rows = {row.uuid for row in interfaces}
+        kept = {port: guest for port, guest in self._guests.items() if port not in new}
+        self._guests = guests = update_guests(kept, installed_at, now_s)
         self.macs = {port: one["attached-mac"] for port, one in ids.items() if "attached-mac" in one}
         unstable = [port for port, guest in guests.items() if guest.is_unstable(now_s)]
         if len(unstable) > MAX_REPORTED:

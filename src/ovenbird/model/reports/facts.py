@@ -395,6 +395,8 @@ class HostFacts:
     """The interfaces that could be uplinks. None if unknown or too many."""
     repairs: tuple[RepairReport, ...] = field(default_factory=tuple)
     """The most recent repairs, oldest first."""
+    features_off: Mapping[str, str] = field(default_factory=dict)
+    """Feature -> how the daemons differ from what it relies on."""
     findings: tuple[HostFinding, ...] = ()
     usage: UsageReport | None = None
     """None on a host that is not a chassis, and from older agents."""

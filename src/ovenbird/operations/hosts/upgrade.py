@@ -24,11 +24,15 @@ from ovenbird.model.replies import UpgradePlan, UpgradeStage
 from ovenbird.operations.databases.maintenance import cancel_maintenance, check_maintenance, maintenance_step
 from ovenbird.operations.records import unknown_host
 from ovenbird.operations.runner import Procedure
+from ovenbird.plan.capabilities import untested_releases
 from ovenbird.plan.operations.conflicts import conflict_error, conflicting
 from ovenbird.plan.operations.progress import Advanced, Failed, Finished, Step, Waiting
 from ovenbird.plan.operations.upgrade import (
+    OVN,
+    OVS,
     HostUpgradeState,
     Stage,
+    coming_release,
     is_behind,
     is_operational,
     newest_versions,
@@ -42,6 +46,7 @@ from ovenbird.plan.operations.upgrade import (
     upgrade_impact,
     upgrade_order,
 )
+from ovenbird.plan.operations.vlan_tags import endangered_tags
 
 READY_S = 4.0
 RECENT_S = 3600
@@ -94,6 +99,7 @@ class HostUpgrade(Procedure):
             },
             "next": next((one.host.name for one in behind), None),
             "under_way": {"host": current.host, "stage": stage_of(current, now).value} if current and now else None,
+            "warnings": list(untested_releases(versions[OVN], versions[OVS])),
             "way_back": rollback_note(),
             "ovn_path": ovn_path(hosts),
         }
@@ -249,7 +255,10 @@ class HostUpgrade(Procedure):
         except OvenbirdError as error:
             errors.append(error)
         reasons = [*upgrade_blockers(one, hosts), *(() if any_release else unsupported_upgrade(one, hosts))]
+        ports = () if any_release else service.nb.index.rows("Logical_Switch_Port").values()
+        centrals = [each.facts.versions.get(OVN, "") for each in hosts if each.host.is_central]
         return [
+            *endangered_tags(ports, centrals, coming_release(hosts)),
             *(Problem(message=error.message, hint=error.hint) for error in errors),
             *(Problem(message=reason) for reason in reasons),
         ]

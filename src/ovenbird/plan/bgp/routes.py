@@ -86,7 +86,8 @@ def rules(physnets: Iterable[str], networks: Iterable[RoutedNetwork]) -> tuple[s
         return ()
     return (
         *(f"iif {bridge} lookup {TABLE}" for bridge in bridges),
-        f"lookup {TABLE} suppress_prefixlength 0",
+        # Open vSwitch 3.7 imports a rule without its suppression, unless it has a destination.
+        *(f"to {half} lookup {TABLE} suppress_prefixlength 0" for half in ("0.0.0.0/1", "128.0.0.0/1")),
         *(f"iif {bridge} unreachable" for bridge in bridges),
         *(f"to {subnet} lookup {TABLE}" for subnet in sorted({str(parse_subnet(each.cidr)) for each in networks})),
     )

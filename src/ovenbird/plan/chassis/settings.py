@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -17,6 +18,8 @@ _STATUS = re.compile(
     r".*_(version|types|cfg|status|initialized)|system_type|ofport|error|bond_active_slave|cfm_flap_count|datapaths"
 )
 """The persistent columns that ovs-vswitchd and ovs-ctl write."""
+RSTP, RESTART_SWITCH = "rstp_enable", "systemctl restart ovenbird-ovs-vswitchd"
+"""Open vSwitch 3.1 keeps ports blocked after RSTP is switched off, until it restarts."""
 _LINK = ("admin_state", "mtu")
 _RECONCILED = re.compile(
     r"Open_vSwitch\.(bridges|ssl|manager_options|other_config:(flow-restore-wait|vlan-limit|bundle-idle-timeout|ovn-.*))"
@@ -69,6 +72,11 @@ class Change:
         if self.key and self.before is None:
             return ("ovs-vsctl", "remove", self.table, self.row, self.column, self.key)
         return ("ovs-vsctl", "set", self.table, self.row, f"{self.setting}={_value(self.before)}")
+
+    @property
+    def command(self) -> str:
+        """The `undo` for an operator's shell."""
+        return shlex.join(self.undo) + (f" && {RESTART_SWITCH}" if self.column == RSTP else "")
 
 
 def _value(value: Any) -> str:

@@ -21,6 +21,8 @@ MARK = "ovenbird-port"
 """The external_ids key that tags a Port as ours. Its value gives the port's purpose."""
 TO_VLANS, FROM_VLANS = "to-vlan-bridge", "to-provider-bridge"
 """The tags of the patch ports that join a provider bridge and its VLAN bridge."""
+INTERNAL = "internal"
+"""The tag of a bridge's own port that had to be recreated."""
 STATIC_MARKS = frozenset({"uplink", "underlay", TO_VLANS})
 """The tags of ports that depend only on the cluster configuration."""
 MAPPINGS = "ovn-bridge-mappings"
@@ -100,6 +102,7 @@ class BridgeView:
     secure: bool
     mac: str
     ports: Mapping[str, PortView]
+    lacks_own_port: bool = False
     protocols: frozenset[str] = frozenset()
 
 
@@ -180,6 +183,11 @@ class RemoveBridge:
 
 
 SwitchStep = SetKeys | AddBridge | SetBridge | AddPort | SetInterface | RemovePort | MovePort | RemoveBridge
+
+
+def creates_link(step: SwitchStep) -> bool:
+    """Return whether a bridge's own interface may be new after a step."""
+    return isinstance(step, AddBridge | SetBridge) or (isinstance(step, AddPort) and step.port.mark == INTERNAL)
 
 
 def routed_mac(physnet: str) -> str:
@@ -394,6 +402,8 @@ def _bridge_steps(bridge: WantedBridge, present: BridgeView) -> list[SwitchStep]
     protocols = usable_protocols(present.protocols)
     if wrong_datapath or present.secure != bridge.secure or wrong_mac or protocols != present.protocols:
         steps.append(SetBridge(present.uuid, bridge, protocols))
+    if present.lacks_own_port:
+        steps.append(AddPort(present.uuid, WantedPort(name=bridge.name, mark=INTERNAL)))
     for port in bridge.ports:
         there = present.ports.get(port.name)
         if there is None:

@@ -17,12 +17,11 @@ from typing import Any
 from ovenbird.plan.conntrack.entries import TCP, UDP, Entry
 from ovenbird.plan.objects.names import logical_router
 
-STAGES = ("lr_out_snat", "lr_in_dnat", "ls_in_lb")
-"""The pipeline stages (ovn-northd(8)) with the flows that `rule_of` reads."""
 ALL_ROUTERS = ""
 """The router of a flow that belongs to a datapath group."""
 _ADDRESS = r"([0-9a-fA-F]*[.:][0-9a-fA-F.:]+)"
 _NAT = re.compile(rf"ct_([sd])nat(?:_in_czone)?\({_ADDRESS}[,)]")
+_ANY_NAT = re.compile(r"\bct_\w*nat\w*\([^)]*\w[.:]")
 _SOURCE = re.compile(r"ip[46]\.src == ([0-9a-fA-F]*[.:][0-9a-fA-F.:/]+)")
 _SCOPE = re.compile(r"(?:outport|ip[46]\.dst) == \S+")
 _DESTINATION = re.compile(rf"ip[46]\.dst == {_ADDRESS}")
@@ -93,13 +92,18 @@ class Translations:
     def __init__(self) -> None:
         self._rules: dict[str, Rule] = {}
         self._router_names: dict[str, str] = {}
+        self.unreadable: dict[str, str] = {}
+        """The actions of flows that translate in an unknown way. Their entries would all look stale."""
 
     def read_flow(self, uuid: str, row: Mapping[str, Any] | None) -> tuple[Rule | None, Rule | None]:
         """Take a changed or deleted Logical_Flow row, and return its old and new rule."""
         old, new = self._rules.pop(uuid, None), None
+        self.unreadable.pop(uuid, None)
         if row is not None:
             with suppress(ValueError):  # a malformed address, for which ovn-controller ignores the flow too
                 new = rule_of(row["logical_datapath"] or ALL_ROUTERS, row["match"], row["actions"])
+                if new is None and _ANY_NAT.search(row["actions"]):
+                    self.unreadable[uuid] = row["actions"]
         if new is not None:
             self._rules[uuid] = new
         return old, new

@@ -20,8 +20,6 @@ _DHCP_PORTS = frozenset((67, 68, 546, 547))
 """OVN allows its own DHCP replies by their source MAC address, which conntrack does not record."""
 _EXPERIMENTAL_PROTOCOL = 253
 _OTHER_MAC = "02:00:00:00:00:01"
-INGRESS_TABLE = 8
-"""The first table of the logical ingress pipeline (ovn-architecture(7))."""
 _FIRST_UNPRIVILEGED_PORT = 1024
 _ACTIONS = re.compile(r"^Datapath actions: (.*)$", re.M)
 _KEYS = re.compile(r"^Final flow: .*\breg14=(0x\w+).*\bmetadata=(0x\w+)", re.M)

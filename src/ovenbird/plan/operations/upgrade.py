@@ -133,6 +133,12 @@ def newest_versions(hosts: Iterable[HostUpgradeState]) -> dict[str, str]:
     return {name: max((one.get(name, "") for one in versions), key=as_numbers, default="") for name in PACKAGES}
 
 
+def coming_release(hosts: Sequence[HostUpgradeState]) -> str:
+    """Return the release of OVN that an upgrade leads to. A single host has no other to tell by."""
+    newest = release_of(newest_versions(hosts)[OVN])
+    return next_lts(newest) if newest and len(hosts) == 1 else newest
+
+
 def is_behind(one: HostUpgradeState, versions: Mapping[str, str]) -> bool:
     """Whether a host runs an older version of any package than `versions`."""
     return any(is_older(one.facts.versions.get(name, ""), version) for name, version in versions.items())

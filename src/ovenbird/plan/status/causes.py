@@ -38,6 +38,7 @@ CAUSES = {
     "chassis.undeclared": Explains(("chassis.unregistered", "workload.", *_NO_SERVICE)),
     "chassis.daemon_dead": Explains(_NO_SWITCH),
     "host.no_flows": Explains((*_NO_TUNNELS, *_NO_UPLINK)),
+    "host.feature_off": Explains(("address.unchecked",)),
     "host.conntrack_full": Explains(_NO_TUNNELS),
     "host.uplink": Explains(("host.no_upstream", "host.vlan_missing", "address.unchecked")),
     "gateway.bad": Explains(_NO_UPLINK),

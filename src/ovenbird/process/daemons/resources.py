@@ -18,7 +18,8 @@ GLIBC = "glibc.malloc.hugetlb=1"
 """Huge pages for the C library's allocator (a tunable of glibc 2.35 and later; older versions ignore it)."""
 
 
-LIBRARIES = Path("/usr/lib", str(sysconfig.get_config_var("MULTIARCH") or ""))
+_MULTIARCH = Path("/usr/lib", str(sysconfig.get_config_var("MULTIARCH") or ""))
+LIBRARIES = Path("/usr/lib64") if Path("/usr/lib64", LIBRARY).exists() else _MULTIARCH
 
 
 def environment(libraries: Path = LIBRARIES) -> dict[str, str]:

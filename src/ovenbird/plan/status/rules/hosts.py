@@ -47,6 +47,9 @@ def host_rules(snapshot: Snapshot) -> Iterator[Reason]:
             yield from _tasks(host.name, report.facts)
             yield from _not_repaired(host.name, report.facts)
             yield from _switch(host.name, report.facts)
+            for feature, why in report.facts.features_off.items():
+                remedy = Remedy("Upgrade Ovenbird, or use a tested release of OVN: `ovenbird docs requirements`")
+                yield degraded("host.feature_off", host.name, f"{host.name} has switched off {feature}: {why}", remedy)
             for what, why in report.facts.unknown.items():
                 yield unknown("host.unknown", host.name, f"{host.name}: {what} is unknown: {why}")
 
