@@ -69,7 +69,7 @@ def test_router_leaves_a_gateway_that_loses_its_traffic(breakable, kind, paramet
         assert max(shown["tunnel_loss_percent"], shown["uplink_loss_percent"]["ext"]) > 1
         rates = re.findall(rf'_loss_ratio{{host="{active}".*}} (\S+)', site.cli("metrics").out)
         assert max(map(float, rates)) > 0.01
-        assert (lost(site, 100, 0.1), moves(site, settled_s)) == (0, []), "for longer than hold-down and failback delay"
+        assert (lost(site, 200, 0.1), moves(site, settled_s)) == (0, []), "for longer than hold-down and failback delay"
 
 
 def test_router_leaves_a_gateway_that_has_lost_only_its_vlan(breakable):

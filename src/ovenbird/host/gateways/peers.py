@@ -99,7 +99,8 @@ class Peers:
             gateways = self._chassis.forwarding.seen.gateways
             self._gateways = {ports[peer].number: peer for peer in gateways & ports.keys()}
             asked = {host for message in self.messages.values() for host in message.lossy_hosts}
-            used = [peer for peer, port in ports.items() if port.has_bfd or peer in asked]
+            watched = asked.union(self.sampler.lossy)  # a gateway that has left the groups has no BFD
+            used = [peer for peer, port in ports.items() if port.has_bfd or peer in watched]
             bursts, full, last = self.sampler.due(used, asked, time.monotonic()), os.urandom(8), os.urandom(8)
             self._returned.clear()
             for peer, count in bursts.items():

@@ -400,6 +400,8 @@ def _bridge_steps(bridge: WantedBridge, present: BridgeView) -> list[SwitchStep]
     # ovn-controller replaces an empty value with "system", so reverting that would cause an endless loop.
     wrong_datapath = (present.datapath_type or Datapath.SYSTEM.value) != bridge.datapath.value
     protocols = usable_protocols(present.protocols)
+    if protocols and bridge.name == INTEGRATION_BRIDGE:
+        protocols |= {"OpenFlow15"}  # for ovn-controller
     if wrong_datapath or present.secure != bridge.secure or wrong_mac or protocols != present.protocols:
         steps.append(SetBridge(present.uuid, bridge, protocols))
     if present.lacks_own_port:

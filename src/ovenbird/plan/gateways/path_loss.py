@@ -218,6 +218,6 @@ def loss_rates(gateway: str, gateways: Reports) -> dict[str, float]:
     """Return a gateway's measured loss in percent, by physical network; "" is the mean of its tunnels."""
     facts = gateways.get(gateway, NO_FACTS)
     report = facts.fitness.loss
-    found = {"": tunnel_loss(gateway, facts, facts.bfd_up)[0]} if report.tunnels and facts.bfd else {}
+    found = {"": tunnel_loss(gateway, facts, {*facts.bfd_up, *report.hosts})[0]} if report.tunnels and facts.bfd else {}
     found |= {name: uplink_loss(gateway, name, gateways)[0] for name, one in report.uplinks.items() if one.path}
     return {name: round(loss.percent, 1) for name, loss in found.items()}

@@ -90,7 +90,7 @@ def _own_tunnels(name: str, gateways: Mapping[str, HostFacts]) -> set[str]:
     counts = {one: sum(bool(loss.least) for loss in its.fitness.loss.hosts.values()) for one, its in gateways.items()}
     facts = gateways[name]
     narrow = {host for host, loss in facts.fitness.loss.hosts.items() if loss.percent >= MTU_PERCENT}
-    return {host for host in facts.bfd_up if counts.get(host, 0) <= counts[name]} - narrow
+    return {host for host in (*facts.bfd_up, *facts.fitness.loss.hosts) if counts.get(host, 0) <= counts[name]} - narrow
 
 
 def loss_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
