@@ -6,6 +6,7 @@ The cache is outside the checkout, and is keyed by a hash of all inputs. Machine
 
 from __future__ import annotations
 
+import functools
 import json
 import os
 import re
@@ -168,6 +169,7 @@ def required_packages() -> list[str]:
     return sorted({name for names in lists for name in re.split(r"[, ]+", names)})
 
 
+@functools.cache
 def _mirror() -> str:
     """Return the Debian mirror that this host's apt uses."""
     words = ["apt-get", "indextargets", "--format", "$(REPO_URI)", "Created-By: Packages", "Label: Debian"]

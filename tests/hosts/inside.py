@@ -64,6 +64,7 @@ def main(tests: list[str]) -> int:
         inside = ["unshare", "--mount", "sh", "-c", MOUNT_OVERLAY, "sh", str(root), name, *_NSPAWN]
         inside += [
             f"--directory={name}/root",
+            f"--machine=tests-{os.getpid()}",
             f"--bind={name}/labs:/var/lib/ovenbird-lab",
         ]  # labs cannot run on an overlay
         inside += [f"--bind={reports}:{PLACE}/reports", f"--bind-ro={CHECKOUT}/.git:{PLACE}/.git", f"--bind={CACHE}"]

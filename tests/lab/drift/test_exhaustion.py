@@ -97,18 +97,23 @@ def test_connection_limit_holds_and_spares_the_others(traffic, kind, name, spec)
 
 
 def test_flood_of_ovn_controller_is_limited_and_named(traffic):
+    """The rate is lowered during a pause, because a slow machine cannot exceed the default."""
     site = traffic.site
+    (meter,) = site.nb("Meter", "bands", where=["name=copp_Router_r1"])
 
     def floods():
-        with udp_socket(site, "guest", socket.AF_INET) as sender:
-            for number in range(6000):
-                with contextlib.suppress(BlockingIOError):
-                    sender.sendto(b"x", ("192.168.2.200", ECHO))  # nobody answers ARP for it
-                if number % 100 == 0:
-                    select.select([], [], [], 0.01)  # at most 10,000 a second
+        with udp_socket(site, "guest", socket.AF_INET) as sender, contextlib.suppress(BlockingIOError):
+            for _ in range(100):
+                sender.sendto(b"x", ("192.168.2.200", ECHO))  # nobody answers ARP for it
         return warns(site, r"Router/r1 floods ovn-controller on n1: .* dropped \d+ packets")
 
-    eventually_sync(floods, within_s=20, every_s=5)
+    assert site.cli("pause").status == 0
+    try:
+        output(site, "c1", f"ovn-nbctl --wait=hv set Meter_Band {meter['bands']} rate=10 burst_size=10")
+        eventually_sync(floods, within_s=20, every_s=3)
+        assert traffic.unanswered(["DHCP", "DNS"]) == []
+    finally:
+        assert site.cli("resume").status == 0
     assert 'copp_dropped_packets{host="n1",object="Router/r1"}' in site.cli("metrics").out
     traffic.await_all()
 

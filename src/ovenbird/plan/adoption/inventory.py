@@ -122,7 +122,8 @@ def _added(setting: Setting, _subject: Subject) -> str:
 
 
 def _protocols(setting: Setting, subject: Subject) -> str | None:
-    return ",".join(sorted(usable_protocols(filter(None, subject.found.get(setting, "").split(","))))) or None
+    allowed = filter(None, subject.found.get(setting, "").split(","))
+    return ",".join(sorted(usable_protocols(allowed, setting.record))) or None
 
 
 def _fail_mode(setting: Setting, subject: Subject) -> str | None:

@@ -235,10 +235,11 @@ def remapped(mappings: str, bridges: Mapping[str, str]) -> str:
     return ",".join(f"{name}:{bridges.get(name, bridge)}" for name, _, bridge in pairs)
 
 
-def usable_protocols(protocols: Iterable[str]) -> frozenset[str]:
-    """Return a bridge's `protocols` with the agent's version. An empty set allows all versions."""
+def usable_protocols(protocols: Iterable[str], bridge: str = "") -> frozenset[str]:
+    """Return a bridge's `protocols` with the versions of the agent and ovn-controller. An empty set allows all."""
     allowed = frozenset(protocols)
-    return allowed | {OPENFLOW} if allowed else allowed
+    needed = {OPENFLOW, "OpenFlow15"} if bridge == INTEGRATION_BRIDGE else {OPENFLOW}
+    return allowed | needed if allowed else allowed
 
 
 def wanted_switch(
@@ -399,9 +400,7 @@ def _bridge_steps(bridge: WantedBridge, present: BridgeView) -> list[SwitchStep]
     wrong_mac = (bridge.mac and present.mac != bridge.mac) or (bridge.not_mac and present.mac == bridge.not_mac)
     # ovn-controller replaces an empty value with "system", so reverting that would cause an endless loop.
     wrong_datapath = (present.datapath_type or Datapath.SYSTEM.value) != bridge.datapath.value
-    protocols = usable_protocols(present.protocols)
-    if protocols and bridge.name == INTEGRATION_BRIDGE:
-        protocols |= {"OpenFlow15"}  # for ovn-controller
+    protocols = usable_protocols(present.protocols, bridge.name)
     if wrong_datapath or present.secure != bridge.secure or wrong_mac or protocols != present.protocols:
         steps.append(SetBridge(present.uuid, bridge, protocols))
     if present.lacks_own_port:

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from ovenbird.model.errors import OvenbirdError, UserError
-from ovenbird_lab.lab.faults.fault import Act, Fault
+from ovenbird_lab.lab.faults.fault import Fault
 from ovenbird_lab.lab.node import ALIASES, start_agent
 from ovenbird_lab.lab.process import Process
 
@@ -209,7 +209,7 @@ def control_socket(daemon: str, process: Process) -> str:
 
 
 @dataclass(kw_only=True)
-class FlowsLost(Act):
+class FlowsLost(Fault):
     """Delete all flows of br-int, which ovn-controller does not notice. The agent has them installed again."""
 
     kind: ClassVar[str] = "flows-lost"
@@ -232,3 +232,9 @@ class FlowsLost(Act):
     def took_effect(self) -> bool:
         """Return True: ovs-ofctl has waited for the switch, and the repair may be complete by now."""
         return True
+
+    def undo(self) -> None:
+        """Have ovn-controller reconnect and install its flows, unless they are back."""
+        script = "ovs-ofctl dump-flows br-int table=0 | grep -q resubmit || ovs-appctl bridge/reconnect br-int"
+        if (node := self.lab.node(self.node)).is_up:
+            node.run(["sh", "-c", script])
