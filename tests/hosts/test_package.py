@@ -266,7 +266,8 @@ def test_without_the_package_packets_flow_and_debians_units_serve_the_data_after
         machine.do("apt-get", "remove", "--yes", "ovenbird", timeout_s=600)
     assert trio.daemons(machine) == before
     reboot([machine])
-    assert set(running(machine)) >= {f"{name}.service" for name in DEBIAN_UNITS}
+    has_bird = machine.run("test", "-e", "/etc/bird/bird.conf").ok  # unstable's package has no default
+    assert set(running(machine)) >= {f"{name}.service" for name in DEBIAN_UNITS if name != "bird" or has_bird}
     eventually_sync(lambda: trio.all[1].run("ping", "-c", "1", "-W", "1", machine.address).ok, within_s=60, every_s=1)
     networks = ("ovn-nbctl", "--no-leader-only", "--timeout=10", "show")
     eventually_sync(lambda: "vm1" in machine.run(*networks).stdout, within_s=60, every_s=1)

@@ -22,7 +22,9 @@ HOST = Host(name="g1", address="10.0.0.1", roles=frozenset({Role.GATEWAY}), upli
 
 
 def chassis():
-    return SimpleNamespace(forwarding=Forwarding(), cluster=Cluster(name="test", hosts=(HOST,)))
+    return SimpleNamespace(
+        forwarding=Forwarding(), cluster=Cluster(name="test", hosts=(HOST,)), assumptions=SimpleNamespace(off={})
+    )
 
 
 async def test_sb_counts_as_read_if_it_was_lost_before_the_switch_was_ready(tmp_path, monkeypatch):

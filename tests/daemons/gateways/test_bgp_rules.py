@@ -39,6 +39,8 @@ def test_each_network_has_one_rule_and_foreign_rules_are_kept() -> None:
     assert sum(" to 10." in line for line in first) == NETWORKS
     assert first == again
     assert [line.split(" to ")[1].split("/")[0] for line in few if " to " in line] == [
+        "0.0.0.0",
+        "128.0.0.0",
         "10.0.0.0",
         "10.1.0.0",
         "10.2.0.0",

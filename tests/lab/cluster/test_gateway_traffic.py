@@ -13,8 +13,10 @@ from contextlib import contextmanager
 import pytest
 from tests.lab.cluster.gateway_watch import GatewayWatch
 from tests.lab.cluster.site import COMPUTES, GATEWAYS, OUTSIDE, R1, SPACING_MS, Site, ping, ping_output
+from tests.releases import OVN
 from tests.waiting import eventually, eventually_sync
 
+from ovenbird.model.versions import is_older
 from ovenbird_lab.drill.load.load import Load, Stream
 from ovenbird_lab.drill.record.outage import largest
 from ovenbird_lab.lab.node import Node, Workload
@@ -64,7 +66,9 @@ def test_compute_hosts_select_the_gateway_with_an_active_backup_bundle_in_priori
             tuple(addresses[tunnels[port]] for port in found.split(","))
             for found in re.findall(r"bundle\(eth_src,0,active_backup,ofport,members:([0-9,]+)\)", flows)
         }
-        assert bundles == {tuple(members(site, router)) for router in ("r1", "r2", "r3", "tenant")}
+        own = ("r1", "tenant") if compute == "n1" else ("r1",)
+        routers = ("r1", "r2", "r3", "tenant") if is_older(OVN, "25.03.1") else own  # newer hosts omit the others
+        assert bundles == {tuple(members(site, router)) for router in routers}
 
 
 @pytest.mark.ci

@@ -107,7 +107,7 @@ def test_flood_of_ovn_controller_is_limited_and_named(traffic):
                 sender.sendto(b"x", ("192.168.2.200", ECHO))  # nobody answers ARP for it
         return warns(site, r"Router/r1 floods ovn-controller on n1: .* dropped \d+ packets")
 
-    assert site.cli("pause").status == 0
+    assert site.cli("pause", "--reason", "test").status == 0
     try:
         output(site, "c1", f"ovn-nbctl --wait=hv set Meter_Band {meter['bands']} rate=10 burst_size=10")
         eventually_sync(floods, within_s=20, every_s=3)

@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import re
 import time
 from dataclasses import replace
 
@@ -35,6 +36,7 @@ from ovenbird.process.daemons.schemas import write_snapshot
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
 from ovenbird.process.progress import idle_timeout
 from ovenbird.process.system.keys import tls_of, tls_options
+from ovenbird.process.system.log_files import read_tail
 from ovenbird.process.task_supervisor import supervise_task
 
 COPY_TAKEN = "southbound.copy_taken"
@@ -63,6 +65,14 @@ def relay_spec(cluster: Cluster, layout: Layout) -> DaemonSpec:
     stem = layout.southbound_relay
     source = f"relay:{Database.SB.value}:{','.join(cluster.daemon_remotes(Database.SB))}"
     return replace(_server("ovnsb_relay", source, str(stem), layout, tls_options(cluster)), restart_on_change=True)
+
+
+def _is_reconnecting(relay: DaemonSpec) -> bool:
+    """Read it from the log, because a relay tells its clients only after 30 s."""
+    with contextlib.suppress(OSError):
+        events = re.findall(r"\|reconnect\|\w+\|(?:ssl|tcp):\S+ (.*)", read_tail(relay.log, 1 << 14))
+        return bool(events) and events[-1] != "connected"
+    return False
 
 
 def copy_spec(layout: Layout) -> DaemonSpec:
@@ -270,8 +280,9 @@ class Southbound:
             members=members,
             relay_filled=self._filled is not None and self._filled == self._relay.running,
             has_old_copy=self._layout.southbound_copy_served.exists() or self._layout.southbound_copy_file.exists(),
-            relay_lags=not self._relayed.connected,
         )
+        if members and seen.has_old_copy:
+            seen = replace(seen, relay_lags=not self._relayed.connected or _is_reconnecting(self._relay.spec))
         self._forwarding.observe(southbound=seen)
         return seen
 
