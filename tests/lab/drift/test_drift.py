@@ -72,9 +72,9 @@ def outcome(traffic, change):
 def renew_budget(node):
     """An agent gives up after five restarts of ovn-controller."""
     log = node.path("/var/log/ovenbird/agent.log")
-    before = log.read_text().count("it forwards")
+    before = log.read_text().count("switch.ready")
     restart_agent(node)
-    eventually_sync(lambda: log.read_text().count("it forwards") > before, within_s=15, every_s=0.5)
+    eventually_sync(lambda: log.read_text().count("switch.ready") > before, within_s=15, every_s=0.5)
 
 
 def recover(traffic, change):

@@ -50,6 +50,8 @@ class OpenFlowWatch:
         self._unaware: daemon.Running | None = None
         """The ovn-controller whose flows were changed."""
         self._verified: tuple[set[int], set[int]] | None = None
+        self._has_tried = False
+        """What is still missing after a restart is rejected by the switch, and another would not help."""
         self._counters: dict[int, int] = {}
         self._drops: deque[Counter[str]] = deque(maxlen=DROP_POLLS)
 
@@ -143,13 +145,13 @@ class OpenFlowWatch:
         if self._verified == (groups, set(meters)):
             return
         running = daemon.find(self._controller)
-        if not (missing := await self._missing(groups, meters)):
-            self._verified = groups, set(meters)
+        if not (missing := await self._missing(groups, meters)) or self._has_tried:
+            self._verified, self._has_tried = (groups, set(meters)), bool(missing)
             return
         await asyncio.sleep(CONFIRM_S)
         lost = missing & await self._missing(*await self._read())
         if lost and running == daemon.find(self._controller):
-            self._unaware, self._verified = running, None
+            self._unaware, self._verified, self._has_tried = running, None, True
 
     async def _read(self) -> tuple[set[int], dict[int, int]]:
         async with Connection(self._sockets[INTEGRATION_BRIDGE], bridge_state.OPENFLOW15) as bridge:

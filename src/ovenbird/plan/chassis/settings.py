@@ -27,7 +27,7 @@ _RECONCILED = re.compile(
     r"|Port\.qos"
 )
 """What the agent or ovn-controller writes."""
-_OF_TUNNELS = ("options", "bfd", "type")
+_RECONCILED_BY_TYPE = {"geneve": ("options", "bfd", "type"), "internal": ("mtu_request",)}
 
 
 def watched_columns(schema: Mapping[str, Any]) -> dict[str, list[str]]:
@@ -89,7 +89,7 @@ def changes(table: str, before: Mapping[str, Any], now: Mapping[str, Any]) -> It
     """Yield the settings that differ between two states of a row."""
     for column, value in now.items():
         old = before.get(column, value)
-        if old == value or (before.get("type") == "geneve" and column in _OF_TUNNELS):
+        if old == value or column in _RECONCILED_BY_TYPE.get(before.get("type", ""), ()):
             continue
         if column in _LINK and not (old and value and value < old and now["type"] in ("", "system")):
             continue  # only "down" and a smaller MTU harm
