@@ -20,6 +20,7 @@ from ovenbird.plan.chassis import assumptions as plan
 from ovenbird.plan.chassis.assumptions import Feature
 from ovenbird.process.command import run
 from ovenbird.process.daemons import daemon
+from ovenbird.process.daemons.repairs import RECOMPUTE
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
 from ovenbird.process.tasks import first_of
 
@@ -61,7 +62,8 @@ class Assumptions:
     async def _check_programs(self, vswitchd_pid: int) -> None:
         self.internals = Internals(version_in(await daemon.appctl(self._controller.spec, "version")))
         commands = (await daemon.appctl(self._controller.spec, "list-commands")).split()
-        missing = (f"ovn-controller has no command {each}" for each in plan.CONTROLLER_COMMANDS if each not in commands)
+        needed = (*plan.CONTROLLER_COMMANDS, RECOMPUTE)
+        missing = (f"ovn-controller has no command {each}" for each in needed if each not in commands)
         self.record(Feature.PAUSE, next(missing, ""))
         for feature, texts in plan.SWITCH_TEXTS.items():
             with suppress(OSError):  # its libraries have been upgraded

@@ -397,7 +397,7 @@ class HostFacts:
     """The most recent repairs, oldest first."""
     features_off: Mapping[str, str] = field(default_factory=dict)
     """Feature -> how the daemons differ from what it relies on."""
-    findings: tuple[HostFinding, ...] = ()
+    findings: tuple[HostFinding, ...] = field(default_factory=tuple)
     usage: UsageReport | None = None
     """None on a host that is not a chassis, and from older agents."""
     no_priority: str | None = None

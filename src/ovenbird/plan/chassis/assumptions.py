@@ -28,7 +28,7 @@ SWITCH_TEXTS = {
     Feature.FOREIGN_FLOWS: ("%d flow_mods ", "in the last %lld s"),
 }
 """Strings of the ovs-vswitchd program."""
-CONTROLLER_COMMANDS = ("debug/pause", "debug/resume", "debug/status", "inc-engine/recompute")
+CONTROLLER_COMMANDS = ("debug/pause", "debug/resume", "debug/status")
 ARP_REPLIES, ACL_HINTS = "arp,arp_op=2", "ct_state=-new+est-rpl+trk,ct_mark=0/0x1"
 """Matches that select few flows, even on a large host."""
 _REG0_IN_XXREG0 = 96
