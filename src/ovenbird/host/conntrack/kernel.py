@@ -53,7 +53,7 @@ class KernelConntrack:
 
     async def room(self) -> tuple[int, str]:
         """Return how many replicas may be added, and what limits them."""
-        most = _sysctl("max")
+        most = await self.maximum()
         why = f"the conntrack table is {REPLICA_SHARE:.0%} full; raise net.netfilter.nf_conntrack_max from {most:,}"
         return int(REPLICA_SHARE * most) - _sysctl("count") if most else 1 << 32, why
 

@@ -124,7 +124,9 @@ class NatSweep:
         await asyncio.sleep(SETTLE_S)
         await self._southbound.transact(Transaction("conntrack: is the replica current?"))
         in_force, routers, flushed = await self._in_force(zones), self._translations.routers(zones), 0
-        async for batch in batches([] if self._translations.unreadable else entries, BATCH):
+        if self._translations.unreadable:
+            return 0
+        async for batch in batches(entries, BATCH):
             stale = list(filter(in_force.is_stale, batch))
             await self._conntrack.table.delete(list(with_companions(stale, routers)))
             flushed += len(stale)

@@ -44,7 +44,7 @@ class Conntrack:
         self._layout = layout
         self.assumptions = chassis.assumptions
         is_userspace = chassis.datapath is Datapath.NETDEV
-        self.table: Table = UserspaceConntrack(self._run, self.send) if is_userspace else KernelConntrack()
+        self.table: Table = UserspaceConntrack(self.dpctl, self.send) if is_userspace else KernelConntrack()
 
     def bridge(self) -> Connection:
         """Return a new OpenFlow connection to br-int."""

@@ -24,9 +24,9 @@ class UserspaceConntrack:
     """The same methods as `KernelConntrack`, without events and lookups."""
 
     def __init__(
-        self, appctl: Callable[..., Awaitable[str]], send: Callable[[Sequence[Message]], Awaitable[None]]
+        self, dpctl: Callable[..., Awaitable[str]], send: Callable[[Sequence[Message]], Awaitable[None]]
     ) -> None:
-        self._appctl = appctl
+        self._dpctl = dpctl
         self._send = send
 
     async def count(self) -> int:
@@ -102,6 +102,3 @@ class UserspaceConntrack:
     async def toggle_blocked(self, entries: Sequence[Entry]) -> None:
         """Invert `ct_mark.blocked`."""
         await self._send([set_blocked(each, is_blocked=not each.is_blocked) for each in entries])
-
-    async def _dpctl(self, command: str, *options: str) -> str:
-        return await self._appctl(f"dpctl/{command}", "netdev@ovs-netdev", *options)

@@ -248,7 +248,7 @@ class Connection:
         self._writer.write(_framed(kind, number, body, self._version))
 
 
-def _offers_version(hello: bytes, version: int = VERSION) -> bool:
+def _offers_version(hello: bytes, version: int) -> bool:
     """Return whether a hello allows a version. One without a version bitmap allows every version up to its own."""
     if len(hello) < _VERSIONS.size:
         return True

@@ -82,7 +82,7 @@ _unhealthy = partial(
     detector=Detector.NONE,
 )
 LOSSY_S = 30.0
-"""Time until a router has left a lossy gateway for good. Until then, TCP backs off with each lost retransmission."""
+"""Time until a router has left a lossy gateway and stays away. Until then, TCP backs off with each loss."""
 _lossy = partial(
     _unhealthy,
     expect=Expect(
