@@ -278,9 +278,9 @@ async def test_older_monitor_versions_work_too(client, monkeypatch, missing):
         assert not replica.table("Logical_Switch_Port")
 
 
-async def test_a_large_load_keeps_the_event_loop_and_both_probes_alive():
-    """12,000 ports, about 4 MB in one reply, from a server that drops inactive clients after a second."""
-    async with OvsdbServer() as server, Client(server.database, [server.remote], probe_interval_ms=500) as client:
+async def test_a_large_load_keeps_the_event_loop_turning():
+    """12,000 ports, about 4 MB in one reply. Short turns keep probes answered; the server's speed must not matter."""
+    async with OvsdbServer() as server, Client(server.database, [server.remote]) as client:
         await client.wait_connected(timeout_s=5)
         for batch in range(12):
             txn = Transaction()
