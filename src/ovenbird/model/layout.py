@@ -203,6 +203,10 @@ class Layout:
         """The file with the SB cluster ID that this host's ovn-controller saw last."""
         return self.state_dir / "southbound.cid"
 
+    def openflow_socket(self, bridge: str) -> Path:
+        """Return a bridge's management socket."""
+        return self.ovs_run / f"{bridge}.mgmt"
+
     def northd_cluster(self, database: Database) -> Path:
         """Return the file with the cluster ID of a database that this host's ovn-northd saw last."""
         return self.state_dir / f"northd-{database.short}.cid"

@@ -90,7 +90,7 @@ async def _flows_of_secure_bridges(layout: Layout, found: ExistingOvn) -> Mappin
     flows = {}
     for bridge in parse_mappings(found.settings.get(MAPPINGS, "")).values():
         if found.values.get(Setting("Bridge", bridge, "fail_mode")) == "secure":
-            target = f"unix:{layout.ovs_run / bridge}.mgmt"
+            target = f"unix:{layout.openflow_socket(bridge)}"
             dumped = await run("ovs-ofctl", ANY_OPENFLOW, "--no-stats", "dump-flows", target)
             flows[Setting("Bridge", bridge, FLOWS)] = "\n".join(line.strip() for line in dumped.splitlines())
     return flows

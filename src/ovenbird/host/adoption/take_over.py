@@ -224,6 +224,6 @@ def switch_rollback(subject: Subject, layout: Layout) -> list[str]:
     lines = [" \\\n    -- ".join(map(shlex.join, (_vsctl(layout), *commands))) + " > /dev/null"]
     for bridge in subject.bridges:  # a change of fail_mode deletes the flows
         flows = subject.found.get(Setting("Bridge", bridge, FLOWS), "").splitlines()
-        target = f"unix:{layout.ovs_run / bridge}.mgmt"
+        target = f"unix:{layout.openflow_socket(bridge)}"
         lines += (shlex.join(["ovs-ofctl", ANY_OPENFLOW, "add-flow", target, flow]) for flow in flows)
     return lines

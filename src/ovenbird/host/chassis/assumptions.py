@@ -34,7 +34,7 @@ class Assumptions:
     """What is known about the daemons of one chassis."""
 
     def __init__(self, layout: Layout, controller: DaemonSupervisor, vswitchd: DaemonSupervisor) -> None:
-        self._bridge = f"unix:{layout.ovs_run / INTEGRATION_BRIDGE}.mgmt"
+        self._bridge = f"unix:{layout.openflow_socket(INTEGRATION_BRIDGE)}"
         self._controller = controller
         self._vswitchd = vswitchd
         self.internals = Internals()

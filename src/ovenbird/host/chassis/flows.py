@@ -31,7 +31,7 @@ class FlowWatch:
     """Watches one br-int."""
 
     def __init__(self, layout: Layout, controller: DaemonSpec) -> None:
-        self._socket = layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt"
+        self._socket = layout.openflow_socket(INTEGRATION_BRIDGE)
         self._controller = controller
         self._flows: set[bytes] | None = None
         """None while they cannot be read."""

@@ -53,7 +53,7 @@ async def _renew(address: str, layout: Layout, assumptions: Assumptions) -> None
     if not assumptions.internals.version or Feature.NEIGHBORS in assumptions.off:
         raise Unavailable(assumptions.off.get(Feature.NEIGHBORS, "the version of ovn-controller is unknown"))
     tables = assumptions.internals.neighbor_tables
-    bridge = f"unix:{layout.ovs_run / INTEGRATION_BRIDGE}.mgmt"
+    bridge = f"unix:{layout.openflow_socket(INTEGRATION_BRIDGE)}"
     for table in tables:
         if not is_known_layout(await run("ovs-ofctl", "dump-flows", bridge, f"table={table}", timeout_s=COMMAND_S)):
             raise Unavailable(f"this version of OVN does not keep MAC bindings in OpenFlow table {table}")

@@ -309,7 +309,7 @@ class StartupGate:
         return 0
 
     def _bridge(self, name: str) -> str:
-        return f"unix:{self._layout.ovs_run / name}.mgmt"
+        return f"unix:{self._layout.openflow_socket(name)}"
 
 
 def _is_running(running: Running | None) -> bool:

@@ -31,7 +31,7 @@ async def withdraw(cluster: Cluster, layout: Layout, *, deletes_chassis: bool) -
     for spec in (controller, relay_spec(cluster, layout), copy_spec(layout)):
         await daemon.stop_or_kill(spec)
     with suppress(OvenbirdError):  # without Open vSwitch, nothing is forwarded
-        await run("ovs-ofctl", "--timeout=5", "del-flows", f"unix:{layout.ovs_run / INTEGRATION_BRIDGE}.mgmt")
+        await run("ovs-ofctl", "--timeout=5", "del-flows", f"unix:{layout.openflow_socket(INTEGRATION_BRIDGE)}")
     vsctl = ("ovs-vsctl", "--timeout=5", "--no-wait", f"--db={layout.ovs_socket}")
     with suppress(OvenbirdError):
         commands = ["remove", "Open_vSwitch", ".", "other_config", FLOW_RESTORE_WAIT]

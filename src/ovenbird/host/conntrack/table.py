@@ -48,7 +48,7 @@ class Conntrack:
 
     def bridge(self) -> Connection:
         """Return a new OpenFlow connection to br-int."""
-        return Connection(self._layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt")
+        return Connection(self._layout.openflow_socket(INTEGRATION_BRIDGE))
 
     def zones(self) -> dict[str, int]:
         """Return OVN's zones by name."""

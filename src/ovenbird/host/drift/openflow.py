@@ -45,7 +45,7 @@ class OpenFlowWatch:
     def __init__(self, chassis: Chassis, layout: Layout, bridges: Collection[str]) -> None:
         self._chassis = chassis
         self._controller = chassis.controller_spec
-        self._sockets = {name: layout.ovs_run / f"{name}.mgmt" for name in sorted(bridges)}
+        self._sockets = {name: layout.openflow_socket(name) for name in sorted(bridges)}
         self._foreign: dict[str, tuple[frozenset[bytes], list[HostFinding]]] = {}
         self._unaware: daemon.Running | None = None
         """The ovn-controller whose flows were changed."""

@@ -80,7 +80,7 @@ class Announcer:
         self._known: Mapping[Announcement, Owner] = {}
         self._schedule = Schedule()
         self._off = chassis.assumptions.off
-        self._admission = AdmissionFlows(layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt", self._flows_changed.set)
+        self._admission = AdmissionFlows(layout.openflow_socket(INTEGRATION_BRIDGE), self._flows_changed.set)
         self._bridges: dict[str, Connection] = {}
         self._pacers = {physnet: Pacer(chassis.cluster.gateways.arp_frames_per_s) for physnet in host.uplinks}
 
@@ -268,7 +268,7 @@ class Announcer:
 
     async def _connected(self, bridge: str) -> Connection:
         if bridge not in self._bridges:
-            self._bridges[bridge] = await Connection(self._layout.ovs_run / f"{bridge}.mgmt").__aenter__()
+            self._bridges[bridge] = await Connection(self._layout.openflow_socket(bridge)).__aenter__()
         return self._bridges[bridge]
 
 

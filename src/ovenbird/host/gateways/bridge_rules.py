@@ -185,4 +185,4 @@ class BridgeRules:
         return [self._host.bridge(physnet) for physnet in sorted(self._host.physnets)]
 
     def _target(self, bridge: str) -> str:
-        return f"unix:{self._layout.ovs_run / bridge}.mgmt"
+        return f"unix:{self._layout.openflow_socket(bridge)}"

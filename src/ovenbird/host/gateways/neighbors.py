@@ -127,7 +127,7 @@ class NeighborSharing:
         ports = [port.number for port in tunnel_ports(self._chassis).values() if port.number] if neighbors else []
         now_s = time.monotonic()
         if ports and (batch := due(neighbors, self._sent_s, len(ports), now_s)):
-            async with Connection(self._layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt") as bridge:
+            async with Connection(self._layout.openflow_socket(INTEGRATION_BRIDGE)) as bridge:
                 await bridge.execute([message(one, ports) for one in batch])
             self._sent_s |= dict.fromkeys(batch, now_s)
 

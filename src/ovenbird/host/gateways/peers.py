@@ -39,7 +39,7 @@ class Peers:
     def __init__(self, chassis: Chassis, layout: Layout, on_news: Callable[[], None]) -> None:
         self.sampler = TunnelSampler()
         self._chassis = chassis
-        self._socket = layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt"
+        self._socket = layout.openflow_socket(INTEGRATION_BRIDGE)
         self._on_news = on_news
         self._bridge: ProbeConnection | None = None
         self._gateways: dict[int, str] = {}

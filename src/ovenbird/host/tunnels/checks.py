@@ -87,7 +87,7 @@ class TunnelProbes:
             try:
                 if self._interface is None:
                     self._interface = await find_interface(self._host.address, self._layout.state_dir / "underlay.json")
-                async with ProbeConnection(_socket(self._layout)) as bridge:
+                async with ProbeConnection(self._layout.openflow_socket(INTEGRATION_BRIDGE)) as bridge:
                     await self._probe(bridge)
             except (OSError, EOFError):  # TimeoutError is an OSError
                 self._obstacle = "ovs-vswitchd does not respond"
@@ -144,7 +144,7 @@ async def check_tunnels(chassis: Chassis, layout: Layout, peers: Collection[str]
     """Probe some tunnels now, and return those in use that fail. Raises OSError, EOFError or `OvenbirdError`."""
     ports = {peer: port for peer, port in tunnel_ports(chassis).items() if peer in peers and port.number}
     failing = dict.fromkeys(ports, Tunnel())
-    async with ProbeConnection(_socket(layout)) as bridge:
+    async with ProbeConnection(layout.openflow_socket(INTEGRATION_BRIDGE)) as bridge:
         await bridge.listen()
         for this_round in range(CHECK_ROUNDS):
             results = await _probe_round(bridge, ports, failing, mtu, this_round, CHECK_ROUND_S)
@@ -189,10 +189,6 @@ async def _probe_round(
 async def _is_used(bridge: ProbeConnection, port: TunnelPort) -> bool:
     """Return whether OVN uses the tunnel. BFD counts too: gateways are reached by `bundle`, not by an output action."""
     return port.has_bfd or await bridge.outputs_to(port.number)
-
-
-def _socket(layout: Layout) -> Path:
-    return layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt"
 
 
 def _mtu_of(interface: str | None) -> int:

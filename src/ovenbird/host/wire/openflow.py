@@ -275,7 +275,7 @@ async def change_flows(layout: Layout, bridge: str, lines: Iterable[str], *, tim
     Each caller has its own cookie and manages the lifetime of its flows. OVN's flows must never be touched. Ovenbird
     adds only two kinds of flows to br-int: those of `tunnel_probe` and of `neighbor_flows`.
     """
-    target = f"unix:{layout.ovs_run / bridge}.mgmt"
+    target = f"unix:{layout.openflow_socket(bridge)}"
     text = "".join(f"{line}\n" for line in lines)
     if bridge == INTEGRATION_BRIDGE:
         own_changes_s.append(time.monotonic())

@@ -43,7 +43,7 @@ class EchoSender(RequestHandler[EchoBatchRequest, EchoReport]):
         self._node = node
         self._chassis = chassis
         self._layout = layout
-        self._bridge: Path = layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt"
+        self._bridge: Path = layout.openflow_socket(INTEGRATION_BRIDGE)
 
     async def _execute(self, order: EchoBatchRequest) -> EchoReport | None:
         valid = [echo for echo in order.echoes[:MAX_ECHOES] if _is_valid(echo)]

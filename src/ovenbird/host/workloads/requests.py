@@ -91,7 +91,7 @@ class FlowCounter(RequestHandler[FlowCountRequest, FlowCountReport]):
 
     def __init__(self, chassis: Chassis, layout: Layout) -> None:
         super().__init__(FlowCountRequest, chassis.news)
-        self._bridge = layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt"
+        self._bridge = layout.openflow_socket(INTEGRATION_BRIDGE)
 
     async def _execute(self, request: FlowCountRequest) -> FlowCountReport:
         cookies = sorted({each for some in request.cookies.values() for each in some})[:MAX_COOKIES]
