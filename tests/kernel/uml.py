@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import resource
 import shlex
 import signal
 import subprocess
@@ -49,6 +50,8 @@ def main() -> int:
         options = ["mem=6G", "seccomp=on", f"uml_dir={work}"]
         options += ["root=/dev/root", "rootfstype=hostfs", "ro", "bdev_allow_write_mounted=1", "con=null"]
         options += ["con0=null,fd:1", f"init={_INIT}", f"CHECKOUT={CHECKOUT}", f"WORK={work}", f"KERNEL={built}"]
+        _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))  # hostfs keeps each cached file open
         with _own_core():
             _run([str(built / "linux"), *options], work)
         if not (work / "status").exists():
