@@ -166,7 +166,7 @@ def foreign_rows(nb: NbMemory, wanted: Collection[str]) -> dict[str, Any]:
         uuid: {
             column: value - ours if isinstance(value, frozenset) else value
             for column, value in row.items()
-            if column != "dhcpv4_options"
+            if column not in ("dhcpv4_options", "copp")
         }
         for table in TABLES
         for uuid, row in nb.rows[table].items()
