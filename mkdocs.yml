@@ -42,6 +42,7 @@ nav:
       - requirements.md
       - tutorial/first-lab.md
       - tutorial/install.md
+      - how-to/production-layout.md
   - Networking:
       - Networks and routers: how-to/networks.md
       - NAT and floating IPs: how-to/nat.md
@@ -95,6 +96,7 @@ nav:
       - troubleshooting/address-conflicts.md
       - troubleshooting/support-bundle.md
       - Alert runbooks:
+          - OvenbirdBackupExport: runbooks/OvenbirdBackupExport.md
           - OvenbirdBackupOld: runbooks/OvenbirdBackupOld.md
           - OvenbirdCertificateEnds: runbooks/OvenbirdCertificateEnds.md
           - OvenbirdChangesLost: runbooks/OvenbirdChangesLost.md

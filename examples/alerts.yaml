@@ -221,6 +221,17 @@ groups:
           description: "A restore would lose the changes since the last backup."
           page: docs/runbooks/OvenbirdBackupOld.md
 
+      - alert: OvenbirdBackupExport
+        expr: |
+          max without (instance) (ovenbird_backup_export_failed) == 1
+            or time() - max without (instance) (ovenbird_backup_exported_timestamp_seconds) > 3 * 3600
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backups of {{ $labels.host }} are not copied off site. Run `ovenbird backup list` there."
+          description: "The loss of the site would lose the changes since the last copy."
+          page: docs/runbooks/OvenbirdBackupExport.md
+
       - alert: OvenbirdDisk
         expr: max without (instance) (ovenbird_reasons{rule=~"database.disk|database.disk_stalled"}) > 0
         for: 5m
@@ -283,7 +294,7 @@ groups:
           unless on (job) ovenbird_reasons{rule="router.last_gateway"}
           unless on (job) ALERTS{
             alertstate="firing", severity!="info", alertname=~"Ovenbird.+",
-            alertname!~"Ovenbird(Degraded|NoStandby|GatewayDrained|Paused|Elections|BackupOld|DiskFilling|Clock|CertificateEnds|ChangesLost)"
+            alertname!~"Ovenbird(Degraded|NoStandby|GatewayDrained|Paused|Elections|BackupOld|BackupExport|DiskFilling|Clock|CertificateEnds|ChangesLost)"
           }
         for: 15m
         labels: {severity: warning}

@@ -37,7 +37,7 @@ _HOSTS: Mapping[str, Callable[[str], object]] = {
     "adoption take_over": lambda _: _host("trixie"),
     "adoption_clouds incus_ovn neutron": lambda _: (build(foreign_routers.RELEASE), foreign_routers.root()),
     "containers": lambda _: _host("trixie", *test_containers.PACKAGES),
-    "conversion failover_times manual pacemaker": lambda _: _pair("bookworm"),
+    "conversion failover_times manual pacemaker production_layout": lambda _: _pair("bookworm"),
     "debian13": lambda _: root_with_tools("trixie"),
     "fencing two_hosts two_hosts_traffic": _pair,
     "fencing_packages": lambda _: test_fencing_packages.root(),

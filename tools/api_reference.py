@@ -42,7 +42,7 @@ SECTIONS = {
     "Certificates and TLS": "certificates encryption",
     "Clients of NB and SB": "clients",
     "Users": "access context",
-    "Join endpoints": "trusted authority join certificate witness membership leave",
+    "Join endpoints": "trusted authority join certificate witness peers membership leave",
 }
 """Heading -> the beginnings of its paths, without /v1. The first match applies."""
 NOT_OUTLINED = ("/v1/page", "/v1/schema", "/v1/openapi.json")

@@ -1,4 +1,5 @@
 # Inventory for ovenbird.yaml: the first host creates the cluster, and the first three run the databases.
+# With a separate tunnel network, give each host its address there too: `tunnel_address: 10.0.1.1`.
 ovenbird:
   hosts:
     h1: {ansible_host: 10.0.0.1}
@@ -7,4 +8,4 @@ ovenbird:
     h4: {ansible_host: 10.0.0.4, uplinks: {}} # not a gateway
   vars:
     ansible_user: root
-    uplinks: {ext: eth1} # physical network name: interface
+    uplinks: {ext: eth1} # physical network name: interface or bond

@@ -32,7 +32,8 @@
       ansible.builtin.command:
         argv: "{{ ['ovenbird', 'init', '-o', 'json', '--name', inventory_hostname_short] + options }}"
       vars: &options
-        options: "{{ uplinks | default({}) | dictsort | map('join', '=') | map('regex_replace', '^', '--uplink=') | list }}"
+        uplink_options: "{{ uplinks | default({}) | dictsort | map('join', '=') | map('regex_replace', '^', '--uplink=') | list }}"
+        options: "{{ uplink_options + (['--tunnel-address', tunnel_address] if tunnel_address is defined else []) }}"
       register: init
       changed_when: (init.stdout | from_json).changed
 

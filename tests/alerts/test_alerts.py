@@ -39,10 +39,11 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 FASTER, LONGEST_S = 15, 40
 """40 s exceeds the 30 s after which a host counts as unreachable. Before that, its faults cannot be distinguished."""
 SOON_S = 10
-NOT_BY_HOSTS = ("GatewayDrained", "Paused", "BackupOld", "Clock")
+NOT_BY_HOSTS = ("GatewayDrained", "Paused", "BackupOld", "BackupExport", "Clock")
 """Alerts that an unreachable host cannot cause. They wait only `SOON_S`."""
 CENTRALS = ("c1", "c2", "c3")
 BACKUPS = "/var/lib/ovenbird/backups"
+BACKUP_COMMAND = "/etc/ovenbird/backup-command"
 NBCTL = ("ovn-nbctl", "--timeout=20")
 SBCTL = ("ovn-sbctl", "--timeout=20")
 LATER = {"kind": "Gizmo", "name": "later", "spec": "{}", "assigned": "{}", "revision": 1}
@@ -169,6 +170,7 @@ class MonitoredLab:
         gone = {"op": "delete", "where": [["kind", "==", LATER["kind"]]]}
         eventually_sync(lambda: self.store(gone), within_s=60, every_s=1)
         self.lab.node("c1").run(["find", BACKUPS, "-maxdepth", "0", "-type", "f", "-delete"])
+        self.lab.node("c1").path(BACKUP_COMMAND).unlink(missing_ok=True)
         wait_ready(self.lab, timeout_s=90, progress=lambda _line: None)
         for name in (host.name for host in self.lab.spec.cluster().centrals):
             if not any(self.lab.node(name).path(BACKUPS).glob("*")):
@@ -281,6 +283,11 @@ def backups_lost(site: MonitoredLab) -> set[str]:
     shutil.rmtree(folder)
     folder.touch()
     return {"BackupOld"}
+
+
+def export_fails(site: MonitoredLab) -> set[str]:
+    site.lab.node("c1").path(BACKUP_COMMAND).symlink_to("/usr/bin/false")
+    return {"BackupExport c1"}
 
 
 def downgraded(site: MonitoredLab) -> set[str]:
@@ -426,6 +433,7 @@ FAULTS = {
         drained,
         paused,
         backups_lost,
+        export_fails,
         downgraded,
     ),
     "databases": (

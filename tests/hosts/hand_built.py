@@ -141,3 +141,16 @@ def build_by_hand(site: Site, databases: tuple[str, ...], *, has_tls: bool = Fal
     for name in ("h2", "h3"):
         site[name].do("sh", "-ec", _GATEWAY)
     site["h1"].do("sh", "-ec", _NETWORK, "sh", chassis_name("h2"), chassis_name("h3"))
+
+
+def build_on_two_networks(site: Site) -> None:
+    """Start the same router on machines that have the bond and the tunnel network of the production layout."""
+    start_ovn(site, ("h1",), ())
+    for name in CENTRAL:
+        site[name].do(
+            "sh", "-ec", _CHASSIS, "sh", f"10.0.1.{name[1]}", remotes(site, ("h1",), "sb"), chassis_name(name)
+        )
+    for name in ("h2", "h3"):
+        settings = ("ovn-bridge-mappings=physnet_1:br-ext", "ovn-cms-options=enable-chassis-as-gw")
+        site[name].do("ovs-vsctl", "set", "Open", ".", *(f"external_ids:{each}" for each in settings))
+    site["h1"].do("sh", "-ec", _NETWORK, "sh", chassis_name("h2"), chassis_name("h3"))

@@ -106,7 +106,7 @@ def test_a_cluster_works_behind_both_firewalls_and_no_host_is_locked_out(boot: B
 
     second.do("firewall-cmd", "--zone=work", "--add-rich-rule=rule family=ipv4 port port=6644 protocol=tcp reject")
     assert "br-phy" in follow_advice(second, *join_command(first, "h2"), "--uplink", "ext=eth1")
-    assert [follow_warnings(host) for host in hosts] == [{"6665", "6666"}] * 2
+    assert [follow_warnings(host) for host in hosts] == [{"6665", "6666", "6667"}] * 2
     for is_rebooted in (False, True):
         if is_rebooted:
             reboot(hosts)
@@ -184,3 +184,10 @@ def test_ufw_accepts_the_copies_of_all_kinds_of_rules(boot: Boot) -> None:
     assert added.count(" on br-phy") == added.count(" on eth0") == 5
     assert added.count(" on br-ext") == added.count(" on eth1") == 2
     assert added.index("br-phy from 10.98.0.250") < added.index("deny from") < added.index("limit in on br-ext")
+
+
+def test_geneve_is_checked_on_the_tunnel_network(boot: Boot) -> None:
+    (host,) = boot("ufw")
+    host.do("sh", "-ec", f"ip link set eth1 up; ip address add 10.0.1.1/24 dev eth1; ufw allow from {UNDERLAY}.0/24")
+    problems = follow_advice(host, "ovenbird", "init", "--tunnel-address", "10.0.1.1")
+    assert problems == "ufw blocks UDP 6081 (Geneve) from 10.0.1.0/24"

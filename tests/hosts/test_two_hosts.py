@@ -7,6 +7,7 @@ import random
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
+from functools import partial
 from itertools import cycle, islice
 from pathlib import Path
 
@@ -49,6 +50,27 @@ def test_standby_is_promoted_after_power_loss(site: Trio) -> None:
     site.await_healthy()
     assert active(site) is other
     assert "after" in before.do("ovenbird", "get", "networks")
+
+
+def test_running_corosync_adds_renumbers_and_removes_a_link_on_the_tunnel_network(site: Trio) -> None:
+    site.await_healthy()
+    first, second = site.all[:2]
+    ring = ("sh", "-c", "corosync-quorumtool -s -i | grep 'Ring ID'")
+    before = first.do(*ring), active(site)
+    steps = ((second, "10.97.0.2"), (first, "10.97.0.1"), (first, "10.97.0.11"), (first, ""), (second, ""))
+    for machine, address in steps[:3]:
+        machine.do("ip", "address", "add", f"{address}/24", "dev", "br-phy")
+
+    def has_link(address: str) -> bool:
+        words = first.do("corosync-cfgtool", "-s").partition("LINK ID 1")[2].split()
+        return {address, "connected"} <= set(words) if address else not words
+
+    for machine, address in steps:
+        host = f"ovenbird get host {machine.name} -o yaml | grep -v tunnel_address"
+        first.do("sh", "-c", f"""({host}; echo '  tunnel_address: "{address}"') | ovenbird apply -f -""", timeout_s=60)
+        eventually_sync(partial(has_link, address if machine is first else ""), within_s=30, every_s=0.5)
+        site.await_healthy()
+    assert (first.do(*ring), active(site)) == before
 
 
 def test_switchover_loses_no_acknowledged_change(site: Trio) -> None:

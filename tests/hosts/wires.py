@@ -29,6 +29,7 @@ class Wires:
     def __init__(self) -> None:
         _remove_stale_namespaces()
         self._name = f"{_PREFIX}-{os.getpid()}"
+        self._switches = list(_SWITCHES)
         ip("netns", "add", self._name)
         for number, switch in enumerate(_SWITCHES):
             # Without a fixed MAC address, a bridge changes its address whenever a machine is powered off.
@@ -42,6 +43,14 @@ class Wires:
         ip("-n", self._name, "address", "add", f"{OUTSIDE}/24", "dev", "outer")
         self._disable_checksum_offload(self._name, "outer")
 
+    def add_second_switch(self) -> None:
+        """Give the machines that boot from now on eth2, on a second external switch, and separate the underlay."""
+        self._switches.append("other")
+        ip("-n", self._name, "link", "add", "other", "up", "type", "bridge")
+        ip("-n", self._name, "link", "set", "joint", "master", "other")
+        ip("-n", self._name, "link", "set", "under", "arp", "off")
+        ip("-n", self._name, "link", "set", "other", "arp", "off")
+
     def plug(self, number: int) -> str:
         """Return a new network namespace for a booting machine: eth0 on the underlay, eth1 on the external network.
 
@@ -49,7 +58,7 @@ class Wires:
         """
         name = self.unplug(number)
         ip("netns", "add", name)
-        for interface, switch in zip(("eth0", "eth1"), _SWITCHES, strict=True):
+        for interface, switch in zip(("eth0", "eth1", "eth2"), self._switches, strict=False):
             end = f"{switch}{number}"
             ip("link", "add", end, "netns", self._name, "type", "veth", "peer", "name", interface, "netns", name)
             ip("-n", self._name, "link", "set", end, "master", switch, "up")
@@ -61,7 +70,7 @@ class Wires:
         """Delete a machine's namespace if it exists, and return its name."""
         name = f"{self._name}-{number}"
         if (_NAMESPACES / name).exists():
-            for switch in _SWITCHES:  # they would disappear with the namespace, but only after a delay
+            for switch in self._switches:  # they would disappear with the namespace, but only after a delay
                 ip("-n", self._name, "link", "delete", f"{switch}{number}")
             ip("netns", "delete", name)
         return name

@@ -16,6 +16,7 @@ from ovenbird.host.switch.underlay import was_moved
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.layout import Layout
+from ovenbird.process.system.addresses import is_local
 from ovenbird.process.waiting import async_attempts
 
 
@@ -66,27 +67,6 @@ async def check_address(cluster: Cluster, host: Host, remembered: Path, *, wait_
 def has_address(host: Host, layout: Layout) -> bool:
     """Whether this machine has the host's address, or has moved it to a bridge that is down."""
     return is_local(host.address) or was_moved(host.address, layout.state_dir / "underlay.json")
-
-
-def is_local(address: str) -> bool:
-    """Whether this host can listen on the address."""
-    family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    with socket.socket(family, socket.SOCK_DGRAM) as probe:
-        try:
-            probe.bind((address, 0))
-        except OSError:
-            return False
-    return True
-
-
-def source_address_to(address: str) -> str:
-    """Return the source address that this host would use to reach an address; "" if there is no route."""
-    with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        try:
-            probe.connect((address, 9))  # connecting a UDP socket sends nothing
-        except OSError:
-            return ""
-        return str(probe.getsockname()[0])
 
 
 def is_agent_running(path: Path) -> bool:

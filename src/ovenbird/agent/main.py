@@ -22,10 +22,12 @@ from typing import TYPE_CHECKING
 from ovenbird.agent.clients import agent_client
 from ovenbird.agent.hosts.removal import ask_other_centrals
 from ovenbird.agent.hosts.shutdown import Shutdown
-from ovenbird.agent.identity import check_address, is_local
+from ovenbird.agent.identity import check_address
 from ovenbird.agent.status.hung_peers import HungPeers
+from ovenbird.central.active_backup.management import watch_management
 from ovenbird.central.active_backup.tier import ActiveBackupTier
 from ovenbird.central.backups.backups import Backups
+from ovenbird.central.backups.export import export_backups
 from ovenbird.central.conversion import convert, needs_conversion
 from ovenbird.central.raft.tier import CentralTier
 from ovenbird.central.retiring import database_files, retirement_tasks
@@ -42,6 +44,7 @@ from ovenbird.ovsdb import Client
 from ovenbird.process.agent_state import withheld
 from ovenbird.process.daemons import cpu_priority
 from ovenbird.process.daemons.repairs import repairs
+from ovenbird.process.system.addresses import is_local
 from ovenbird.process.task_supervisor import supervise_task
 
 if TYPE_CHECKING:
@@ -228,8 +231,11 @@ class Agent:
         tasks = {f"database-{database.short}": member.run for database, member in tier.members.items()}
         if isinstance(tier, ActiveBackupTier):
             tasks["pacemaker"] = partial(self._set_up_pacemaker, tier)
+            if all(each.has_tunnel_network for each in self._cluster.centrals):
+                tasks["management-network"] = partial(watch_management, self._cluster, self._host, tier.succession)
         tasks |= {"northd": tier.run_northd, "database-maintenance": tier.run_upkeep}
-        tasks["backups"] = Backups(self._cluster.name, self._host.name, self._layout).run
+        backups = Backups(self._cluster.name, self._host.name, self._layout)
+        tasks |= {"backups": backups.run, "backup-export": partial(export_backups, backups, self._layout)}
         if self._cluster.declared and needs_conversion(self._cluster, self._layout):
             self._add("databases", lambda: self._run_converted(tasks))
             return
@@ -260,11 +266,11 @@ class Agent:
         self._add("tunnel-neighbors", lambda: keep_tunnel_neighbors(chassis))
         self._add("vlan-bridges", lambda: move_vlans(self._host, self._layout, chassis))
         self._add("forwarding", chassis.forwarding.run)
-        self._add("controller-pause", lambda: apply_pauses(chassis.forwarding, chassis.controller_spec))
-        is_gateway = Role.GATEWAY in self._host.roles
-        self.southbound = Southbound(
-            self._cluster, self._layout, chassis, is_gateway=is_gateway, shared=self._sb_client
+        self._add(
+            "controller-pause",
+            lambda: apply_pauses(chassis.forwarding, chassis.controller_spec, chassis.assumptions.off),
         )
+        self.southbound = Southbound(self._cluster, self._host, self._layout, chassis, shared=self._sb_client)
         self._add("southbound", self.southbound.run)
 
     async def _run_controller(self) -> None:

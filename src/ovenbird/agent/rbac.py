@@ -9,13 +9,13 @@ import asyncio
 import logging
 from collections.abc import Iterator, Mapping
 
-from ovenbird.agent.identity import source_address_to
 from ovenbird.model.cluster import Access, Cluster, Database, Host
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import AccessReport
 from ovenbird.ovsdb import OvsdbError, probe_server
 from ovenbird.plan.operations.rbac import access_stage, later_stage
 from ovenbird.process.atomic_file import write_atomically
+from ovenbird.process.system.addresses import source_address_to
 from ovenbird.process.system.keys import tls_of
 
 ACCESS_FOLLOWED = "access.followed"

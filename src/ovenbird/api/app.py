@@ -32,6 +32,7 @@ from ovenbird.api.gateways.schemas import Drain, Drained, GatewayHistory, Gatewa
 from ovenbird.api.hosts.backup_hosts import restore_hosts_calls
 from ovenbird.api.hosts.bundle_logs import log_calls
 from ovenbird.api.hosts.drain import switch_off_json
+from ovenbird.api.hosts.endpoints import check_endpoints
 from ovenbird.api.hosts.hosts import host_routes, leave, loss_json
 from ovenbird.api.hosts.join import join_calls
 from ovenbird.api.hosts.upgrade import upgrade_calls
@@ -120,6 +121,8 @@ class Api:
         def checked(guard: Guard | None) -> Guard:
             return workloads.after(_authorized(without_conflicts(self._service, guard)))
 
+        if not force:
+            await check_endpoints(self._service, documents, partial(apply, dry_run=True, guard=_authorized(None)))
         outcome = await self._addresses.probing(
             lambda probed: guarded(self._service, lambda guard: apply(guard=checked(guard), probed=probed), force=force)
         )
@@ -195,7 +198,8 @@ class Api:
     async def loss(self, request: Request) -> FailureImpact:
         """Return the impact that the failure of a host would have now.
 
-        `weaker` means that a service continues with less redundancy.
+        `name` may list hosts and zones, separated by commas. `weaker` means that a service continues with less
+        redundancy.
         """
         await self._store.ready(READY_S)
         return await loss_json(self._service, self._reporter, request.path_params["name"])

@@ -16,10 +16,20 @@ from ovenbird.cli.commands import INTERNAL, OLD_SPELLINGS, SECTIONS
 from ovenbird.cli.main import cli
 
 WIDTH = 120
+COMMON = {
+    ("-o, --output [table|json|yaml]", "Output format. [default: table]"): "-o FORMAT",
+    ("--name TEXT", "Name of the lab; optional if there is only one. [env: OVENBIRD_LAB]"): "--name LAB",
+}
+"""The options that `HEAD` explains once, and their form in a usage line."""
+BARE_USAGES = (["[OPTIONS]"], ["[OPTIONS]", "COMMAND [ARGS]..."])
+"""They would only repeat the heading."""
 HEAD = """# Command-line reference
 
 This page lists every `ovenbird` command with its options. `scripts/reference-cli` generates it from the commands' help,
 so do not edit it by hand. The Debian package installs the same reference as `man ovenbird`.
+
+In a usage line, `-o FORMAT` (`--output`) is `table`, the default, `json` or `yaml`. `--name LAB` defaults to
+`$OVENBIRD_LAB`, or to the only lab.
 
 ## Output
 
@@ -73,24 +83,29 @@ def _path(ctx: click.Context) -> str:
 def _body(ctx: click.Context) -> Iterator[str]:
     """Yield a command's usage, description, options and examples."""
     command = ctx.command
-    yield _code("text", " ".join([_path(ctx), *command.collect_usage_pieces(ctx)]))
-    yield from _paragraphs(command.help)
     records = [one.get_help_record(ctx) for one in command.params if isinstance(one, click.Option)]
-    if options := [(f"`{names}`", _escaped(text)) for names, text in filter(None, records)]:
-        yield _table(("Option", "Description"), options)
+    options = [(names, _escaped(text)) for names, text in filter(None, records)]
+    common = [f"[{COMMON[each]}]" for each in options if each in COMMON]
+    if (usage := [*common, *command.collect_usage_pieces(ctx)]) not in BARE_USAGES or ctx.parent is None:
+        yield _code("text", " ".join([_path(ctx), *usage]))
+    yield from _paragraphs(command.help)
+    if own := [(f"`{names}`", text) for names, text in options if (names, text) not in COMMON]:
+        yield _table(("Option", "Description"), own)
     yield from _paragraphs(command.epilog)
 
 
 def _paragraphs(text: str | None) -> Iterator[str]:
     for paragraph in filter(None, inspect.cleandoc(text or "").split("\n\n")):
         title, _, lines = paragraph.removeprefix("\b\n").partition("\n")
-        if example := re.fullmatch(r"(Examples?:) (ovenbird .*)", paragraph):
-            yield from (example[1], _code("sh", example[2]))
+        if example := re.fullmatch(r"Examples?: (ovenbird .*)", paragraph):
+            yield _code("sh", example[1])
         elif not paragraph.startswith("\b\n"):  # click's marker for text that keeps its line breaks
             yield textwrap.fill(_escaped(paragraph), WIDTH, break_long_words=False, break_on_hyphens=False)
         elif title.endswith(":"):
             lines = textwrap.dedent(lines)
-            yield from (title, _code("sh" if lines.startswith("ovenbird") else "text", lines))
+            if not title.startswith("Example"):
+                yield title
+            yield _code("sh" if lines.startswith("ovenbird") else "text", lines)
         else:
             yield _code("text", f"{title}\n{lines}")
 

@@ -7,6 +7,7 @@ import os
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from ipaddress import IPv4Address, IPv4Interface, ip_address
 from typing import Any
 
@@ -17,26 +18,37 @@ from ovenbird.plan.firewall.findings import Attachment, FirewallProblem, Move, S
 from ovenbird.plan.firewall.frontends import Firewall, Firewalld, Ufw
 from ovenbird.plan.firewall.iptables import parse_iptables
 from ovenbird.plan.firewall.nftables import parse_nftables
-from ovenbird.plan.firewall.ports import Group, groups_of
+from ovenbird.plan.firewall.ports import GENEVE, SERVICES, TUNNEL_SERVICES, Group, groups_of
 from ovenbird.plan.firewall.ruleset import Ruleset
 
 
 def check_host(host: Host, cluster: Cluster, *, is_new: bool) -> list[FirewallProblem]:
     """Return the firewall findings for a host. `cluster` contains the other hosts that are known so far."""
     others = [other for other in cluster.hosts if other.name != host.name]
-    members = {other.address: groups_of(other.roles, is_active_backup=cluster.is_active_backup) for other in others}
-    peers = {group: [address for address, groups in members.items() if group in groups] for group in Group}
+    groups = partial(groups_of, is_active_backup=cluster.is_active_backup)
+    members = {group: [other for other in others if group in groups(other.roles)] for group in Group}
+    peers = {group: [other.address for other in some] for group, some in members.items()}
     peers[Group.WITNESS] = [cluster.witness] if cluster.witness else []
-    own = _attachment(host.address, groups_of(host.roles, is_active_backup=cluster.is_active_backup), peers)
+    endpoints = {
+        group: [other.endpoint for other in some if other.has_tunnel_network or group is Group.CHASSIS]
+        for group, some in members.items()
+    }
+    own, tunnels = (
+        _attachment(host.address, groups(host.roles), peers),
+        _attachment(host.endpoint, groups(host.roles), endpoints),
+    )
     if own is None:
         return []
     if is_new:
-        own = replace(
-            own, moves=tuple(_moves(host, own.interface, cluster.datapath)), listening=frozenset(_listening())
-        )
+        moves = tuple(_moves(host, (tunnels or own).interface, cluster.datapath))
+        own = replace(own, moves=moves, listening=frozenset(_listening()))
+    separate = []
+    if tunnels is not None and (host.has_tunnel_network or cluster.has_tunnel_network):
+        separate = [replace(tunnels, services=TUNNEL_SERVICES, moves=own.moves, listening=own.listening)]
+        own = replace(own, services=tuple(one for one in SERVICES if one is not GENEVE))
     if cluster.is_active_backup and not cluster.load_balancer:
         own = replace(own, virtual_ip=next(_ipv4([cluster.address]), None))
-    return _check([own, *_bgp_links(host)])
+    return _check([own, *separate, *_bgp_links(host)])
 
 
 def check_witness(addresses: Sequence[str], centrals: Sequence[str]) -> list[FirewallProblem]:
@@ -58,7 +70,7 @@ def _check(attachments: Sequence[Attachment]) -> list[FirewallProblem]:
             )
         else:
             found += [finding for attachment in attachments for finding in findings(firewall, attachment)]
-    return found
+    return list(dict.fromkeys(found))
 
 
 def _firewalls(bridges: Sequence[str]) -> Iterator[Firewall | None]:

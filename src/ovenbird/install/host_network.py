@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from ovenbird.model.cluster import UNDERLAY_BRIDGE, Host
+from ovenbird.model.cluster import UNDERLAY_BRIDGE, Host, tunnel_bridge
 from ovenbird.model.errors import Down, Problem
+from ovenbird.plan.chassis.links import can_be_port, config_of, has_address
 from ovenbird.process.command import run
 from ovenbird.process.system.links import find_obstacles, has_addresses, read_state
 
@@ -14,7 +15,7 @@ _KERNEL_MODULE = Path("/sys/module/openvswitch")
 
 
 def move_problems(own_interface: str, host: Host, datapath: str) -> list[Problem]:
-    """Return the problems that would stop the agent. `own_interface` has the host's cluster address."""
+    """Return the problems that would stop the agent. `own_interface` has the tunnel endpoint."""
     return asyncio.run(_problems(own_interface, host, datapath))
 
 
@@ -40,10 +41,9 @@ async def _problems(own_interface: str, host: Host, datapath: str) -> list[Probl
 async def _bridges(own_interface: str, host: Host, datapath: str) -> dict[str, str]:
     state, in_userspace = await read_state(), await _in_userspace(datapath)
     bridges = {name: host.bridge(physnet) for physnet, name in host.uplinks.items()}
-    own = state.links[own_interface]
-    # Same rule as in the agent: a tap device is already an OVS bridge.
-    if in_userspace and own["link_type"] == "ether" and own.get("linkinfo", {}).get("info_kind") != "tun":
-        bridges.setdefault(own_interface, UNDERLAY_BRIDGE)
+    if in_userspace and can_be_port(state.links[own_interface]):
+        is_shared = has_address(config_of(state, own_interface), host.address) or not host.has_tunnel_network
+        bridges.setdefault(own_interface, UNDERLAY_BRIDGE if is_shared else tunnel_bridge(own_interface))
     return {name: bridge for name, bridge in bridges.items() if await has_addresses(state, name)}
 
 

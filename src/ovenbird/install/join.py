@@ -99,12 +99,21 @@ def create_cluster(cluster: Cluster, layout: Layout, authority: CertificateAutho
 def check_joinable(client: JoinClient, host: ThisHost, layout: Layout, coming: Collection[str] = ()) -> None:
     """Raise UserError with every problem that would prevent this host from joining. Changes nothing."""
     greeting = client.verify_cluster()
+    has_peers = uses_tunnel_network(host, greeting)  # the MTU of the management network does not matter then
     problems = [
         *host_problems(host, layout, coming),
-        *_network_problems(client, host, float(greeting["time_s"]), int(greeting["underlay_mtu"])),
+        *_network_problems(client, host, float(greeting["time_s"]), 0 if has_peers else int(greeting["underlay_mtu"])),
     ]
     if problems:
         raise preflight_error(problems)
+
+
+def uses_tunnel_network(host: ThisHost, greeting: Mapping[str, Any]) -> bool:
+    """Return whether this host or its cluster has a separate tunnel network. Raises Refused if that is too old."""
+    if "tunnel_address" in host.fields and "has_tunnel_network" not in greeting:
+        message = "a tunnel address needs a newer version of Ovenbird on the central hosts; nothing was changed"
+        raise Refused(message, code="older_hosts", hint="upgrade all hosts first: see `ovenbird docs upgrade`")
+    return "tunnel_address" in host.fields or bool(greeting.get("has_tunnel_network"))
 
 
 def join_cluster(
@@ -159,7 +168,7 @@ def _network_problems(client: JoinClient, host: ThisHost, time_s: float, mtu: in
         return
     address = client.token.doors[0]
     full_size = ("ping", "-q", "-c", "2", "-i", "0.2", "-W", "1", "-M", "do", "-s", str(mtu - _HEADERS_BYTES), address)
-    if _pings(*full_size[:8], address) and not _pings(*full_size):
+    if mtu and _pings(*full_size[:8], address) and not _pings(*full_size):
         message = f"packets of {mtu} bytes do not reach {address}, but smaller ones do"
         yield Problem(message=message, hint="raise the MTU on the switches between the hosts")
 

@@ -47,7 +47,7 @@ class ThisHost:
     name: str
     address: str
     interface: str
-    """The interface that has the address."""
+    """The interface that has the tunnel endpoint."""
     mtu: int
     uplinks: Mapping[str, str]
     fields: Mapping[str, Any] = field(default_factory=dict)
@@ -61,7 +61,7 @@ class ThisHost:
 
 
 def detect_host(
-    name: str, address: str, uplinks: Mapping[str, str], option: str = "--address"
+    name: str, address: str, uplinks: Mapping[str, str], option: str = "--address", tunnel_address: str = ""
 ) -> tuple[ThisHost | None, list[Problem]]:
     """Return this host, with omitted settings detected, and any problems. The host is None if there are problems."""
     problems: list[Problem] = []
@@ -69,15 +69,18 @@ def detect_host(
     if not _HOST_NAME.fullmatch(own):
         problems.append(Problem(message=f"{own!r} is not a valid host name", hint=f"--name: {name_hint(own)}"))
     links = {link["ifname"]: link for link in _json_output("ip", "-json", "address", "show")}
-    found = address or _address(links, option, problems)
-    interface = next((link for link, info in links.items() if found in _addresses(info)), "")
-    if found and not interface:
+    found = address or _address(links, option, problems, tunnel_address)
+    interfaces = {one: link for link, info in reversed(links.items()) for one in _addresses(info)}
+    for missing in sorted({found, tunnel_address} - {"", *interfaces}):
         listed = ", ".join(one for info in links.values() for one in _addresses(info))
         problems.append(
-            Problem(message=f"no interface of this host has the address {found}", hint=f"its addresses are {listed}")
+            Problem(message=f"no interface of this host has the address {missing}", hint=f"its addresses are {listed}")
         )
+    bridges: dict[str, str] = {}
     for physnet, link in uplinks.items():
-        if link not in links:
+        if bridge := _bridge_of_bond(link, Layout()):
+            bridges |= {physnet: bridge} if bridge != provider_bridge(physnet) else {}
+        elif link not in links:
             message = f"the uplink {link} for {physnet} does not exist"
             problems.append(Problem(message=message, hint=did_you_mean(link, links.keys() - {"lo"})))
         elif (bridge := links[link].get("master", _OWN_MASTER)) != _OWN_MASTER:
@@ -86,8 +89,18 @@ def detect_host(
             problems.append(Problem(message=message, hint=hint))
     if problems:
         return None, problems
+    fields: dict[str, Any] = {"tunnel_address": tunnel_address} if tunnel_address not in ("", found) else {}
+    fields |= {"bridges": bridges} if bridges else {}
+    interface = interfaces[tunnel_address or found]
     mtu = int(links[interface]["mtu"])
-    return ThisHost(name=own, address=found, interface=interface, mtu=mtu, uplinks=dict(uplinks)), []
+    return ThisHost(name=own, address=found, interface=interface, mtu=mtu, uplinks=dict(uplinks), fields=fields), []
+
+
+def _bridge_of_bond(port: str, layout: Layout) -> str:
+    """Return the bridge of an Open vSwitch bond, or "" if there is no such bond."""
+    vsctl = ("ovs-vsctl", "--timeout=5", f"--db={layout.ovs_socket}", "--")
+    is_bond = "," in programs.output_of(*vsctl, "get", "Port", port, "interfaces")
+    return programs.output_of(*vsctl, "port-to-br", port).strip() if is_bond else ""
 
 
 def host_problems(host: ThisHost, layout: Layout, coming: Collection[str] = ()) -> Iterator[Problem]:
@@ -142,11 +155,12 @@ def _uplinks_in_use(uplinks: Mapping[str, str], layout: Layout) -> Iterator[Prob
             yield Problem(message=message, hint=hint)
 
 
-def _address(links: Mapping[str, Mapping[str, Any]], option: str, problems: list[Problem]) -> str:
+def _address(links: Mapping[str, Mapping[str, Any]], option: str, problems: list[Problem], taken: str) -> str:
     """Return this host's address: that of the default route's interface, or else its only one."""
     default = [route["dev"] for route in _json_output("ip", "-json", "route", "show", "default")]
-    found = [one for name in default[:1] for one in _addresses(links.get(name, {}))]
-    found = found or [one for info in links.values() for one in _addresses(info)]
+    found = [one for name in default[:1] for one in _addresses(links.get(name, {})) if one != taken]
+    found = found or [one for info in links.values() for one in _addresses(info) if one != taken]
+    found = found or [taken] * bool(taken)
     if len(found) == 1:
         return found[0]
     listed = ", ".join(found)

@@ -13,6 +13,7 @@ from zlib import crc32
 
 INTEGRATION_BRIDGE = "br-int"
 UNDERLAY_BRIDGE = "br-phy"
+TUNNEL_BRIDGE_PREFIX = "br-t-"
 INTERFACE_NAME_LIMIT = 15
 """The maximum length of a Linux interface name (IFNAMSIZ - 1)."""
 
@@ -20,6 +21,11 @@ INTERFACE_NAME_LIMIT = 15
 def provider_bridge(physnet: str) -> str:
     """Return the default name of a physical network's bridge; `Host.bridge` returns the actual one."""
     return interface_name("br-", physnet)
+
+
+def tunnel_bridge(interface: str) -> str:
+    """Return the bridge for an interface in a separate tunnel network. Only the userspace datapath needs one."""
+    return interface_name(TUNNEL_BRIDGE_PREFIX, interface)
 
 
 def interface_name(prefix: str, name: str) -> str:
@@ -36,6 +42,8 @@ REPLICATION_PORT = 6665
 """TCP port on which a gateway receives the connections of other gateways."""
 MIGRATION_PORT = 6666
 """TCP port on which the source of a live migration serves the guest's connections."""
+SB_COPY_PORT = 6667
+"""TCP port on which a gateway lends its copy of SB to compute hosts."""
 KEY_FILES = ("ca.pem", "host.pem", "host-key.pem")
 """The CA certificate, the host certificate, and the host's private key."""
 SB_PROBE_MS = 5000
@@ -188,8 +196,10 @@ class Host:
 
     name: str
     address: str
-    """The underlay address, which the databases listen on and which is the tunnel endpoint."""
+    """The management address, which the databases and the API listen on."""
     roles: frozenset[Role]
+    tunnel_address: str = ""
+    """Its address in a separate tunnel network, or ""."""
     uplinks: Mapping[str, str] = field(default_factory=dict)
     """Physical network -> the host's interface to it."""
     underlay_interface: str = ""
@@ -215,6 +225,16 @@ class Host:
     """Whether ovn-controller monitors all of SB even if this host is not a gateway."""
     sb_probe_ms: int = SB_PROBE_MS
     wait_before_clear_ms: int = 0
+
+    @property
+    def endpoint(self) -> str:
+        """The tunnel endpoint."""
+        return self.tunnel_address or self.address
+
+    @property
+    def has_tunnel_network(self) -> bool:
+        """Whether its tunnels and its management traffic use different addresses."""
+        return self.endpoint != self.address
 
     @property
     def chassis_name(self) -> str:
@@ -352,6 +372,11 @@ class Cluster:
     def routed(self) -> frozenset[str]:
         """The physical networks that hosts reach by routing, without a shared layer 2."""
         return frozenset(physnet for host in self.hosts for physnet in host.routed)
+
+    @property
+    def has_tunnel_network(self) -> bool:
+        """Whether any host has a separate tunnel address."""
+        return any(host.has_tunnel_network for host in self.hosts)
 
     @property
     def gateway_zones(self) -> frozenset[str]:

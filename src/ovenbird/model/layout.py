@@ -20,6 +20,16 @@ class Layout:
         return self.root / "etc/ovenbird/cluster.yaml"
 
     @property
+    def backup_command(self) -> Path:
+        """The operator's program that copies a backup to another site."""
+        return self.root / "etc/ovenbird/backup-command"
+
+    @property
+    def backup_exports(self) -> Path:
+        """The results of that program."""
+        return self.state_dir / "backup-exports.json"
+
+    @property
     def former_cluster_file(self) -> Path:
         """The cluster file as archived by `ovenbird cert encrypt`."""
         return self.root / "etc/ovenbird/cluster.yaml.before-encryption"

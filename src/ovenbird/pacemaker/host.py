@@ -15,7 +15,14 @@ from ovenbird.model.errors import Refused
 from ovenbird.pacemaker import witness
 from ovenbird.pacemaker.shared import AUTHORITY, KEY, PROOF, WITNESS, SharedSecrets, write_shared
 from ovenbird.pacemaker.witness import DEVICE
-from ovenbird.plan.pacemaker.corosync import corosync_conf, corosync_name, is_ours, is_unconfigured, name_in
+from ovenbird.plan.pacemaker.corosync import (
+    corosync_conf,
+    corosync_name,
+    is_ours,
+    is_unconfigured,
+    name_in,
+    without_changed_link,
+)
 from ovenbird.plan.pacemaker.site import Site, check
 from ovenbird.process.atomic_file import rename, write_atomically
 from ovenbird.process.command import CommandFailed, run
@@ -61,6 +68,9 @@ async def configure_host(site: Site, shared: SharedSecrets) -> bool:
     write_shared(shared)
     if before != wanted:
         write_atomically(RELOAD_PENDING, "")
+        if (between := without_changed_link(before, wanted)) and await _is(SERVICES[0], "active"):
+            write_atomically(CONF, between)
+            await run("corosync-cfgtool", "-R", timeout_s=_STEP_S)
         write_atomically(CONF, wanted)  # before installing, so that the packages start the right cluster
     if lacking:
         await asyncio.to_thread(install, lacking)

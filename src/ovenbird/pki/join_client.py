@@ -13,8 +13,10 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from ovenbird.model import lenient_json
 from ovenbird.model.cluster import JOIN_PORT
 from ovenbird.model.errors import OvenbirdError, Problem, Unavailable, UserError, from_json
+from ovenbird.model.reports.connectivity import Peer
 from ovenbird.pki.tokens import Token, pinned_certificates
 from ovenbird.process.waiting import retry
 
@@ -61,6 +63,11 @@ class JoinClient:
             )
         self._context = ssl.create_default_context(cadata=certificate)
         return greeting
+
+    def peers(self) -> list[Peer]:
+        """Return the chassis that this host's tunnels must reach."""
+        answer = self._request("POST", "/v1/peers", {"host": self.token.host, "secret": self.token.secret})
+        return [peer for each in answer.get("peers", ()) if (peer := lenient_json.from_json(Peer, each))]
 
     def join(self, request: str, settings: Mapping[str, Any]) -> dict[str, Any]:
         """Join the cluster. Return this host's certificate and the cluster configuration."""

@@ -16,7 +16,7 @@ from ovenbird.model.errors import UserError
 from ovenbird_lab.cli.lab import require_root
 from ovenbird_lab.cli.lab_name import explicit_lab_name
 
-SHAPES = ("three", "seven", "pair")
+SHAPES = ("three", "seven", "pair", "site")
 DEFAULT_MINUTES = 15.0
 
 
@@ -35,7 +35,8 @@ Example: ovenbird drill soak --seed 7 --minutes 15
 @click.option(
     "--shape",
     type=click.Choice(SHAPES),
-    help="Three hosts with all roles, seven with separate roles, or two under Pacemaker.  [default: by seed]",
+    help="Three hosts with all roles, seven with separate roles, two under Pacemaker, or three in the production "
+    "layout.  [default: by seed]",
 )
 @click.option(
     "--replay",
@@ -81,8 +82,8 @@ def soak(
         shape, rounds, seconds = given.shape, iter(given.rounds), None
     else:
         seed = secrets.randbelow(10**6) if seed is None else seed
-        shapes = RAFT if harmless else SHAPES
-        if (shape := shape or shapes[seed % len(shapes)]) not in shapes:
+        shapes = RAFT if harmless else SHAPES  # no seed selects the last one
+        if (shape := shape or shapes[seed % (len(shapes) - 1)]) not in shapes:
             raise UserError("--harmless needs Raft, because Pacemaker acts without the agents", hint="omit --shape")
         rounds, seconds = (
             (schedule.harmless_rounds if harmless else schedule.rounds)(shape, seed),

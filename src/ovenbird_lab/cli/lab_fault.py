@@ -80,7 +80,7 @@ def power_on(name: str | None, node: str) -> None:
 def link_down(name: str | None, node: str, interface: str) -> None:
     """Take an interface's link down (no carrier).
 
-    eth0 is the underlay, and eth1 is the uplink to the external network.
+    eth0 is the underlay, eth1 the uplink, eth3 a separate tunnel network, and eth4 the second member of a bond.
     """
     from ovenbird_lab.lab.faults import LinkDown
 

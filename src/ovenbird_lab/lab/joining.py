@@ -42,7 +42,7 @@ def init(node: Node, cluster: Cluster) -> None:
         if cluster.is_active_backup:
             addresses = ["--host-address", host.address, "--address", cluster.address]
             addresses += ["--databases", cluster.databases, "--accept-risk", "split-brain"]
-        _run(node, "init", "--cluster", cluster.name, "--roles", roles_option(host), *addresses, *uplink_options(host))
+        _run(node, "init", "--cluster", cluster.name, "--roles", roles_option(host), *addresses, *network_options(host))
     start_agent(node)
 
 
@@ -72,7 +72,7 @@ def join(nodes: Sequence[Node], central: Node, cluster: Cluster, joined: Callabl
         token = json.loads(_run(central, "host", "add", host.name, "--roles", roles_option(host), "-o", "json"))[
             "token"
         ]
-        _run(node, "join", token, "--address", host.address, *uplink_options(host))
+        _run(node, "join", token, "--address", host.address, *network_options(host))
         joined(node)
 
     with ThreadPoolExecutor(max_workers=MAX_PARALLEL_JOINS) as pool:
@@ -180,9 +180,10 @@ def roles_option(host: Host) -> str:
     return ",".join(sorted(role.value for role in host.roles))
 
 
-def uplink_options(host: Host) -> list[str]:
-    """Return the `--uplink` options for a host."""
-    return [f"--uplink={physnet}={interface}" for physnet, interface in host.uplinks.items()]
+def network_options(host: Host) -> list[str]:
+    """Return the options for a host's uplinks and tunnel address."""
+    uplinks = [f"--uplink={physnet}={interface}" for physnet, interface in host.uplinks.items()]
+    return uplinks + ([f"--tunnel-address={host.tunnel_address}"] if host.tunnel_address else [])
 
 
 def _timeout(what: str, node: Node) -> Timeout:

@@ -19,10 +19,20 @@ from ovenbird.model.cluster import Role
 from ovenbird.model.errors import Degraded, Refused, Timeout, UserError
 from ovenbird_lab.lab import boot, joining, outside, pacemaker, partition, throttling, upstream, wiring
 from ovenbird_lab.lab import node as nodes
+from ovenbird_lab.lab.bonds import create_bond
 from ovenbird_lab.lab.node import Node
 from ovenbird_lab.lab.process import Process, boot_id
 from ovenbird_lab.lab.state import ROOT, State, StateFile
-from ovenbird_lab.lab.topology import FABRIC, OUTSIDE, ROUTED_INTERFACE, UNDERLAY_INTERFACE, UPLINK_INTERFACE, LabSpec
+from ovenbird_lab.lab.topology import (
+    BOND_MEMBERS,
+    FABRIC,
+    OUTSIDE,
+    ROUTED_INTERFACE,
+    TUNNEL_INTERFACE,
+    UNDERLAY_INTERFACE,
+    UPLINK_INTERFACE,
+    LabSpec,
+)
 from ovenbird_lab.lab.wiring import OUTSIDE_SWITCH, UNDERLAY_SWITCH, VethPair
 
 Progress = Callable[[str], None]
@@ -163,6 +173,10 @@ class Lab:
         ]
         if node.spec.has_uplink and not self.spec.one_card:
             veths.append(VethPair(node=node.name, interface=UPLINK_INTERFACE, switch=OUTSIDE_SWITCH))
+        if node.spec.bond:
+            veths.append(VethPair(node=node.name, interface=BOND_MEMBERS[1], switch=wiring.SECOND_SWITCH))
+        if self.spec.tunnel_network:
+            veths.append(replace(veths[0], interface=TUNNEL_INTERFACE, switch=wiring.TUNNEL_SWITCH))
         link = self.spec.routed_link(node.name)
         if link is not None:
             veths.append(wiring.routed_link_veths(link)[0])
@@ -232,7 +246,8 @@ class Lab:
             if fresh_fabric:
                 _for_each_node(pool, self._start, [self.fabric, *off])
                 fabric = self.fabric.require_init()
-                wiring.build_switches(fabric, self.spec.routed_links, joined=self.spec.one_card)
+                has_bonds = any(node.bond for node in self.spec.nodes)
+                wiring.build_switches(fabric, self.spec.routed_links, joined=self.spec.one_card, has_bonds=has_bonds)
                 partition.apply(fabric, self.file.require().faults)
                 self._mark_booted(self.fabric)
             else:
@@ -285,14 +300,14 @@ class Lab:
                 upstream.configure(node, self.spec.routed_links, self.spec.cluster().bfd)
             self._mark_booted(node)
             return node
-        address = f"{node.address}/{self.spec.underlay_prefix_length}"
-        interfaces: list[tuple[str, list[str]]] = [(UNDERLAY_INTERFACE, [address])]
-        if node.spec.has_uplink and not self.spec.one_card:
-            interfaces.append((UPLINK_INTERFACE, []))
-        link = self.spec.routed_link(node.name)
-        if link is not None:
-            interfaces.append((ROUTED_INTERFACE, [f"{link.address}/{link.prefix_length}"]))
-        wiring.configure(init, interfaces)
+        addresses = {UNDERLAY_INTERFACE: [f"{node.address}/{self.spec.underlay_prefix_length}"]}
+        if address := self.spec.tunnel_address(node.name):
+            addresses[TUNNEL_INTERFACE] = [f"{address}/{self.spec.tunnel_network.partition('/')[2]}"]
+        if (link := self.spec.routed_link(node.name)) is not None:
+            addresses[ROUTED_INTERFACE] = [f"{link.address}/{link.prefix_length}"]
+        wiring.configure(init, [(veth.interface, addresses.get(veth.interface, [])) for veth in self.veth_pairs(node)])
+        if node.spec.bond:
+            create_bond(node, node.spec.bond)
         if self.spec.is_active_backup and Role.CENTRAL in node.spec.roles:
             pacemaker.start(node)
         if agent and self.file.require().agents and self._has_cluster(node):

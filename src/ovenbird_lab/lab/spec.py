@@ -13,7 +13,16 @@ from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.input.explain import did_you_mean
 from ovenbird.model.input.yaml import Located, load
 from ovenbird.model.manifests.documents import bad_input
-from ovenbird_lab.lab.topology import ACTIVE_BACKUP, LAB_NAME, RAFT, RESERVED, LabSpec, NodeSpec, OutsideAddress
+from ovenbird_lab.lab.topology import (
+    ACTIVE_BACKUP,
+    BOND_KINDS,
+    LAB_NAME,
+    RAFT,
+    RESERVED,
+    LabSpec,
+    NodeSpec,
+    OutsideAddress,
+)
 
 NODE_NAME = re.compile(r"[a-z]([a-z0-9-]{0,10}[a-z0-9])?")
 """At most 12 characters, because a switch port is named prefix + node name, and interface names are limited to 15."""
@@ -68,11 +77,13 @@ def to_data(spec: LabSpec) -> dict[str, Any]:
                 "uplink": node.uplink,
                 "zone": node.zone,
                 "weight": node.weight,
+                **({"bond": node.bond} if node.bond else {}),
             }
             for node in spec.nodes
         ],
         "outside": [{"address": item.address, "vlan": item.vlan} for item in spec.outside],
         "underlay": spec.underlay,
+        **({"tunnel_network": spec.tunnel_network} if spec.tunnel_network else {}),
         "underlay_mtu": spec.underlay_mtu,
         "election_timer_ms": spec.election_timer_ms,
         "timers": spec.timers.value,
@@ -125,6 +136,9 @@ class _Parser:
             nodes=self.nodes(data.get("nodes"), underlay, active_backup=databases == ACTIVE_BACKUP),
             outside=self.outside(data.get("outside", [{"address": "172.16.0.254/24"}])),
             underlay=str(underlay),
+            tunnel_network=str(self.network(data["tunnel_network"], "tunnel_network"))
+            if data.get("tunnel_network")
+            else "",
             underlay_mtu=self.number(data, "underlay_mtu", 1500, 1280, 9216),
             election_timer_ms=self.number(data, "election_timer_ms", 1000, 100, 600_000),
             timers=self.timers(data.get("timers", Timers.NORMAL.value)),
@@ -136,6 +150,7 @@ class _Parser:
             routed=self.flag(data, "routed", False),
             databases=databases,
         )
+        self.cabling(spec)
         if self.problems:
             if self.written:
                 raise bad_input(self.file, self.problems)
@@ -143,12 +158,22 @@ class _Parser:
             raise UserError(f"invalid lab specification: {what}", subject=name)
         return spec
 
-    def network(self, value: Any) -> ipaddress.IPv4Network:
+    def cabling(self, spec: LabSpec) -> None:
+        if spec.tunnel_network:
+            tunnels = ipaddress.IPv4Network(spec.tunnel_network)
+            if tunnels.overlaps(ipaddress.IPv4Network(spec.underlay)) or tunnels.num_addresses < len(spec.nodes) + 2:
+                self.problem("`tunnel_network` needs an address for each node, outside the underlay", "tunnel_network")
+        for at, node in enumerate(spec.nodes):
+            if node.bond and (node.bond not in BOND_KINDS or spec.one_card or not node.has_uplink):
+                message = f"`bond` must be {' or '.join(BOND_KINDS)}, on a node with an uplink of its own"
+                self.problem(message, "nodes", at, "bond", name=node.name)
+
+    def network(self, value: Any, key: str = "underlay") -> ipaddress.IPv4Network:
         try:
             return ipaddress.IPv4Network(str(value))
         except ValueError as error:
-            self.problem(f"invalid underlay network: {error}", "underlay")
-            return ipaddress.IPv4Network("10.99.0.0/24")
+            self.problem(f"invalid {key.removesuffix('_network')} network: {error}", key)
+            return ipaddress.IPv4Network("10.99.0.0/24" if key == "underlay" else "10.97.0.0/24")
 
     def number(self, data: Mapping[str, Any], key: str, default: int, least: int, most: int, *path: str | int) -> int:
         value = data.get(key, default)
@@ -243,6 +268,7 @@ class _Parser:
             address=address,
             uplink=self.flag(item, "uplink", True, *path, name=name),
             zone=zone,
+            bond=str(item.get("bond") or ""),
             weight=self.number(item, "weight", 1, 1, 100, *path),
         )
 

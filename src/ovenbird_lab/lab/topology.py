@@ -18,6 +18,8 @@ UNDERLAY_INTERFACE = "eth0"
 UPLINK_INTERFACE = "eth1"
 ROUTED_PHYSNET = "routed"
 ROUTED_INTERFACE = "eth2"
+TUNNEL_INTERFACE = "eth3"
+BOND, BOND_MEMBERS, BOND_KINDS = "bond0", (UPLINK_INTERFACE, "eth4"), ("ovs", "linux")
 GATEWAY_ASN = 64601
 OUTSIDE_ASN = 64600
 RAFT, ACTIVE_BACKUP = "raft", "active-backup"
@@ -41,6 +43,8 @@ class NodeSpec:
     """Availability zone, as in the Host object."""
     weight: int = 1
     """The gateway weight, as in the Host object."""
+    bond: str = ""
+    """If set, the uplink is an active-backup bond of this kind, with a member on each of two external switches."""
 
     @property
     def has_uplink(self) -> bool:
@@ -83,6 +87,8 @@ class LabSpec:
     nodes: tuple[NodeSpec, ...]
     outside: tuple[OutsideAddress, ...] = (OutsideAddress(address="172.16.0.254/24"),)
     underlay: str = "10.99.0.0/24"
+    tunnel_network: str = ""
+    """A second network for the tunnels, on a switch of its own."""
     underlay_mtu: int = 1500
     election_timer_ms: int = 1000
     timers: Timers = Timers.NORMAL
@@ -129,10 +135,14 @@ class LabSpec:
         """Return the routed link of a node, or None."""
         return next((link for link in self.routed_links if link.node == node), None)
 
-    @property
-    def uplink_interface(self) -> str:
-        """The interface that connects a node to the external switch."""
-        return UNDERLAY_INTERFACE if self.one_card else UPLINK_INTERFACE
+    def uplink_of(self, node: NodeSpec) -> str:
+        """Return the interface that connects a node to the external network."""
+        return UNDERLAY_INTERFACE if self.one_card else BOND if node.bond else UPLINK_INTERFACE
+
+    def tunnel_address(self, node: str) -> str:
+        """Return a node's address in the tunnel network, or ""."""
+        number = [each.name for each in self.nodes].index(node) + 1
+        return self.tunnel_network and str(ipaddress.ip_network(self.tunnel_network)[number])
 
     @property
     def underlay_prefix_length(self) -> int:
@@ -145,8 +155,9 @@ class LabSpec:
             Host(
                 name=node.name,
                 address=node.address,
+                tunnel_address=self.tunnel_address(node.name),
                 roles=node.roles,
-                uplinks={PHYSNET: self.uplink_interface} if node.has_uplink else {},
+                uplinks={PHYSNET: self.uplink_of(node)} if node.has_uplink else {},
                 underlay_interface="" if self.one_card or self.declared else UNDERLAY_INTERFACE,
                 zone=node.zone,
                 weight=node.weight,

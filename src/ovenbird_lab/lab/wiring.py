@@ -19,6 +19,8 @@ from ovenbird_lab.lab.topology import OUTSIDE, ROUTED_INTERFACE, RoutedLink
 
 UNDERLAY_SWITCH = "underlay"
 OUTSIDE_SWITCH = "outside"
+TUNNEL_SWITCH, SECOND_SWITCH = "tunnels", "outside2"
+_PORT_PREFIXES = {UNDERLAY_SWITCH: "u", OUTSIDE_SWITCH: "x", TUNNEL_SWITCH: "t", SECOND_SWITCH: "y"}
 JOINT = "joint-out"
 _TIMEOUT_S = 20.0
 
@@ -37,7 +39,7 @@ class VethPair:
     @property
     def port(self) -> str:
         """Name of the switch port."""
-        return self.end or f"{'u' if self.switch == UNDERLAY_SWITCH else 'x'}-{self.node}"
+        return self.end or f"{_PORT_PREFIXES[self.switch]}-{self.node}"
 
     @property
     def mac(self) -> str:
@@ -68,18 +70,23 @@ def in_network_of(init: Process, argv: Sequence[str], *, stdin: str = "") -> pro
     return process.run(["nsenter", "-t", str(init.pid), "-n", *argv], timeout_s=_TIMEOUT_S, stdin=stdin)
 
 
-def build_switches(fabric: Process, links: Iterable[RoutedLink], *, joined: bool = False) -> None:
-    """Create the switches in a new fabric namespace: underlay, external, and one per routed link.
+def build_switches(
+    fabric: Process, links: Iterable[RoutedLink], *, joined: bool = False, has_bonds: bool = False
+) -> None:
+    """Create the switches in a new fabric namespace: underlay, tunnels, two external ones, and one per routed link.
 
     With `joined`, a veth pair bridges the underlay and external switches into one segment.
     """
     batch = ["link set lo up"]
-    for switch in (UNDERLAY_SWITCH, OUTSIDE_SWITCH, *map(routed_link_switch, links)):
+    for switch in (*_PORT_PREFIXES, *map(routed_link_switch, links)):
         batch.append(f"link add {switch} type bridge forward_delay 0 mcast_snooping 0 stp_state 0")
         batch.append(f"link set {switch} mtu 9216 up")
     if joined:
         batch.append(f"link add joint mtu 9216 type veth peer name {JOINT} mtu 9216")
         batch += [f"link set joint master {UNDERLAY_SWITCH} up", f"link set {JOINT} master {OUTSIDE_SWITCH} up"]
+    if has_bonds:
+        batch.append("link add trunk mtu 9216 type veth peer name trunk2 mtu 9216")
+        batch += [f"link set trunk master {OUTSIDE_SWITCH} up", f"link set trunk2 master {SECOND_SWITCH} up"]
     # The switches have no addresses and do no IP filtering. IPv6 in the fabric would only add background traffic.
     settings = (
         "for key in net/ipv6/conf/all/disable_ipv6 net/ipv6/conf/default/disable_ipv6; do"
@@ -142,15 +149,16 @@ def ports(fabric: Process) -> dict[str, bool]:
     return result
 
 
-def underlay_ports(node: str) -> tuple[str, str]:
-    """Return a node's underlay switch port, and the port that replaces it while the link is delayed."""
-    port = VethPair(node=node, interface="", switch=UNDERLAY_SWITCH).port
-    return port, f"d{port}"
+def underlay_ports(node: str) -> tuple[str, ...]:
+    """Return a node's ports in the underlay and the tunnel network, and the one that stands in during a delay."""
+    port, tunnels = (VethPair(node=node, interface="", switch=each).port for each in (UNDERLAY_SWITCH, TUNNEL_SWITCH))
+    return port, f"d{port}", tunnels
 
 
-def outside_ports(node: str) -> tuple[str]:
-    """Return a node's port on the external switch."""
-    return (VethPair(node=node, interface="", switch=OUTSIDE_SWITCH).port,)
+def outside_ports(node: str) -> tuple[str, ...]:
+    """Return a node's ports on the external switches. The second one reaches the upstream host through its trunk."""
+    first, second = (VethPair(node=node, interface="", switch=each).port for each in (OUTSIDE_SWITCH, SECOND_SWITCH))
+    return first, "trunk2" if node == OUTSIDE else second
 
 
 def divert_port(fabric: Process, veth: VethPair) -> tuple[str, str]:

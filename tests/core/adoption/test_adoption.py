@@ -28,11 +28,11 @@ SETTINGS = {
 def existing(**changed: str) -> ExistingOvn:
     settings = SETTINGS | {key.replace("_", "-"): value for key, value in changed.items()}
     values = {Setting("Open_vSwitch", ".", "external_ids", key): value for key, value in settings.items()}
-    for bridge, ports in (("br-int", "br-int"), ("br-ex", "br-ex,eth1"), ("br-bonded", "bond0,br-bonded")):
+    for bridge, ports in (("br-int", "br-int"), ("br-ex", "br-ex,eth1"), ("br-bonded", "bond0,bond1,br-bonded")):
         values |= {Setting("Bridge", bridge, "name"): bridge, Setting("Bridge", bridge, "ports"): ports}
         values |= {Setting("Port", bridge, "interfaces"): bridge, Setting("Interface", bridge, "type"): "internal"}
     values |= {Setting("Port", "eth1", "interfaces"): "eth1", Setting("Port", "bond0", "interfaces"): "eth2,eth3"}
-    return ExistingOvn(values=values)
+    return ExistingOvn(values=values | {Setting("Port", "bond1", "interfaces"): "eth4,eth5"})
 
 
 def having(*settings: str) -> ExistingOvn:
@@ -54,6 +54,11 @@ def test_gateway_keeps_its_names_bridges_and_options():
         "cms_options": ("enable-chassis-as-extport-host",),
     }
     assert ["br-bonded" in each for each in found.warnings] == [True]
+
+
+def test_only_bond_of_a_bridge_becomes_its_uplink():
+    found = adoption_of(having("Bridge br-bonded ports bond0,br-bonded"), "h1", (), {})
+    assert (found.uplinks["storage"], found.warnings, found.problems) == ("bond0", (), ())
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,17 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ovenbird.plan.chassis.southbound_path import BACK_S, LOST_S, Path, SouthboundState, Step, next_step, works_alone
+from ovenbird.plan.chassis.southbound_path import (
+    BACK_S,
+    LOST_S,
+    Offer,
+    Path,
+    SouthboundState,
+    Step,
+    choose_lenders,
+    next_step,
+    works_alone,
+)
 
 
 def seen(path: Path = Path.MEMBERS, **known: object) -> SouthboundState:
@@ -73,3 +83,12 @@ def test_every_step_is_possible_in_the_state_that_causes_it(there: SouthboundSta
 def test_gateway_without_a_peer_uses_a_copy_at_once_even_if_the_members_work() -> None:
     assert next_step(seen(members=True, relay_filled=True, needs_copy=True)) is Step.TAKE_COPY
     assert next_step(seen(Path.COPY, members=True, needs_copy=True)) is Step.STAY
+
+
+def test_compute_host_borrows_only_the_newest_copy_of_its_own_sb_while_no_gateway_reaches_it():
+    def copy(nb_cfg, cid="a"):
+        return Offer(has_members=False, cid=cid, nb_cfg=nb_cfg)
+
+    offers = {"g1": copy(6), "g2": copy(7), "g3": copy(9, "other"), "g4": Offer(has_members=False)}
+    assert choose_lenders(offers, "a", 7) == (["g2"], "")
+    assert choose_lenders(offers, "a", 8)[0] == choose_lenders(offers | {"g5": Offer()}, "a", 0)[0] == []

@@ -32,6 +32,7 @@ def test_names_are_unique_and_selectable() -> None:
     assert {drill.name for drill in DRILLS} - {drill.name for drill in usual} == {
         "gateway-many-routers",
         "gateway-heal",
+        "zone-power-off",
         *(drill.name for drill in PACEMAKER),
     }
     with pytest.raises(UserError) as caught:

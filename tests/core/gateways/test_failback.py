@@ -38,6 +38,15 @@ def test_failover_reorders_and_keeps_the_preferred_gateway():
     assert (decision.order, decision.preferred, decision.cause) == (("g2", "g1", "g3"), "g1", Cause.FAILOVER)
 
 
+def test_first_standby_is_in_another_zone_unless_a_failover_is_in_progress():
+    zoned = replace(ALL_HEALTHY, zones={"g1": "a", "g2": "a", "g3": "b"})
+    assert decide(R1, LONG_AGO, zoned, 100.0).order == ("g1", "g3", "g2")
+    assert decide(replace(R1, order=NAMES[:2], count=2), LONG_AGO, zoned, 100.0).order == ("g1", "g3")
+    assert decide(replace(R1, active=None), LONG_AGO, zoned, 100.0).order == NAMES
+    for name in ("g1", "g3"):
+        assert decide(R1, LONG_AGO, replace(zoned, dead=frozenset({name})), 100.0).order == NAMES
+
+
 def test_delayed_failback_waits_until_the_preferred_gateway_has_been_healthy_long_enough():
     away = replace(R1, order=("g2", "g1", "g3"), active="g2")
     good = replace(ALL_HEALTHY, healthy_since_s={**ALL_HEALTHY.healthy_since_s, "g1": 100.0})

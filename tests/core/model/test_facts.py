@@ -148,7 +148,9 @@ def test_host_wide_findings_apply_to_every_physnet() -> None:
 def test_report_of_the_first_version_round_trips() -> None:
     written = json.loads(parsed(FACTS).to_text())
     assert FACTS["databases"]["nb"].items() <= written.pop("databases")["nb"].items()
-    assert written.pop("leaving") is False  # a field that the first version ignores
+    assert (
+        written.pop("leaving") is written.pop("reads_tunnel_address") is False
+    )  # fields that the first version ignores
     assert (written.pop("ignores_cluster_file"), written["southbound"].pop("failed_peer")) == (False, "")
     assert written == {section: facts for section, facts in FACTS.items() if section != "databases"}
 

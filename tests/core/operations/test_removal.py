@@ -20,7 +20,7 @@ UP, DOWN, UNKNOWN = Liveness.UP, Liveness.DOWN, Liveness.UNKNOWN
 BGP = {"asn": 64512, "physnets": ["routed"], "neighbors": [{"address": "10.1.0.1", "asn": 64600, "password": "s3cret"}]}
 OLD = Host.model_validate(
     {"address": "10.0.0.3", "roles": ["central", "gateway"], "uplinks": {"ext": "eth1"}}
-    | {"underlay_interface": "bond0", "zone": "east", "weight": 7, "bgp": BGP}
+    | {"underlay_interface": "bond0", "tunnel_address": "10.0.1.3", "zone": "east", "weight": 7, "bgp": BGP}
     | {"chassis": "1f3a", "hostname": "h3.example.org", "cms_options": ["enable-chassis-as-extport-host"]}
     | {"bridges": {"ext": "br-ex"}, "bridge_mappings": {"storage": "br-storage"}}
     | {
@@ -84,7 +84,7 @@ def test_operations_kick_only_dead_members_of_deleted_hosts_and_all_choose_the_s
 def test_successor_inherits_every_setting_that_is_not_tied_to_the_machine() -> None:
     assert OLD.model_fields_set == set(Host.model_fields), "decide whether a new setting is inherited"
     successor = inherit(OLD, NEW)
-    own = {"address": NEW.address, "uplinks": NEW.uplinks, "underlay_interface": ""}
+    own = {"address": NEW.address, "uplinks": NEW.uplinks, "underlay_interface": "", "tunnel_address": ""}
     assert successor == OLD.model_copy(update=own | {"chassis": "", "hostname": "", "chassis_macs": {}})
     assert inherited(OLD, successor) == [
         *("zone", "weight", "bgp", "bridges", "bridge_mappings", "cms_options"),

@@ -106,7 +106,7 @@ def test_quorum_loss_refers_to_what_stops_and_warns_of_restarts_only_without_sb(
     views = tuple(database(name, (D, U, U)) if name == lost else database(name) for name in ("nb", "sb", "ovenbird"))
     effects = " ".join(diagnoses(healthy(databases=views))[0].effects)
     assert "database-ha#traffic-while-the-databases-are-down" in effects
-    assert ("stays offline" in effects) == (lost == "sb")
+    assert ("a compute host that reboots" in effects) == (lost == "sb")
 
 
 @pytest.mark.parametrize(("states", "may_recover"), [((D, U, U), True), ((D, A, U), False), ((A, A, A), False)])

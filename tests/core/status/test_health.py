@@ -24,7 +24,7 @@ from ovenbird.model.reports.facts import (
 )
 from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S
 from ovenbird.model.reports.loss import Loss, LossReport, UplinkLoss
-from ovenbird.model.reports.sections import UsageReport
+from ovenbird.model.reports.sections import BondReport, TunnelsReport, UsageReport
 from ovenbird.plan.status.assessment import (
     CONFIRM_STALE_S,
     LAG_GRACE_S,
@@ -189,6 +189,10 @@ def reporting(**facts):
     return healthy(hosts=(host,), reports={"g1": Report(facts=HostFacts(**facts), host_now_s=100.0)})
 
 
+def on_two_networks(seen, **changes):
+    return replace(seen, hosts=(replace(seen.hosts[0], tunnel_address="10.0.1.11"),), **changes)
+
+
 def lossy(*names, **facts):
     def report(name):
         loss = LossReport(uplinks={"ext": UplinkLoss(path=Loss(20, 10, 30) if name in names else Loss())})
@@ -217,6 +221,15 @@ TRIGGERS = {
     "agent.repair_withheld": (reporting(daemons={"bird": DaemonReport(not_repaired="hung")}), HealthStatus.DEGRADED),
     "host.unknown": (reporting(unknown={"flows": "not measured"}), HealthStatus.DEGRADED),
     "host.feature_off": (reporting(features_off={"announcements": "table 9"}), HealthStatus.DEGRADED),
+    "host.bond": (reporting(bonds={"bond0": BondReport(up=("a",), down=("b",))}), HealthStatus.DEGRADED),
+    "host.tunnel_network": (
+        on_two_networks(reporting(tunnels=TunnelsReport(has_address=False))),
+        HealthStatus.DEGRADED,
+    ),
+    "host.management_network": (
+        on_two_networks(reporting(), contacts={"g1": Contact(reach=Reach.NO_ANSWER, answers_on_tunnel_network=True)}),
+        HealthStatus.DEGRADED,
+    ),
     "host.conntrack_full": (reporting(usage=UsageReport(conntrack_percent=90)), HealthStatus.DEGRADED),
     "host.snat_ports": (reporting(usage=UsageReport(snat_percent={"r1": 90})), HealthStatus.DEGRADED),
     "database.disk_stalled": (
@@ -312,6 +325,9 @@ NEAR_MISSES = {
     "agent.repair_withheld": reporting(daemons={"bird": DaemonReport(activity="it is hung")}),
     "host.unknown": reporting(switch={"flows": CheckResult(State.UNKNOWN)}),
     "host.feature_off": reporting(features_off={}),
+    "host.bond": reporting(bonds={"bond0": BondReport(up=("a",))}),
+    "host.tunnel_network": on_two_networks(reporting(tunnels=TunnelsReport(has_address=True, answers=True))),
+    "host.management_network": on_two_networks(reporting(), contacts={"g1": Contact(reach=Reach.NO_ANSWER)}),
     "host.conntrack_full": reporting(usage=UsageReport(conntrack_percent=85)),
     "host.snat_ports": reporting(usage=UsageReport(snat_percent={"r1": 85})),
     "database.disk_stalled": healthy(disks=(BadDisk(host="c1", directory="/", trouble="it is full"),)),

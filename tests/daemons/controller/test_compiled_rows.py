@@ -183,7 +183,8 @@ async def test_vlan_from_an_older_version_gets_tag_request_in_place(ovn):
     before = realised()
     await eventually(lambda: audit(Inventory(tagged), CONTEXT, ovn.index()).steps, within_s=DEADLINE_S)
     assert len((await declare(ovn, *tagged)).steps) == 2
-    assert realised() == before
+    assert realised()[:3] == (*before[:2], "42")
+    assert realised() == before or not before[2], "ovn-northd 26.03.2 and later clear the tag meanwhile"
     assert flows(ovn, "r1", "check_pkt_larger(1456)"), "1442 bytes and an Ethernet header without a tag"
 
 

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 from tests.daemons.site import DAEMONS, Site, cluster_of
+from tests.releases import HAS_PRE_VOTE
 from tests.waiting import eventually
 
 from ovenbird.central.raft import election_timer
@@ -174,6 +175,7 @@ async def test_member_that_joins_or_returns_changes_neither_timer_nor_leader(tmp
         site.power_cut()
 
 
+@pytest.mark.skipif(HAS_PRE_VOTE, reason="with pre-vote, a lone candidate never raises its term")
 @pytest.mark.parametrize("others", [("c1", "c2"), ("c1",)])
 async def test_candidate_with_an_outdated_timer_does_not_prevent_an_election(
     tmp_path: Path, others: tuple[str, ...]

@@ -18,11 +18,13 @@ from tests.waiting import eventually, eventually_sync
 
 from ovenbird.central.backups import backups
 from ovenbird.central.backups.backups import Backups, verify
+from ovenbird.central.backups.export import export_findings, export_pending, read_exports
 from ovenbird.central.backups.transfer import export
 from ovenbird.cli.databases.backup import make_first_backup
 from ovenbird.client.client import Client
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Refused
+from ovenbird.model.layout import Layout
 from ovenbird.model.records.marks import CLIENT_MARK, UUID_MARK
 
 NETWORKS = """
@@ -232,3 +234,52 @@ def test_full_disk_leaves_no_partial_backup(tier: Central, tmp_path: Path) -> No
         assert list(tmp_path.iterdir()) == []
     finally:
         subprocess.run(["umount", str(tmp_path)], check=True)
+
+
+@pytest.fixture
+def exporting(tier: Central, tmp_path: Path):
+    """A host with two backups, and a function that runs a backup command on it."""
+    layout = Layout(tmp_path)
+    for day in (1, 2):
+        file = layout.backups / f"a b_c1_2026-01-0{day}T000000Z{backups.SUFFIX}"
+        asyncio.run(Backups("test", "c1", tier.layout("c1")).make(file))
+    layout.backup_command.parent.mkdir(parents=True)
+    (tmp_path / "remote").mkdir()
+
+    def run(script: str, mode: int = 0o755, owner: int = 0, timeout_s: float = 30) -> str:
+        layout.backup_command.write_text(script)
+        layout.backup_command.chmod(mode)
+        os.chown(layout.backup_command, owner, 0)
+        asyncio.run(export_pending(Backups("test", "c1", layout), layout, timeout_s))
+        return read_exports(layout).error
+
+    return layout, run
+
+
+def test_command_gets_each_intact_backup_once_also_after_failures(exporting, tmp_path: Path) -> None:
+    layout, run = exporting
+    copy, remote = f'#!/bin/sh\ncp --backup "$1" {tmp_path}/remote\n', tmp_path / "remote"
+    intact = {file.name: file.read_bytes() for file in layout.backups.iterdir()}
+    assert read_exports(layout) is None
+    assert run("#!/bin/sh\necho password; exit 3").endswith("exited with status 3")
+    assert "status 3" in next(export_findings(layout)).message
+    assert "did not finish" in run("#!/bin/sh\nsleep 60 | cat", timeout_s=0.2)
+    damaged = layout.backups / f"a_c1_2026-01-03T000000Z{backups.SUFFIX}"
+    damaged.write_bytes(b"damaged")
+    assert "is not a valid backup" in run(copy)
+    damaged.unlink()
+    assert run(copy) == ""
+    assert {file.name: file.read_bytes() for file in remote.iterdir()} == intact
+    assert "over 3 hours old" in next(export_findings(layout)).message
+
+
+def test_command_runs_only_if_root_alone_can_have_written_it(exporting, tmp_path: Path) -> None:
+    layout, run = exporting
+    script = f"#!/bin/sh\ntouch {tmp_path}/ran\n"
+    assert "must belong to root" in run(script, owner=65534)
+    assert "writable by nobody else" in run(script, mode=0o775)
+    assert "not executable" in run(script, mode=0o644)
+    assert "Unix line ends" in run(script.replace("\n", "\r\n"))
+    layout.backup_command.parent.chmod(0o777)
+    assert "writable by nobody else" in run(script)
+    assert not (tmp_path / "ran").exists()

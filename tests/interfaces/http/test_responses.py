@@ -109,7 +109,9 @@ def test_every_object_in_a_response_has_named_fields() -> None:
 def use_hosts(site: Site) -> None:
     api = site.api
     host = site.new_host("old")
-    site.post("/v1/join", join_request(host, site.token("old"), "compute"))
+    request = join_request(host, site.token("old"), "compute")
+    site.post("/v1/peers", {key: request[key] for key in ("host", "secret")})
+    site.post("/v1/join", request)
     site.post("/v1/certificate", certificate_request(host, site.token("old")))
     site.post("/v1/membership", {"host": "old"})
     api.post("/v1/hosts/remove", {"host": "old", "dry_run": True, "force": True})

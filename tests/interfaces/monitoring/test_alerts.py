@@ -150,6 +150,14 @@ CASES: dict[str, tuple[int, dict[str, str], dict[str, str]]] = {
             'backup_newest_timestamp_seconds{instance="b",host="c2"}': f"{2 * 3600}x2000",
         },
     ),
+    "BackupExport": (
+        4 * 60,
+        {'backup_exported_timestamp_seconds{instance="a",host="c1"}': "0x2000"},
+        {
+            'backup_exported_timestamp_seconds{instance="a",host="c1"}': f"{2 * 3600}x2000",
+            'backup_export_failed{instance="a",host="c1"}': "0x2000",
+        },
+    ),
     "Disk": (
         6,
         {'reasons{instance="a",rule="database.disk"}': "1x2000"},

@@ -382,7 +382,7 @@ def reboot(site: Site, node: str) -> None:
     site.lab.power_on(node)
 
 
-def test_compute_host_keeps_its_flows_only_while_ovs_vswitchd_runs(breakable: Site) -> None:
+def test_compute_host_forwards_after_restarts_and_a_reboot(breakable: Site) -> None:
     site, vm1 = breakable, breakable.workload("vm1")
     cases = {"packets": partial(ping, vm1, OUTSIDE), "DHCP": lambda: dhcp_settings(site, "vm1")}
     cases["DNS"] = lambda: ADDRESS["vm3"] in found(site, "vm1", "ahostsv4", "vm3")
@@ -391,10 +391,10 @@ def test_compute_host_keeps_its_flows_only_while_ovs_vswitchd_runs(breakable: Si
     restart(site, "n2", "ovs-vswitchd")
     restart(site, "n1", "ovn-controller")
     cases["ovs-vswitchd"] = partial(ping, site.outside, FLOATING)
-    assert stopped(cases, within_s=15) == {"DNS", "ovs-vswitchd", *(["DHCP"] if _is_ovn_23_03(site) else [])}
+    assert stopped(cases, within_s=15) == {"DNS", *(["DHCP"] if _is_ovn_23_03(site) else [])}
     assert working({"packets, later": cases["packets"]})
     reboot(site, "n1")
-    assert stopped({"reboot": cases["packets"]}, within_s=15)
+    assert not stopped(cases, within_s=30)
 
 
 def test_last_gateway_forwards_again_after_restarts_and_a_reboot(breakable: Site) -> None:

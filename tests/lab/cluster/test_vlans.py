@@ -72,10 +72,11 @@ def test_the_first_vlan_network_works_when_apply_returns(whole: Site) -> None:
         eventually_sync(lambda: all(whole.bound_to(port) for port in places), within_s=20)
         first1 = whole.lab.node("n1").workload("first1")
         eventually_sync(lambda: ping(first1, "192.168.20.12"), within_s=20)
-        with whole.capture("n2", "eth1", "vlan 200 and icmp") as seen:
+        # With a `vlan` filter, newer versions of libpcap drop the first frame.
+        with whole.capture("n2", "eth1") as seen:
             assert whole.cli("apply", "--wait", "-f", "-", given=network % ", physnet: ext, vlan: 200").status == 0
             assert ping(first1, "192.168.20.12")
-            eventually_sync(lambda: seen.matching("echo request"), within_s=5)
+            eventually_sync(lambda: seen.matching("vlan 200,", "echo request"), within_s=5)
     finally:
         for port in places:
             whole.api.delete(f"/v1/attachments/{port}")

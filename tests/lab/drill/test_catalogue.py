@@ -12,7 +12,7 @@ from tests.lab.labs import Topology
 from tests.lab.verdicts import require_pass
 
 from ovenbird_lab.drill.catalogue.all import DRILLS, PACEMAKER
-from ovenbird_lab.drill.catalogue.gateways import FORWARDING, GATEWAYS
+from ovenbird_lab.drill.catalogue.gateways import FORWARDING, GATEWAYS, ZONES
 from ovenbird_lab.drill.catalogue.members import MEMBERS
 from ovenbird_lab.drill.catalogue.script import Drill, Needs
 from ovenbird_lab.drill.judge.judge import Outcome, judge
@@ -28,13 +28,15 @@ REPORTS = Path(__file__).parents[3] / "reports/tests/drills"
 
 @cache
 def topology(needs: Needs) -> Topology:
+    if needs.zones:
+        return Topology.of((REPORTS.parents[2] / "examples/lab-site.yaml").read_text())
     databases = ACTIVE_BACKUP if needs.active_backup else RAFT
     return Topology.sized(central=needs.centrals, gateways=needs.gateways, computes=needs.computes, databases=databases)
 
 
 def case(drill: Drill):
     """The first word of the ID selects the shard."""
-    groups = {"gateways": GATEWAYS, "forwarding": FORWARDING, "members": MEMBERS + PACEMAKER}
+    groups = {"gateways": GATEWAYS, "forwarding": FORWARDING + ZONES, "members": MEMBERS + PACEMAKER}
     group = next((name for name, drills in groups.items() if drill in drills), "control")
     return pytest.param(drill, id=f"{group}-{drill.name}", marks=pytest.mark.topology(topology(drill.needs)))
 

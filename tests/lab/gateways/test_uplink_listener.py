@@ -65,7 +65,7 @@ print(json.dumps([[one[1] for one in receive(each, count)] for each, count in ((
 ENDLESS = """
 listener = ArpSocket("up0", of=["172.16.0.254"])
 SO_RCVBUFFORCE = 33
-with socket.socket(fileno=listener.fileno()) as same:
+with socket.socket(fileno=listener.filenos()[0]) as same:
     same.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, 64 * 1024 * 1024)
     for _ in range(3 * MAX_FRAMES):
         wire.send(frame(2))

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from ovenbird.agent.hosts.removal import stop_forwarding
-from ovenbird.agent.identity import agent_lock, find_host, has_address, is_agent_running, is_local, node_name
+from ovenbird.agent.identity import agent_lock, find_host, has_address, is_agent_running, node_name
 from ovenbird.central.raft.firewall import open_ports
 from ovenbird.central.retiring import abandon_databases, database_files
 from ovenbird.host.chassis.withdrawal import revert_pending_moves
@@ -30,6 +30,7 @@ from ovenbird.pki.key_files import CA_KEY, delete_ca_key
 from ovenbird.pki.membership import ask_membership
 from ovenbird.plan.chassis.membership import Condition, Reset, condition_of, plan_reset
 from ovenbird.process.atomic_file import make_directory, rename, sync
+from ovenbird.process.system.addresses import is_local
 from ovenbird.process.waiting import attempts
 
 STOP_S = 30.0

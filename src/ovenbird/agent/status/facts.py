@@ -97,6 +97,7 @@ async def gather_facts(
     return replace(
         facts,
         leaving=leaving,
+        reads_tunnel_address=True,
         withheld=dict(withheld),
         no_priority=missing_priority({name: one.pid for name, one in daemons.items() if one.pid}) or None,
         packages=PackagesReport(

@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
 from ovenbird.agent.sections import Section
+from ovenbird.central.backups.export import export_findings
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.checks import SwitchChecks
 from ovenbird.host.chassis.vlans import VlanChecks
@@ -18,10 +19,12 @@ from ovenbird.host.conntrack.table import Conntrack
 from ovenbird.host.drift.guests import GuestKeeper
 from ovenbird.host.drift.openflow import OpenFlowWatch
 from ovenbird.host.drift.settings import SettingsWatch
+from ovenbird.host.switch.bonds import Bonds
 from ovenbird.host.switch.link import possible_uplinks, watch_links
 from ovenbird.host.switch.uplinks import in_other_bridges
 from ovenbird.host.tunnels.checks import TunnelProbes
 from ovenbird.host.tunnels.next_hops import correct_tunnel_neighbors
+from ovenbird.host.tunnels.source import keep_tunnel_source
 from ovenbird.host.workloads.attachments import Attachments
 from ovenbird.host.workloads.bridged_redirect import restore_bridged_redirects
 from ovenbird.host.workloads.connections import ConntrackUsage
@@ -31,12 +34,12 @@ from ovenbird.host.workloads.migration import MigrationCopier
 from ovenbird.host.workloads.next_hops import WorkloadHops
 from ovenbird.host.workloads.unbound_guests import UnboundGuests, release_deleted_devices
 from ovenbird.host.workloads.upstream import UpstreamProber
-from ovenbird.model.cluster import UNDERLAY_BRIDGE, Cluster, Host, Role
+from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import HostFacts
 from ovenbird.ovsdb import Client
 from ovenbird.plan.chassis.evidence import Grace, missing_evidence
-from ovenbird.plan.chassis.switch import Datapath, managed_bridges
+from ovenbird.plan.chassis.switch import managed_bridges
 from ovenbird.plan.status.reason import UNKNOWN_GRACE_S
 from ovenbird.process.task_health import task_health
 
@@ -88,14 +91,18 @@ def tunnel_section(cluster: Cluster, host: Host, layout: Layout, chassis: Chassi
     """Return the tasks and their report."""
     probes = TunnelProbes(host, chassis, layout, cluster.underlay_mtu)
     return Section(
-        {"tunnel-probes": probes.run, "silent-tunnels": lambda: correct_tunnel_neighbors(chassis, probes.is_silent)},
+        {
+            "tunnel-probes": probes.run,
+            "silent-tunnels": lambda: correct_tunnel_neighbors(chassis, probes.is_silent),
+            "tunnel-source": lambda: keep_tunnel_source(chassis, layout, host.endpoint),
+        },
         lambda facts: replace(facts, tunnels=probes.report()),
     )
 
 
 def drift_section(host: Host, layout: Layout, chassis: Chassis, objects: ObjectWatch, southbound: Client) -> Section:
     """Return the tasks that find what is changed or used up, and their report."""
-    bridges = managed_bridges(host) | ({UNDERLAY_BRIDGE} if chassis.datapath is Datapath.NETDEV else set())
+    bridges = managed_bridges(host) | chassis.addresses.bridges
     settings, flows = SettingsWatch(chassis, layout, bridges), OpenFlowWatch(chassis, layout, bridges)
     guests, usage = GuestKeeper(chassis, layout), ConntrackUsage(chassis, layout, objects, southbound)
     tasks = {
@@ -133,6 +140,8 @@ def health_section(
     """Return the tasks and their report. This section must come last, because it evaluates the others."""
     # Report a new interface at once, before the script that created it refers to it in an `apply`.
     tasks: dict[str, Callable[[], Awaitable[None]]] = {"links": lambda: watch_links(news)}
+    bonds = chassis.bonds if chassis is not None else Bonds(host, news)
+    tasks["bonds"] = bonds.run
     checks, upstream, grace = None, None, Grace(UNKNOWN_GRACE_S)
     if chassis is not None:
         checks = SwitchChecks(host, chassis)
@@ -145,11 +154,14 @@ def health_section(
 
     def add_facts(facts: HostFacts) -> HostFacts:
         taken = {*chassis.workloads().values(), *in_other_bridges(chassis.replica)} if chassis is not None else ()
+        interfaces = possible_uplinks({*taken, *(name for members in bonds.in_switch.values() for name in members)})
         facts = replace(
             facts,
             switch=checks.report() if checks is not None else {},
             upstream=upstream.report if upstream is not None else {},
-            interfaces=possible_uplinks(taken),
+            interfaces=interfaces and (*interfaces, *sorted(bonds.in_switch)),
+            bonds=bonds.report,
+            findings=(*facts.findings, *(export_findings(layout) if host.is_central else ())),
             ignores_cluster_file=stray_file.exists(),
         )
         unknown = grace.overdue(missing_evidence(host, facts), time.monotonic())

@@ -14,18 +14,22 @@ from typing import Any
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.workloads.connectivity import EchoSender
 from ovenbird.host.workloads.requests import FlowCounter, MarkWatch, RequestHandler
+from ovenbird.install.firewall import check_host
 from ovenbird.model.cluster import Cluster
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.model.records.bundle import MAX_PACKED_CHARS, PATH, LogReport, LogRequest, pack
 from ovenbird.model.records.identity import as_uuid
-from ovenbird.model.records.marks import ECHOES_MARK, FLOW_COUNTS_MARK, LOGS_MARK, UUID_MARK
+from ovenbird.model.records.marks import ECHOES_MARK, ENDPOINTS_MARK, FLOW_COUNTS_MARK, LOGS_MARK, UUID_MARK
 from ovenbird.model.records.pause import current_pause
 from ovenbird.model.redaction import redacted
+from ovenbird.model.reports.connectivity import EndpointReport, EndpointRequest
 from ovenbird.model.reports.facts import HostFacts
+from ovenbird.plan.firewall.findings import Severity
 from ovenbird.process.agent_state import repair_pause
 from ovenbird.process.command import run
 from ovenbird.process.system.cluster_uuid import store_cluster_uuid
+from ovenbird.process.system.endpoint import endpoint_problem
 from ovenbird.process.system.keys import local_secrets
 from ovenbird.process.system.log_files import SYSTEMD, journalctl_command, log_files, read_tail
 
@@ -84,6 +88,28 @@ def packed_logs(layout: Layout, journal_text: str) -> str:
     return packed
 
 
+class EndpointCheck(RequestHandler[EndpointRequest, EndpointReport]):
+    """Checks a new tunnel address of one host."""
+
+    def __init__(self, node: str, cluster: Callable[[], Cluster], news: asyncio.Event) -> None:
+        super().__init__(EndpointRequest, news)
+        self._node = node
+        self._cluster = cluster
+
+    async def _execute(self, request: EndpointRequest) -> EndpointReport | None:
+        cluster, address = self._cluster(), request.endpoints.get(self._node)
+        if address is None or (host := cluster.host(self._node)) is None:
+            return None
+        peers = [peer for peer in request.peers if peer.name != host.name and host.is_chassis]
+        if problem := await endpoint_problem(address, request.underlay_mtu if host.is_chassis else 0, peers):
+            return EndpointReport(id=request.id, trouble=problem.render())
+        before = await asyncio.to_thread(check_host, host, cluster, is_new=False)
+        after = await asyncio.to_thread(check_host, replace(host, tunnel_address=address), cluster, is_new=False)
+        blockers = (one for one in after if one not in before and one.severity is not Severity.WARNING)
+        texts = (f"{one.message} ({'; '.join(one.commands) or one.hint})" for one in blockers)
+        return EndpointReport(id=request.id, trouble="; ".join(texts))
+
+
 PAUSED = "agent.paused"
 RESUMED = "agent.resumed"
 
@@ -108,17 +134,23 @@ class ClusterRequests:
         self._echoing = EchoSender(node, chassis, layout) if chassis is not None else None
         self._counting = FlowCounter(chassis, layout) if chassis is not None else None
         self._log_sending = LogSender(node, cluster, layout, news)
+        self._endpoint = EndpointCheck(node, cluster, news)
 
     def add_responses(self, facts: HostFacts) -> HostFacts:
         """Return the host report with the responses to the requests added."""
-        facts = replace(facts, logs=self._log_sending.report)
+        facts = replace(facts, logs=self._log_sending.report, endpoint=self._endpoint.report)
         if self._echoing is None or self._counting is None:
             return facts
         return replace(facts, echoes=self._echoing.report, flow_counts=self._counting.report)
 
     async def run(self) -> None:
         """Apply pauses and execute requests until cancelled."""
-        wanted = {ECHOES_MARK: self._echoing, FLOW_COUNTS_MARK: self._counting, LOGS_MARK: self._log_sending}
+        wanted = {
+            ECHOES_MARK: self._echoing,
+            FLOW_COUNTS_MARK: self._counting,
+            LOGS_MARK: self._log_sending,
+            ENDPOINTS_MARK: self._endpoint,
+        }
         handlers: Mapping[str, RequestHandler[Any, Any]] = {
             mark: each for mark, each in wanted.items() if each is not None
         }

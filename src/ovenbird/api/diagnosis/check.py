@@ -44,6 +44,7 @@ from ovenbird.plan.diagnosis.topology import (
     findings,
 )
 from ovenbird.plan.diagnosis.yielding import yield_findings
+from ovenbird.plan.diagnosis.zones import zone_findings
 from ovenbird.plan.operations.upgrade import OVN, OVS, next_lts, release_of
 from ovenbird.plan.operations.vlan_tags import endangered_tags
 
@@ -95,6 +96,7 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
         *replication_findings(service.cluster, kernel),
         *_release_findings(service),
         *yield_findings(topology),
+        *zone_findings(topology),
         *fragment_findings(site.view, userspace),
         *path_mtu_findings(site.view, userspace),
         *flood_findings(site.view, topology.places or {}),

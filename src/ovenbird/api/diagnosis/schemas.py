@@ -146,6 +146,7 @@ class FailureImpact(Reply):
     """The impact that the failure of a host would have now."""
 
     host: str
+    hosts: list[str]
     consequences: list[Consequence]
 
 

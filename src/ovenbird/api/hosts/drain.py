@@ -48,5 +48,5 @@ async def _databases(service: ControllerService, reporter: StatusReporter, host:
     if not any(each.name == host for each in service.cluster.centrals):
         return []
     snapshot, _ = await reporter.cached_status()
-    found = database_consequences(snapshot.databases, host)
+    found = database_consequences(snapshot.databases, [host])
     return [Dependent(Kind.DATABASES, "", each.text) for each in found if each.fate is Impact.STOPS]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from starlette.requests import Request
 
 from ovenbird.api.diagnosis.schemas import FailureImpact
@@ -11,8 +13,9 @@ from ovenbird.api.operations.operations import OneOperation, respond, result_of
 from ovenbird.api.status.status import StatusReporter
 from ovenbird.central.databases.probes import probe_voters
 from ovenbird.controller.service import ControllerService
-from ovenbird.model.cluster import Role
+from ovenbird.model.cluster import Cluster, Role
 from ovenbird.model.errors import UserError
+from ovenbird.model.input.explain import did_you_mean
 from ovenbird.model.layout import Layout
 from ovenbird.model.replies import DatabaseMembers, Invited, MemberLists, Removed, Replaced
 from ovenbird.operations.databases.active_backup import replica_status
@@ -108,8 +111,22 @@ def _membership_json(voters: tuple[Voter, ...]) -> DatabaseMembers:
 
 async def loss_json(service: ControllerService, reporter: StatusReporter, host: str) -> FailureImpact:
     """Return the response to `GET /v1/hosts/{name}/loss`."""
-    names = [one.name for one in service.cluster.hosts]
-    if host not in names:
-        raise unknown_host(host, names)
+    hosts = hosts_named(service.cluster, host.split(","))
     snapshot, _ = await reporter.cached_status()
-    return {"host": host, "consequences": list(consequences(snapshot, host))}
+    return {"host": host, "hosts": hosts, "consequences": list(consequences(snapshot, *hosts))}
+
+
+def hosts_named(cluster: Cluster, words: Iterable[str]) -> list[str]:
+    """Return the hosts that some names of hosts and zones stand for. Raises UserError for an unknown one."""
+    zones = {
+        host.zone: [one.name for one in cluster.hosts if one.zone == host.zone] for host in cluster.hosts if host.zone
+    }
+    plain = zones | {host.name: [host.name] for host in cluster.hosts}
+    known = plain | {f"zone:{zone}": names for zone, names in zones.items()}
+    wanted = [word.strip() for word in words]
+    if unknown := [word for word in wanted if word not in known]:
+        if not zones:
+            raise unknown_host(unknown[0], list(plain))
+        message, hint = f"the cluster has no host or zone {', '.join(unknown)}", did_you_mean(unknown[0], plain)
+        raise UserError(message, code="not_found", subject=unknown[0], hint=hint)
+    return sorted({name for word in wanted for name in known[word]})

@@ -23,9 +23,11 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.routing import BaseRoute
 
+from ovenbird.api.hosts.endpoints import tunnel_peers
 from ovenbird.api.hosts.join_limits import Limits, attribute_to
 from ovenbird.api.hosts.join_schemas import (
     AskMembership,
+    AskPeers,
     Authority,
     Certify,
     Credentials,
@@ -33,6 +35,7 @@ from ovenbird.api.hosts.join_schemas import (
     Joined,
     Leave,
     Membership,
+    Peers,
     RegisterWitness,
     WitnessRegistered,
     WitnessSigningRequest,
@@ -122,6 +125,7 @@ def join_calls(service: ControllerService, remove: Callable[[str, bool], Awaitab
     return [
         call("/v1/witness", witness, timeout_s=REGISTER_TIMEOUT_S, method="POST"),
         call("/v1/authority", endpoint.authority, timeout_s=JOIN_S),
+        call("/v1/peers", endpoint.peers, timeout_s=JOIN_S, method="POST"),
         call("/v1/join", endpoint.join, timeout_s=JOIN_S, method="POST"),
         call("/v1/certificate", endpoint.certificate, timeout_s=JOIN_S, method="POST"),
         call(MEMBERSHIP_PATH, membership, timeout_s=JOIN_S, method="POST"),
@@ -161,10 +165,21 @@ class JoinEndpoint:
             "databases": cluster.databases,
             "datapath": cluster.datapath,
             "needs_central": self._service.store.synced and Role.CENTRAL.value in self._default_roles({}),
+            "has_tunnel_network": cluster.has_tunnel_network,
             "adopted": self._adopted_digest(),
             "is_removed": is_removed,
             "description": self._description() if is_member else "",
         }
+
+    async def peers(self, request: Request, body: AskPeers) -> Peers:
+        """Return the tunnel endpoints that a new host must reach. It needs a join token."""
+        store = self._service.store
+        await store.ready(JOIN_S)
+        await store.is_current(timeout_s=CONFIRM_S)
+        known = store.state.join_tokens.get(body.host)
+        join_tokens.valid(store.state, body.host, hash_secret(body.secret), known.key if known else "")
+        Scope.of(body.secret).check(body.host, Purpose.HOST)
+        return {"peers": [peer for peer in tunnel_peers(self._service, {}) if peer.name != body.host]}
 
     async def join(self, request: Request, body: Join) -> Joined:
         """Add a host to the cluster. Return the configuration, its certificate and, for a central host, the CA key.
@@ -316,6 +331,7 @@ def _check_repeat(name: str, existing: Host, wanted: Host) -> None:
     differs = {
         "roles": set(wanted.roles) != set(existing.roles),
         "address": wanted.address != existing.address,
+        "tunnel address": wanted.tunnel_address not in ("", existing.tunnel_address),
         "chassis name": bool(wanted.chassis) and wanted.chassis != existing.chassis,
         "uplinks": bool(wanted.uplinks) and wanted.uplinks != existing.uplinks,
     }

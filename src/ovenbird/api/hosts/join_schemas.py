@@ -11,6 +11,7 @@ from ovenbird.model.names import Name
 from ovenbird.model.records.bundle import MAX_PACKED_CHARS
 from ovenbird.model.records.membership import Removal
 from ovenbird.model.replies import Reply
+from ovenbird.model.reports.connectivity import Peer
 
 MAX_BODY_BYTES = 64 * 1024
 """Anyone can reach these endpoints. The largest valid request, from a witness with two certificates, is about 4 kB."""
@@ -35,6 +36,20 @@ class Join(HostBody):
     """A certificate signing request in PEM format."""
     settings: dict[str, Any]
     """The spec of the Host object. Without roles, the cluster chooses them."""
+
+
+class AskPeers(HostBody):
+    """A host that is about to join."""
+
+    host: Name
+    secret: str = Field(repr=False)
+    """The secret of the join token."""
+
+
+class Peers(Reply):
+    """The chassis that are up."""
+
+    peers: list[Peer]
 
 
 class Certify(HostBody):
@@ -106,6 +121,7 @@ class Authority(Reply):
     databases: str
     datapath: str
     needs_central: bool
+    has_tunnel_network: bool
     adopted: str
     """A digest of the NB that `init --adopt` took over; empty in other clusters."""
     is_removed: bool

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from ovenbird.central.backups.backups import Backups
+from ovenbird.central.backups.export import Exports, read_exports
 from ovenbird.central.databases.disks import free_bytes
 from ovenbird.model.cluster import KEY_FILES, Cluster, Database
 from ovenbird.model.layout import Layout
@@ -27,6 +28,7 @@ class LocalStats:
     """Unix time of the newest local backup; 0 if there is none."""
     expiry_s: Mapping[str, int]
     """Unix time at which each certificate expires: `ca` for the CA, `host` for this host."""
+    exports: Exports | None = None
 
 
 def read_local_stats(cluster: Cluster, name: str, layout: Layout) -> LocalStats:
@@ -43,6 +45,7 @@ def read_local_stats(cluster: Cluster, name: str, layout: Layout) -> LocalStats:
         free_bytes=free,
         backup_s=max(Backups(cluster.name, name, layout).times(), default=0),
         expiry_s=read_expiry_s(cluster),
+        exports=read_exports(layout),
     )
 
 

@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import ssl
 from collections.abc import Sequence
+from dataclasses import replace
 
 from ovenbird.model.cluster import JOIN_PORT, Cluster, Database, Host
 from ovenbird.ovsdb.remotes import describe
 from ovenbird.pki.membership import UNKNOWN_ISSUER
 from ovenbird.plan.status.observation import Contact, Reach
+from ovenbird.process.system.addresses import ping
 from ovenbird.process.system.keys import tls_of
 
 CONNECT_S = 1.0
@@ -24,8 +26,13 @@ async def contact_hosts(cluster: Cluster, hosts: Sequence[Host]) -> dict[str, Co
         context = tls.context() if tls is not None and asked else None
     except OSError:  # this host's own keys are unreadable; another health rule reports that
         return {}
-    found = await asyncio.gather(*(_contact(host, context) for host in asked))
-    return {host.name: contact for host, contact in zip(asked, found, strict=True)}
+    endpoints = [host.endpoint for host in asked if host.has_tunnel_network]
+    contacts = asyncio.gather(*(_contact(host, context) for host in asked))
+    answering = await asyncio.to_thread(ping, endpoints, tries=2, wait_s=CONNECT_S / 2) if endpoints else ()
+    return {
+        host.name: replace(contact, answers_on_tunnel_network=host.endpoint in answering)
+        for host, contact in zip(asked, await contacts, strict=True)
+    }
 
 
 async def _contact(host: Host, context: ssl.SSLContext | None) -> Contact:

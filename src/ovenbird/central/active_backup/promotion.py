@@ -53,6 +53,7 @@ STANDING = "ovenbird-standing"
 TAKEN_OVER = "ovenbird-taken-over"
 IDLE_REVISION = "ovenbird-idle-revision"
 """The term and the revision of a replica that was in sync, while no host is active."""
+REACH = "ovenbird-management"
 SCORE = "master-ovenbird-databases"
 """The attribute in which crm_master(8) stores the resource's promotion score."""
 _NO_QUORUM = 106
@@ -107,6 +108,15 @@ class PeerAttributes:
     async def publish_idle_revision(self, pair: tuple[int, int] | None) -> None:
         """Publish or withdraw the term and the revision of this host's replica. Raises `OvenbirdError`."""
         await _set_private_attribute(IDLE_REVISION, f"{pair[0]} {pair[1]}" if pair else "-")
+
+    async def reach(self) -> dict[str, int]:
+        """Return how well each online host is connected to the management network. Raises `OvenbirdError`."""
+        output = await run("attrd_updater", f"--name={REACH}", "--query", "--all")
+        return {host: int(value) for host, value in _VALUE.findall(output) if value.isdecimal()}
+
+    async def publish_reach(self, reach: int) -> None:
+        """Publish that for this host. Raises `OvenbirdError`."""
+        await _set_private_attribute(REACH, str(reach))
 
     async def has_majority(self) -> bool:
         """Whether this host has Corosync quorum. Raises `OvenbirdError`."""
@@ -167,6 +177,7 @@ class Promotion:
         self._layout = layout
         self._peers = peers or PeerAttributes()
         self._step: PromotionDecision | None = None
+        self.better_connected = ""
         self._begun = 0
         self._is_idle: bool | None = None
         """Whether no host was active when the revision was last published; None: it must be published."""
@@ -257,6 +268,7 @@ class Promotion:
             is_settled=self._is_settled(others, has_majority=has_majority),
             undeclared=frozenset(others).difference(self._centrals),
             revisions=revisions,
+            better_connected=self.better_connected,
         )
         step = decide_promotion(seen, was_successor=self._step is not None and self._step.is_successor)
         if step.status.is_active and self._begun != step.status.term.number:

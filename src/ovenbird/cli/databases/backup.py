@@ -87,12 +87,27 @@ def _send(backups: Backups) -> None:
 @output_option
 def list_(output: str) -> None:
     """List the backups stored on this host."""
+    from ovenbird.central.backups.export import read_exports
+    from ovenbird.model.layout import Layout
+
+    exports = read_exports(Layout())
     found: list[dict[str, Any]] = [
-        {"file": str(file), "made_s": made_s, "bytes": file.stat().st_size}
+        {
+            "file": str(file),
+            "made_s": made_s,
+            "bytes": file.stat().st_size,
+            "exported": exports and made_s in exports.made_s,
+        }
         for made_s, file in _local_backups().times().items()
     ]
     rows = [[_format_time(one["made_s"]), f"{one['bytes'] / 1e6:.1f} MB", one["file"]] for one in found]
-    emit({"backups": found}, output, lambda: table(["created", "size", "file"], rows))
+    columns = ["created", "size", "file"]
+    if exports is not None:
+        columns.append("off site")
+        rows = [[*row, "yes" if one["exported"] else "no"] for row, one in zip(rows, found, strict=True)]
+    emit({"backups": found}, output, lambda: table(columns, rows))
+    if exports is not None and exports.error:
+        say(f"warning: {exports.error}")
 
 
 @backup.command(epilog="Example: ovenbird backup verify /mnt/safe/before-the-change.tar.gz")

@@ -29,12 +29,11 @@ _EXAMPLES = (
 @click.group(invoke_without_command=True, epilog=example_list(*_EXAMPLES))
 @click.option(
     "--without",
-    "host",
-    default="",
-    metavar="HOST",
+    multiple=True,
+    metavar="HOST|ZONE",
     type=WORD,
     shell_complete=complete_hosts,
-    help="Instead, show what would fail and what would keep working if HOST failed now.",
+    help="Instead, show what would fail and what would keep working if this failed now. Repeatable.",
 )
 @click.option("--nb", default="", metavar="REMOTES", help="Instead, inspect any OVN: the remotes of its NB database.")
 @click.option("--sb", default="", metavar="REMOTES", help="The remotes of its SB database, separated by commas.")
@@ -43,7 +42,7 @@ _EXAMPLES = (
 @click.option("--ca-cert", type=_FILE, help="Certificate of the CA that signed the servers' certificates.")
 @output_option
 @click.pass_context
-def check(ctx: click.Context, /, host: str, nb: str, sb: str, output: str, **keys: Path | None) -> None:
+def check(ctx: click.Context, /, without: tuple[str, ...], nb: str, sb: str, output: str, **keys: Path | None) -> None:
     """Check for single points of failure and misconfiguration.
 
     Reports risks in a cluster that works at the moment: single points of failure, gateway lists that cannot work,
@@ -57,6 +56,7 @@ def check(ctx: click.Context, /, host: str, nb: str, sb: str, output: str, **key
     69 if a check could not run and nothing else is unsafe.
     """
     servers: Servers = ctx.obj
+    host = ",".join(filter(None, without))
     is_other = bool(nb or sb or any(keys.values()))
     if is_other and (host or ctx.invoked_subcommand or servers.bundle):
         raise click.UsageError("--nb and --sb cannot be combined with --without, --bundle or a subcommand", ctx)

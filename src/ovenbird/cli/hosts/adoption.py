@@ -19,6 +19,8 @@ from ovenbird.model.layout import Layout
 from ovenbird.plan.adoption.inventory import Subject, writes
 from ovenbird.plan.adoption.settings import ExistingOvn, adoption_of, cluster_settings
 from ovenbird.plan.chassis.switch import Datapath
+from ovenbird.process.system.addresses import source_address_to
+from ovenbird.process.system.links import read_links
 
 _MIGRATE = "see `ovenbird docs migrate` for how to move an OVN's networks into an existing cluster"
 
@@ -29,6 +31,14 @@ class Adopter:
     def __init__(self, layout: Layout) -> None:
         self._layout = layout
         self.found: ExistingOvn = asyncio.run(existing_ovn.inspect_ovn(layout))
+
+    @property
+    def management_address(self) -> str:
+        """The address from which ovn-controller reaches SB, or at which this host serves it; "" if that is unknown."""
+        found = (one for link in asyncio.run(read_links()).values() for one in link.get("addr_info", ()))
+        # A virtual IP of the existing databases is a /32, or a secondary address that is never the source.
+        own = {one["local"] for one in found if one["scope"] == "global" and one["prefixlen"] < 32}
+        return next((each for each in map(source_address_to, self.found.southbound_hosts) if each in own), "")
 
     def first_host(self, host: ThisHost, roles: Sequence[str], databases: str) -> tuple[ThisHost, tuple[str, ...]]:
         """Return this host with the settings of the existing OVN, and its roles. Raises UserError with all problems."""
@@ -70,12 +80,13 @@ class Adopter:
         self, host: ThisHost, roles: Sequence[str], problems: list[Problem]
     ) -> tuple[ThisHost, tuple[str, ...]]:
         plan = adoption_of(self.found, host.name, roles, host.uplinks)
-        if self.found.address not in ("", host.address):
-            message = f"the tunnel endpoint of this chassis is {self.found.address}, not {host.address}"
-            problems.append(Problem(message=message, hint="omit --address"))
-        if host.fields:
+        tunnel = {key: value for key, value in host.fields.items() if key == "tunnel_address"}
+        if self.found.address not in ("", endpoint := host.with_roles(()).endpoint):
+            message = f"the tunnel endpoint of this chassis is {self.found.address}, not {endpoint}"
+            problems.append(Problem(message=message, hint="omit --tunnel-address"))
+        if "chassis" in host.fields:
             problems.append(Problem(message="an adopted host keeps its chassis name", hint="omit --chassis"))
-        adopted = replace(host, uplinks=plan.uplinks, fields=plan.fields, is_adopted=True)
+        adopted = replace(host, uplinks=plan.uplinks, fields={**plan.fields, **tunnel}, is_adopted=True)
         if self.found.is_chassis and not plan.problems:
             moves = future_bridges(host.interface, adopted.with_roles(()), self.found.datapath)
             problems += (
@@ -97,6 +108,8 @@ class Adopter:
         lines = [f"{host.name} {will} be adopted as {', '.join(role.value for role in Role if role in host.roles)}"]
         if self.found.is_chassis:
             lines.append(f"  it keeps the chassis name {host.chassis_name}; Open vSwitch {will} keep running")
+        if host.has_tunnel_network:
+            lines.append(f"  databases and API use {host.address}, and tunnels {host.endpoint}")
         lines += [f"  {net}: uplink {name} in {host.bridge(net)}" for net, name in host.uplinks.items()]
         if self.found.has_databases:
             lines.append(f"  its NB and SB servers {will} stop, and their files {will} be archived")

@@ -73,6 +73,10 @@ def host_options(function: Any) -> Any:
         ),
         click.option("--name", type=WORD, default="", help="Name of this host.  [default: its hostname]"),
         click.option(
+            "--tunnel-address", type=WORD, default="",
+            help="Address of this host in a separate tunnel network.  [default: its other address]",
+        ),
+        click.option(
             "--address", type=WORD, default="",
             help="Address at which other hosts reach this host.  [default: detected]",
         ),
@@ -82,7 +86,7 @@ def host_options(function: Any) -> Any:
         ),
         click.option(
             "--uplink", "uplinks", multiple=True, callback=_uplinks, metavar="NET=IF",
-            help="Interface that connects to a physical network, such as ext=eth1. Repeatable.",
+            help="Interface or bond that connects to a physical network, such as ext=eth1. Repeatable.",
         ),
     ):  # fmt: skip
         function = option(function)
@@ -132,6 +136,7 @@ def init(
     uplinks: dict[str, str],
     roles: tuple[str, ...],
     address: str,
+    tunnel_address: str,
     name: str,
     yes: bool,
     ignore_firewall: bool,
@@ -167,7 +172,7 @@ def init(
             adopter_for(layout, adopt=adopt),
             _own_address(databases, address, host_address),
         )
-        host = _detect_host(name, own_address, option, uplinks, chassis, adopter)
+        host = _detect_host(name, own_address, option, tunnel_address, uplinks, chassis, adopter)
         settings = (active_backup if databases != "raft" else {}) | new_cluster_settings()
         if adopter is not None:
             host, roles = adopter.first_host(host, roles, databases)
@@ -209,6 +214,7 @@ def join(
     uplinks: dict[str, str],
     roles: tuple[str, ...],
     address: str,
+    tunnel_address: str,
     name: str,
     yes: bool,
     ignore_firewall: bool,
@@ -243,7 +249,9 @@ def join(
     _check_same_cluster(cluster, join_token)
     if cluster is None:
         adopter = adopter_for(layout, adopt=adopt)
-        host = _check_token_host(join_token.host, _detect_host(name, address, "--address", uplinks, chassis, adopter))
+        host = _check_token_host(
+            join_token.host, _detect_host(name, address, "--address", tunnel_address, uplinks, chassis, adopter)
+        )
         if adopter is not None:
             greeting = client.verify_cluster()
             host, roles = adopter.joining_host(host, roles or join_token.scope.roles, greeting)
@@ -369,16 +377,23 @@ def _own_address(databases: str, address: str, host_address: str) -> tuple[str, 
 
 
 def _detect_host(
-    name: str, address: str, option: str, uplinks: dict[str, str], chassis: str, adopter: Adopter | None
+    name: str,
+    address: str,
+    option: str,
+    tunnel_address: str,
+    uplinks: dict[str, str],
+    chassis: str,
+    adopter: Adopter | None,
 ) -> ThisHost:
     from ovenbird.install.this_host import detect_host
     from ovenbird.model.errors import preflight_error
 
     endpoint = adopter.found.address.partition(",")[0] if adopter is not None else ""
-    host, problems = detect_host(name, address or endpoint, uplinks, option)
+    address = address or (adopter.management_address if adopter is not None else "") or endpoint
+    host, problems = detect_host(name, address, uplinks, option, tunnel_address or endpoint)
     if host is None:
         raise preflight_error(problems)
-    return replace(host, fields={"chassis": chassis}) if chassis not in ("", host.name) else host
+    return replace(host, fields={**host.fields, "chassis": chassis}) if chassis not in ("", host.name) else host
 
 
 def _check_token_host(name: str, host: ThisHost) -> ThisHost:

@@ -5,24 +5,27 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import Any
 
 from ovenbird.cli.shell.output import say
 from ovenbird.install import programs
 from ovenbird.install.firewall import check_host, check_witness
 from ovenbird.install.host_network import move_problems
-from ovenbird.install.join import check_joinable, first_cluster
+from ovenbird.install.join import check_joinable, first_cluster, uses_tunnel_network
 from ovenbird.install.system_setup import installs_packages, is_tested, os_release
 from ovenbird.install.this_host import ThisHost
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import Problem, Unavailable, UserError, preflight_error
 from ovenbird.model.layout import Layout
+from ovenbird.model.reports.connectivity import Peer
 from ovenbird.pacemaker.status import own_addresses
 from ovenbird.pki.join_client import JoinClient
 from ovenbird.pki.tokens import Token
 from ovenbird.plan.capabilities import untested_releases
 from ovenbird.plan.firewall.findings import FirewallProblem, Severity
 from ovenbird.plan.pacemaker.site import site_on
+from ovenbird.process.system.endpoint import endpoint_problem
 
 _USUAL_CENTRALS = 3
 
@@ -76,7 +79,17 @@ class Preflight:
             if any(finding.is_outgoing for finding in findings):  # the likely cause
                 self._enforce(findings)
             raise
-        with self._new_host(found, *expected_cluster(client.token, greeting, found, roles)):
+        host, cluster = expected_cluster(client.token, greeting, found, roles)
+        problems = []
+        if uses_tunnel_network(found, greeting) and host.is_chassis:
+            peers = client.peers()
+            cluster = _with_peers(cluster, peers)
+            if not host.has_tunnel_network:
+                self._warn(f"other hosts have a tunnel network; without --tunnel-address, tunnels use {host.address}")
+            pinged = [] if Severity.BLOCKER in self._ignored else peers
+            if problem := asyncio.run(endpoint_problem(host.endpoint, int(greeting["underlay_mtu"]), pinged)):
+                problems.append(problem)
+        with self._new_host(found, host, cluster, *problems):
             check_joinable(client, found, layout, coming)
 
     def member(self, name: str, cluster: Cluster) -> None:
@@ -90,10 +103,10 @@ class Preflight:
         self._enforce(check_witness(addresses, centrals))
 
     @contextmanager
-    def _new_host(self, found: ThisHost, host: Host, cluster: Cluster) -> Iterator[None]:
+    def _new_host(self, found: ThisHost, host: Host, cluster: Cluster, *known: Problem) -> Iterator[None]:
         """Raise the problems found in the `with` block together with those of the system and its firewall."""
         self.warn_about_system()  # OVN may have been installed meanwhile
-        problems: list[Problem] = []
+        problems = list(known)
         try:
             yield
         except UserError as error:
@@ -141,6 +154,13 @@ def expected_cluster(
     centrals = tuple(Host(name=address, address=address, roles=frozenset(Role)) for address in token.doors)
     settings = {key: greeting[key] for key in ("databases", "datapath") if key in greeting}
     return host, Cluster(name=token.cluster, hosts=centrals, **settings)
+
+
+def _with_peers(cluster: Cluster, peers: Iterable[Peer]) -> Cluster:
+    centrals = (replace(host, roles=frozenset({Role.CENTRAL})) for host in cluster.hosts)
+    roles = frozenset({Role.COMPUTE})
+    chassis = (Host(name=one.name, address=one.address, tunnel_address=one.endpoint, roles=roles) for one in peers)
+    return replace(cluster, hosts=(*centrals, *chassis))
 
 
 def _check_virtual_ip(cluster: Cluster) -> None:

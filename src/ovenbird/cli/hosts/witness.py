@@ -34,10 +34,10 @@ def witness(token: str, address: str, ignore_firewall: bool, output: str) -> Non
     Get TOKEN by running `ovenbird host add NAME --witness` on a central host. Any small third machine works if both
     central hosts can reach it on TCP port 5403, and it can serve several clusters. It is safe to run the command again.
     """
-    from ovenbird.agent.identity import source_address_to
     from ovenbird.cli.hosts.preflight import Preflight
     from ovenbird.pki.join_client import JoinClient
     from ovenbird.pki.tokens import Purpose, read_token
+    from ovenbird.process.system.addresses import source_address_to
 
     client = JoinClient(read_token(token))
     client.token.scope.check(client.token.host, Purpose.WITNESS)

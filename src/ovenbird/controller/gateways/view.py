@@ -22,6 +22,7 @@ from ovenbird.model.reports.facts import CONNECTED, NO_FACTS, DaemonReport, Host
 from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S, REPORT_VALID_S, is_reporting, is_silent
 from ovenbird.model.reports.sections import CpuPressureReport
 from ovenbird.plan.backups.sb_seed import RESTORED_KEY
+from ovenbird.plan.chassis.tunnels import answers_probes
 from ovenbird.plan.gateways import partition
 from ovenbird.plan.gateways.bfd import BfdEndpoint, bfd_timers, dead_peers
 from ovenbird.plan.gateways.failback import Gateways, RouterState
@@ -85,7 +86,8 @@ class GatewayView:
             dead=dead,
             seen_by=seen,
             weights={host.name: host.weight for host in self._store.cluster.hosts if host.weight != 1},
-            lost=self._watch.lost(now_s),
+            zones={host.name: host.zone for host in self._store.cluster.hosts if host.zone},
+            lost=self._watch.lost(now_s) - self._without_management(),
             awaited=frozenset(restored - self._sb.chassis_private().keys()),
             stalled=self.stalled_senders(),
             impaired=frozenset(name for name in self.names if name in nodes and is_impaired(nodes[name].facts.fitness)),
@@ -98,12 +100,17 @@ class GatewayView:
         silent = (name for name, node in nodes.items() if node.facts.controller not in (None, CONNECTED))
         # A switch without flows sends nothing.
         hosts = {name for name in silent if self.has_heartbeat(name) and nodes[name].facts.held is False}
-        if not (hosts and self._sb.synced):
+        cut_off = self._without_management()
+        if not ((hosts or cut_off) and self._sb.synced):
             return {}
         groups = {port.name: port.name for port in self._ports()}
         groups |= {name: port.gateways.sb_name for name, port in self.foreign.tracked().items()}
         senders = self._sb.senders_by_group(set(groups.values()))
-        return {port: found for port, group in groups.items() if (found := senders.get(group, frozenset()) & hosts)}
+        found = {port: senders.get(group, frozenset()) & (hosts | cut_off) for port, group in groups.items()}
+        for port, active in self.active_gateways().items() if cut_off else ():
+            if active is not None and active in cut_off:
+                found[port] = found.get(port, frozenset()) | {active}
+        return {port: names for port, names in found.items() if names}
 
     def hosts(self, placed: Placement = NO_PLACEMENT) -> tuple[partition.Host, ...]:
         """Return the state of every chassis, including its BFD view of the others."""
@@ -151,18 +158,31 @@ class GatewayView:
     def dead(self) -> dict[str, str]:
         """Return the `unreachable` chassis that no longer forward. A missing heartbeat may only mean a stopped agent.
 
-        For a chassis that no BFD session monitors, the heartbeat is the only evidence. It does not count while all
-        chassis are silent, nor until all have had time to return: this host is then more likely to be the one cut off.
+        For a chassis that no BFD session monitors, tunnel probes decide if they use another network. Otherwise the
+        heartbeat is the only evidence. It does not count while all chassis are silent, nor until all have had time to
+        return: this host is then more likely to be the one cut off.
         """
         ages_s = (self._heartbeat_age_s(host.name) for host in self._store.cluster.hosts if host.is_chassis)
         if not any(is_reporting(age_s, MAX_GAP_S) for age_s in ages_s):
             self._alone_s = self._clock()
         was_alone = self._clock() - self._alone_s <= HEARTBEAT_STALE_S
         watched = {one.peer for one in self._watchers() if one.has_heartbeat}
+        watched |= {host for host, answers in self._silent_with_tunnel_network().items() if answers is not False}
         dead = dead_peers(self._watchers())
         return {
             host: why for host, why in self.unreachable().items() if host in dead or not (was_alone or host in watched)
         }
+
+    def _silent_with_tunnel_network(self) -> dict[str, bool | None]:
+        """Return the chassis that may have lost only the management network, and whether each answers tunnel probes."""
+        hosts = (host.name for host in self._store.cluster.hosts if host.has_tunnel_network and host.is_chassis)
+        silent = [name for name in hosts if not self.has_heartbeat(name)]
+        reports = {name: facts.tunnels for name, facts in self.reports().items()} if silent else {}
+        return {name: answers_probes(name, reports) for name in silent}
+
+    def _without_management(self) -> set[str]:
+        """Return the chassis that keep forwarding by the gateway priorities that they last saw."""
+        return {name for name, answers in self._silent_with_tunnel_network().items() if answers}
 
     def _watchers(self) -> Iterator[BfdEndpoint]:
         for name, node in self._store.state.nodes.items():

@@ -124,7 +124,7 @@ class Seeder:
         self._northbound = partial(
             Client, Database.NB.value, cluster.remotes(Database.NB), tls=tls_of(cluster), probe_interval_ms=0
         )
-        self._addresses = {host.chassis_name: host.address for host in cluster.hosts if host.is_chassis}
+        self._addresses = {host.chassis_name: host.endpoint for host in cluster.hosts if host.is_chassis}
         remotes = cluster.central_remotes(Database.SB)
         # Probing is off, because the server does not respond while it processes a large transaction.
         self._client = Client(Database.SB.value, remotes, tls=tls_of(cluster), probe_interval_ms=0)

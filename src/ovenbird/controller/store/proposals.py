@@ -28,7 +28,7 @@ from ovenbird.controller.store.writer import Proposal
 from ovenbird.model.cluster import Cluster, Role
 from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.manifests.documents import Document, bad_input
-from ovenbird.model.objects.kinds import Key, Port, Router
+from ovenbird.model.objects.kinds import Host, Key, Port, Router
 from ovenbird.model.problems import first_few
 from ovenbird.ovsdb import Transaction
 from ovenbird.plan.admission.address_conflicts import ProbeResults
@@ -156,10 +156,21 @@ def admitted(
             state.inventory, admission.view, documents, cluster=cluster, joining=joining, interfaces=observed.interfaces
         )
         admission = replace(admission, warnings=(*admission.warnings, *about_hosts))
+    _require_readers(state, documents, joining)
     admission = _with_attached(state, cluster, documents, admission)
     if observed.guard is not None:
         observed.guard(admission)
     return admission
+
+
+def _require_readers(state: DeclaredState, documents: Sequence[Document], joining: Collection[str]) -> None:
+    """Refuse a tunnel address while a host could not read the configuration with it."""
+    if any(each.kind == "Host" and isinstance(each.spec, Host) and each.spec.tunnel_address for each in documents):
+        names = sorted(state.nodes.keys() & state.inventory.of_kind("Host").keys() - set(joining))
+        reports = {name: state.nodes[name].facts for name in names}
+        if older := [name for name, facts in reports.items() if facts.versions and not facts.reads_tunnel_address]:
+            message = f"a tunnel address needs a newer version of Ovenbird on {first_few(older)}; nothing was changed"
+            raise Refused(message, code="older_hosts", hint="upgrade all hosts first: see `ovenbird docs upgrade`")
 
 
 def _with_attached(

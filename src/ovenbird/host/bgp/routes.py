@@ -121,7 +121,7 @@ class Routed:
         await routed_links.ensure_rules(physnets, self._networks)
         await routed_links.ensure_addresses(by_physnet)
         if first or not is_filtered:
-            addresses = [host.address for host in self._chassis.cluster.hosts]
+            addresses = sorted({one for host in self._chassis.cluster.hosts for one in (host.address, host.endpoint)})
             await self._filter.ensure(filter_chains(self._bgp.physnets, addresses))
         if first:
             await routed_links.ensure_flows(self._layout, physnets)

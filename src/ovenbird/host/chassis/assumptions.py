@@ -70,23 +70,30 @@ class Assumptions:
                 self.record(feature, await asyncio.to_thread(_missing_text, vswitchd_pid, texts))
 
     async def _follow(self, switch_state: Callable[[], object]) -> None:
-        seen, is_verified = None, False
+        seen = None
+        unverified = {
+            Feature.ANNOUNCEMENTS: self._check_ingress,
+            Feature.NEIGHBORS: self._check_neighbors,
+            Feature.ACL_SWEEP: self._check_acl_hints,
+        }
         while True:
             await asyncio.sleep(AGAIN_S)  # the flows of the previous ovn-controller are gone by then
-            if not is_verified and (seen != (seen := switch_state()) or self.off):
-                is_verified = await self._check_flows()
+            if unverified and (seen != (seen := switch_state()) or unverified.keys() & self.off.keys()):
+                for feature, check in list(unverified.items()):
+                    self.record(feature, contradiction := await check())
+                    if contradiction == "":
+                        del unverified[feature]
 
-    async def _check_flows(self) -> bool:
-        ingress, replies = plan.check_ingress(await self._dump("table=0")), await self._dump(plan.ARP_REPLIES)
-        router, tables = plan.a_router(replies), self.internals.neighbor_tables
-        found = {
-            Feature.ANNOUNCEMENTS: ingress,
-            Feature.NEIGHBORS: plan.check_neighbors(replies, await self._dump(router), tables) if router else None,
-            Feature.ACL_SWEEP: ingress or plan.check_acl_hints(await self._dump(plan.ACL_HINTS)),
-        }
-        for feature, contradiction in found.items():
-            self.record(feature, contradiction)
-        return set(found.values()) == {""}
+    async def _check_ingress(self) -> str | None:
+        return plan.check_ingress(await self._dump("table=0"))
+
+    async def _check_neighbors(self) -> str | None:
+        router = plan.a_router(replies := await self._dump(plan.ARP_REPLIES))
+        tables = self.internals.neighbor_tables
+        return plan.check_neighbors(replies, await self._dump(router), tables) if router else None
+
+    async def _check_acl_hints(self) -> str | None:
+        return self.off.get(Feature.ANNOUNCEMENTS) or plan.check_acl_hints(await self._dump(plan.ACL_HINTS))
 
     async def _dump(self, match: str) -> str:
         return await run("ovs-ofctl", "--no-stats", "--no-names", "dump-flows", self._bridge, match)

@@ -12,7 +12,7 @@ import logging
 import math
 import os
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 
 from ovenbird.host.chassis.assumptions import Assumptions
@@ -24,6 +24,7 @@ from ovenbird.host.chassis.startup_gate import StartupGate
 from ovenbird.host.host_network import networkd
 from ovenbird.host.host_network.host_addresses import HostAddresses
 from ovenbird.host.switch import daemons
+from ovenbird.host.switch.bonds import Bonds
 from ovenbird.host.switch.database import (
     DATABASE,
     TABLES,
@@ -103,9 +104,8 @@ class Chassis:
         self.datapath = datapath
         self.settled = asyncio.Event()
         """Set once the settings and links are in place."""
-        self.cluster = cluster
+        self.cluster, self._names = cluster, cluster.chassis_names
         self._host = host
-        self._names = cluster.chassis_names
         self.name = host.chassis_name
         self.addresses = addresses
         gateways = frozenset(each.name for each in cluster.hosts if Role.GATEWAY in each.roles)
@@ -125,6 +125,7 @@ class Chassis:
         self._carries_address = asyncio.Event()
         """Set once the host's cluster address is known to depend on the switch."""
         self._layout = layout
+        self._endpoint_links: tuple[str, ...] = ()
         self._gate: StartupGate | None = None
         self._released: Running | None = None
         """The ovs-vswitchd process whose tunnels are open."""
@@ -140,6 +141,9 @@ class Chassis:
         )
         self._controller = DaemonSupervisor(daemons.ovn_controller(cluster, layout, host))
         self.assumptions = Assumptions(layout, self._controller, self._vswitchd)
+        self.bonds = Bonds(host, self.news, lambda: self.replica, self._vswitchd.spec)
+        self.ports_in_copy: frozenset[str] = frozenset()
+        """While a copy of SB is in use: the workloads' ports that it has bound here."""
         self.flows = FlowWatch(layout, self._controller.spec)
 
     @classmethod
@@ -257,17 +261,18 @@ class Chassis:
         async with Client(DATABASE, remotes, leader_only=False) as client, Replica(client, TABLES) as replica:
             await replica.ready(timeout_s=SETTLE_TIMEOUT_S)
             self.replica = replica
-            underlay_bridge = await self._underlay_bridge(replica)
-            if underlay_bridge:
+            own = await interfaces_with_address(self._host.address)
+            self._endpoint_links = await interfaces_with_address(self._host.endpoint)
+            if self._ports_with(self._host.address, own):
                 self._carries_address.set()
             self._gate = StartupGate(
                 client,
                 replica,
                 self._layout,
                 self.forwarding,
-                underlay_bridge=underlay_bridge,
+                endpoint_ports=self.endpoint_ports,
                 other_hosts=self._other_hosts if Role.GATEWAY in self._host.roles else None,
-                has_host_addresses=bool(self.addresses.bridges),
+                has_host_addresses=bool(self.addresses.bridges) or self._carries_address.is_set(),
             )
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._reconcile_settings(client, replica))
@@ -310,6 +315,7 @@ class Chassis:
         with RulesetMonitor() as changes:
             while True:
                 if interface_indexes(self._host.uplinks.values()) != self._uplinks:
+                    self._request_reconcile()
                     await self._set_links_up()
                 is_changed = changes.has_changed()
                 has_answered_arp = await provider_ports.reconcile(is_filtered=not is_changed)
@@ -319,17 +325,25 @@ class Chassis:
                         has_answered_arp = True
                     await self._reopen_ports(replaced_interfaces(self._taken()))
                 if has_answered_arp:
-                    await announce_address(self._host.address)
+                    await self._announce_addresses()
                 await asyncio.sleep(FILTER_POLL_S)
+
+    async def _announce_addresses(self) -> None:
+        for address in {self._host.address, self._host.endpoint}:
+            await announce_address(address)
 
     def _taken(self) -> Iterator[str]:
         """Yield the interfaces that are ports. It is lazy, because that reads files and is rarely needed."""
         yield from self.addresses.ports
+        yield from self._bond_members()
         yield from (port.name for port in self._attached.values())
+
+    def _bond_members(self) -> list[str]:
+        return [name for uplink in self._host.uplinks.values() for name in self.bonds.in_switch.get(uplink, ())]
 
     async def _reopen_ports(self, names: list[str]) -> None:
         """Delete the ports of these interfaces, so that the reconciliation adds them again."""
-        for name in filter(self.port_number, names):
+        for name in filter(self.port_number, set(names).difference(self._bond_members())):
             if self._released and self._released == daemon.find(self.vswitchd_spec) and not repair_pause.is_active:
                 _log.warning(PORT_REOPENED, extra={"interface": name})
                 await run("ovs-vsctl", f"--db={self._layout.ovs_socket}", "--if-exists", "del-port", name)
@@ -417,12 +431,19 @@ class Chassis:
     def _other_hosts(self) -> list[Host]:
         return [host for host in self.cluster.hosts if host.name != self._host.name]
 
-    async def _underlay_bridge(self, replica: Replica) -> str:
-        """Return the bridge that has the host's cluster address, whether Ovenbird or an operator put it there."""
-        if self.addresses.own:
-            return self.addresses.bridge_for(self.addresses.own)
-        interfaces = await interfaces_with_address(self._host.address)
-        return next((name for name in interfaces if name in view_of(replica).bridges), "")
+    def endpoint_ports(self) -> dict[str, str]:
+        """Return the internal port that has or will get the tunnel endpoint, if there is one, with its bridge."""
+        return self._ports_with(self._host.endpoint, self._endpoint_links)
+
+    def _ports_with(self, address: str, links: Iterable[str]) -> dict[str, str]:
+        """Return the same for any address, whether Ovenbird or an operator put it there. `links` had it at first."""
+        own = self.addresses.own if address == self._host.address else ""
+        for name in filter(None, (own, self.addresses.moved_from(address), *links)):
+            if bridge := self.addresses.bridge_for(name):
+                return {bridge: bridge}
+            if self.replica is not None and (bridge := view_of(self.replica).bridge_of(name)):
+                return {name: bridge}
+        return {}
 
     async def _prepare_gate(self) -> None:
         self._expect_flows(are_there=False)
@@ -471,12 +492,12 @@ class Chassis:
         # The health checks report a missing uplink. It must not keep the rest of the host out of service.
         uplinks = interface_indexes(self._host.uplinks.values())
         if uplinks != self._uplinks:
-            await announce_address(self._host.address)
+            await self._announce_addresses()
         up = [*map(self._host.bridge, self.addresses.host.physnets), *uplinks]
         if up:
             await run("ip", "-batch", "-", stdin="".join(f"link set {name} up\n" for name in up))
         if self.datapath is Datapath.NETDEV:
-            await give_to_userspace(*filter(has_interface, self.addresses.ports))
+            await give_to_userspace(*filter(has_interface, (*self.addresses.ports, *self._bond_members())))
         self._uplinks = uplinks
         self.addresses.recheck()
 

@@ -10,11 +10,12 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.switch.uplinks import bridge_port, carrier
+from ovenbird.host.switch.uplinks import bridge_port
 from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host, Role
 from ovenbird.model.reports.facts import CheckResult, State
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.capabilities import DROP_COUNTERS, DROP_LOG
+from ovenbird.plan.chassis.assumptions import Feature
 from ovenbird.plan.chassis.evidence import DROPS, OPENFLOW_VERSION, TLS_KEYS, uplink_name
 from ovenbird.plan.chassis.switch import OPENFLOW, Datapath, managed_bridges, usable_protocols
 from ovenbird.plan.gateways.health import FLOWS
@@ -50,9 +51,10 @@ class SwitchDrops:
     async def run(self) -> None:
         """Poll until cancelled."""
         while True:
-            self._read_log()
-            with suppress(OvsdbError, OSError, ValueError):
-                await self._read_counters()
+            if Feature.DROPS not in self._chassis.assumptions.off:
+                self._read_log()
+                with suppress(OvsdbError, OSError, ValueError):
+                    await self._read_counters()
             await asyncio.sleep(POLL_S)
 
     def _read_log(self) -> None:
@@ -94,7 +96,7 @@ class SwitchChecks:
         """Return the results for the host report."""
         found = {FLOWS: self._chassis.flows.finding(), **self._chassis.addresses.report(), **self.drops.report()}
         for physnet, interface in self._uplinks.items():
-            link = carrier(interface)
+            link = self._chassis.bonds.carrier(physnet)
             bridge = bridge_port(self._chassis.replica, self._host, physnet, interface)
             found[uplink_name(physnet)] = bridge if link.state is State.OK else link
         return found | {name: CheckResult(State.BAD, why) for name, why in self._harmful_settings()}

@@ -14,11 +14,12 @@ import asyncio
 import logging
 import os
 import signal
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Container
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
 
 from ovenbird.host.chassis.forwarding import Forwarding
 from ovenbird.ovsdb import OvsdbError
+from ovenbird.plan.chassis.assumptions import Feature
 from ovenbird.plan.repairs import policy
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec
@@ -38,17 +39,18 @@ RESUME_TIMEOUT_S = 2.0
 _log = logging.getLogger(__name__)
 
 
-async def apply_pauses(forwarding: Forwarding, controller: DaemonSpec) -> None:
+async def apply_pauses(forwarding: Forwarding, controller: DaemonSpec, off: Container[Feature] = ()) -> None:
     """Pause ovn-controller whenever the forwarding decision says so, until cancelled. Nothing else may pause it."""
     await _resume_if_paused(controller)
     while True:
         await forwarding.until(lambda decision: decision.pause)
-        await _hold(forwarding, controller, forwarding.decision.pause)
+        pause = nullcontext(enter_result=False) if Feature.PAUSE in off else paused(controller)
+        await _hold(forwarding, pause, forwarding.decision.pause)
 
 
-async def _hold(forwarding: Forwarding, controller: DaemonSpec, reason: str) -> None:
+async def _hold(forwarding: Forwarding, pause: AbstractAsyncContextManager[bool], reason: str) -> None:
     try:
-        async with paused(controller) as is_paused:
+        async with pause as is_paused:
             forwarding.observe(paused_for=reason, is_paused=is_paused)
             await forwarding.until(lambda decision: decision.pause != reason)
     finally:

@@ -42,6 +42,11 @@ class FlowWatch:
         self._unaware: Running | None = None
         """The ovn-controller that was running when the flows disappeared."""
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether br-int is known to have none of OVN's flows."""
+        return self._flows == set() and time.monotonic() - self._changed_s >= LOST_S
+
     def finding(self) -> CheckResult:
         """Return the result for the host report."""
         if self._flows is None:

@@ -40,7 +40,7 @@ async def learn_neighbors(southbound: Client, layout: Layout, chassis: Chassis, 
         # The startup gate would mistake these flows for ovn-controller's.
         elif time.monotonic() - connected_s >= LOST_S and chassis.held is False:
             try:
-                await _renew(host.address, layout, chassis.assumptions)
+                await _renew(host.endpoint, layout, chassis.assumptions)
                 obstacle = ""
             except OvenbirdError as error:
                 obstacle = error.message

@@ -1,9 +1,11 @@
-"""Keeps SB available to ovn-controller: on gateways while the central hosts are down, and after SB is recreated.
+"""Keeps SB available to ovn-controller while the central hosts are down, and after SB is recreated.
 
 A gateway's ovn-controller normally connects directly to the SB members. A local SB relay, which only this agent reads,
 holds all of SB in memory. When no member is reachable, the agent copies the relay's contents to a file, serves that
 copy, and points ovn-controller to it until a member is back (docs/adr/0006-southbound-copy.md). The agent never writes
 to the relay, and never points ovn-controller to an empty SB.
+
+A compute host that loses its flows meanwhile borrows that copy (`ovenbird.host.chassis.lending`).
 
 The copy is also used when the only other gateway has failed (`ovenbird.host.gateways.pair`). It then omits that gateway
 from the HA chassis groups, because ovn-controller serves a router without any BFD peer only as its sole candidate.
@@ -14,18 +16,24 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import random
 import re
 import time
+from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 
 from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.chassis.lending import borrow, lend
 from ovenbird.host.switch.rebuilt import RebuiltSouthbound
-from ovenbird.model.cluster import Cluster, Database
-from ovenbird.model.errors import OvenbirdError
+from ovenbird.host.wire.replication_protocol import BROKEN
+from ovenbird.model.cluster import Cluster, Database, Host, Role
+from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import SouthboundReport
-from ovenbird.ovsdb import Client, OvsdbError, Transaction
-from ovenbird.plan.chassis.southbound_path import Path, SouthboundState, Step, works_alone
+from ovenbird.ovsdb import Client, OvsdbError, Row, Transaction
+from ovenbird.ovsdb.transaction import Condition
+from ovenbird.plan.chassis.southbound_path import LOST_S, Offer, Path, SouthboundState, Step, works_alone
 from ovenbird.plan.repairs import policy
 from ovenbird.process.atomic_file import copy_atomically, read_or_empty, rename, write_atomically
 from ovenbird.process.command import run
@@ -44,6 +52,7 @@ RELAY_SAVED = "southbound.relay_saved"
 COPY_LEFT = "southbound.copy_left"
 COPY_FAILED = "southbound.copy_failed"
 COPY_NOT_SAVED = "southbound.copy_not_saved"
+BORROWED, NOT_BORROWED = "southbound.copy_borrowed", "southbound.copy_not_borrowed"
 REBUILT = "southbound.rebuilt"
 POLL_S, IDLE_POLL_S = 0.25, 2.5
 COPY_TIMEOUT_S = 30.0
@@ -51,6 +60,8 @@ RESTORE_TIMEOUT_S = 1.0
 """Less than the time that a stopping agent waits for its tasks."""
 RETRY_S = 2.0
 """Delay before retrying a failed copy."""
+TURN_PER_HOST_S = 0.1
+"""Limits the requests to a gateway when all hosts boot."""
 PROBE_MS = 2500
 """A member is considered down after twice this time: sooner than by ovn-controller (10 s), later than a long commit."""
 UNRESPONSIVE_S = 2.0
@@ -119,7 +130,7 @@ async def omit_gateway(remote: str, name: str) -> bool:
 class Southbound:
     """One host's access to SB."""
 
-    def __init__(self, cluster: Cluster, layout: Layout, chassis: Chassis, *, is_gateway: bool, shared: Client) -> None:
+    def __init__(self, cluster: Cluster, host: Host, layout: Layout, chassis: Chassis, *, shared: Client) -> None:
         """Other hosts use the `shared` SB client. A gateway has its own, which notices a failed member sooner."""
         self.shared = shared
         self._cluster = cluster
@@ -127,7 +138,11 @@ class Southbound:
         self._controller = chassis.controller_spec
         self._use = chassis.use_southbound
         self._forwarding = chassis.forwarding
-        self._is_gateway = is_gateway
+        self._host = host
+        self._chassis = chassis
+        self._is_gateway = Role.GATEWAY in host.roles
+        self._borrow_s = time.monotonic() + LOST_S
+        self._refusal = ""
         self._rebuilt = RebuiltSouthbound(chassis.logical_ports)
         self._news = chassis.news
         self._relay = DaemonSupervisor(relay_spec(cluster, layout), before_renewal=self._save_relay)
@@ -145,7 +160,7 @@ class Southbound:
         self._report: SouthboundReport | None = None
         self._omitted: str | None = None
         """The gateway that the copy omits; None if that is unknown."""
-        if is_gateway and daemon.find(self._copy.spec) is not None:
+        if daemon.find(self._copy.spec) is not None:
             # Only the agent was restarted; ovn-controller is still using the copy.
             self._switch_to(Path.COPY)
 
@@ -197,8 +212,13 @@ class Southbound:
             group = await stack.enter_async_context(asyncio.TaskGroup())
             if self._is_gateway:
                 group.create_task(self._run_relay(members))
-                if self._path is Path.COPY:
-                    self._copy_task = group.create_task(self._copy.run())
+            if self._is_gateway and (tls := tls_of(self._cluster)):
+                lending = partial(
+                    lend, lambda: self._cluster, self._host, tls, self._offer, self._layout.southbound_copy_served
+                )
+                group.create_task(supervise_task("southbound-lending", lending))
+            if self._path is Path.COPY:
+                self._copy_task = group.create_task(self._copy.run())
             stack.push_async_callback(self._restore_peer)
             await supervise_task("southbound-path", lambda: self._choose_path(group, members))
 
@@ -246,6 +266,7 @@ class Southbound:
     async def _step(self, group: asyncio.TaskGroup, client: Client) -> None:
         members = self._had_members = client.connected and await self._members_usable(client)
         if not self._is_gateway:
+            await self._step_without_relay(group, client)
             return
         if self._relayed.connected and self._relay.running is not None:
             self._filled = self._relay.running
@@ -258,6 +279,57 @@ class Southbound:
             _log.error(COPY_FAILED, extra={"error": str(error)})
             await asyncio.sleep(RETRY_S)
         self._update_report(self._observe(members))
+
+    async def _step_without_relay(self, group: asyncio.TaskGroup, client: Client) -> None:
+        """Keep the installed flows while SB is down. Only a switch without any needs a copy."""
+        if self._had_members and self._copy_task is not None:
+            await self._leave_copy()
+            self._layout.southbound_copy_served.unlink(missing_ok=True)
+        if client.connected:
+            self._borrow_s, self._refusal = time.monotonic() + LOST_S, ""
+        elif self.on_members and self._chassis.flows.is_empty and time.monotonic() >= self._borrow_s:
+            try:
+                await self._borrow(group)
+            except (OvenbirdError, OvsdbError, *BROKEN) as error:
+                if self._refusal != (refusal := str(error) or repr(error)):
+                    _log.warning(NOT_BORROWED, extra={"error": refusal})
+                pause_s = max(RETRY_S, TURN_PER_HOST_S * len(self._cluster.hosts))
+                self._borrow_s, self._refusal = time.monotonic() + random.uniform(1, 2) * pause_s, refusal
+
+    async def _borrow(self, group: asyncio.TaskGroup) -> None:
+        tls, replica, file = tls_of(self._cluster), self._chassis.replica, self._layout.southbound_copy_served
+        if tls is None or replica is None or not replica.synced:
+            raise Unavailable("conf.db cannot be read" if tls else "the cluster does not use TLS")
+        if self._copy_task is None:
+            applied = max(int(row["external_ids"].get("ovn-nb-cfg", 0)) for row in replica.table("Bridge").values())
+            unfinished = file.with_suffix(".unfinished")
+            gateway = await borrow(self._cluster, self._host, tls, unfinished, cid=self._known_cid, applied_cfg=applied)
+            rename(unfinished, file)
+            _log.warning(BORROWED, extra={"gateway": gateway, "bytes": file.stat().st_size})
+        await self._serve_copy(group)
+
+    @property
+    def _known_cid(self) -> str:
+        return read_or_empty(self._layout.southbound_cluster).strip()
+
+    async def _offer(self) -> Offer:
+        if self._had_members or self.on_members:
+            return Offer(has_members=self._had_members)
+        (row,) = await self._select("SB_Global", "nb_cfg")
+        return Offer(has_members=False, cid=self._known_cid, nb_cfg=row["nb_cfg"])
+
+    async def _select(self, table: str, column: str, *where: Condition) -> Sequence[Row]:
+        async with Client(Database.SB.value, [f"unix:{self._layout.southbound_copy}.sock"], leader_only=False) as copy:
+            await copy.wait_connected(timeout_s=COPY_TIMEOUT_S)
+            query = Transaction()
+            query.select(table, where=where, columns=[column])
+            return (await copy.transact(query, timeout_s=COPY_TIMEOUT_S)).rows(0)
+
+    async def _note_own_ports(self) -> None:
+        """Read them before ovn-controller releases those whose interfaces do not exist yet."""
+        for own in await self._select("Chassis", "name", ("name", "==", self._chassis.name)):
+            rows = await self._select("Port_Binding", "logical_port", ("chassis", "==", own.uuid))
+            self._chassis.ports_in_copy = frozenset(row["logical_port"] for row in rows)
 
     async def _take(self, step: Step, group: asyncio.TaskGroup) -> None:
         match step:
@@ -327,6 +399,8 @@ class Southbound:
             await self._copy.up.wait()
         self._omitted = None
         await self._omit(self._failed_peer)
+        if self._chassis.flows.is_empty or self._chassis.held is not False:
+            await self._note_own_ports()
         self._switch_to(Path.COPY)
 
     async def _omit(self, peer: str) -> None:
@@ -343,6 +417,7 @@ class Southbound:
     async def _leave_copy(self) -> None:
         """Point ovn-controller to the members, then stop the copy. ovn-controller repeats its writes there."""
         self._switch_to(Path.MEMBERS)
+        self._chassis.ports_in_copy = frozenset()
         self._omitted = None
         if self._copy_task is not None:
             self._copy_task.cancel()
@@ -372,7 +447,7 @@ class Southbound:
         """
         cid = client.server.cid if client.server is not None else ""
         file = self._layout.southbound_cluster
-        known = read_or_empty(file).strip()
+        known = self._known_cid
         if not cid or known == cid:
             return True
         if known:

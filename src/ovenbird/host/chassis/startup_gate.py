@@ -18,7 +18,7 @@ import asyncio
 import logging
 import re
 import time
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
@@ -50,10 +50,11 @@ TABLE = ("inet", "ovenbird_tunnels")
 
 @dataclass(frozen=True, slots=True)
 class FlowBlock:
-    """Blocks with OpenFlow on the bridge that has the host's address: the userspace datapath bypasses netfilter."""
+    """Blocks with OpenFlow on the bridge that has the tunnel endpoint: the userspace datapath bypasses netfilter."""
 
     bridge: str
     """The bridge's management socket."""
+    port: str = "LOCAL"
 
     async def block(self, but: Iterable[str] = ()) -> None:
         """Block all tunnels except those to these addresses. Raises `OvenbirdError`."""
@@ -66,7 +67,7 @@ class FlowBlock:
 
     async def block_output(self) -> None:
         """Block what this host sends. Raises `OvenbirdError`."""
-        flow = f"cookie={COOKIE},hard_timeout={LIFETIME_S},priority=65000,in_port=LOCAL,udp,tp_dst={GENEVE_PORT}"
+        flow = f"cookie={COOKIE},hard_timeout={LIFETIME_S},priority=65000,in_port={self.port},udp,tp_dst={GENEVE_PORT}"
         await run("ovs-ofctl", ANY_OPENFLOW, "add-flow", self.bridge, f"{flow},actions=drop", timeout_s=5)
 
     async def open(self) -> None:
@@ -119,7 +120,7 @@ _FLOW_COUNT = re.compile(r"flow_count=(\d+)")
 class StartupGate:
     """The startup gate of one host's ovs-vswitchd.
 
-    `underlay_bridge` is the bridge with the host's cluster address, or "". On a gateway, `other_hosts` returns the
+    `endpoint_ports` is `Chassis.endpoint_ports`. On a gateway, `other_hosts` returns the
     cluster's other hosts. `has_host_addresses` means that some host address is on a bridge, possibly the one that SSH
     uses.
     """
@@ -131,14 +132,14 @@ class StartupGate:
         layout: Layout,
         forwarding: Forwarding,
         *,
-        underlay_bridge: str,
+        endpoint_ports: Callable[[], Mapping[str, str]],
         other_hosts: Callable[[], Iterable[Host]] | None,
         has_host_addresses: bool = False,
     ) -> None:
         self._other_hosts = other_hosts
         self._has_host_addresses = has_host_addresses
         others = other_hosts() if other_hosts else ()
-        self._gateways = {host.name: host.address for host in others if Role.GATEWAY in host.roles}
+        self._gateways = {host.name: host.endpoint for host in others if Role.GATEWAY in host.roles}
         self._uses_block = False
         """Whether a starting switch has its tunnels blocked while all other traffic passes."""
         self._has_block = False
@@ -147,8 +148,17 @@ class StartupGate:
         self._replica = replica
         self._layout = layout
         self._forwarding = forwarding
-        self._underlay_bridge = underlay_bridge
-        self._tunnels = FlowBlock(self._bridge(underlay_bridge)) if underlay_bridge else FilterBlock()
+        self._endpoint_ports = endpoint_ports
+
+    @property
+    def _is_bridged(self) -> bool:
+        return bool(self._endpoint_ports())
+
+    @property
+    def _tunnels(self) -> FlowBlock | FilterBlock:
+        for port, bridge in self._endpoint_ports().items():
+            return FlowBlock(self._bridge(bridge), "LOCAL" if port == bridge else f'"{port}"')
+        return FilterBlock()
 
     async def prepare(self) -> None:
         """Make the next ovs-vswitchd wait, if conf.db still contains tunnels from the previous run."""
@@ -210,7 +220,7 @@ class StartupGate:
         await self._block_tunnels_only()
         await set_up_links()
         began = time.monotonic()
-        if self._is_waiting or self._uses_block or self._underlay_bridge:
+        if self._is_waiting or self._uses_block or self._is_bridged:
             with task_health.step("ovn-controller to install its flows; the tunnels stay closed until then"):
                 flows = await self._watch_flows(running, replace(startup, has_links=True))
             self._uses_block = False
@@ -226,9 +236,9 @@ class StartupGate:
 
     async def _block_tunnels_only(self) -> None:
         """Block only the tunnels: after a boot, or if `flow-restore-wait` would stop the host's own traffic."""
-        self._has_block |= bool(self._underlay_bridge)  # an earlier agent may have left one
+        self._has_block |= self._is_bridged  # an earlier agent may have left one
         stops_host_traffic = self._is_waiting and (
-            self._underlay_bridge or self._has_host_addresses or self._has_other_bridges
+            self._is_bridged or self._has_host_addresses or self._has_other_bridges
         )
         if not (stops_host_traffic or self._layout.hold_tunnels.exists()):
             return
@@ -242,13 +252,13 @@ class StartupGate:
             else:
                 break
         else:
-            self._uses_block, self._has_block = False, bool(self._underlay_bridge)
+            self._uses_block, self._has_block = False, self._is_bridged
             _log.warning(SWITCH_NOT_HELD, extra={"error": why})
         await self._set_wait(False)
 
     async def _watch_flows(self, running: Running, startup: Startup) -> int:
         """Report on the flows until the tunnels are to open or the process exits; return their number."""
-        is_held = self._uses_block or not self._underlay_bridge
+        is_held = self._uses_block or not self._is_bridged
         startup = replace(startup, is_spare=bool(self._gateways) and is_held and not self._has_workloads)
         last = stable = 0
         while _is_running(running):

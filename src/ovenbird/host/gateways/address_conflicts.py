@@ -34,6 +34,7 @@ class AddressProbing:
     ) -> None:
         """`budget` returns the frames per second for each physical network."""
         self._uplinks = host.uplinks
+        self._link = chassis.bonds.link
         self._announcer = announcer
         self._budget = budget
         self._forwarding = chassis.forwarding
@@ -84,7 +85,7 @@ class AddressProbing:
     def _read_replies(self, physnet: str, errors: dict[str, str]) -> Iterator[tuple[Probe, str]]:
         try:
             if physnet not in self._sockets:
-                self._sockets[physnet] = ArpSocket(self._uplinks[physnet], ipv6=True)
+                self._sockets[physnet] = ArpSocket(self._link(physnet), ipv6=True)
             for reply in self._sockets[physnet].replies():
                 yield Probe(physnet, reply.responder.vlan, reply.responder.address, reply.requester), reply.mac.hex(":")
         except OSError as error:

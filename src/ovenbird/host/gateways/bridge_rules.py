@@ -133,9 +133,9 @@ class BridgeRules:
         """Send inbound traffic for these addresses to OVN for `LIFETIME_S`, regardless of MAC learning."""
         by_bridge: dict[str, set[str]] = {}
         for one in addresses:
-            uplink = self._chassis.port_number(self._host.uplinks.get(one.physnet, ""))
+            uplinks = filter(None, map(self._chassis.port_number, self._chassis.bonds.members(one.physnet)))
             patch = self._chassis.patch_number(one.localnet)
-            if uplink and patch:
+            for uplink in uplinks if patch else ():
                 match = f"cookie={STEERED},priority=64000,hard_timeout={LIFETIME_S},in_port={uplink},dl_dst={one.mac}"
                 by_bridge.setdefault(self._host.bridge(one.physnet), set()).add(f"add {match},actions=output:{patch}")
                 self._steered[one] = time.monotonic() + LIFETIME_S
@@ -157,7 +157,7 @@ class BridgeRules:
         await try_flows(self._layout, by_bridge, SUPPRESS_FAILED)
 
     def _suppression_flows(self, one: Announcement) -> Iterator[str]:
-        uplink = self._host.uplinks.get(one.physnet, "")
+        uplink = next(iter(self._chassis.bonds.members(one.physnet)), "")
         out, patch = self._chassis.port_number(uplink), self._chassis.patch_number(one.localnet)
         own = self._chassis.port_mac(uplink)
         if out and patch and own:

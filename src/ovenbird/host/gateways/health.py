@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.gateways.peers import Peers
 from ovenbird.host.gateways.uplink_probes import UplinkProbes
-from ovenbird.host.switch.uplinks import bridge_port, carrier
+from ovenbird.host.switch.uplinks import bridge_port
 from ovenbird.model.cluster import Host
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import CheckResult, GatewayHealthReport, State
@@ -186,8 +186,9 @@ class GatewayHealthChecks:
             # If this process was delayed, a missing reply proves nothing. The same holds while the startup gate
             # holds a new ovs-vswitchd, which forwards nothing.
             is_void = is_late or (uplink.prober.has_suspect and self._chassis.held is not False)
+            is_void |= uplink.prober.has_suspect and self._chassis.bonds.is_switching(physnet)
             hops = uplink.tick(messages, None if is_void else self._vswitchd_alive_s)
-            self._note_physnet(physnet, interface, {UPLINK: carrier(interface), **hops})
+            self._note_physnet(physnet, interface, {UPLINK: self._chassis.bonds.carrier(physnet), **hops})
             if uplink.prober.has_suspect:
                 self._probe_missed.set()
         if self._bird is not None:

@@ -6,13 +6,14 @@ Isolated gateways hear each other by multicast frames on their uplinks.
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound import Southbound
 from ovenbird.host.chassis.southbound_rows import SouthboundRows
 from ovenbird.host.gateways.announcer import Announcer
+from ovenbird.host.wire.packet_socket import Link
 from ovenbird.host.wire.vlan_beacon import BeaconSocket
 from ovenbird.model.addresses import derived_mac
 from ovenbird.model.cluster import Host
@@ -34,7 +35,8 @@ def _identifier(host: Host) -> bytes:
 class IsolationBeacons:
     """The beacons of one gateway. A forged one can only make it behave like stock OVN."""
 
-    def __init__(self, host: Host, hosts: Iterable[Host]) -> None:
+    def __init__(self, host: Host, hosts: Iterable[Host], link: Callable[[str], Link]) -> None:
+        self._link = link
         self._host = host
         self._names = {_identifier(each): each.name for each in hosts}
         self._sockets: dict[str, BeaconSocket] = {}
@@ -46,7 +48,7 @@ class IsolationBeacons:
         for physnet in vlans.keys() & self._host.uplinks.keys():
             try:
                 if physnet not in self._sockets:
-                    self._sockets[physnet] = BeaconSocket(self._host.uplinks[physnet], GROUP)
+                    self._sockets[physnet] = BeaconSocket(self._link(physnet), GROUP)
                 self._sockets[physnet].send(vlans[physnet], _identifier(self._host))
                 for frame, _, ago_s in self._sockets[physnet].frames():
                     if name := self._names.get(frame[_SENDER]):
@@ -68,7 +70,7 @@ async def watch_isolation(
     """Watch until cancelled."""
     await chassis.settled.wait()
     forwarding = chassis.forwarding
-    with closing(IsolationBeacons(host, chassis.cluster.hosts)) as beacons:
+    with closing(IsolationBeacons(host, chassis.cluster.hosts, chassis.bonds.link)) as beacons:
         while True:
             if forwarding.decision.is_isolated:
                 chassis.observe_sessions()  # no change says that the server of conf.db has gone

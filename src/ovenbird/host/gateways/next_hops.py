@@ -108,18 +108,20 @@ class NextHopConfirmation:
             if physnet in self._sockets:
                 self._sockets[physnet].add_source(upstream.address)
                 return True
-            listener = ArpSocket(self._uplinks[physnet], of=[upstream.address])
+            listener = ArpSocket(self._chassis.bonds.link(physnet), of=[upstream.address])
         except OSError as error:
             _log.info(LISTEN_FAILED, extra={"uplink": self._uplinks[physnet], "error": error.strerror})
             return False
         self._sockets[physnet] = listener
-        asyncio.get_running_loop().add_reader(listener.fileno(), self._read_replies, physnet)
+        for descriptor in listener.filenos():
+            asyncio.get_running_loop().add_reader(descriptor, self._read_replies, physnet)
         return True
 
     def _listen_only_on(self, physnets: Iterable[str]) -> None:
         for physnet in self._sockets.keys() - set(physnets):
             listener = self._sockets.pop(physnet)
-            asyncio.get_running_loop().remove_reader(listener.fileno())
+            for descriptor in listener.filenos():
+                asyncio.get_running_loop().remove_reader(descriptor)
             listener.close()
 
     def _read_replies(self, physnet: str) -> None:

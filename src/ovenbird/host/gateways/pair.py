@@ -89,6 +89,7 @@ class PeerWatch:
         self._detect_ms = chassis.cluster.bfd.detect_ms
         self._host = host
         self._peer = peer
+        self._bonds = chassis.bonds
         self._settled = chassis.settled
         self._forwarding = chassis.forwarding
         self._rows = rows
@@ -116,6 +117,7 @@ class PeerWatch:
             await asyncio.sleep(POLL_S)  # limits the work, and lets the announcer read the same change
             known = [one for one in self._forwarding.seen.known if one.physnet in self._peer.physnets]
             self._vlans = lowest_vlans(known)
+            self._bonds.unlearned = {net: (vlan, responder_mac(self._host, net)) for net, vlan in self._vlans.items()}
             ports = set(map(self._announcer.gateway_port, known))
             both = self._host.chassis_name, self._peer.chassis_name
             self._forwarding.observe(shares_routers=self._rows.share_a_router(both, ports))
@@ -153,7 +155,7 @@ class PeerWatch:
             kind = PeerSocket if self._health.peers.has_heard(self._peer.name) else ArpSocket
             if not isinstance(self._sockets.get(physnet), kind):
                 self._close([physnet])
-                self._sockets[physnet] = kind(self._host.uplinks[physnet])
+                self._sockets[physnet] = kind(self._bonds.link(physnet))
             if isinstance(uplink := self._sockets[physnet], ArpSocket):
                 uplink.send(Target(DUMMY_ADDRESS, self._vlans[physnet]), mac)
             else:

@@ -2,7 +2,7 @@
 
 The host's IP stack receives nothing on an Open vSwitch port. This affects every uplink that has addresses. With the
 userspace datapath it also affects the interface with the host's cluster address, which is added to `br-phy` unless it
-is an uplink. Such an interface becomes a port only through an `AddressMove`.
+is an uplink, and those in a separate tunnel network. Such an interface becomes a port only through an `AddressMove`.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import json
 import logging
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from functools import lru_cache
 from pathlib import Path
@@ -19,10 +20,10 @@ from pathlib import Path
 from ovenbird.host.host_network import link_services
 from ovenbird.host.host_network.move import AddressMove, Moved, permanent_config
 from ovenbird.host.host_network.rollback import moves_dir
-from ovenbird.host.switch.link import is_given_to_userspace, watch_ip_config
+from ovenbird.host.switch.link import has_interface, is_given_to_userspace, watch_ip_config
 from ovenbird.host.switch.underlay import Underlay, own_interface, read_underlay, write_underlay
 from ovenbird.install.firewall import check_host
-from ovenbird.model.cluster import UNDERLAY_BRIDGE, Cluster, Host
+from ovenbird.model.cluster import UNDERLAY_BRIDGE, Cluster, Host, tunnel_bridge
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import CheckResult, State
@@ -38,10 +39,19 @@ from ovenbird.plan.chassis.links import (
     has_address,
     uses_ra,
 )
-from ovenbird.plan.chassis.switch import Datapath, SwitchView, WantedBridge, WantedPort, WantedSwitch, wanted_switch
+from ovenbird.plan.chassis.switch import (
+    Datapath,
+    SwitchView,
+    WantedBridge,
+    WantedPort,
+    WantedSwitch,
+    wanted_switch,
+    wanted_tunnel_bridge,
+)
 from ovenbird.plan.firewall.findings import Severity
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.system.abandoned_moves import OWN_UPLINK, AbandonedMove, read_abandoned_move
+from ovenbird.process.system.addresses import is_local
 from ovenbird.process.system.links import find_obstacles, has_addresses, read_state
 from ovenbird.process.task_health import task_health
 from ovenbird.process.waiting import wait_event
@@ -159,6 +169,9 @@ class HostAddresses:
         self._moves = {name: self._move_of(name) for name in (own, *host.uplinks.values()) if name}
         self._addressed = {own} if own else set()
         """The interfaces that have addresses, or are expected to."""
+        self._in_tunnel_network: set[str] = set()
+        """With the userspace datapath: the interfaces that get a `tunnel_bridge`."""
+        self._remotes: Collection[str] = ()
         self._ports: set[str] = set()
         """The ports of all bridges, as last seen."""
         self._began_s = time.monotonic()
@@ -174,13 +187,19 @@ class HostAddresses:
     async def prepare(cls, cluster: Cluster, host: Host, layout: Layout, datapath: Datapath) -> HostAddresses:
         """Inspect the host's interfaces without changing them. Raises `Refused` for a bad underlay."""
         state, in_userspace = await read_state(), datapath is Datapath.NETDEV
+        bridges = {}
         for name in (folder.name for folder in moves_dir(layout).glob("*")):
             # An agent that stopped during its first move has not recorded it, and the bridge would look foreign.
             moved = AddressMove(name, layout, in_userspace=in_userspace).moved
             if moved is not None and last_move(layout, name) is None:
                 remember_move(layout, name, moved, mtu=state.links.get(name, {}).get("mtu", 0))
+            bridges[name] = moved.bridge if moved and in_userspace else ""
         own = await own_interface(host, layout.state_dir / "underlay.json", in_userspace=in_userspace)
         made = cls(cluster, host, layout, datapath, own)
+        for name, bridge in bridges.items():  # other hosts may still have their endpoints there
+            if bridge == tunnel_bridge(name) or (bridge == UNDERLAY_BRIDGE and host.has_tunnel_network):
+                made._use_for_tunnels(name, is_own=bridge == UNDERLAY_BRIDGE)
+        made._find_tunnel_links(state)
         for name, move in made._moves.items():
             if move.moved is not None and has_address(move.moved.config, host.address):
                 made.own = name
@@ -188,12 +207,41 @@ class HostAddresses:
                 made._addressed.add(name)
         return made
 
+    def follow_tunnels(self, remotes: Collection[str]) -> None:
+        """Take the remote endpoints. While a cluster changes to a tunnel network, they are in two networks."""
+        if self._in_userspace and remotes != self._remotes:
+            self._remotes = remotes
+            self._changed.set()
+
+    def _find_tunnel_links(self, state: KernelState) -> None:
+        for name in plan.links_towards(state, (self._host.endpoint, *self._remotes)) if self._in_userspace else ():
+            config = config_of(state, name)
+            # A second interface in the subnet of the own endpoint carries no tunnels.
+            is_spare = name in plan.links_towards(state, [self._host.endpoint])
+            if plan.can_be_port(state.links[name]) and (has_address(config, self._host.endpoint) or not is_spare):
+                self._use_for_tunnels(name, is_own=has_address(config, self._host.address))
+
+    def _use_for_tunnels(self, interface: str, *, is_own: bool) -> None:
+        if interface not in self._moves:
+            self._moves = {**self._moves, interface: self._move_of(interface)}
+            self._addressed.add(interface)
+            if is_own:
+                self.own = interface
+            else:
+                self._in_tunnel_network.add(interface)
+
+    def moved_from(self, address: str) -> str:
+        """Return the interface from which an address was moved to a bridge, or ""."""
+        moves = self._moves.items()
+        return next((name for name, move in moves if (moved := move.moved) and has_address(moved.config, address)), "")
+
     def _move_of(self, interface: str) -> AddressMove:
         return AddressMove(interface, self._layout, in_userspace=self._in_userspace, virtual_ip=self.cluster.address)
 
     def _candidate_bridges(self, interface: str) -> Mapping[str, Path]:
         """Return an interface's candidate bridges, best first, each with the file that records a failed move."""
         bridges = tuple(self._host.bridge(physnet) for physnet, name in self._host.uplinks.items() if name == interface)
+        bridges += (tunnel_bridge(interface),) if interface in self._in_tunnel_network else ()
         return _failure_files(self._layout, bridges, is_own=interface == self.own, in_userspace=self._in_userspace)
 
     def _given_up(self, interface: str) -> list[AbandonedMove]:
@@ -243,7 +291,7 @@ class HostAddresses:
         own = confirmed.get(self.own)
         wanted = wanted_switch(
             self.cluster,
-            self.host,
+            replace(self.host, tunnel_address=self._usable_endpoint(view)),
             self._datapath,
             underlay_bridge=own.bridge if own else "",
             underlay_mac=own.mac if own else "",
@@ -256,10 +304,19 @@ class HostAddresses:
             present = view.bridges[bridge.name].ports if bridge.name in view.bridges else {}
             macs = {name: moved.mac for name, moved in confirmed.items() if moved.bridge == bridge.name}
             withheld = self._addressed.difference(macs, present)
+            # A missing uplink may be an Open vSwitch bond, whose name must stay free for the operator.
+            withheld |= {name for name in self._host.uplinks.values() if not (name in present or has_interface(name))}
             ports = tuple(port for port in bridge.ports if port.name not in withheld)
             return replace(bridge, ports=ports, mac=next(iter(macs.values()), bridge.mac))
 
-        return replace(wanted, bridges=tuple(map(adjusted, wanted.bridges)))
+        bridges = (*wanted.bridges, *map(wanted_tunnel_bridge, sorted(self._in_tunnel_network)))
+        return replace(wanted, bridges=tuple(map(adjusted, bridges)))
+
+    def _usable_endpoint(self, view: SwitchView) -> str:
+        """Keep the previous endpoint until the new one is on its bridge. The peers create theirs in the same time."""
+        previous = view.external_ids.get("ovn-encap-ip", "")
+        is_moving = any(self.bridge_for(name) and not self._is_done(name) for name in self._in_tunnel_network)
+        return previous if is_moving and previous and is_local(previous) else self._host.endpoint
 
     def report(self) -> dict[str, CheckResult]:
         """Return the failed and the unconfirmed moves, for the host report."""
@@ -292,6 +349,10 @@ class HostAddresses:
 
         `reconcile` triggers a reconciliation of the switch settings. `run` handles the other interfaces.
         """
+        for name in sorted(self._in_tunnel_network):  # not awaited: the host is of use without its tunnels
+            with suppress(OvenbirdError):  # `run` retries and reports the error
+                async with self._lock:
+                    await self._advance(self._moves[name], await read_state(), is_forced=True)
         with task_health.step(f"{self.own} to get the address {self._host.address}"):
             while self.own:
                 try:
@@ -310,12 +371,15 @@ class HostAddresses:
         """Perform and confirm the moves, and follow the network manager. `reconcile` applies the switch settings."""
         self._is_stale = True
         async with asyncio.TaskGroup() as group:
-            links = {*self._moves, *(bridge for name in self._moves for bridge in self._candidate_bridges(name))}
+            links: set[str] = set()
             group.create_task(watch_ip_config(self._changed, links))
             services: dict[tuple[str, str], asyncio.Task[None]] = {}
-            is_busy, seen = True, None
-            while self._moves:
-                if is_busy or self._changed.is_set():
+            is_busy, has_endpoint, seen = True, False, None
+            while self._moves or self._in_userspace:
+                links.update(self._moves, *map(self._candidate_bridges, self._moves))
+                # The tunnel address may appear late, on any interface.
+                has_appeared = has_endpoint != (has_endpoint := is_local(self._host.endpoint))
+                if is_busy or has_appeared or self._changed.is_set():
                     is_busy = not await self._advance_all()
                 moved = {(name, found.bridge) for name, move in self._moves.items() if (found := move.moved)}
                 for each in services.keys() - moved:
@@ -343,6 +407,7 @@ class HostAddresses:
         self._changed.clear()
         is_forced, self._is_stale, is_done = self._is_stale, False, True
         state = await read_state()
+        self._find_tunnel_links(state)
         for name, move in self._moves.items():
             async with self._lock:
                 if configured_addresses(config_of(state, name)):
@@ -401,7 +466,8 @@ class HostAddresses:
             own_address=self._host.address if name == self.own else "",
             uses_ra=last.uses_ra or uses_ra(config),
         )
-        peers = [each.address for each in self.cluster.hosts if each.name != self._host.name]
+        others = (each for each in self.cluster.hosts if each.name != self._host.name)
+        peers = [each.address if name == self.own else each.endpoint for each in others]
         await move.begin(moved, peers, has_worked=last.bridge == bridge)
 
     async def _refusal(self, state: KernelState, interface: str, bridge: str) -> str:

@@ -18,7 +18,7 @@ from ovenbird.host.host_network.reachability import Responders, find_responders,
 from ovenbird.host.host_network.rollback import CONFIRM_TIMEOUT_S, Rollback, script_of
 from ovenbird.host.switch.daemons import vswitchd
 from ovenbird.host.switch.link import NFT_TABLE, give_to_userspace, has_checksum_offload
-from ovenbird.model.cluster import UNDERLAY_BRIDGE
+from ovenbird.model.cluster import UNDERLAY_BRIDGE, tunnel_bridge
 from ovenbird.model.errors import Down, OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError
@@ -258,7 +258,7 @@ class AddressMove:
 
     async def _attach(self, moved: Moved) -> None:
         """Add the interface to the bridge as a port, which disconnects it from the host's IP stack."""
-        mark = "underlay" if moved.bridge == UNDERLAY_BRIDGE else "uplink"
+        mark = "underlay" if moved.bridge in (UNDERLAY_BRIDGE, tunnel_bridge(self.interface)) else "uplink"
         await run(
             *(*self._vsctl, "--timeout=20", "--", "--may-exist", "add-port", moved.bridge, self.interface),
             *("--", "set", "Port", self.interface, f"external_ids:{MARK}={mark}"),

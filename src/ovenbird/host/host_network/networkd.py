@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from fnmatch import fnmatchcase
 
-from ovenbird.model.cluster import INTEGRATION_BRIDGE, UNDERLAY_BRIDGE, Host
+from ovenbird.model.cluster import INTEGRATION_BRIDGE, TUNNEL_BRIDGE_PREFIX, UNDERLAY_BRIDGE, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.plan.chassis.switch import vlan_bridge
@@ -36,6 +36,7 @@ async def keep_off_bridges(host: Host, layout: Layout) -> None:
     bridges = (
         INTEGRATION_BRIDGE,
         UNDERLAY_BRIDGE,
+        f"{TUNNEL_BRIDGE_PREFIX}*",
         *map(host.bridge, host.physnets),
         *map(vlan_bridge, host.uplinks),
     )

@@ -68,6 +68,13 @@ def tunnel_interfaces(replica: Replica) -> tuple[tuple[str, Row], ...]:
 
 
 @per_version
+def remote_addresses(replica: Replica) -> Mapping[str, str]:
+    """Return the remote IPv4 addresses of the tunnels, each with its chassis."""
+    found = {remote_address(port): remote_chassis(port) for port in replica.table("Port").values()}
+    return {remote: name for remote, name in found.items() if remote and ":" not in remote}
+
+
+@per_version
 def bfd_interfaces(replica: Replica) -> tuple[tuple[str, Row], ...]:
     """Return the `tunnel_interfaces` that have a BFD session."""
     return tuple(each for each in tunnel_interfaces(replica) if each[1]["bfd_status"])
@@ -85,6 +92,18 @@ def workload_interfaces(replica: Replica) -> Mapping[str, str]:
     """Return the logical ports that are plugged in, each with its interface name."""
     rows = replica.table("Interface").values()
     return {row["external_ids"]["iface-id"]: row["name"] for row in rows if "iface-id" in row["external_ids"]}
+
+
+@per_version
+def bond_members(replica: Replica) -> Mapping[str, tuple[str, ...]]:
+    """Return the interfaces of each bond, which may have been reduced to one."""
+    interfaces = replica.table("Interface")
+    ports = {row["name"]: row["interfaces"] for row in replica.table("Port").values()}
+    found = {
+        name: tuple(sorted(interfaces[one]["name"] for one in uuids if one in interfaces))
+        for name, uuids in ports.items()
+    }
+    return {name: members for name, members in found.items() if members != (name,)}
 
 
 @per_version

@@ -104,7 +104,7 @@ async def find_interface(address: str, remembered: Path) -> str:
 async def own_interface(host: Host, remembered: Path, *, in_userspace: bool) -> str:
     """Return the interface with the host's address if it must become an Open vSwitch port, otherwise "".
 
-    It must if it is an uplink, or with the userspace datapath, which sends tunnel packets itself. Raises `Refused` if
+    It must if it is an uplink, or if the userspace datapath sends tunnel packets through it. Raises `Refused` if
     `underlay_interface` is wrong.
     """
     links = await read_links()
@@ -114,7 +114,7 @@ async def own_interface(host: Host, remembered: Path, *, in_userspace: bool) -> 
         interfaces = [known.interface]
     if uplink := next((name for name in host.uplinks.values() if name in interfaces), ""):
         return uplink
-    if not in_userspace:
+    if not in_userspace or host.has_tunnel_network:
         return ""
     if not (interface := host.underlay_interface):
         return await find_interface(host.address, remembered)

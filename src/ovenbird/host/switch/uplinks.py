@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import cache
 
-from ovenbird.host.switch.database import per_version
+from ovenbird.host.switch.database import bond_members, per_version, view_of
 from ovenbird.host.switch.link import SYSFS
 from ovenbird.model.cluster import Host, provider_bridge
 from ovenbird.model.reports.facts import CheckResult, State
@@ -30,11 +30,13 @@ def _bridge(replica: Replica, physnet: str, bridge: str, interface: str) -> Chec
     if there is None:
         return CheckResult(State.BAD, f"{bridge} does not exist")
     ports = {row["name"]: row for uuid in there["ports"] if (row := replica.table("Port").get(uuid)) is not None}
+    if interface in bond_members(replica) and (other := view_of(replica).bridge_of(interface)) != bridge:
+        return CheckResult(State.BAD, f"{interface} is a bond of {other}: set `bridges: {{{physnet}: {other}}}`")
     if interface not in ports:
         return CheckResult(State.BAD, f"{bridge} has no port {interface}")
-    errors = (row["error"] for uuid in ports[interface]["interfaces"] if (row := replica.table("Interface").get(uuid)))
-    if error := next((str(error) for error in errors if error), ""):
-        return CheckResult(State.BAD, error)
+    errors = [row["error"] for uuid in ports[interface]["interfaces"] if (row := replica.table("Interface").get(uuid))]
+    if errors and all(errors):  # a bond works with any one member
+        return CheckResult(State.BAD, str(min(errors)))
     root = next(iter(replica.table("Open_vSwitch").values()), None)
     mappings = root["external_ids"].get("ovn-bridge-mappings", "").split(",") if root is not None else []
     if f"{physnet}:{bridge}" not in mappings:

@@ -19,11 +19,13 @@ from ovenbird.host.wire.tunnel_probe import ProbeConnection, flows
 from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout
+from ovenbird.model.reports.heartbeat import LARGE_CLUSTER
 from ovenbird.model.reports.sections import TunnelFault, TunnelsReport
 from ovenbird.ovsdb import Replica
 from ovenbird.plan.chassis import tunnels as plan
 from ovenbird.plan.chassis.tunnels import Tunnel
 from ovenbird.plan.status.reason import UNKNOWN_GRACE_S
+from ovenbird.process.system.addresses import is_local
 
 FAULTS_CHANGED = "tunnels.faults_changed"
 HARMLESS_GAP_S = plan.FAILED_LOSSES * plan.ROUND_S / 2
@@ -63,6 +65,7 @@ class TunnelProbes:
         """End of the last round in which every tunnel port was usable."""
         self._answers_from_s = 0.0
         self._obstacle = ""
+        self._has_address = True
 
     def report(self) -> TunnelsReport:
         """Return the current results."""
@@ -74,6 +77,8 @@ class TunnelProbes:
             answers=self._answers_from_s <= now_s <= self._round_s + HARMLESS_GAP_S,
             unmeasured=(self._obstacle or "Open vSwitch is not set up yet") if is_overdue else "",
             faults=self._faults if now_s - self._round_s <= UNKNOWN_GRACE_S else (),
+            silent=self._silent_hosts() if now_s - self._round_s <= HARMLESS_GAP_S else None,
+            has_address=self._has_address if self._host.has_tunnel_network else None,
         )
 
     def is_silent(self, peer: str) -> bool:
@@ -85,8 +90,6 @@ class TunnelProbes:
         await self._chassis.settled.wait()
         while True:
             try:
-                if self._interface is None:
-                    self._interface = await find_interface(self._host.address, self._layout.state_dir / "underlay.json")
                 async with ProbeConnection(self._layout.openflow_socket(INTEGRATION_BRIDGE)) as bridge:
                     await self._probe(bridge)
             except (OSError, EOFError):  # TimeoutError is an OSError
@@ -94,6 +97,20 @@ class TunnelProbes:
             except OvenbirdError as error:
                 self._obstacle = error.message
             await asyncio.sleep(plan.ROUND_S)
+
+    async def _find_interface(self) -> None:
+        endpoint = self._host.endpoint
+        self._has_address = is_local(endpoint)
+        if self._interface is None and self._has_address:
+            remembered = self._layout.state_dir / "underlay.json"
+            self._interface = self._chassis.addresses.moved_from(endpoint) or await find_interface(endpoint, remembered)
+
+    def _silent_hosts(self) -> tuple[str, ...] | None:
+        cluster = self._chassis.cluster
+        if not cluster.has_tunnel_network or (self._host.is_compute_only and len(cluster.hosts) >= LARGE_CLUSTER):
+            return None
+        others = [host.name for host in cluster.hosts if host.is_chassis and host.name != self._host.name]
+        return plan.silent_hosts(self._tunnels, others)
 
     async def _probe(self, bridge: ProbeConnection) -> None:
         # The startup gate would mistake the probe flows for ovn-controller's flows.
@@ -103,7 +120,7 @@ class TunnelProbes:
         if not self._round and await bridge.has_flows():
             self._round_s = time.monotonic()  # only the agent was restarted: the flows have kept answering
         while True:
-            await change_flows(self._layout, INTEGRATION_BRIDGE, flows(self._host.address), timeout_s=INSTALL_S)
+            await change_flows(self._layout, INTEGRATION_BRIDGE, flows(self._host.endpoint), timeout_s=INSTALL_S)
             while await self._one_round(bridge):
                 pass
             self._obstacle = f"the probe flows keep disappearing from {INTEGRATION_BRIDGE}"
@@ -111,6 +128,7 @@ class TunnelProbes:
     async def _one_round(self, bridge: ProbeConnection) -> bool:
         """Probe the tunnels that are due. Return False, and discard the round, if the probe flows are gone."""
         self._round += 1
+        await self._find_interface()
         found = tunnel_ports(self._chassis)
         ports = {peer: port for peer, port in found.items() if port.number}
         tunnels = {peer: self._tunnels.get(peer) or Tunnel() for peer in ports}

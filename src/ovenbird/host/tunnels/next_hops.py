@@ -16,9 +16,9 @@ from contextlib import closing, suppress
 from dataclasses import dataclass
 
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.switch.database import per_version, remote_address, remote_chassis
+from ovenbird.host.switch.database import remote_addresses
 from ovenbird.host.wire.arp_probe import BROADCAST, ArpSocket, Target
-from ovenbird.ovsdb import OvsdbError, Replica, UnixctlError
+from ovenbird.ovsdb import OvsdbError, UnixctlError
 from ovenbird.plan.chassis.switch import Datapath
 from ovenbird.plan.northbound.dns import PACKET_MARK
 from ovenbird.process.daemons import daemon
@@ -98,13 +98,7 @@ async def correct_tunnel_neighbors(chassis: Chassis, is_silent: Callable[[str], 
 
 def _remotes(chassis: Chassis) -> Mapping[str, str]:
     """Return the remote IPv4 addresses of the tunnels, each with its chassis."""
-    return _remotes_in(chassis.replica) if chassis.replica is not None else {}
-
-
-@per_version
-def _remotes_in(replica: Replica) -> Mapping[str, str]:
-    found = {remote_address(port): remote_chassis(port) for port in replica.table("Port").values()}
-    return {remote: name for remote, name in found.items() if remote and ":" not in remote}
+    return remote_addresses(chassis.replica) if chassis.replica is not None else {}
 
 
 async def _resolve(vswitchd: daemon.DaemonSpec, next_hops: dict[str, str]) -> bool:

@@ -31,6 +31,7 @@ from ovenbird.host.wire.packet_socket import (
     MIN_FRAME_BYTES,
     WORD,
     Instruction,
+    Link,
     PacketSocket,
     attach_filter,
     only_if,
@@ -123,7 +124,7 @@ def filter_replies_from(addresses: Collection[str]) -> list[Instruction]:
 class ArpSocket(PacketSocket):
     """Sends probes on one interface and receives the replies. Raises `OSError` if the interface is missing or down."""
 
-    def __init__(self, interface: str, *, ipv6: bool = False, of: Collection[str] = ()) -> None:
+    def __init__(self, interface: Link, *, ipv6: bool = False, of: Collection[str] = ()) -> None:
         """Open the socket.
 
         With `ipv6`, it also receives neighbor advertisements. With `of`, it receives the replies from those addresses
@@ -145,7 +146,8 @@ class ArpSocket(PacketSocket):
         """Also receive the replies from this address to other hosts."""
         if address not in self.of:
             self.of |= {address}
-            attach_filter(self._socket, filter_replies_from(self.of))
+            for one in self._sockets.values():
+                attach_filter(one, filter_replies_from(self.of))
 
     def replies(self) -> list[Reply]:
         """Return up to `MAX_FRAMES` replies received since the last call, for any destination."""

@@ -8,6 +8,8 @@ import socket
 import struct
 import time
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
 
 Instruction = tuple[int, int, int, int]
 """Opcode, jump offset if true, jump offset if false, operand."""
@@ -44,35 +46,62 @@ _MAX_FRAME_BYTES = 2048
 _ANCILLARY = socket.CMSG_SPACE(_AUXDATA.size) + socket.CMSG_SPACE(_TIMESTAMP.size)
 
 
-class PacketSocket:
-    """Sends and receives frames on one interface. Raises `OSError` if the interface is missing or down."""
+@dataclass(frozen=True, slots=True)
+class BondLink:
+    """An Open vSwitch bond, which has no Linux interface of its own."""
 
-    def __init__(self, interface: str, filter_for: Callable[[bytes], Sequence[Instruction]]) -> None:
+    mac: bytes
+    members: Callable[[], Sequence[str]]
+    """Returns the members that are up, the one that sends first."""
+
+
+Link = str | BondLink
+
+
+class PacketSocket:
+    """Sends and receives frames on one interface or bond. Raises `OSError` if the interface is missing or down."""
+
+    def __init__(self, link: Link, filter_for: Callable[[bytes], Sequence[Instruction]]) -> None:
         """Open the socket. `filter_for` takes the interface's MAC address.
 
         The socket is bound to all protocols. A single-protocol socket sees frames only after Open vSwitch has consumed
         those of its ports, and after the kernel has cleared the tag of a VLAN that has no interface.
         """
-        self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, 0)
+        self._members: Callable[[], Sequence[str]] = link.members if isinstance(link, BondLink) else lambda: (link,)
+        self._sockets: dict[str, socket.socket] = {}
         try:
-            self._socket.bind((interface, 0))  # receives nothing yet
-            self.own: bytes = self._socket.getsockname()[4]
-            attach_filter(self._socket, filter_for(self.own))
-            self._socket.setsockopt(_SOL_PACKET, _PACKET_AUXDATA, 1)
-            self._socket.setsockopt(socket.SOL_SOCKET, _SO_TIMESTAMPNS, 1)
-            self._socket.setsockopt(_SOL_PACKET, _PACKET_IGNORE_OUTGOING, 1)
-            self._socket.bind((interface, ETH_P_ALL))
+            for name in self._members():
+                self._sockets[name] = one = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, 0)
+                one.bind((name, 0))  # receives nothing yet
+                self.own: bytes = link.mac if isinstance(link, BondLink) else one.getsockname()[4]
+                attach_filter(one, filter_for(self.own))
+                one.setsockopt(_SOL_PACKET, _PACKET_AUXDATA, 1)
+                one.setsockopt(socket.SOL_SOCKET, _SO_TIMESTAMPNS, 1)
+                one.setsockopt(_SOL_PACKET, _PACKET_IGNORE_OUTGOING, 1)
+                one.bind((name, ETH_P_ALL))
+            self._current()
         except OSError:
-            self._socket.close()
+            self.close()
             raise
 
-    def fileno(self) -> int:
-        """Return the file descriptor, to wait for frames."""
-        return self._socket.fileno()
+    def _current(self) -> list[socket.socket]:
+        members = self._members()
+        if not members or not self._sockets.keys() >= set(members):
+            raise OSError(errno.ENETDOWN, "the members of the bond have changed" if members else "no member is up")
+        return [self._sockets[name] for name in members]
+
+    @property
+    def _socket(self) -> socket.socket:
+        return self._current()[0]
+
+    def filenos(self) -> list[int]:
+        """Return the file descriptors, to wait for frames."""
+        return [one.fileno() for one in self._sockets.values()]
 
     def close(self) -> None:
         """Close the socket."""
-        self._socket.close()
+        for one in self._sockets.values():
+            one.close()
 
     def send_frame(self, frame: bytes) -> None:
         """Send a probe. One that exceeds the interface's MTU, or that its queue drops, is lost like any other."""
@@ -84,12 +113,12 @@ class PacketSocket:
 
     def frames(self) -> Iterator[tuple[bytes, int, float]]:
         """Yield up to `MAX_FRAMES` untagged frames, each with its VLAN and the seconds since it was received."""
-        for _ in range(MAX_FRAMES):
-            try:
-                frame, ancillary, _, _ = self._socket.recvmsg(_MAX_FRAME_BYTES, _ANCILLARY)
-            except BlockingIOError:
-                return
-            yield frame, _vlan(ancillary), _ago_s(ancillary)
+        self._current()
+        for one in self._sockets.values():
+            with suppress(BlockingIOError):
+                for _ in range(MAX_FRAMES):
+                    frame, ancillary, _, _ = one.recvmsg(_MAX_FRAME_BYTES, _ANCILLARY)
+                    yield frame, _vlan(ancillary), _ago_s(ancillary)
 
 
 def _vlan(ancillary: list[tuple[int, int, bytes]]) -> int:

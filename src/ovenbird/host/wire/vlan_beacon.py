@@ -4,7 +4,16 @@ from __future__ import annotations
 
 import struct
 
-from ovenbird.host.wire.packet_socket import ACCEPT, ETH_P_8021Q, HALF, MIN_FRAME_BYTES, WORD, PacketSocket, only_if
+from ovenbird.host.wire.packet_socket import (
+    ACCEPT,
+    ETH_P_8021Q,
+    HALF,
+    MIN_FRAME_BYTES,
+    WORD,
+    Link,
+    PacketSocket,
+    only_if,
+)
 
 ETHERTYPE = 0x88B5
 """Local Experimental EtherType 1 (IEEE 802)."""
@@ -15,7 +24,7 @@ GROUP = bytes.fromhex("036f76626972")
 class BeaconSocket(PacketSocket):
     """Sends and receives the beacons of all VLANs on one interface, for one multicast address."""
 
-    def __init__(self, interface: str, group: bytes = GROUP) -> None:
+    def __init__(self, interface: Link, group: bytes = GROUP) -> None:
         checks = [*only_if(HALF, 12, ETHERTYPE), *only_if(WORD, 2, int.from_bytes(group[2:])), ACCEPT]
         super().__init__(interface, lambda _: checks)
         self._group = group
@@ -32,7 +41,7 @@ class BeaconSocket(PacketSocket):
 class PeerSocket(PacketSocket):
     """Exchanges unicast frames of the same EtherType with other gateways."""
 
-    def __init__(self, interface: str) -> None:
+    def __init__(self, interface: Link) -> None:
         super().__init__(
             interface, lambda own: [*only_if(HALF, 12, ETHERTYPE), *only_if(WORD, 2, int.from_bytes(own[2:])), ACCEPT]
         )

@@ -89,6 +89,7 @@ class Attachments:
         try:
             async with Replica(self._client, TABLES, where=where) as replica:
                 version = 0
+                await self._restore_without_database(replica)
                 while True:
                     version = await _next_version(replica, version)
                     session = await self._client.session_after(None)
@@ -99,6 +100,22 @@ class Attachments:
             for _, task in self._tasks.values():
                 task.cancel()
             self._tasks.clear()
+
+    async def _restore_without_database(self, replica: Replica) -> None:
+        """Until the rows arrive, recreate the recorded workloads that a copy of SB has bound to this host."""
+        pending = {port: (made, self._record.settings(port)) for port, made in self._record.made.items()}
+        while pending and not replica.synced:
+            for port in sorted(pending.keys() & self._chassis.ports_in_copy):
+                made, settings = pending[port]
+                if settings is not None and made["type"] == "namespace":
+                    workload = Workload(
+                        port=port, type=made["type"], interface=made["interface"], settings=settings, dhcp=False
+                    )
+                    with suppress(OvenbirdError, OSError):
+                        if (await self._attach_namespace(workload))["state"] == "attached":
+                            del pending[port]
+            with suppress(OvsdbError):
+                await replica.ready(timeout_s=RETRY_S)
 
     def _bind(self, cluster_id: str, attached: Collection[str]) -> None:
         before, self.kept = self.kept, self._record.orphans(cluster_id, attached)

@@ -42,6 +42,7 @@ Found = tuple[str, Path, str]
 def ovn_settings(host: Host) -> dict[str, Any]:
     """Return the fields for OVN that are set, as they appear in a cluster file or a Host's spec."""
     fields = {
+        "tunnel_address": host.tunnel_address,
         "chassis": host.chassis,
         "hostname": host.hostname,
         "bridges": dict(host.bridges),
@@ -85,6 +86,16 @@ def chassis_name_problems(hosts: Sequence[HostFields]) -> Iterator[Found]:
             if name and (owner := owners.setdefault(name, host.name)) != host.name:
                 message = f"{name} is a name of both {owner} and {host.name}"
                 yield message, ("hosts", at, field), "names, chassis names and hostnames must be unique among the hosts"
+
+
+def tunnel_address_problems(fields: ClusterFields) -> Iterator[Found]:
+    """Check that no tunnel address has another use."""
+    users = {host.address: f"host {host.name}" for host in fields.hosts}
+    users |= {fields.address: "the databases' virtual IP", fields.witness: "the witness"}
+    for at, host in enumerate(fields.hosts):
+        if host.tunnel_address and (user := users.setdefault(host.tunnel_address, own := f"host {host.name}")) != own:
+            message = f"the tunnel address {host.tunnel_address} of {host.name} is already used by {user}"
+            yield message, ("hosts", at, "tunnel_address"), "each host needs addresses of its own"
 
 
 FieldProblem = tuple[str, Path, str]
@@ -269,6 +280,7 @@ class _Reader:
         self.problems.extend(self._duplicates(fields.hosts))
         self.problems.extend(self._problem(*found) for found in cross_host_bgp_problems(fields.hosts))
         self.problems.extend(self._problem(*found) for found in chassis_name_problems(fields.hosts))
+        self.problems.extend(self._problem(*found) for found in tunnel_address_problems(fields))
         self.problems.extend(self._times(fields.gateways))
         self.problems.extend(self._address(fields))
         if self.problems:

@@ -34,6 +34,10 @@ def _checked_address(text: str) -> str:
     return text
 
 
+def _checked_address_or_empty(text: str) -> str:
+    return text and _checked_address(text)
+
+
 def _checked_interface(text: str) -> str:
     if not _INTERFACE.fullmatch(text) or text in (".", ".."):
         raise ValueError(f"{text!r} is not a valid network interface name (1 to 15 characters, no '/' or space)")
@@ -147,7 +151,9 @@ class HostSettings(Fields):
     """The settings of a host, except its name."""
 
     address: Annotated[str, AfterValidator(_checked_address)]
-    """Underlay IPv4 address of the host, used for tunnels and database connections."""
+    """IPv4 address of the host for database connections and the API, and by default for tunnels."""
+    tunnel_address: Annotated[str, AfterValidator(_checked_address_or_empty)] = if_used("")
+    """IPv4 address of the host in a separate tunnel network. Defaults to `address`."""
     roles: tuple[Annotated[str, Spelling.KEYWORD], ...]
     """Roles of the host: one or more of central, gateway and compute."""
     uplinks: dict[Physnet, Interface] = {}
@@ -193,7 +199,7 @@ class ClusterSettings(Fields):
     datapath: Literal["auto", "system", "netdev"] = "auto"
     """Open vSwitch datapath: "system" (kernel), "netdev" (userspace), or "auto" (kernel if its module is available)."""
     underlay_mtu: Annotated[int, Field(ge=1280, le=9216)] = 1500
-    """MTU of the underlay network between the hosts."""
+    """MTU of the network that carries the tunnels."""
     election_timer_ms: Annotated[int, Field(ge=100, le=600000)] = 1000
     """Raft election timer in milliseconds: the minimum time before the databases elect a new leader."""
     inactivity_probe_ms: Annotated[int, Field(ge=0, le=MAX_PROBE_MS)] = if_used(0)

@@ -46,6 +46,7 @@ UPGRADE_MARK = ":upgrade"
 ADDRESSES_MARK = ":addresses"
 CONNECTION_COPY_MARK = ":connection-copy"
 ECHOES_MARK = ":echoes"
+ENDPOINTS_MARK = ":endpoints"
 FLOW_COUNTS_MARK = ":flow-counts"
 LOGS_MARK = ":logs"
 
@@ -105,6 +106,7 @@ KINDS = (
     MarkKind(ADDRESSES_MARK, Readers.ADDRESSED, "Addresses that a gateway should probe for conflicts"),
     MarkKind(CONNECTION_COPY_MARK, Readers.ADDRESSED, "Gateway ports whose connections are copied before a move"),
     MarkKind(ECHOES_MARK, Readers.ADDRESSED, "Pings that hosts should send"),
+    MarkKind(ENDPOINTS_MARK, Readers.ADDRESSED, "Tunnel addresses that hosts should check"),
     MarkKind(FLOW_COUNTS_MARK, Readers.ADDRESSED, "Flows whose counters hosts should report"),
     MarkKind(LOGS_MARK, Readers.ADDRESSED, "Hosts that should send their logs"),
     MarkKind(OLD_CONVERSION_MARK, Readers.OLDER, "A database conversion that an older version has begun"),

@@ -36,6 +36,34 @@ class Echo:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Peer:
+    """A host with both of its addresses."""
+
+    name: str
+    address: str
+    endpoint: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class EndpointRequest(HostRequest):
+    """A request to check new tunnel endpoints."""
+
+    endpoints: Mapping[str, str]
+    """Host -> the address to check."""
+    peers: tuple[Peer, ...]
+    """The chassis that are up, as they would be after the change."""
+    underlay_mtu: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class EndpointReport:
+    """A host's result for the latest `EndpointRequest`."""
+
+    id: str
+    trouble: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class EchoBatchRequest(HostRequest):
     """A request for probes that are sent at the same time."""
 

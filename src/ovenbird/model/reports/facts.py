@@ -17,10 +17,17 @@ from ovenbird.model.lenient_json import NOT_KNOWN, from_json, to_json
 from ovenbird.model.records.bundle import LogReport
 from ovenbird.model.records.requests import FlowCountReport
 from ovenbird.model.reports.address_conflicts import AddressesReport
-from ovenbird.model.reports.connectivity import EchoReport
+from ovenbird.model.reports.connectivity import EchoReport, EndpointReport
 from ovenbird.model.reports.loss import LossReport
 from ovenbird.model.reports.replication import ReplicationReport
-from ovenbird.model.reports.sections import CpuPressureReport, HostFinding, TunnelsReport, UsageReport, WorkloadsReport
+from ovenbird.model.reports.sections import (
+    BondReport,
+    CpuPressureReport,
+    HostFinding,
+    TunnelsReport,
+    UsageReport,
+    WorkloadsReport,
+)
 from ovenbird.model.untrusted_json import read_object
 
 NORTHD = "ovn-northd"
@@ -361,6 +368,12 @@ class HostFacts:
     """None unless the host runs the active controller."""
     echoes: EchoReport | None = None
     """Present only during a connectivity check."""
+    endpoint: EndpointReport | None = None
+    """Present only while a new tunnel address is checked."""
+    reads_tunnel_address: bool = False
+    """False from older agents, which reject a configuration with that field."""
+    bonds: Mapping[str, BondReport] = field(default_factory=dict)
+    """The bonds that the host's uplinks and addresses depend on."""
     flow_counts: FlowCountReport | None = None
     """Present only while flow counters are requested."""
     logs: LogReport | None = None

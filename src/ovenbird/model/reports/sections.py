@@ -56,6 +56,22 @@ class TunnelsReport:
     """Why tunnels have not been probed for longer than the grace period."""
     faults: tuple[TunnelFault, ...] = field(default_factory=tuple)
     """Limited to a fixed number of faults."""
+    silent: tuple[str, ...] | None = None
+    """With a tunnel network: all hosts that return no probes. None from the compute hosts of a large cluster."""
+    has_address: bool | None = None
+    """Whether the host has its separate tunnel address."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BondReport:
+    """The members of one bond."""
+
+    up: tuple[str, ...] = field(default_factory=tuple)
+    down: tuple[str, ...] = field(default_factory=tuple)
+    active: str = ""
+    """The active member, if the mode has one."""
+    bridge: str = ""
+    """The bridge of an Open vSwitch bond; "" for a Linux bond."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

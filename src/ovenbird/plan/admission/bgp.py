@@ -27,7 +27,7 @@ class RoutedPhysnets:
 
 def routed_physnets(cluster: Cluster) -> RoutedPhysnets:
     """Extract the routed physical networks and the addresses in use from the cluster configuration."""
-    taken = {host.address: f"host {host.name}" for host in cluster.hosts}
+    taken = {one: f"host {host.name}" for host in cluster.hosts for one in (host.address, host.endpoint)}
     for host in cluster.hosts:
         for neighbor in host.bgp.neighbors if host.bgp is not None else ():
             taken[neighbor.address] = f"the BGP neighbor of {host.name}"

@@ -189,7 +189,7 @@ INVENTORY = (
     Rule(_KEPT, "Bridge.other_config Bridge.external_ids Bridge.rstp_enable Bridge.mcast_snooping_enable "
          "Bridge.mirrors Bridge.sflow", "", "not written"),
     Rule(_KEPT, "Port.tag Port.trunks Port.vlan_mode Port.bond_mode Port.lacp Port.qos Interface.options "
-         "Interface.mtu_request Interface.external_ids", "", "not written. A bridge with a bond stays yours to manage"),
+         "Interface.mtu_request Interface.external_ids", "", "not written"),
     Rule(_CHANGED, _IDS, "ovn-remote", "follows the central hosts as they join",
          _agents_value, is_deferred=True),
     Rule(_CHANGED, _IDS, "ovn-bridge-datapath-type", "set only for the userspace datapath", _agents_value),

@@ -69,6 +69,11 @@ class ExistingOvn:
         return self.settings.get("ovn-encap-ip", "")
 
     @property
+    def southbound_hosts(self) -> list[str]:
+        """The hosts in `ovn-remote`."""
+        return re.findall(r"(?:tcp|ssl):([^:,\[\s]+)", self.settings.get("ovn-remote", ""))
+
+    @property
     def datapath(self) -> str:
         """The datapath of the integration bridge, or "auto" if there is none."""
         if Setting("Bridge", INTEGRATION_BRIDGE, NAME) not in self.values:
@@ -123,7 +128,7 @@ def adoption_of(found: ExistingOvn, name: str, roles: Collection[str], uplinks: 
             *(_setting_problems(found, host) or _field_problems(found, host)),
         ),
         warnings=tuple(
-            f"{mappings[net]} does not have exactly one plain interface, so it stays yours to manage, and gateway "
+            f"{mappings[net]} does not have exactly one interface or bond, so it stays yours to manage, and gateway "
             f"health checks do not cover {net}"
             for net in mappings
             if net not in chosen
@@ -163,10 +168,15 @@ def _number(text: str, default: int, least: int, most: int) -> int:
 
 
 def _nics_of(found: ExistingOvn, bridge: str) -> list[str]:
-    """Return the ports of a bridge that consist of one Linux interface."""
+    """Return the ports of a bridge that consist of Linux interfaces: one, or a bond of several."""
     ports = found.values.get(Setting("Bridge", bridge, "ports"), "").split(",")
-    single = (name for name in ports if found.values.get(Setting("Port", name, "interfaces")) == name)
-    return [name for name in single if found.values.get(Setting("Interface", name, "type"), "system") == "system"]
+    members = {name: found.values.get(Setting("Port", name, "interfaces"), "").split(",") for name in ports if name}
+    return [
+        name
+        for name, names in members.items()
+        if names == [name] or len(names) > 1
+        if all(found.values.get(Setting("Interface", one, "type"), "system") == "system" for one in names)
+    ]
 
 
 def _role_problems(

@@ -15,6 +15,7 @@ def join_options(name: str, host: Host) -> str:
     """Return the options of `init` and `join` that give a new machine the place of a lost host."""
     words = ["--roles", ",".join(host.roles)]
     words += [word for physnet, interface in host.uplinks.items() for word in ("--uplink", f"{physnet}={interface}")]
+    words += ["--tunnel-address", host.tunnel_address] if host.tunnel_address else []
     return shlex.join(words + (["--chassis", host.chassis] if host.chassis not in ("", name) else []))
 
 

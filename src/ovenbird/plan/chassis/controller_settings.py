@@ -22,7 +22,7 @@ def controller_settings(cluster: Cluster, host: Host) -> dict[str, str | None]:
         "hostname": host.hostname or host.name,
         "ovn-remote": ",".join(cluster.daemon_remotes(Database.SB)),
         "ovn-encap-type": "geneve",
-        "ovn-encap-ip": host.address,
+        "ovn-encap-ip": host.endpoint,
         "ovn-chassis-mac-mappings": _chassis_macs(host),
         "ovn-cms-options": _cms_options(host),
         # A standby gateway monitors everything so that it is ready to take over. Other hosts monitor only their own

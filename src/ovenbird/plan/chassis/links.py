@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from ipaddress import ip_address, ip_network
+from ipaddress import IPv4Address, IPv4Network, ip_address, ip_network
 from typing import Any
 
 from ovenbird.model.errors import Problem
@@ -363,3 +363,20 @@ def _rules_for_only(ruleset: str, interface: str, bridge: str) -> Iterator[str]:
                 same = {re.sub(name, f'"{bridge}"', rule), re.sub(rf"[io]if(name)? {name} ", "", rule)}
                 if not (same - {rule}).intersection(rules):
                     yield rule
+
+
+def links_towards(state: KernelState, addresses: Iterable[str]) -> set[str]:
+    """Return the links that are directly connected to any of these IPv4 addresses."""
+    wanted = [IPv4Address(each) for each in addresses if ":" not in each]
+    networks = (
+        (name, IPv4Network((one["local"], one["prefixlen"]), strict=False))
+        for name, link in state.links.items()
+        for one in link.get("addr_info", ())
+        if one["family"] == "inet"
+    )
+    return {name for name, network in networks if any(each in network for each in wanted)}
+
+
+def can_be_port(link: Mapping[str, Any]) -> bool:
+    """Return whether a link can join a userspace bridge. A tap device is already the internal port of one."""
+    return bool(link["link_type"] == "ether" and link.get("linkinfo", {}).get("info_kind") != "tun")

@@ -9,6 +9,7 @@ omits that peer, until the controller has removed it from the routers' groups in
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import Enum
 
@@ -83,3 +84,26 @@ def works_alone(seen: SouthboundState, *, copy_served: bool) -> tuple[bool, str]
     if seen.relay_filled:
         return True, ""
     return False, "the local SB relay is still empty"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Offer:
+    """What a gateway tells a compute host about its copy."""
+
+    has_members: bool = True
+    cid: str = ""
+    """The SB cluster that the copy is of."""
+    nb_cfg: int = -1
+    """-1 without a copy."""
+
+
+def choose_lenders(offers: Mapping[str, Offer], cid: str, applied_cfg: int) -> tuple[list[str], str]:
+    """Return the gateways whose copy a compute host may use, or why there is none (ADR 0052)."""
+    if connected := min((name for name, one in offers.items() if one.has_members), default=""):
+        return [], f"{connected} reaches SB, so any copy may be outdated"
+    copies = {name: one.nb_cfg for name, one in offers.items() if one.nb_cfg >= 0 and one.cid == cid}
+    if not copies:
+        return [], "no gateway that responds has a copy of this SB"
+    if (newest := max(copies.values())) < applied_cfg:
+        return [], f"the gateways' copies (nb_cfg {newest}) are older than what this host had applied ({applied_cfg})"
+    return sorted(name for name, nb_cfg in copies.items() if nb_cfg == newest), ""

@@ -13,7 +13,16 @@ from enum import Enum
 from fnmatch import fnmatchcase
 
 from ovenbird.model.addresses import derived_mac
-from ovenbird.model.cluster import INTEGRATION_BRIDGE, UNDERLAY_BRIDGE, Cluster, Host, Role, provider_bridge
+from ovenbird.model.cluster import (
+    INTEGRATION_BRIDGE,
+    TUNNEL_BRIDGE_PREFIX,
+    UNDERLAY_BRIDGE,
+    Cluster,
+    Host,
+    Role,
+    provider_bridge,
+    tunnel_bridge,
+)
 from ovenbird.plan.chassis.controller_settings import controller_settings
 from ovenbird.plan.objects.names import vlan_physnet
 
@@ -114,6 +123,10 @@ class SwitchView:
     """The UUID of the Open_vSwitch row; "" if the database is new."""
     external_ids: Mapping[str, str]
     bridges: Mapping[str, BridgeView]
+
+    def bridge_of(self, port: str) -> str:
+        """Return the bridge that has a port, or ""."""
+        return next((name for name, bridge in self.bridges.items() if port in bridge.ports), "")
 
 
 @dataclass(frozen=True, slots=True)
@@ -285,6 +298,12 @@ def wanted_switch(
     return WantedSwitch(external_ids=keys, bridges=tuple(bridges), absent=absent)
 
 
+def wanted_tunnel_bridge(interface: str) -> WantedBridge:
+    """Return the bridge through which the userspace datapath reaches a separate tunnel network."""
+    port = WantedPort(name=interface, mark="underlay")
+    return WantedBridge(name=tunnel_bridge(interface), datapath=Datapath.NETDEV, ports=(port,))
+
+
 def _wanted_vlan_bridge(physnet: str, datapath: Datapath) -> WantedBridge:
     patch = _patch(vlan_physnet(physnet), physnet, FROM_VLANS)
     return WantedBridge(name=vlan_bridge(physnet), datapath=datapath, ports=(patch,))
@@ -392,7 +411,7 @@ def _is_left_over(name: str, present: BridgeView, wanted: WantedSwitch) -> bool:
         return True
     is_system = any(bridge.datapath is Datapath.SYSTEM for bridge in wanted.bridges)
     others = [port for port_name, port in present.ports.items() if port_name != name and port.mark != "underlay"]
-    return name == UNDERLAY_BRIDGE and is_system and not others
+    return (name == UNDERLAY_BRIDGE or name.startswith(TUNNEL_BRIDGE_PREFIX)) and is_system and not others
 
 
 def _bridge_steps(bridge: WantedBridge, present: BridgeView) -> list[SwitchStep]:

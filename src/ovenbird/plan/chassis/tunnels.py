@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
-from ovenbird.model.reports.sections import TunnelFault
+from ovenbird.model.reports.sections import TunnelFault, TunnelsReport
 
 ROUND_S = 1.0
 PEERS_PER_ROUND = 20
@@ -114,3 +114,18 @@ def faults(tunnels: Mapping[str, Tunnel]) -> tuple[TunnelFault, ...]:
         if one.losses >= FAILED_LOSSES and one.is_used
     )
     return tuple(TunnelFault(peer=peer, path_mtu=path_mtu) for _, peer, path_mtu in failed[:MAX_FAULTS])
+
+
+def silent_hosts(tunnels: Mapping[str, Tunnel], hosts: Collection[str]) -> tuple[str, ...] | None:
+    """Return the hosts that return no probes or have no tunnel; None until every tunnel has a result."""
+    if any(not (one.has_worked or one.passes_bytes or one.silences >= SUSPECT_LOSSES) for one in tunnels.values()):
+        return None
+    return tuple(
+        sorted(host for host in {*hosts, *tunnels} if host not in tunnels or tunnels[host].silences >= SUSPECT_LOSSES)
+    )
+
+
+def answers_probes(host: str, reports: Mapping[str, TunnelsReport | None]) -> bool | None:
+    """Return whether any other host gets replies from a host's switch; None if none can tell."""
+    lists = [one.silent for name, one in reports.items() if name != host and one and one.silent is not None]
+    return any(host not in silent for silent in lists) if lists else None

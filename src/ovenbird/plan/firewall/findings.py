@@ -59,6 +59,7 @@ class Attachment:
     interface: str
     peers: Mapping[Group, tuple[IPv4Address, ...]] = field(default_factory=dict)
     """The other machines that are known so far."""
+    services: tuple[Service, ...] = SERVICES
     virtual_ip: IPv4Address | None = None
     moves: tuple[Move, ...] = ()
     listening: frozenset[int] = frozenset()
@@ -136,7 +137,7 @@ def _closed(
 ) -> list[FirewallProblem]:
     """Return the blocked ports of one direction, with one finding for each network of peers."""
     blocked: dict[IPv4Network, list[tuple[Service, Packet]]] = defaultdict(list)
-    for service in SERVICES:
+    for service in host.services:
         own, other = (service.servers, service.clients) if chain == INPUT else (service.clients, service.servers)
         if own in host.groups and service.is_optional == is_optional:
             for port in service.ports:

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from enum import Enum
 
-from ovenbird.model.cluster import JOIN_PORT, MIGRATION_PORT, REPLICATION_PORT, Database, Role
+from ovenbird.model.cluster import JOIN_PORT, MIGRATION_PORT, REPLICATION_PORT, SB_COPY_PORT, Database, Role
 
 WITNESS_PORT = 5403
 _NB, _SB, _OWN = Database.NB, Database.SB, Database.OVENBIRD
@@ -38,20 +38,26 @@ class Service:
     is_optional: bool = False
 
 
+GENEVE = Service("Geneve", "udp", (6081,), Group.CHASSIS, Group.CHASSIS)
+_COROSYNC = Service("Corosync", "udp", (5405,), Group.ACTIVE_BACKUP, Group.ACTIVE_BACKUP)
+_SB_COPY = Service("copy of SB", "tcp", (SB_COPY_PORT,), Group.GATEWAYS, Group.CHASSIS, is_optional=True)
+TUNNEL_SERVICES = (GENEVE, _COROSYNC, _SB_COPY)
+"""What uses a separate tunnel network."""
 SERVICES = (
     Service("API", "tcp", (JOIN_PORT,), Group.CENTRAL, Group.HOSTS),
     Service("databases", "tcp", (_SB.client_port, _OWN.client_port), Group.CENTRAL, Group.HOSTS),
     Service("databases", "tcp", (_NB.client_port,), Group.CENTRAL, Group.CENTRAL),
     Service("databases", "tcp", (_SB.central_port, _OWN.central_port), Group.RAFT, Group.RAFT),
     Service("Raft", "tcp", tuple(database.raft_port for database in Database), Group.RAFT, Group.RAFT),
-    Service("Corosync", "udp", (5405,), Group.ACTIVE_BACKUP, Group.ACTIVE_BACKUP),
+    _COROSYNC,
     Service("corosync-qnetd", "tcp", (WITNESS_PORT,), Group.WITNESS, Group.ACTIVE_BACKUP),
-    Service("Geneve", "udp", (6081,), Group.CHASSIS, Group.CHASSIS),
+    GENEVE,
     Service("BGP", "tcp", (179,), Group.BGP, Group.BGP),
     Service("BFD", "udp", (3784,), Group.BGP, Group.BGP),
     Service("monitoring", "tcp", (JOIN_PORT,), Group.NOT_CENTRAL, Group.CENTRAL, is_optional=True),
     Service("connection replication", "tcp", (REPLICATION_PORT,), Group.GATEWAYS, Group.GATEWAYS, is_optional=True),
     Service("live migration", "tcp", (MIGRATION_PORT,), Group.CHASSIS, Group.CHASSIS, is_optional=True),
+    _SB_COPY,
 )
 
 

@@ -61,6 +61,7 @@ class Gateways:
     """Gateways that are known to be healthy, and since when."""
     weights: Mapping[str, int] = field(default_factory=dict)
     """Each gateway's relative share of routers; the default is 1."""
+    zones: Mapping[str, str] = field(default_factory=dict)
     seen_by: Mapping[str, frozenset[str]] = field(default_factory=dict)
     """Gateway -> the hosts whose BFD session with it is up."""
     dead: frozenset[str] = frozenset()
@@ -175,7 +176,7 @@ def decide(router: RouterState, memory: FailbackState | None, gateways: Gateways
         memory = FailbackState(changed_s=now_s, settled=router.active == first, adopted_s=adopted_s)
     if first == leader:
         cause = None
-    return OrderDecision(order=_reorder(router, first, gateways.last), preferred=preferred, memory=memory, cause=cause)
+    return OrderDecision(order=_reorder(router, first, gateways), preferred=preferred, memory=memory, cause=cause)
 
 
 def as_groups(routers: Iterable[RouterState]) -> list[list[RouterState]]:
@@ -276,13 +277,21 @@ def _follow_or_fail_back(
     return leader, None
 
 
-def _reorder(router: RouterState, first: str, last: frozenset[str]) -> tuple[str, ...]:
-    """Return the order with `first` at the top and the gateways in `last` at the bottom, cut to the desired count.
+def _reorder(router: RouterState, first: str, gateways: Gateways) -> tuple[str, ...]:
+    """Return the order with `first` at the top and `gateways.last` at the bottom, cut to the desired count.
 
     The active gateway stays a member until another takes over. If the active gateway is unknown, all members stay.
     """
-    others = [gateway for gateway in router.order if gateway != first]
-    order = (first, *sorted(others, key=lambda gateway: gateway in last))
+    last = gateways.last
+    others = sorted((gateway for gateway in router.order if gateway != first), key=lambda gateway: gateway in last)
+    zone = gateways.zones.get(first)
+    # The first standby has the replicated connections, so it must survive the zone. During a failover, it stays.
+    if zone and others and gateways.zones.get(others[0]) == zone and router.active == first:
+        candidates = (first, *others, *sorted(router.eligible - router.barred))
+        healthy = [each for each in candidates if _is_healthy(router, each, gateways) and each not in last]
+        if first in healthy:
+            others[:0] = [each for each in healthy if gateways.zones.get(each) != zone][:1]
+    order = (first, *dict.fromkeys(others))
     if router.active is None:
         return order
     return tuple(gateway for at, gateway in enumerate(order) if at < router.count or gateway == router.active)

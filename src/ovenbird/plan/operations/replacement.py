@@ -13,7 +13,7 @@ from ovenbird.model.records.operations import Kind, Operation, State
 
 JOIN_OPTIONS = ("address", "roles", "uplinks")
 """The settings that `ovenbird join` determines."""
-MACHINE_SETTINGS = ("underlay_interface", "chassis", "hostname", "chassis_macs")
+MACHINE_SETTINGS = ("tunnel_address", "underlay_interface", "chassis", "hostname", "chassis_macs")
 """Other settings that are valid for one machine only."""
 INHERITED = tuple(name for name in Host.model_fields if name not in (*JOIN_OPTIONS, *MACHINE_SETTINGS))
 
@@ -56,7 +56,8 @@ def replacement_by(new: str, operations: Iterable[Operation]) -> Operation | Non
 def join_command(token: str, old: Host) -> str:
     """Return the command that joins a machine with the roles and uplinks of the old host."""
     uplinks = [f"--uplink {physnet}={interface}" for physnet, interface in old.uplinks.items()]
-    return " ".join(["ovenbird join", token, "--roles", ",".join(old.roles), *uplinks])
+    tunnel = ["--tunnel-address ADDRESS"] if old.tunnel_address else []
+    return " ".join(["ovenbird join", token, "--roles", ",".join(old.roles), *uplinks, *tunnel])
 
 
 def inherit(old: Host, new: Host, names: Iterable[str] = INHERITED) -> Host:
@@ -88,7 +89,7 @@ def not_inherited(old: Host, new: Host, ports: Collection[str], *, has_fencing: 
     if physnets := sorted(old.uplinks.keys() - new.uplinks.keys()):
         yield f"uplinks: it has joined without an uplink to {', '.join(physnets)}"
     for name in MACHINE_SETTINGS:
-        if _is_set(old, name):
+        if _is_set(old, name) and not (name == "tunnel_address" and new.tunnel_address):
             yield f"{name}: {getattr(old, name)} belongs to the old machine"
     for name in INHERITED:
         if _is_set(old, name) and getattr(old, name) != getattr(new, name):

@@ -54,7 +54,7 @@ _NODE = """\
         name: {name}
         nodeid: {number}
         ring0_addr: {address}
-    }}
+{second}    }}
 """
 
 
@@ -68,12 +68,23 @@ def corosync_conf(site: Site, *, token_ms: int = TOKEN_MS) -> str:
             *_votes(site),
             "}\nnodelist {\n",
             *(
-                _NODE.format(name=name, number=node_number(address), address=address)
+                _NODE.format(name=name, number=node_number(address), address=address, second=_second_link(site, name))
                 for name, address in sorted(site.hosts.items())
             ),
             "}\n",
         )
     )
+
+
+def _second_link(site: Site, name: str) -> str:
+    return f"        ring1_addr: {site.second_links[name]}\n" if site.second_links else ""
+
+
+def without_changed_link(before: str, wanted: str) -> str:
+    """Return the file to load between two others, or "". A running Corosync can add a link, but not renumber one."""
+    old, new = (dict(re.findall(r"ring0_addr: (\S+)\s+ring1_addr: (\S+)", text)) for text in (before, wanted))
+    is_renumbered = any(new.get(node, address) != address for node, address in old.items())
+    return re.sub(r" *ring1_addr: .*\n", "", before) if is_renumbered else ""
 
 
 def _votes(site: Site) -> list[str]:

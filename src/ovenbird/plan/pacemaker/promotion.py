@@ -88,6 +88,8 @@ class PromotionState:
     """The online hosts that this host's configuration lacks: it is outdated, or removed them during a split brain."""
     revisions: Mapping[str, tuple[int, int]] = field(default_factory=dict)
     """While no host is active: online host, including this one -> the term and the revision of its replica."""
+    better_connected: str = ""
+    """A host that may be promoted and has the management network, which this host has lost."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -108,6 +110,18 @@ class PromotionDecision:
 
 def decide_promotion(seen: PromotionState, *, was_successor: bool) -> PromotionDecision:
     """Return the decision for a host. `was_successor` is `is_successor` of the previous decision."""
+    decision = _by_data(seen, was_successor=was_successor)
+    if seen.better_connected and decision.score is not None:
+        return replace(decision, score=None, why=f"it has lost the management network, unlike {seen.better_connected}")
+    return decision
+
+
+def better_connected(host: str, reach: Mapping[str, int], promotable: Collection[str]) -> str:
+    """Return a promotable host that reaches more on the management network than a host does, or ""."""
+    return min((name for name in promotable if host in reach and reach.get(name, 0) > reach[host]), default="")
+
+
+def _by_data(seen: PromotionState, *, was_successor: bool) -> PromotionDecision:
     if seen.is_active:
         return PromotionDecision(status=ReplicaStatus(term=_updated_record(seen), is_active=True), score=ACTIVE_SCORE)
     record = latest_term({**seen.others, seen.host: ReplicaStatus(term=seen.record)})

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from ipaddress import ip_address, ip_interface
 
 from ovenbird.model.cluster import Cluster
@@ -26,6 +26,8 @@ class Site:
     cluster: str
     hosts: Mapping[str, str]
     """Name -> underlay address."""
+    second_links: Mapping[str, str] = field(default_factory=dict)
+    """Name -> tunnel address, if all have one: Corosync needs the same links on every node."""
     address: str = ""
     """The virtual IP of the active databases, or "" if a load balancer provides the address."""
     prefix_length: int = 0
@@ -47,7 +49,9 @@ class Site:
 
 def site_of(cluster: Cluster, *, prefix_length: int = 0) -> Site:
     """Return the site of a cluster configuration."""
+    has_two_networks = all(host.has_tunnel_network for host in cluster.centrals)
     return Site(
+        second_links={host.name: host.endpoint for host in cluster.centrals if has_two_networks},
         cluster=cluster.name,
         hosts={host.name: host.address for host in cluster.centrals},
         address="" if cluster.load_balancer else cluster.address,

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from ovenbird.model.cluster import Database
+from ovenbird.model.problems import first_few
 from ovenbird.model.reports.heartbeat import HEARTBEAT_DUE_S, is_reporting
 from ovenbird.plan.status.assessment import SEVERITY, Health, worst
 from ovenbird.plan.status.bfd_sessions import reports_without_tunnels
@@ -17,6 +18,7 @@ from ovenbird.plan.status.causes import explain
 from ovenbird.plan.status.observation import DatabaseView, MemberState, Reach, Snapshot
 from ovenbird.plan.status.reason import TRAFFIC_CONTINUES, HealthStatus, Reason
 from ovenbird.plan.status.rules.databases import RUNNING_STATES, is_overloaded
+from ovenbird.plan.status.rules.networks import MANAGEMENT
 
 MAX_SIMILAR = 3
 """Up to this many similar reasons are listed individually."""
@@ -78,16 +80,13 @@ def advise(snapshot: Snapshot, health: Health, addresses: Mapping[str, str]) -> 
         for reason in left:
             (about if names.search(f"{reason.subject} {reason.message}") else others).append(reason)
         left = others
-        if any(reason.rule == _REJECTED for reason in about if reason.subject == host):
-            found.append(_certificate_rejected(host, about, _failure_tolerance(snapshot) if host in centrals else ""))
+        margin = _failure_tolerance(snapshot) if host in centrals else ""
+        if cause := next((one for one in about if one.subject == host and one.rule in (_REJECTED, MANAGEMENT)), None):
+            found.append(_host_diagnosis(about, cause.message, (cause.hint,), margin))
         elif is_down and not is_reachable(snapshot, host):
-            found.append(
-                _host_down(
-                    host, about, addresses.get(host, host), _failure_tolerance(snapshot) if host in centrals else ""
-                )
-            )
+            found.append(_host_down(host, about, addresses.get(host, host), margin))
         elif is_down:
-            found.append(_host_isolated(host, about, _failure_tolerance(snapshot) if host in centrals else ""))
+            found.append(_host_isolated(host, about, margin))
         else:
             found.append(_agent_unresponsive(host, about))
     problems = [reason for reason in left if reason.rule == "problem"]
@@ -170,6 +169,10 @@ def _quorum_loss(
         is_explained = lost[0].hosts <= {one.subject for one in causes}
         steps = (*dict.fromkeys(one.hint for one in causes), *(() if is_explained else steps))
         others = [reason for reason in others if reason not in causes]
+    elif cut_off := [one for one in reasons if one.rule == MANAGEMENT and one.subject in lost[0].hosts]:
+        peers = first_few([one.subject for one in cut_off])
+        title = f"the management network between {snapshot.observer} and {peers} has failed, so {title}"
+        steps = (cut_off[0].hint,)
     effects = ("changes are blocked; gateways still fail over by BFD", TRAFFIC_CONTINUES, *_without_sb(names))
     signs = tuple(_first_messages([reason for reason in reasons if reason not in others], MAX_SYMPTOMS))
     return [Diagnosis(verdict=HealthStatus.DOWN, title=title, steps=steps, effects=effects, signs=signs)], others
@@ -177,7 +180,7 @@ def _quorum_loss(
 
 def _without_sb(lost: Sequence[str]) -> Iterator[str]:
     if Database.SB.short in lost:
-        yield "a compute host that reboots or restarts ovs-vswitchd stays offline until SB is back"
+        yield "a compute host that reboots or restarts ovs-vswitchd needs a gateway's copy of SB"
 
 
 def _quorum_steps(snapshot: Snapshot, view: DatabaseView, hint: str, addresses: Mapping[str, str]) -> Iterator[str]:
@@ -216,11 +219,6 @@ def is_reachable(snapshot: Snapshot, host: str) -> bool:
 
 def _answers(snapshot: Snapshot, host: str) -> bool:
     return host == snapshot.observer or is_reachable(snapshot, host)
-
-
-def _certificate_rejected(host: str, about: Sequence[Reason], margin: str) -> Diagnosis:
-    cause = next(reason for reason in about if reason.rule == _REJECTED and reason.subject == host)
-    return _host_diagnosis(about, cause.message, (cause.hint,), margin)
 
 
 def _host_isolated(host: str, about: Sequence[Reason], margin: str) -> Diagnosis:

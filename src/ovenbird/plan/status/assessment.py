@@ -35,6 +35,7 @@ from ovenbird.plan.status.rules.exhaustion import exhaustion_rules
 from ovenbird.plan.status.rules.gateways import gateway_findings, unanswered_next_hops
 from ovenbird.plan.status.rules.hosts import host_rules
 from ovenbird.plan.status.rules.load_balancers import load_balancer_rules
+from ovenbird.plan.status.rules.networks import network_rules
 from ovenbird.plan.status.rules.operations import operation_rules
 from ovenbird.plan.status.rules.tunnels import tunnel_rules
 from ovenbird.plan.status.rules.vlans import vlan_rules
@@ -202,8 +203,8 @@ def _undeclared(snapshot: Snapshot, chassis: Chassis) -> Reason:
     message = f"{chassis.name} is a chassis in SB but not a host of this cluster"
     command = f"ovenbird db exec ovn-sbctl chassis-del {shlex.quote(chassis.name)}"
     for host in snapshot.hosts:
-        if host.is_chassis and host.address in chassis.addresses:
-            message += f": it has the address of {host.name}, {host.address}, which therefore cannot register"
+        if host.is_chassis and host.endpoint in chassis.addresses:
+            message += f": it has the address of {host.name}, {host.endpoint}, which therefore cannot register"
             remedy = Remedy.run("", command, "to delete the stale chassis")
             return degraded("chassis.undeclared", chassis.name, message, remedy).on(host.name)
     hint = f"add the host to the cluster, with --adopt if it still runs OVN, or delete the chassis: `{command}`"
@@ -394,6 +395,7 @@ def problem_rules(snapshot: Snapshot) -> Iterator[Reason]:
 
 
 RULES: tuple[Callable[[Snapshot], Iterator[Reason]], ...] = (
+    network_rules,
     unreachable_rules,
     host_rules,
     exhaustion_rules,

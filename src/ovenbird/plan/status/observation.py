@@ -290,6 +290,7 @@ class Contact:
     why: str = ""
     has_other_ca: bool = False
     """Whether its certificate is rejected because the observer does not trust its issuer."""
+    answers_on_tunnel_network: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

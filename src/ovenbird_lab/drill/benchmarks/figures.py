@@ -33,7 +33,7 @@ OURS, KERNEL, BASELINE = "ours", "kernel", "baseline"
 TITLE = """\
 # Benchmarks
 
-This page lists the measured outage of every failure drill. Unless a section says otherwise, the drill ran in a lab
+Unless a section says otherwise, a drill ran in a lab
 with the userspace datapath. [Drill method](../explanation/drill-method.md) explains how a run is measured. The page is
 generated from `figures.json` by `ovenbird drill figures`; do not edit it.
 

@@ -13,7 +13,7 @@ from functools import partial
 
 from ovenbird.model.errors import UserError
 from ovenbird_lab.drill.catalogue.control import CONTROL, CONTROL_PLANE
-from ovenbird_lab.drill.catalogue.gateways import FORWARDING, GATEWAYS
+from ovenbird_lab.drill.catalogue.gateways import FORWARDING, GATEWAYS, ZONES
 from ovenbird_lab.drill.catalogue.many_routers import MANY
 from ovenbird_lab.drill.catalogue.members import MEMBERS
 from ovenbird_lab.drill.catalogue.script import HA, PEER_LOST, Drill, Needs, Return, once
@@ -73,6 +73,7 @@ DRILLS: tuple[Drill, ...] = (
     ),
     *GATEWAYS,
     *FORWARDING,
+    *ZONES,
     *MANY,
     *CONTROL,
     *MEMBERS,

@@ -294,3 +294,13 @@ FORWARDING: tuple[Drill, ...] = (
     ),
 )
 """Faults that only measurements of the forwarding reveal, or that no controller sees."""
+
+ZONES: tuple[Drill, ...] = (
+    _gateway(
+        name="zone-power-off",
+        what="the zone with the database leaders and the active gateway loses power for 15 s",
+        steps=once("power-off", "zone", hold_s=15),
+        needs=Needs(centrals=3, gateways=3, computes=2, zones=True),
+        return_timeout_s=120.0,
+    ),
+)

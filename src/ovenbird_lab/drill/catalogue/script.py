@@ -93,6 +93,8 @@ class Needs:
     centrals: int = 1
     gateways: int = 1
     computes: int = 1
+    zones: bool = False
+    """Whether each of three zones must have a central host and a gateway."""
     active_backup: bool = False
     """Whether the databases must be in active-backup mode."""
 

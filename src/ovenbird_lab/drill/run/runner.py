@@ -86,7 +86,10 @@ async def _run_on_testbed(
 ) -> RunRecord:
     """Run a drill on the testbed of `setup`, and leave the testbed as it was."""
     phases = Phases()
-    await setup.begin(phases, fresh_controller=drill.expect.moves, idle=drill.is_idle)
+    if drill.needs.zones:
+        await setup.begin_in_one_zone(phases)
+    else:
+        await setup.begin(phases, fresh_controller=drill.expect.moves, idle=drill.is_idle)
     async with _streams(setup, drill, phases, stock is not None) as streams:
         if stock:
             return await _run_baseline(setup, drill, seed, stock, streams, phases, progress)
@@ -155,6 +158,10 @@ def require(lab: Lab, drill: Drill, baseline: bool = False) -> None:
                 code="lab_too_small",
                 subject=lab.name,
             )
+    zones = [{host.zone for host in hosts if role in host.roles and host.zone} for role in (Role.CENTRAL, Role.GATEWAY)]
+    if drill.needs.zones and (len(zones[0]) < 3 or not zones[0] <= zones[1]):
+        message = f"{drill.name} requires three zones, each with a central node and a gateway"
+        raise Refused(message, code="lab_too_small", subject=lab.name, hint="see `ovenbird docs production-layout`")
     if drill.needs.active_backup and not lab.spec.is_active_backup:
         raise Refused(
             f"{drill.name} requires active-backup databases, but the lab uses Raft",

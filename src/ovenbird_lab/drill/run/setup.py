@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 from ovenbird.model.cluster import Role
 from ovenbird.model.errors import OvenbirdError, Timeout
-from ovenbird.process.waiting import async_attempts
+from ovenbird.process.waiting import async_attempts, retry
 from ovenbird_lab.drill.load import testbed as testbeds
 from ovenbird_lab.drill.load.testbed import Api, Testbed
 from ovenbird_lab.drill.run.final import WORKLOAD_THINGS, residue
@@ -43,6 +43,7 @@ class Setup:
         self._testbed_resources: set[str] = set()
         """The resources that belong to the testbed and are therefore not leftovers."""
         self._progress = progress
+        self._failing_zone: str | None = None
 
     async def begin(self, phases: Phases, *, fresh_controller: bool = False, idle: bool = False) -> Testbed:
         """Heal leftover faults, wait until the cluster is healthy, and create or repair the testbed.
@@ -72,6 +73,18 @@ class Setup:
             }
         return self.testbed
 
+    async def begin_in_one_zone(self, phases: Phases) -> None:
+        """Like `begin`, with the leaders and the active gateway in one zone, and the workloads in the others."""
+        self.testbed = None
+        await asyncio.to_thread(heal_leftovers, self.lab, self.api, self._progress)
+        await self.wait_healthy()
+        leader = await asyncio.to_thread(gather_leaders, self.api)
+        hosts = self.lab.spec.cluster().hosts
+        self._failing_zone = zone = next(host.zone for host in hosts if host.name == leader)
+        gateway = next(host.name for host in hosts if host.zone == zone and Role.GATEWAY in host.roles)
+        move = {"router": (await self.begin(phases)).router, "to": gateway}
+        await asyncio.to_thread(retry, lambda: self.api.post("/v1/gateways/move", move), OvenbirdError, READY_S, 1.0)
+
     @property
     def current_testbed(self) -> Testbed:
         """The testbed. Valid only after `begin`."""
@@ -96,7 +109,11 @@ class Setup:
         return await asyncio.to_thread(residue, self.lab, self.api)
 
     def _prepare(self, idle: bool) -> Testbed:
-        computes = [host.name for host in self.lab.spec.cluster().hosts if Role.COMPUTE in host.roles]
+        computes = [
+            host.name
+            for host in self.lab.spec.cluster().hosts
+            if Role.COMPUTE in host.roles and host.zone != self._failing_zone
+        ]
         outside = str(self.lab.spec.outside[0].address).split("/", 1)[0]
         untagged = [str(one.address).split("/", 1)[0] for one in self.lab.spec.outside if one.vlan is None]
         outside6 = next((address for address in untagged if ":" in address), "")
@@ -118,6 +135,16 @@ def change_controller(lab: Lab, api: Api) -> None:
         node = lab.node(str(leader))
         if "agent" in node.pids():
             restart_agent(node)
+
+
+def gather_leaders(api: Api) -> str:
+    """Return the leader of SB, after trying to make it lead all databases. A leader chooses its successor itself."""
+    for _ in range(4):
+        leaders = {name: str(one.get("leader")) for name, one in api.get("/v1/status")["databases"].items()}
+        for other in set(leaders.values()) - {leaders["sb"]}:
+            with contextlib.suppress(OvenbirdError):
+                api.post("/v1/hosts/move-leader", {"host": other})
+    return leaders["sb"]
 
 
 def heal_leftovers(lab: Lab, api: Api, progress: Progress, *, tear_down: bool = True) -> None:

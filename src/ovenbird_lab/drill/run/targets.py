@@ -6,7 +6,7 @@ These targets resolve to one node: `nb-leader`, `sb-leader`, `ovenbird-leader`, 
 `outside` (the upstream host).
 
 These resolve to several: `centrals`, `minority-centrals`, `majority-centrals`, `two-others` (not central), `gateways`,
-`computes` and `everything`.
+`computes`, `zone` (that of the active gateway) and `everything`.
 
 A target that cannot be resolved, for example because there is no leader or no status, is refused. A drill must never
 inject a fault on an arbitrary node instead.
@@ -40,7 +40,17 @@ SINGLE = (
     "one-compute",
     OUTSIDE,
 )
-SEVERAL = ("centrals", "minority-centrals", "majority-centrals", "two-others", "gateways", "computes", "everything")
+ZONE = "zone"
+SEVERAL = (
+    ZONE,
+    "centrals",
+    "minority-centrals",
+    "majority-centrals",
+    "two-others",
+    "gateways",
+    "computes",
+    "everything",
+)
 
 
 def resolve(
@@ -59,6 +69,9 @@ def resolve(
     """
     if target == CENTRAL_LEFT:
         names = tuple(name for name in _hosts_with_role(hosts, Role.CENTRAL) if name not in broken)[:1]
+    elif target == ZONE:
+        zones = {host.zone for host in hosts if host.name == active_gateway and host.zone}
+        names = tuple(host.name for host in hosts if host.zone in zones)
     elif target in SEVERAL:
         names = _several(target, hosts, status)
     else:

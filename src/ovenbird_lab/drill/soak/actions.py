@@ -7,12 +7,12 @@ from dataclasses import dataclass
 
 from ovenbird.model.cluster import Role
 from ovenbird_lab.drill.soak.paths import Impact
-from ovenbird_lab.drill.soak.shapes import PAIR, SEVEN, SHAPES, THREE
+from ovenbird_lab.drill.soak.shapes import PAIR, SEVEN, SHAPES, SITE, THREE
 from ovenbird_lab.lab.faults.failpoint import SCENARIOS
 
 CENTRAL, GATEWAY, COMPUTE = (Role.CENTRAL,), (Role.GATEWAY,), (Role.COMPUTE,)
 CHASSIS, ANY = (Role.GATEWAY, Role.COMPUTE), tuple(Role)
-RAFT = (THREE, SEVEN)
+RAFT = (THREE, SEVEN, SITE)
 DATA, SPARE_MACHINE, MACHINE, GUEST = "data", "spare", "machine", "guest"
 """What only one step of a round may use. `MACHINE` is per host. `DATA` is the loss or reversion of a member's data."""
 DISCARDS_DISK = ("disk-replaced", "disk-reverted", "remove")
@@ -59,6 +59,13 @@ _DAEMONS = {
     **_on(CHASSIS, Impact.CONTROL, "ovn-controller", "ovsdb-server"),
 }
 _AGENT = _on(ANY, Impact.AGENT, "agent")
+_LINKS = {
+    **_on(ANY, Impact.UNDERLAY, "eth0", shapes=(THREE, SEVEN, PAIR)),
+    **_on(CHASSIS, Impact.UPLINK, "eth1", shapes=(THREE, SEVEN, PAIR)),
+    **_on(ANY, Impact.AGENT, "eth0/management", shapes=(SITE,)),
+    **_on(ANY, Impact.TUNNELS, "eth3/tunnels", shapes=(SITE,)),
+    **_on(ANY, Impact.NONE, "eth1/member", shapes=(SITE,)),
+}
 _LEAVES = Impact.HOST | Impact.WORKLOADS
 _DAMAGES = [f"{name}/{how}" for name in _DATABASES for how in ("truncate", "empty", "bit-flip", "lose", "delete")]
 
@@ -69,8 +76,8 @@ ACTIONS: Mapping[str, Action] = {
     "crash-loop": Action(variants=_DAEMONS),
     "power-off": Action(variants=_on(ANY, Impact.OFF), weight=6, claims=(MACHINE,)),
     "stand-still": Action(variants=_on(ANY, Impact.OFF | Impact.ISOLATED), claims=(MACHINE,)),
-    "link-down": Action(variants=_on(ANY, Impact.UNDERLAY, "eth0") | _on(CHASSIS, Impact.UPLINK, "eth1"), weight=4),
-    "link-flap": Action(variants=_on(ANY, Impact.UNDERLAY, "eth0") | _on(CHASSIS, Impact.UPLINK, "eth1")),
+    "link-down": Action(variants=_LINKS, weight=4),
+    "link-flap": Action(variants=_LINKS),
     "next-hop-cut": Action(variants=_on(CHASSIS, Impact.UPLINK)),
     "upstream-down": Action(variants=_on(GATEWAY, Impact.UPLINK), weight=1),
     "partition": Action(
@@ -115,8 +122,8 @@ ACTIONS: Mapping[str, Action] = {
     ),
     "roles": Action(
         variants={
-            **_on(GATEWAY, Impact.UPLINK, "-gateway", shapes=(THREE, PAIR)),
-            **_on(CENTRAL, Impact.MEMBER, "-central", shapes=(THREE,)),
+            **_on(GATEWAY, Impact.UPLINK, "-gateway", shapes=(THREE, PAIR, SITE)),
+            **_on(CENTRAL, Impact.MEMBER, "-central", shapes=(THREE, SITE)),
             **_on(CHASSIS, Impact.NEW_MEMBER, "+central", shapes=(SEVEN,)),
             **_on(COMPUTE, Impact.NONE, "+gateway", shapes=(SEVEN,)),
             **_on(ANY, Impact.NONE, "+gatway"),

@@ -16,7 +16,6 @@ from ovenbird_lab.drill.soak.shapes import SHAPES
 from ovenbird_lab.drill.soak.terminal import Terminal
 from ovenbird_lab.drill.soak.timeline import Timeline
 from ovenbird_lab.lab.lab import Lab
-from ovenbird_lab.lab.topology import PHYSNET, UPLINK_INTERFACE
 
 
 @dataclass(eq=False, slots=True)
@@ -65,7 +64,7 @@ class Site:
 
     def successor(self, name: str, of: Host) -> Host:
         """Return a machine with the roles and uplinks of another host."""
-        uplinks = {PHYSNET: UPLINK_INTERFACE} if of.is_chassis else {}
+        uplinks = of.uplinks if of.is_chassis else {}
         return replace(self.host(name), roles=of.roles, uplinks=uplinks)
 
     def give_up_data(self, host: str, until_s: float) -> None:

@@ -107,7 +107,7 @@ def _uplink(site: Site, step: Step) -> None:
     fields = {"uplinks": {PHYSNET: interface}}
     site.terminal.edit_host(step.via, step.host, fields, *options, kill_after_s=step.kill_after_s)
     site.hold(step.for_s)
-    site.terminal.edit_host("", step.host, {"uplinks": {PHYSNET: UPLINK_INTERFACE}})
+    site.terminal.edit_host("", step.host, {"uplinks": dict(site.host(step.host).uplinks)})
 
 
 def _new_address(site: Site, step: Step) -> None:
@@ -218,7 +218,7 @@ _RENAMED = "missing0"
 
 _PARAMETERS: Mapping[str, Callable[[Step], dict[str, Any]]] = {
     **dict.fromkeys(("kill", "exit", "stop", "crash-loop"), lambda step: {"daemon": step.how}),
-    **dict.fromkeys(("link-down", "link-flap"), lambda step: {"interface": step.how}),
+    **dict.fromkeys(("link-down", "link-flap"), lambda step: {"interface": step.how.partition("/")[0]}),
     **dict.fromkeys(("power-off", "stand-still", "next-hop-cut", "disk-full"), lambda _: {}),
     "partition": lambda step: dict(zip(("plane", "direction"), step.how.split("/"), strict=True)),
     "db-damage": lambda step: dict(zip(("daemon", "how"), step.how.split("/"), strict=True)),

@@ -113,7 +113,7 @@ class Terminal:
             added = self.run(via or self.central(besides=host.name), "host", "add", host.name, "--roles", roles)
             if added is None or not (token := token_in(added.stdout)):
                 return False
-        words = ("join", token, "--address", host.address, *joining.uplink_options(host), *options)
+        words = ("join", token, "--address", host.address, *joining.network_options(host), *options)
         has_joined = self.succeeds(host.name, *words, kill_after_s=kill_after_s)
         with suppress(OvenbirdError):
             if joining.is_member(node := self._lab.node(host.name)):

@@ -92,6 +92,9 @@ class Replies:
 
     def observe(self, packet: bytes, port: str, at_ns: int) -> None:
         """Process one reply, and emit a line if the responder has changed."""
+        if port.startswith("trunk"):  # between the two switches of bonds, whose second members count as the first
+            return
+        port = "x" + port[1:] if port.startswith("y-") else port
         kind, body = packet[HEADER_BYTES - 2 : HEADER_BYTES], packet[HEADER_BYTES : HEADER_BYTES + ARP.size]
         if kind != struct.pack("!H", ETH_P_ARP) or len(body) < ARP.size:
             return  # received before the filter was attached

@@ -21,6 +21,7 @@ from ovenbird.model.reports.load_balancers import Listener, TargetView
 from ovenbird.plan.status.bfd_sessions import down_by_bfd
 from ovenbird.plan.status.observation import LoadBalancerView, Snapshot
 from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Reason, Remedy, degraded, unknown
+from ovenbird.plan.status.rules.networks import without_management
 
 MAX_WARNINGS = 20
 
@@ -121,7 +122,8 @@ def _lost_ports(snapshot: Snapshot) -> dict[str, str]:
     running = snapshot.running
     # A host whose agent does not report is not down as long as BFD to it is up.
     bfd_up = {one.peer for one in snapshot.bfd if one.up and one.host in snapshot.reports} - down_by_bfd(snapshot)
-    dead = {host: f"{host} is down" for host in running.down if host not in bfd_up}
+    alive = bfd_up.union(without_management(snapshot))
+    dead = {host: f"{host} is down" for host in running.down if host not in alive}
     found = {port: dead[host] for port, host in running.bound.items() if host in dead}
     for each in running.workloads():
         if running.bound.get(each.port, each.host) != each.host:

@@ -1,0 +1,141 @@
+"""Gives each of a host's backups to the operator's command, which copies it to another site.
+
+The command runs as root, so it is a file that only root can have written, and never part of the desired state.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import math
+import os
+import signal
+import stat
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from ovenbird.central.backups.backups import Backups, verify
+from ovenbird.model.errors import OvenbirdError, Refused
+from ovenbird.model.layout import Layout
+from ovenbird.model.lenient_json import from_json, to_json
+from ovenbird.model.reports.sections import HostFinding
+from ovenbird.model.untrusted_json import read_object
+from ovenbird.process.atomic_file import read_or_empty, write_atomically
+
+EXPORTED, EXPORT_FAILED = "backup.exported", "backup.export_failed"
+POLL_S, RETRY_S, TIMEOUT_S, OLD_S = 5.0, 120.0, 1800.0, 3 * 3600
+OUTPUT_BYTES, ANY_SIZE_MIB = 1000, 1 << 20
+
+_log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Exports:
+    """The results of the command."""
+
+    made_s: tuple[int, ...] = ()
+    """The creation times of the retained backups that it has accepted."""
+    error: str = ""
+    """Why the last attempt failed. The command's output may have credentials, so only the host's log gets it."""
+
+
+def read_exports(layout: Layout) -> Exports | None:
+    """Return the results, or None if the host has no command."""
+    if not os.path.lexists(layout.backup_command):
+        return None
+    return from_json(Exports, read_object(read_or_empty(layout.backup_exports))) or Exports()
+
+
+def export_findings(layout: Layout) -> Iterator[HostFinding]:
+    """Yield a warning for the status if backups do not leave the site."""
+    if (found := read_exports(layout)) is not None and found.error:
+        yield HostFinding(message=f"backups are not copied off site: {found.error}; see `journalctl -u ovenbird` there")
+    elif found is not None and found.made_s and time.time() - max(found.made_s) > OLD_S:
+        yield HostFinding(message=f"the newest backup that was copied off site is over {OLD_S // 3600} hours old")
+
+
+async def export_backups(backups: Backups, layout: Layout) -> None:
+    """Run until cancelled. A new backup or a corrected command ends the wait after a failure."""
+    tried, retry_s = None, -math.inf
+    while True:
+        await asyncio.sleep(POLL_S)
+        with suppress(FileNotFoundError):
+            now = layout.backup_command.lstat().st_ctime_ns, backups.times()
+            if now != tried or time.monotonic() >= retry_s:
+                await export_pending(backups, layout)
+                tried, retry_s = now, time.monotonic() + RETRY_S
+
+
+async def export_pending(backups: Backups, layout: Layout, timeout_s: float = TIMEOUT_S) -> None:
+    """Export the backups that the command has not accepted yet, newest first, until it fails."""
+    damaged: dict[int, str] = {}
+    while (before := read_exports(layout)) is not None:
+        files = backups.times()
+        pending = files.keys() - {*before.made_s, *damaged}
+        now, is_over = replace(before, error="; ".join(damaged.values())), not pending
+        try:
+            command = _trusted(layout)
+            if pending:
+                await verify(file := files[max(pending)], limit_mib=ANY_SIZE_MIB)
+                await _run(command, file, timeout_s)
+                _log.info(EXPORTED, extra={"file": str(file)})
+                now = replace(now, made_s=tuple(sorted(files.keys() & {*before.made_s, max(pending)})))
+        except OvenbirdError as error:
+            _log.error(EXPORT_FAILED, extra={"error": error.message, "output": error.evidence})
+            now, is_over = replace(now, error=error.message), error.code != "bad_backup"
+            damaged[max(pending, default=0)] = error.message
+        except OSError as error:
+            now, is_over = replace(now, error=f"{layout.backup_command} cannot run: {error.strerror}"), True
+        if now != before:
+            write_atomically(layout.backup_exports, json.dumps(to_json(now)))
+        if is_over:
+            return
+
+
+def _trusted(layout: Layout) -> Path:
+    """Return the program. Raises Refused if another user could change it, or `OSError`."""
+    program = layout.backup_command.resolve(strict=True)
+    for path in (program, *program.parents, *layout.backup_command.parents):
+        found = path.stat()
+        if path not in layout.root.parents and (found.st_uid or found.st_mode & (stat.S_IWGRP | stat.S_IWOTH)):
+            raise Refused(f"{path} must belong to root, and be writable by nobody else", code="unsafe_command")
+    if not os.access(program, os.X_OK):
+        raise Refused(f"{program} is not executable", code="unsafe_command")
+    with program.open("rb") as content:
+        if not (line := content.readline(256)).startswith((b"#!", b"\x7fELF")) or line.endswith(b"\r\n"):
+            raise Refused(
+                f"{program} must begin with a line such as #!/bin/sh, and have Unix line ends", code="unsafe_command"
+            )
+    return program
+
+
+async def _run(command: Path, file: Path, timeout_s: float) -> None:
+    """Run the command, and leave none of its processes behind."""
+    environment = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root"}
+    with tempfile.TemporaryFile() as output:
+        process = await asyncio.create_subprocess_exec(
+            command,
+            file,
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=output,
+            stderr=output,
+            env=environment,
+            start_new_session=True,
+        )
+        try:
+            async with asyncio.timeout(timeout_s):
+                end = f"exited with status {status}" if (status := await process.wait()) else ""
+        except TimeoutError:
+            end = f"did not finish within {timeout_s:g} s"
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+            await process.wait()
+        if end:
+            output.seek(max(0, output.seek(0, os.SEEK_END) - OUTPUT_BYTES))
+            raise OvenbirdError(f"{command} {end}", evidence=output.read().decode(errors="replace"))

@@ -1,0 +1,111 @@
+"""A cluster of the previous version is upgraded, and changes to a tunnel network, host by host under traffic."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+from tests.daemons.hosts.test_upgrade import source_of
+from tests.lab.cluster.site import ADDRESS, SMALL, SMALL_LAB_FILE, Site, ping
+from tests.lab.guest_events import shell
+from tests.lab.hosts.test_join import ovenbird
+from tests.lab.hosts.test_upgrade import install
+from tests.lab.labs import Topology, await_healthy
+from tests.lab.site.layout import host_with, outage_below
+from tests.waiting import eventually_sync
+
+from ovenbird_lab.lab import node as lab_node
+from ovenbird_lab.lab import wiring
+from ovenbird_lab.lab.lab import Lab
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(1400), pytest.mark.destructive]
+PREVIOUS = "0a3c4845"
+NEW_SESSIONS_MS = 6000
+"""The host's BFD sessions start again, and with the userspace datapath its peers first need a bridge."""
+
+
+def add_tunnel_network(lab: Lab) -> dict[str, str]:
+    addresses = {name: f"10.97.0.{number}" for number, name in enumerate(lab.nodes, 1)}
+    for name, address in addresses.items():
+        init, link = lab.node(name).require_init(), wiring.VethPair(node=name, interface="eth3", switch="tunnels")
+        wiring.plug(lab.fabric.require_init(), [(link, init)])
+        wiring.configure(init, [("eth3", [f"{address}/24"])])
+    return addresses
+
+
+def change_endpoint(site: Site, name: str, address: str) -> None:
+    is_gateway, endpoint = name.startswith("g"), address or site.lab.node(name).address
+    with outage_below(site, site.outage_limit_ms() if is_gateway else NEW_SESSIONS_MS, moves=True):
+        if is_gateway:
+            eventually_sync(lambda: site.cli("gateway", "drain", name).status == 0, within_s=60)
+        site.apply(host_with(site, name, tunnel_address=address))
+        eventually_sync(
+            lambda: site.sb("Encap", "ip", where=[f"chassis_name={name}"]) == [{"ip": endpoint}], within_s=40
+        )
+        if is_gateway:
+            eventually_sync(lambda: site.cli("gateway", "undrain", name).status == 0, within_s=60)
+        site.settled()
+        eventually_sync(lambda: site.is_on_preferred() and not site.is_moving(), within_s=60, every_s=1)
+    assert ping(site.workload("vm1"), ADDRESS["vm3"], size=1442)
+
+
+@pytest.mark.topology(Topology.of(SMALL_LAB_FILE, prepare=SMALL.prepare))
+def test_hosts_change_to_the_tunnel_network_one_by_one_and_back(lab: Lab) -> None:
+    site, addresses = Site(lab), add_tunnel_network(lab)
+    for name in ("n1", "g1", "n2", "g2"):
+        change_endpoint(site, name, addresses[name])
+    with site.capture("n1", "eth0", "udp port 6081") as seen:
+        site.settled()
+    assert seen.lines == []
+    change_endpoint(site, "n1", "")
+
+
+@pytest.mark.topology(Topology.of(SMALL_LAB_FILE.replace("[gateway]", "[central, gateway]"), agents=False))
+def test_rolling_upgrade_keeps_traffic_and_must_end_before_the_change(lab: Lab, tmp_path: Path) -> None:
+    site, old = Site(lab), Path("/run") / source_of(PREVIOUS, tmp_path).name
+    for node in lab.nodes.values():
+        shutil.copytree(tmp_path / old.name, node.path(str(old)))
+    environment = {**lab_node.environment(), "PYTHONPATH": str(old)}
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(lab_node, "environment", lambda: environment)
+        lab.start_cluster()
+    await_healthy(lab)
+    SMALL.prepare(lab)
+    addresses, declared = add_tunnel_network(lab), site.cli("get", "-o", "yaml").out
+    with outage_below(site, site.outage_limit_ms(), moves=True):
+        for name in ("n1", "c1", "g1", "g2", "n2"):
+            if name == "n2":
+                refused = site.cli("apply", "-f", "-", given=host_with(site, "n1", tunnel_address=addresses["n1"]))
+                assert "newer version of Ovenbird on n2" in refused.err
+            install(lab.node(name), None)
+            eventually_sync(lambda name=name: site.facts(name).get("reads_tunnel_address"), within_s=60)
+            site.settled()
+    assert site.cli("get", "-o", "yaml").out == declared
+    change_endpoint(site, "n1", addresses["n1"])
+
+
+@pytest.mark.topology(
+    Topology.of(
+        "{tunnel_network: 10.97.0.0/24, nodes: [{name: h1, roles: [central, compute]}, {name: n1, roles: [compute]}]}",
+        agents=False,
+    )
+)
+def test_join_checks_the_tunnel_network_before_it_changes_anything(lab: Lab) -> None:
+    lab.start_cluster(without=["n1"])
+    node = lab.node("n1")
+    join = ovenbird(lab.node("h1"), "host", "add", "n1", "--roles", "compute").stdout.split()[1:]
+    eventually_sync(lambda: ovenbird(lab.node("h1"), "status").ok, within_s=60)
+    cases = (
+        ("true", "10.97.0.9", "no interface of this host has the address 10.97.0.9"),
+        ("ip link set t-n1 mtu 1300", "10.97.0.2", "packets of 1500 bytes from 10.97.0.2 do not reach h1"),
+        ("ip link set t-n1 mtu 1500 nomaster", "10.97.0.2", "do not reach each other"),
+    )
+    for fault, address, why in cases:
+        shell(lab.fabric, fault)
+        assert why in ovenbird(node, *join, "--address", node.address, "--tunnel-address", address).stderr
+        assert not node.path("/etc/ovenbird/tls").exists()
+    shell(lab.fabric, "ip link set t-n1 master tunnels")
+    shell(node, "ip link set eth0 mtu 1400")  # only the tunnel network needs the underlay MTU
+    assert "without --tunnel-address" in ovenbird(node, *join, "--address", node.address, "--dry-run").stderr
+    ovenbird(node, *join, "--tunnel-address", "10.97.0.2").checked()
