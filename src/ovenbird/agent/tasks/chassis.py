@@ -176,9 +176,10 @@ class _StrayClusterFile:
     def __init__(self, layout: Layout) -> None:
         self._layout = layout
         self._existed = False
+        self._is_declared = layout.cached_cluster_file.exists()  # `cert encrypt` writes it before it renames the other
 
     def exists(self) -> bool:
-        exists = self._layout.cluster_file.exists() and self._layout.cached_cluster_file.exists()
+        exists = self._is_declared and self._layout.cluster_file.exists()
         if exists and not self._existed:
             hint = "remove the file, and change Host and Cluster objects with `ovenbird apply`"
             _log.warning(CLUSTER_FILE_IGNORED, extra={"file": str(self._layout.cluster_file), "hint": hint})
