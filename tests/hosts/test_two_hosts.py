@@ -58,8 +58,9 @@ def test_running_corosync_adds_renumbers_and_removes_a_link_on_the_tunnel_networ
     ring = ("sh", "-c", "corosync-quorumtool -s -i | grep 'Ring ID'")
     before = first.do(*ring), active(site)
     steps = ((second, "10.97.0.2"), (first, "10.97.0.1"), (first, "10.97.0.11"), (first, ""), (second, ""))
-    for machine, address in steps[:3]:
-        machine.do("ip", "address", "add", f"{address}/24", "dev", "br-phy")
+    for machine, address in (*steps[:3], (site.all[2], "10.97.0.3")):
+        device = machine.do("ip", "-brief", "address", "show", "to", machine.address).split()[0].partition("@")[0]
+        machine.do("ip", "address", "add", f"{address}/24", "dev", device)
 
     def has_link(address: str) -> bool:
         words = first.do("corosync-cfgtool", "-s").partition("LINK ID 1")[2].split()
