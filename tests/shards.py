@@ -14,7 +14,7 @@ from tests.kernel import uml_kernel
 _PACEMAKER = ("corosync", "pacemaker", "pacemaker-cli-utils", "resource-agents")
 CI_PACKAGES = ("prometheus", "chromium", "chromium-driver", *_PACEMAKER)
 _MACHINES = ("debootstrap", "systemd-container")
-HOST_PACKAGES = (*_MACHINES, "openipmi", "haproxy", "lintian", "dnsmasq-base")
+HOST_PACKAGES = (*_MACHINES, "openipmi", "haproxy", "lintian", "dnsmasq-base", "ansible-core")
 _CHEAP = ("tests/core/", "tests/ovsdb/", "tests/interfaces/", "tests/daemons/")
 """Their tests are in scripts/test unless they are marked `long`. All others need the mark `ci`."""
 _SERVERS = ("tests/daemons/databases/",)

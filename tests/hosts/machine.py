@@ -172,9 +172,13 @@ class Machine:
 
     def run(self, *words: str, timeout_s: float = 60) -> Completed:
         """Run a command on the machine, as root."""
+        return run([*self.command_prefix(), *words], timeout_s=timeout_s)
+
+    def command_prefix(self) -> list[str]:
+        """Return the words that run a command on the machine until its next boot."""
         leader = self._leader()
         assert leader is not None, f"{self.name} is powered off; {self._console_tail()}"
-        return run(["nsenter", "-t", str(leader), "-a", "env", "-i", *_ENVIRONMENT, *words], timeout_s=timeout_s)
+        return ["nsenter", "-t", str(leader), "-a", "env", "-i", *_ENVIRONMENT]
 
     def do(self, *words: str, timeout_s: float = 60) -> str:
         """Run a command that must succeed, and return its stdout."""

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import json
 import re
+import shlex
+import subprocess
 from collections.abc import Iterator
 from itertools import pairwise
 from pathlib import Path
 
 import pytest
+from tests.cache import CHECKOUT
 from tests.hosts import hand_built
 from tests.hosts.debs import Packages
 from tests.hosts.images import root_with_all
@@ -112,5 +116,28 @@ def test_adoption_keeps_both_networks_and_checks_the_bond(packages: Packages, tm
         switches.set_uplink(2, "down")
         eventually_sync(lambda: "lost redundancy" in site["h1"].run("ovenbird", "status").stdout, within_s=30)
         assert switches.outside("ping", "-c1", "-w10", hand_built.FLOATING).returncode == 0
+    finally:
+        site.remove()
+
+
+@pytest.mark.before("site")
+def test_ansible_example_installs_the_layout(packages: Packages, tmp_path: Path, switches: Wires) -> None:
+    site, hosts = Site(packages("bookworm"), tmp_path, switches), {}
+    try:
+        site.install_new(*CENTRAL)
+        site.follow(PAGE, "1. Create the bond and the tunnel network")
+        for number, name in enumerate(CENTRAL, 1):
+            site[name].do("sh", "-c", "rm -f /etc/apt/sources.list /etc/apt/sources.list.d/*")  # it has no mirror
+            ssh = tmp_path / f"ssh-{name}"
+            ssh.write_text(f'#!/bin/bash\nexec {shlex.join(site[name].command_prefix())} sh -c "${{@: -1}}"\n')
+            ssh.chmod(0o700)
+            hosts[name] = {"ansible_ssh_executable": str(ssh), "tunnel_address": f"10.0.1.{number}"}
+        shared = {"ansible_user": "root", "ansible_ssh_transfer_method": "piped", "uplinks": {"ext": "bond0"}}
+        (tmp_path / "hosts.json").write_text(json.dumps({"ovenbird": {"hosts": hosts, "vars": shared}}))
+        words = ["env", "LC_ALL=C.UTF-8", "ansible-playbook", "-i", tmp_path / "hosts.json"]
+        words += ["-e", f"package={packages('bookworm')}", CHECKOUT / "examples/ansible/ovenbird.yaml"]
+        subprocess.run(words, stdin=subprocess.DEVNULL, check=True, timeout=600)
+        for name, host in hosts.items():
+            assert host["tunnel_address"] in site[name].do("ovs-vsctl", "get", "open", ".", "external_ids:ovn-encap-ip")
     finally:
         site.remove()

@@ -53,8 +53,7 @@ def test_drill_passes(setup: Setup, drill: Drill) -> None:
     record = asyncio.run(runner.run(setup.lab, drill, progress=print, setup=setup))
     verdict = judge(record, drill.for_record(record).expect)
     print(f"outage {verdict.measurements.outage_ms} ms, of writes {verdict.measurements.write_outage_ms} ms")  # noqa: T201
-    if verdict.outcome is not Outcome.PASS:
-        folder = REPORTS / folder_name(record.meta)
-        write_report(folder, record, drill, verdict, logs=lab_logs(setup.lab))
-        print(f"report: {folder}")  # noqa: T201
+    folder = REPORTS / folder_name(record.meta)  # for `ovenbird drill figures` too
+    write_report(folder, record, drill, verdict, logs={} if verdict.outcome is Outcome.PASS else lab_logs(setup.lab))
+    print(f"report: {folder}")  # noqa: T201
     require_pass(verdict.outcome.value, verdict.reasons, record)
