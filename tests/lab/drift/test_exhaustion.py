@@ -96,6 +96,30 @@ def test_connection_limit_holds_and_spares_the_others(traffic, kind, name, spec)
     eventually_sync(lambda: connect(site, 60) == 60, within_s=10)
 
 
+def test_connection_limit_spares_a_foreign_router_with_a_similar_name(traffic):
+    site, host = traffic.site, traffic.site.active("r1")
+    declared = site.cli("get", "router", "r1", "-o", "yaml").out
+
+    def zones():
+        return set(re.findall(r"nat (\d+)", output(site, host, "ovn-appctl -t ovn-controller ct-zone-list")))
+
+    def limited():
+        return set(re.findall(r"zone=(\d+),limit=30", output(site, host, "ovs-appctl dpctl/ct-get-limits")))
+
+    own = zones()
+    router = f"lr-add r1_x -- set Logical_Router r1_x options:chassis={host} -- lrp-add r1_x x 0a:0:0:0:0:1 10.9.0.1/24"
+    output(site, "c1", f"ovn-nbctl --wait=hv {router}")
+    try:
+        foreign = eventually_sync(lambda: zones() - own, within_s=10)
+        site.apply(declared.replace("spec:\n", "spec:\n  max_connections: 30\n"))
+        eventually_sync(lambda: "Router/r1" in site.facts(host)["usage"]["limit_percent"], within_s=20)
+        assert not limited() & foreign
+    finally:
+        output(site, "c1", "ovn-nbctl lr-del r1_x")
+        site.apply(declared)
+    eventually_sync(lambda: not limited(), within_s=10)
+
+
 def test_flood_of_ovn_controller_is_limited_and_named(traffic):
     """The rate is lowered during a pause, because a slow machine cannot exceed the default."""
     site = traffic.site

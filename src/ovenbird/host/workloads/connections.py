@@ -22,6 +22,7 @@ from ovenbird.plan.chassis.switch import Datapath
 from ovenbird.plan.conntrack import usage
 from ovenbird.plan.conntrack.nat import datapaths_with_zones
 from ovenbird.plan.objects.gateway_ports import router_of
+from ovenbird.plan.objects.names import logical_router
 from ovenbird.process.atomic_file import read_or_empty, write_atomically
 from ovenbird.process.waiting import wait_event
 
@@ -68,7 +69,7 @@ class ConntrackUsage:
                 found = await self._read_routers()
                 self._routers = {name: found.get(name, "") for name in datapaths}
         routers = ((zone, self._routers.get(name[:-5])) for name, zone in zones.items() if name.endswith("nat"))
-        owners = {zone: Key("Router", router_of(name)) for zone, name in routers if name}
+        owners = {zone: Key("Router", name) for zone, name in routers if name}
         owners |= {zone: Key("Port", name) for name, zone in zones.items() if name in ports}
         return owners, datapaths <= self._routers.keys()
 
@@ -76,8 +77,9 @@ class ConntrackUsage:
         txn = Transaction()
         txn.select("Datapath_Binding", columns=["external_ids"])
         rows = (await self._southbound.transact(txn, timeout_s=QUERY_S)).rows(0)
-        names = {row.uuid: ids.get("name", "") for row in rows if "logical-router" in (ids := row["external_ids"])}
-        return names | {name: name for name in names.values()}
+        routers = {row.uuid: ids for row in rows if "logical-router" in (ids := row["external_ids"])}
+        names = {uuid: _router_name(ids) for uuid, ids in routers.items()}
+        return names | {ids.get("name", ""): names[uuid] for uuid, ids in routers.items()}
 
     async def _measure(self, owners: Mapping[int, Key]) -> UsageReport:
         table, (before, sampled_s), now_s = self._conntrack.table, self._sampled, time.monotonic()
@@ -115,3 +117,9 @@ class ConntrackUsage:
                 await self._conntrack.dpctl("ct-set-limits", f"zone={zone},limit={limit}")
             shares[str(owners[zone])] = max(shares.get(str(owners[zone]), 0), usage.percent(count, limit))
         return shares
+
+
+def _router_name(external_ids: Mapping[str, str]) -> str:
+    """Return the router of a datapath. Only Ovenbird's own logical routers have a suffix."""
+    name = external_ids.get("name", "")
+    return router_of(name) if external_ids["logical-router"] == logical_router(name) else name
