@@ -231,7 +231,7 @@ class Agent:
         tasks = {f"database-{database.short}": member.run for database, member in tier.members.items()}
         if isinstance(tier, ActiveBackupTier):
             tasks["pacemaker"] = partial(self._set_up_pacemaker, tier)
-            if all(each.has_tunnel_network for each in self._cluster.centrals):
+            if self._cluster.has_second_corosync_link:
                 tasks["management-network"] = partial(watch_management, self._cluster, self._host, tier.succession)
         tasks |= {"northd": tier.run_northd, "database-maintenance": tier.run_upkeep}
         backups = Backups(self._cluster.name, self._host.name, self._layout)
@@ -380,7 +380,7 @@ class Agent:
             self._add("handover", MoveRequests(self._host, self.chassis.forwarding, objects.client).run)
         given = (self._cluster, self._host, self._layout, self.chassis)
         sections = workload_section(*given, objects, self._sb_client), tunnel_section(*given)
-        drift = drift_section(*given[1:], objects, self._sb_client)
+        drift = drift_section(self._layout, self.chassis, objects, self._sb_client)
         return [self._add_section(each) for each in (*sections, drift)]
 
     def _add_section(self, section: Section) -> Section:

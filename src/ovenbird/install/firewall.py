@@ -33,17 +33,16 @@ def check_host(host: Host, cluster: Cluster, *, is_new: bool) -> list[FirewallPr
         group: [other.endpoint for other in some if other.has_tunnel_network or group is Group.CHASSIS]
         for group, some in members.items()
     }
-    own, tunnels = (
-        _attachment(host.address, groups(host.roles), peers),
-        _attachment(host.endpoint, groups(host.roles), endpoints),
-    )
+    is_separate = host.has_tunnel_network or cluster.has_tunnel_network
+    own = _attachment(host.address, groups(host.roles), peers)
+    tunnels = _attachment(host.endpoint, groups(host.roles), endpoints) if is_separate else None
     if own is None:
         return []
     if is_new:
         moves = tuple(_moves(host, (tunnels or own).interface, cluster.datapath))
         own = replace(own, moves=moves, listening=frozenset(_listening()))
     separate = []
-    if tunnels is not None and (host.has_tunnel_network or cluster.has_tunnel_network):
+    if tunnels is not None:
         separate = [replace(tunnels, services=TUNNEL_SERVICES, moves=own.moves, listening=own.listening)]
         own = replace(own, services=tuple(one for one in SERVICES if one is not GENEVE))
     if cluster.is_active_backup and not cluster.load_balancer:

@@ -6,7 +6,6 @@ running, and the command can be run again.
 
 from __future__ import annotations
 
-import subprocess
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
@@ -16,7 +15,7 @@ from ovenbird.install.encryption import uses_cluster_file
 from ovenbird.install.host_network import is_userspace
 from ovenbird.install.this_host import ThisHost, host_problems
 from ovenbird.model.cluster import KEY_FILES, Access, Cluster, Role
-from ovenbird.model.errors import Problem, Refused, UserError, preflight_error
+from ovenbird.model.errors import Problem, Refused, UserError, older_hosts_error, preflight_error
 from ovenbird.model.layout import Layout
 from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.records.identity import as_uuid
@@ -30,11 +29,8 @@ from ovenbird.pki.key_files import (
     write_secret,
 )
 from ovenbird.process.atomic_file import write_atomically
+from ovenbird.process.system.addresses import ping
 from ovenbird.process.system.cluster_uuid import read_cluster_uuid, store_cluster_uuid
-
-_HEADERS_BYTES = 28
-"""The IPv4 and ICMP headers of a ping."""
-_PING_S = 10
 
 
 def known_cluster(layout: Layout) -> Cluster | None:
@@ -111,8 +107,7 @@ def check_joinable(client: JoinClient, host: ThisHost, layout: Layout, coming: C
 def uses_tunnel_network(host: ThisHost, greeting: Mapping[str, Any]) -> bool:
     """Return whether this host or its cluster has a separate tunnel network. Raises Refused if that is too old."""
     if "tunnel_address" in host.fields and "has_tunnel_network" not in greeting:
-        message = "a tunnel address needs a newer version of Ovenbird on the central hosts; nothing was changed"
-        raise Refused(message, code="older_hosts", hint="upgrade all hosts first: see `ovenbird docs upgrade`")
+        raise older_hosts_error("a tunnel address", "the central hosts")
     return "tunnel_address" in host.fields or bool(greeting.get("has_tunnel_network"))
 
 
@@ -167,14 +162,6 @@ def _network_problems(client: JoinClient, host: ThisHost, time_s: float, mtu: in
         )
         return
     address = client.token.doors[0]
-    full_size = ("ping", "-q", "-c", "2", "-i", "0.2", "-W", "1", "-M", "do", "-s", str(mtu - _HEADERS_BYTES), address)
-    if mtu and _pings(*full_size[:8], address) and not _pings(*full_size):
+    if mtu and ping([address]) and not ping([address], size_bytes=mtu):
         message = f"packets of {mtu} bytes do not reach {address}, but smaller ones do"
         yield Problem(message=message, hint="raise the MTU on the switches between the hosts")
-
-
-def _pings(*words: str) -> bool:
-    try:
-        return subprocess.run(words, capture_output=True, timeout=_PING_S, check=False).returncode == 0
-    except FileNotFoundError:  # ping(8) has not been installed yet
-        return False

@@ -379,6 +379,11 @@ class Cluster:
         return any(host.has_tunnel_network for host in self.hosts)
 
     @property
+    def has_second_corosync_link(self) -> bool:
+        """Whether all central hosts have a tunnel address. Corosync needs the same links on every node."""
+        return all(host.has_tunnel_network for host in self.centrals)
+
+    @property
     def gateway_zones(self) -> frozenset[str]:
         """Every availability zone that has a gateway."""
         return frozenset(host.zone for host in self.hosts if host.zone and Role.GATEWAY in host.roles)

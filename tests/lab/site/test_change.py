@@ -15,6 +15,7 @@ from tests.lab.labs import Topology, await_healthy
 from tests.lab.site.layout import host_with, outage_below
 from tests.waiting import eventually_sync
 
+from ovenbird.model.cluster import tunnel_bridge
 from ovenbird_lab.lab import node as lab_node
 from ovenbird_lab.lab import wiring
 from ovenbird_lab.lab.lab import Lab
@@ -83,6 +84,10 @@ def test_rolling_upgrade_keeps_traffic_and_must_end_before_the_change(lab: Lab, 
             site.settled()
     assert site.cli("get", "-o", "yaml").out == declared
     change_endpoint(site, "n1", addresses["n1"])
+    shell(lab.node("n2"), f"ovs-ofctl mod-port {tunnel_bridge('eth3')} eth3 no-receive")  # created by a running agent
+    eventually_sync(
+        lambda: "NO_RECV" not in shell(lab.node("n2"), f"ovs-ofctl show {tunnel_bridge('eth3')}"), within_s=20
+    )
 
 
 @pytest.mark.topology(

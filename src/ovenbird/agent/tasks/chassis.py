@@ -39,7 +39,6 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import HostFacts
 from ovenbird.ovsdb import Client
 from ovenbird.plan.chassis.evidence import Grace, missing_evidence
-from ovenbird.plan.chassis.switch import managed_bridges
 from ovenbird.plan.status.reason import UNKNOWN_GRACE_S
 from ovenbird.process.task_health import task_health
 
@@ -100,10 +99,9 @@ def tunnel_section(cluster: Cluster, host: Host, layout: Layout, chassis: Chassi
     )
 
 
-def drift_section(host: Host, layout: Layout, chassis: Chassis, objects: ObjectWatch, southbound: Client) -> Section:
+def drift_section(layout: Layout, chassis: Chassis, objects: ObjectWatch, southbound: Client) -> Section:
     """Return the tasks that find what is changed or used up, and their report."""
-    bridges = managed_bridges(host) | chassis.addresses.bridges
-    settings, flows = SettingsWatch(chassis, layout, bridges), OpenFlowWatch(chassis, layout, bridges)
+    settings, flows = SettingsWatch(chassis, layout), OpenFlowWatch(chassis, layout)
     guests, usage = GuestKeeper(chassis, layout), ConntrackUsage(chassis, layout, objects, southbound)
     tasks = {
         "switch-settings": settings.run,

@@ -106,8 +106,7 @@ class EndpointCheck(RequestHandler[EndpointRequest, EndpointReport]):
         before = await asyncio.to_thread(check_host, host, cluster, is_new=False)
         after = await asyncio.to_thread(check_host, replace(host, tunnel_address=address), cluster, is_new=False)
         blockers = (one for one in after if one not in before and one.severity is not Severity.WARNING)
-        texts = (f"{one.message} ({'; '.join(one.commands) or one.hint})" for one in blockers)
-        return EndpointReport(id=request.id, trouble="; ".join(texts))
+        return EndpointReport(id=request.id, trouble="; ".join(one.render() for one in blockers))
 
 
 PAUSED = "agent.paused"

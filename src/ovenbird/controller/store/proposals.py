@@ -26,7 +26,7 @@ from ovenbird.controller.store.state import DeclaredState
 from ovenbird.controller.store.unpacking import unpack_first
 from ovenbird.controller.store.writer import Proposal
 from ovenbird.model.cluster import Cluster, Role
-from ovenbird.model.errors import Problem, Refused, UserError
+from ovenbird.model.errors import Problem, Refused, UserError, older_hosts_error
 from ovenbird.model.manifests.documents import Document, bad_input
 from ovenbird.model.objects.kinds import Host, Key, Port, Router
 from ovenbird.model.problems import first_few
@@ -169,8 +169,7 @@ def _require_readers(state: DeclaredState, documents: Sequence[Document], joinin
         names = sorted(state.nodes.keys() & state.inventory.of_kind("Host").keys() - set(joining))
         reports = {name: state.nodes[name].facts for name in names}
         if older := [name for name, facts in reports.items() if facts.versions and not facts.reads_tunnel_address]:
-            message = f"a tunnel address needs a newer version of Ovenbird on {first_few(older)}; nothing was changed"
-            raise Refused(message, code="older_hosts", hint="upgrade all hosts first: see `ovenbird docs upgrade`")
+            raise older_hosts_error("a tunnel address", first_few(older))
 
 
 def _with_attached(

@@ -12,7 +12,7 @@ import logging
 import math
 import os
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from functools import partial
 
 from ovenbird.host.chassis.assumptions import Assumptions
@@ -59,6 +59,7 @@ from ovenbird.plan.chassis.switch import (
     describe_steps,
     keeping_flows,
     localnet_patch,
+    managed_bridges,
     plan_switch,
     vlan_bridge,
 )
@@ -174,6 +175,11 @@ class Chassis:
         return self._controller.spec
 
     @property
+    def bridges(self) -> set[str]:
+        """The bridges that Ovenbird manages. One is added when the first peer has its endpoint in another network."""
+        return {*managed_bridges(self._host), *self.addresses.bridges}
+
+    @property
     def held(self) -> bool | None:
         """Whether the startup gate (`host.chassis.startup_gate`) still holds ovs-vswitchd; None if unknown."""
         running = daemon.find(self.vswitchd_spec)
@@ -261,9 +267,10 @@ class Chassis:
         async with Client(DATABASE, remotes, leader_only=False) as client, Replica(client, TABLES) as replica:
             await replica.ready(timeout_s=SETTLE_TIMEOUT_S)
             self.replica = replica
-            own = await interfaces_with_address(self._host.address)
-            self._endpoint_links = await interfaces_with_address(self._host.endpoint)
-            if self._ports_with(self._host.address, own):
+            own = self._endpoint_links = await interfaces_with_address(self._host.endpoint)
+            if self._host.has_tunnel_network:
+                own = await interfaces_with_address(self._host.address)
+            if self.addresses.ports_with(self._host.address, own, view_of(replica)):
                 self._carries_address.set()
             self._gate = StartupGate(
                 client,
@@ -433,17 +440,8 @@ class Chassis:
 
     def endpoint_ports(self) -> dict[str, str]:
         """Return the internal port that has or will get the tunnel endpoint, if there is one, with its bridge."""
-        return self._ports_with(self._host.endpoint, self._endpoint_links)
-
-    def _ports_with(self, address: str, links: Iterable[str]) -> dict[str, str]:
-        """Return the same for any address, whether Ovenbird or an operator put it there. `links` had it at first."""
-        own = self.addresses.own if address == self._host.address else ""
-        for name in filter(None, (own, self.addresses.moved_from(address), *links)):
-            if bridge := self.addresses.bridge_for(name):
-                return {bridge: bridge}
-            if self.replica is not None and (bridge := view_of(self.replica).bridge_of(name)):
-                return {name: bridge}
-        return {}
+        view = view_of(self.replica) if self.replica is not None else None
+        return self.addresses.ports_with(self._host.endpoint, self._endpoint_links, view)
 
     async def _prepare_gate(self) -> None:
         self._expect_flows(are_there=False)

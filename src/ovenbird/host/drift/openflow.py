@@ -42,10 +42,10 @@ _log = logging.getLogger(__name__)
 class OpenFlowWatch:
     """The bridges of one chassis."""
 
-    def __init__(self, chassis: Chassis, layout: Layout, bridges: Collection[str]) -> None:
+    def __init__(self, chassis: Chassis, layout: Layout) -> None:
         self._chassis = chassis
         self._controller = chassis.controller_spec
-        self._sockets = {name: layout.openflow_socket(name) for name in sorted(bridges)}
+        self._socket = layout.openflow_socket
         self._foreign: dict[str, tuple[frozenset[bytes], list[HostFinding]]] = {}
         self._unaware: daemon.Running | None = None
         """The ovn-controller whose flows were changed."""
@@ -96,14 +96,14 @@ class OpenFlowWatch:
         while True:
             await asyncio.sleep(POLL_S)
             if self._chassis.held is False:
-                for name in self._sockets:
+                for name in sorted(self._chassis.bridges):
                     with suppress(*UNAVAILABLE):
                         await self._check_bridge(name)
                 with suppress(*UNAVAILABLE):
                     await self._check_groups_and_meters()
 
     async def _check_bridge(self, name: str) -> None:
-        async with Connection(self._sockets[name]) as bridge:
+        async with Connection(self._socket(name)) as bridge:
             for number, port, function in await bridge_state.disabled_functions(bridge):
                 await self._revert(name, f"no-{function} on port {port}", "mod-port", str(number), function)
             if await bridge_state.drops_fragments(bridge):
@@ -118,11 +118,11 @@ class OpenFlowWatch:
 
     async def _revert(self, bridge: str, what: str, command: str, *words: str) -> None:
         if not repair_pause.is_active:
-            await run("ovs-ofctl", command, f"unix:{self._sockets[bridge]}", *words)
+            await run("ovs-ofctl", command, f"unix:{self._socket(bridge)}", *words)
             _log.warning(SWITCH_REPAIRED, extra={"what": f"{what} of {bridge}"})
 
     async def _describe_flows(self, bridge: str) -> list[HostFinding]:
-        dump = await run("ovs-ofctl", "--no-stats", "--no-names", "dump-flows", f"unix:{self._sockets[bridge]}")
+        dump = await run("ovs-ofctl", "--no-stats", "--no-names", "dump-flows", f"unix:{self._socket(bridge)}")
         return [
             HostFinding(
                 message=f"{bridge} has a flow that is not Ovenbird's: {match} actions={actions}"[:200],
@@ -154,7 +154,7 @@ class OpenFlowWatch:
             self._unaware, self._verified, self._has_tried = running, None, True
 
     async def _read(self) -> tuple[set[int], dict[int, int]]:
-        async with Connection(self._sockets[INTEGRATION_BRIDGE], bridge_state.OPENFLOW15) as bridge:
+        async with Connection(self._socket(INTEGRATION_BRIDGE), bridge_state.OPENFLOW15) as bridge:
             return await bridge_state.group_ids(bridge), await bridge_state.meter_drops(bridge)
 
     async def _missing(self, *present: Collection[int]) -> set[tuple[int, int]]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -29,10 +29,9 @@ _log = logging.getLogger(__name__)
 class SettingsWatch:
     """The settings of one chassis."""
 
-    def __init__(self, chassis: Chassis, layout: Layout, bridges: Collection[str]) -> None:
+    def __init__(self, chassis: Chassis, layout: Layout) -> None:
         self._chassis = chassis
         self._layout = layout
-        self._bridges = bridges
         self._first: dict[str, Row | None] = {}
         """Each row's original state. None for one poll, in which its creator may still complete it."""
         self._named: list[Change] = []
@@ -91,7 +90,7 @@ class SettingsWatch:
         ports, interfaces = replica.table("Port"), replica.table("Interface")
         yield from (("Open_vSwitch", row, "") for row in replica.table("Open_vSwitch").values())
         for bridge in replica.table("Bridge").values():
-            if bridge["name"] in self._bridges:
+            if bridge["name"] in self._chassis.bridges:
                 yield "Bridge", bridge, ""
                 for port in map(ports.__getitem__, bridge["ports"]):
                     yield "Port", port, min(port["interfaces"])

@@ -235,6 +235,16 @@ class HostAddresses:
         moves = self._moves.items()
         return next((name for name, move in moves if (moved := move.moved) and has_address(moved.config, address)), "")
 
+    def ports_with(self, address: str, links: Sequence[str], view: SwitchView | None) -> dict[str, str]:
+        """Return the internal port that has or will get an address, with its bridge. `links` had it at first."""
+        own = self.own if address == self._host.address else ""
+        for name in filter(None, (own, self.moved_from(address), *links)):
+            if bridge := self.bridge_for(name):
+                return {bridge: bridge}
+            if view is not None and (bridge := view.bridge_of(name)):  # an operator has put it there
+                return {name: bridge}
+        return {}
+
     def _move_of(self, interface: str) -> AddressMove:
         return AddressMove(interface, self._layout, in_userspace=self._in_userspace, virtual_ip=self.cluster.address)
 
@@ -476,9 +486,4 @@ class HostAddresses:
         findings = await asyncio.to_thread(check_host, self.host, cluster, is_new=True)
         lockouts = [each for each in findings if each.severity is Severity.LOCKOUT and bridge in each.message]
         problems = await find_obstacles(state, interface, bridge, in_userspace=self._in_userspace)
-        return "; ".join(
-            [
-                *(f"{each.message} ({'; '.join(each.commands) or each.hint})" for each in lockouts),
-                *(each.render() for each in problems),
-            ]
-        )
+        return "; ".join([each.render() for each in lockouts] + [each.render() for each in problems])

@@ -18,6 +18,7 @@ from ovenbird.host.switch.link import first_address
 from ovenbird.host.wire.arp_probe import ArpSocket, Target
 from ovenbird.model.cluster import UNDERLAY_BRIDGE, Host
 from ovenbird.model.errors import Refused
+from ovenbird.plan.chassis.links import can_be_port
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.system.links import read_links
 
@@ -85,17 +86,16 @@ async def find_interface(address: str, remembered: Path) -> str:
     if (known := read_underlay(remembered)) and known.has(address) and _are_ours(interfaces, known):
         return known.interface
     if interfaces == [UNDERLAY_BRIDGE]:
+        if known and any(map(known.has, _addresses(links[UNDERLAY_BRIDGE]))):  # it was added after the move
+            return known.interface
         raise Refused(
             f"{UNDERLAY_BRIDGE} has the address {address}, but {remembered} does not record its original interface",
             code="no_underlay_interface",
             subject=UNDERLAY_BRIDGE,
             hint="reboot the host to put the address back on its interface",
         )
-    if any(link.get("linkinfo", {}).get("info_kind") == "tun" for link in links.values()):  # a userspace bridge's port
-        return ""
-    for name, link in links.items():
-        if link["link_type"] == "ether":
-            return name
+    if ethernet := [name for name, link in links.items() if link["link_type"] == "ether"]:
+        return ethernet[0] if all(can_be_port(links[name]) for name in ethernet) else ""
     hint = "tunnels to other hosts work only if the address is on an Ethernet interface"
     _log.warning(NO_UNDERLAY, extra={"address": address, "carried_by": interfaces, "hint": hint})
     return ""

@@ -13,10 +13,10 @@ from pathlib import Path
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.switch.database import per_version, tunnel_interfaces
-from ovenbird.host.switch.underlay import find_interface, interfaces_with_address
+from ovenbird.host.switch.underlay import find_interface
 from ovenbird.host.wire.openflow import change_flows
 from ovenbird.host.wire.tunnel_probe import ProbeConnection, flows
-from ovenbird.model.cluster import INTEGRATION_BRIDGE, UNDERLAY_BRIDGE, Host
+from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.heartbeat import LARGE_CLUSTER
@@ -103,8 +103,6 @@ class TunnelProbes:
         self._has_address = is_local(endpoint)
         if self._interface is None and self._has_address:
             remembered = self._layout.state_dir / "underlay.json"
-            if UNDERLAY_BRIDGE in await interfaces_with_address(endpoint):  # it may have been added after the move
-                endpoint = self._host.address
             self._interface = self._chassis.addresses.moved_from(endpoint) or await find_interface(endpoint, remembered)
 
     def _silent_hosts(self) -> tuple[str, ...] | None:

@@ -82,4 +82,6 @@ async def _rewrite(replica: Replica, layout: Layout, endpoint: str, sources: Col
     for source in sources:
         for bridge in filter(None, map(view_of(replica).bridge_of, await interfaces_with_address(source))):
             match = f"cookie={COOKIE},priority=62000,udp,nw_src={source},tp_dst={GENEVE_PORT}"
-            await change_flows(layout, bridge, [f"add {match},actions=mod_nw_src:{endpoint},NORMAL"], timeout_s=RENEW_S)
+            actions, target = f"actions=mod_nw_src:{endpoint},NORMAL", f"unix:{layout.openflow_socket(bridge)}"
+            if actions not in await run("ovs-ofctl", "dump-flows", target, f"cookie={COOKIE}/-1,udp,nw_src={source}"):
+                await change_flows(layout, bridge, [f"add {match},{actions}"], timeout_s=RENEW_S)

@@ -40,6 +40,10 @@ class FirewallProblem:
     hint: str = ""
     is_outgoing: bool = False
 
+    def render(self) -> str:
+        """Return the problem and its remedy in one line."""
+        return f"{self.message} ({'; '.join(self.commands) or self.hint})"
+
 
 @dataclass(frozen=True, slots=True)
 class Move:

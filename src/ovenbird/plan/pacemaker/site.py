@@ -27,7 +27,7 @@ class Site:
     hosts: Mapping[str, str]
     """Name -> underlay address."""
     second_links: Mapping[str, str] = field(default_factory=dict)
-    """Name -> tunnel address, if all have one: Corosync needs the same links on every node."""
+    """Name -> tunnel address, if all have one."""
     address: str = ""
     """The virtual IP of the active databases, or "" if a load balancer provides the address."""
     prefix_length: int = 0
@@ -49,9 +49,8 @@ class Site:
 
 def site_of(cluster: Cluster, *, prefix_length: int = 0) -> Site:
     """Return the site of a cluster configuration."""
-    has_two_networks = all(host.has_tunnel_network for host in cluster.centrals)
     return Site(
-        second_links={host.name: host.endpoint for host in cluster.centrals if has_two_networks},
+        second_links={host.name: host.endpoint for host in cluster.centrals if cluster.has_second_corosync_link},
         cluster=cluster.name,
         hosts={host.name: host.address for host in cluster.centrals},
         address="" if cluster.load_balancer else cluster.address,
