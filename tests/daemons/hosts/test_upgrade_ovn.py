@@ -16,6 +16,7 @@ from tests.waiting import complete_lines, eventually
 
 from ovenbird.api.status.status import StatusReporter
 from ovenbird.controller.events import DATABASE_CONVERTED
+from ovenbird.controller.reconcile import upgrade
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Refused
 from ovenbird.model.layout import Layout
@@ -40,7 +41,8 @@ def older(database: Database, directory: Path) -> Path:
     return file
 
 
-async def test_schemas_are_converted_when_the_last_host_has_the_newer_ovn(tmp_path: Path) -> None:
+async def test_schemas_are_converted_when_the_last_host_has_the_newer_ovn(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(upgrade, "STARTING_S", 2 * upgrade.CHECK_INTERVAL_S)
     schemas = SCHEMAS | {database: older(database, tmp_path) for database in ADDED}
     with databases(tmp_path, size=1, schemas=schemas, only=tuple(Database)) as dbs:
         remotes = dbs.remotes[Database.OVENBIRD]
@@ -51,6 +53,8 @@ async def test_schemas_are_converted_when_the_last_host_has_the_newer_ovn(tmp_pa
             async def report(host: str, **versions: str) -> None:
                 txn = Transaction()
                 facts: dict[str, Any] = {"versions": versions, "reads_schema": packaged_version(Database.OVENBIRD)}
+                if host == "c3":  # it never finishes starting
+                    facts |= {"held": True, "daemons": {"ovs-vswitchd": {"alive": True}}}
                 txn.delete("Node", where=[("name", "==", host)])
                 txn.insert("Node", {"name": host, "heartbeat_s": int(time.time()), "facts": json.dumps(facts)})
                 await agents.transact(txn, timeout_s=5)
@@ -66,8 +70,10 @@ async def test_schemas_are_converted_when_the_last_host_has_the_newer_ovn(tmp_pa
             assert forms() == {"5.0.0"}
             northd = await StatusReporter(service, Layout(tmp_path)).local_northd()
             assert northd.state is NorthdState.STANDBY, "waiting for the schema is not a failure"
+            began_s = time.monotonic()
             await report("h1", **NEW)
             await eventually(lambda: service.events.counts[DATABASE_CONVERTED] == 2, within_s=30)
+            assert time.monotonic() - began_s >= upgrade.STARTING_S
             wanted = {packaged_version(Database.NB), packaged_version(Database.SB)}
             await eventually(lambda: forms() == wanted, within_s=30)
             await service.store.apply(documents(network("green", "192.168.2.0/24")))

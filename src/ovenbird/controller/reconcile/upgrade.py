@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 
@@ -23,11 +24,13 @@ from ovenbird.model.reports.heartbeat import REPORT_VALID_S, is_reporting
 from ovenbird.model.versions import is_older
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
 from ovenbird.plan.operations.rbac import access_stage, later_stage, may_convert_schema, next_access_stage
-from ovenbird.plan.operations.upgrade import schema_upgrade_blockers
+from ovenbird.plan.operations.upgrade import is_operational, schema_upgrade_blockers
 from ovenbird.process.daemons.schemas import packaged_schema, packaged_version
 
 CHECK_INTERVAL_S = 2.0
 WRITE_S = 5.0
+STARTING_S = 60.0
+"""How long NB and SB wait for a central host that is starting. No ovn-northd runs until they are converted."""
 CONVERT_S = math.inf
 """It grows with the data, and a second request would only repeat it. A lost connection ends the wait."""
 
@@ -56,6 +59,8 @@ class Upgrade:
         self._events = events
         self._is_leader = is_leader
         self._silent_s = silent_s
+        self._due_s = math.inf
+        """When NB and SB are converted at the latest."""
 
     async def run(self) -> None:
         """Check periodically until cancelled."""
@@ -76,8 +81,13 @@ class Upgrade:
             if is_old:
                 await self._convert(Database.OVENBIRD, self._store.client)
                 return
-            for database in behind:
+            # A host reports its new version before its members have rejoined, so a conversion would lack redundancy.
+            is_starting = any(one.running and not is_operational(one) for one in facts.values())
+            self._due_s = min(self._due_s, time.monotonic() + (STARTING_S if is_starting else 0))
+            for database in behind if time.monotonic() >= self._due_s else ():
                 await self._convert(database, self._ovns[database])
+        else:
+            self._due_s = math.inf
         if not (self._store.cluster.has_host_identities and self._store.has_rbac):
             return
         txn = Transaction("update RBAC permissions of hosts")

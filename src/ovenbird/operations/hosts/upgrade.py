@@ -210,6 +210,8 @@ class HostUpgrade(Procedure):
                 return Waiting(_WAITING[stage].format(host=name), needs_operator=stage is not Stage.RETURNING)
             if store.paused:
                 return Waiting("waiting for the pause to end", needs_operator=True)
+            if self.service.upgrade.behind() and not any(self.service.upgrade.blockers()):
+                return Waiting("converting the databases")  # routers cannot move back without ovn-northd
             await self._undrain(mark)
             ended = replace(mark, ended_s=int(time.time())).to_text()
             await store.write(lambda: put_mark(store.state, UPGRADE_MARK, ended, f"{name} is back in service"))
