@@ -112,7 +112,7 @@ def test_connection_limit_spares_a_foreign_router_with_a_similar_name(traffic):
     try:
         foreign = eventually_sync(lambda: zones() - own, within_s=10)
         site.apply(declared.replace("spec:\n", "spec:\n  max_connections: 30\n"))
-        eventually_sync(lambda: "Router/r1" in site.facts(host)["usage"]["limit_percent"], within_s=20)
+        eventually_sync(lambda: "Router/r1" in site.facts(host)["usage"].get("limit_percent", ()), within_s=20)
         assert not limited() & foreign
     finally:
         output(site, "c1", "ovn-nbctl lr-del r1_x")
