@@ -12,20 +12,22 @@ from tests.ovsdb.servers import NB_SCHEMA, OvsdbServer
 from tests.ports import free_port
 from tests.waiting import eventually
 
-from ovenbird.ovsdb import Client, DeadlineExceeded
+from ovenbird.ovsdb import Client, DeadlineExceeded, Replica
 from ovenbird.ovsdb import client as client_module
 from ovenbird.ovsdb import session as session_module
 
 
 @asynccontextmanager
-async def proxy(server: OvsdbServer, *, delay_s: float = 0.0) -> AsyncIterator[tuple[str, list[asyncio.Task]]]:
-    """Yield a remote that delays each request, and the list of the connections that it has accepted."""
+async def proxy(
+    server: OvsdbServer, *, delay_s: float = 0.0, word: bytes = b""
+) -> AsyncIterator[tuple[str, list[asyncio.Task]]]:
+    """Yield a remote that delays each request with a word, and the list of the connections that it has accepted."""
     accepted: list[asyncio.Task] = []
 
     async def copy(source: asyncio.StreamReader, target: asyncio.StreamWriter, delay_s: float) -> None:
         try:
             while data := await source.read(65536):
-                await asyncio.sleep(delay_s)
+                await asyncio.sleep(delay_s if word in data else 0)
                 target.write(data)
         finally:
             target.close()
@@ -52,6 +54,17 @@ async def test_client_connects_to_a_server_that_is_slower_than_the_limit_of_a_st
     monkeypatch.setattr(client_module, "HANDSHAKE_S", 0.1)
     async with proxy(server, delay_s=0.3) as (remote, _), Client(server.database, [remote]) as client:
         await client.wait_connected(timeout_s=15)
+
+
+async def test_download_that_stalls_every_member_is_finished(server) -> None:
+    slow = {"delay_s": 3.5, "word": b"Logical_Switch"}
+    async with (
+        proxy(server, **slow) as (one, _),
+        proxy(server, **slow) as (other, _),
+        Client(server.database, [one, other], leader_only=False) as client,
+        Replica(client, {"Logical_Switch": None}) as replica,
+    ):
+        await replica.ready(timeout_s=25)
 
 
 async def test_one_of_many_clients_keeps_its_place_in_the_queue_of_a_slow_server(server, monkeypatch) -> None:

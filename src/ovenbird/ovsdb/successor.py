@@ -68,7 +68,7 @@ async def watch_for_successor(
                 # Do not wait for late replies. Outstanding requests fail now with an unknown outcome.
                 reason = f"no response for {session.connection.silent_s:.1f} s"
                 session.abort(f"{reason}, and {successor.text} is available")
-                break
+                return
             await asyncio.sleep(echo_s if session.polls_index else ASK_AGAIN_S)
 
 
