@@ -16,6 +16,7 @@ from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.reports.raft_status import RaftStatus
+from ovenbird.plan.repairs.policy import PARTITIONED
 from ovenbird_lab.lab.faults import Kill, Partition, Stop
 from ovenbird_lab.lab.faults.database_file import raft_status
 from ovenbird_lab.lab.faults.resources import DiskFull
@@ -115,7 +116,7 @@ def test_partitioned_member_does_not_keep_raising_its_term(breakable: Site) -> N
     status, fault = nb_follower(breakable)
     before = status()
     fault.inject()
-    until_s = time.monotonic() + 15 * before.election_timer_ms / 1000
+    until_s = time.monotonic() + PARTITIONED.after_s + 15 * before.election_timer_ms / 1000
 
     def stays_low() -> bool:
         if (term := status().term) > before.term + 3:
