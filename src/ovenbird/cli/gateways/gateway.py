@@ -287,7 +287,7 @@ def upstream_result(change: Mapping[str, Any]) -> str:
     """Return whether the upstream router has responded to the new gateway."""
     match change["outside"]:
         case "answered":
-            return f"responded after {change['outside_ms']} ms"
+            return "responded" if change["outside_ms"] is None else f"responded after {change['outside_ms']} ms"
         case "silent":
             return "no response"
         case "unknown":

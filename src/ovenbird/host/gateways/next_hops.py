@@ -135,7 +135,8 @@ class NextHopConfirmation:
         for reply in replies:
             mac = reply.destination.hex(":")
             is_urgent, source = self._claims.is_urgent(mac, now_s), reply.responder
-            if self._claims.handle_reply(mac, source.address, source.vlan, now_s - reply.ago_s) and is_urgent:
+            is_expected = self._claims.handle_reply(mac, source.address, source.vlan, now_s - reply.ago_s)
+            if is_expected and (is_urgent or not self.unconfirmed):  # paced replies share a report
                 claim = self._claims.report(now_s).claims.get(mac, ClaimReport())
                 _log.info(CONFIRMED, extra={"mac": mac, **to_json(claim)})
                 self._chassis.news.set()

@@ -71,7 +71,7 @@ class Claim:
     """When a new confirmation became necessary, because the previous gateway released the address only then."""
     state: ClaimState = ClaimState.WAITING
     is_timed: bool = True
-    """Whether its requests go out at once. Otherwise the time of the reply says nothing, and only silence counts."""
+    """Whether its requests go out at once. Otherwise the time of the reply says nothing."""
     requests: int = 0
 
     @property
@@ -87,7 +87,8 @@ class Claim:
     def report(self) -> ClaimReport:
         """Return the claim for the host report."""
         if not (self.is_timed or self.state is ClaimState.SILENT):
-            return ClaimReport(taken_ms=self.taken_ms, state=ClaimState.UNKNOWN, lost=self.lost, gap_ms=self.gap_ms)
+            state = ClaimState.UNKNOWN if self.state is ClaimState.WAITING else self.state
+            return ClaimReport(taken_ms=self.taken_ms, state=state, lost=self.lost, gap_ms=self.gap_ms)
         # The kernel timestamps packets with the wall clock, which may have been adjusted in the meantime.
         answered_ms = None if self.answered_s is None else max(0, round(1000 * (self.answered_s - self.taken_s)))
         return ClaimReport(

@@ -112,15 +112,13 @@ def estimate(seen: FailoverEvidence) -> Estimate:
     detected_ms, before_claim_ms, why = _until_claim(seen, claim, claim.taken_ms)
     if before_claim_ms is None:
         return Estimate(outside=outside, outside_ms=answered_ms, evidence=why)
-    if answered_ms is None and outside != ClaimState.UNKNOWN.value:
+    if answered_ms is None and claim.state not in (ClaimState.UNKNOWN, ClaimState.ANSWERED):
         return Estimate(
             detected_ms=detected_ms, outside=outside, evidence=f"{why}; the upstream router has not replied"
         )
-    reply = (
-        f"the upstream router replied {answered_ms} ms after the claim"
-        if answered_ms is not None
-        else "no upstream router was probed"
-    )
+    reply = "the upstream router replied" if claim.state is ClaimState.ANSWERED else "no upstream router was probed"
+    if answered_ms is not None:
+        reply = f"the upstream router replied {answered_ms} ms after the claim"
     kept_forwarding = seen.kernel_kept_forwarding and seen.cause in BY_BFD | {Cause.UNFIT.value}
     if kept_forwarding:
         reply += f"; only ovs-vswitchd on {seen.before} was down, and its kernel kept forwarding cached flows"
