@@ -78,8 +78,10 @@ spec:
 """
 FIRST_WITHIN_S = 0.7
 """Measured from the claim. OVN never announces IPv6 addresses, and announces IPv4 only after a second."""
+TURN_S = 7 / 5
+"""The seven addresses of r1 are announced in turn, five a second."""
 REPEATED = 5
-"""Announcements within two seconds."""
+"""Announcements of a MAC address within two seconds. Its IP addresses share the uplink's budget."""
 HANDED_OVER_S = 3.0
 FOREIGN_MAC = "0a:66:00:00:00:66"
 SERVER = """
@@ -355,7 +357,7 @@ async def test_each_address_is_announced_immediately_and_repeatedly(restored: Si
     out = ("-Q", "out", "icmp6", "and", "ip6[40]==136", "and", "ether", "src", mac, "and", "ether", "dst")
     async with GatewayWatch(sockets, "cr-r1_public") as watch:
         with (
-            site.capture("outside", "eth0", *out[2:], "33:33:00:00:00:01") as seen,
+            site.capture("outside", "eth0", f"ether src {mac} and ether multicast") as seen,
             site.capture(before, "eth1", *out, "33:33:00:00:00:01") as loser,
         ):
             assert site.cli("gateway", "move", "r1", "--to", after, "--wait").status == 0
@@ -366,12 +368,15 @@ async def test_each_address_is_announced_immediately_and_repeatedly(restored: Si
                 for address in addresses:
                     found = seen.matching(f" {address} > ff02::1: .*neighbor advertisement, .*tgt is {address}")
                     times[address] = [seconds_of(line) - claim.at_ns / 1e9 for line in found]
-                return all(len([at for at in found if at < 2.5]) >= REPEATED for found in times.values())
+                rounds = {round(seconds_of(line) - claim.at_ns / 1e9, 2) for line in seen.matching(f"^[0-9.]+ {mac}")}
+                return len([at for at in rounds if at < 2.5]) >= REPEATED and min(map(len, times.values())) > 2
 
             await eventually(repeated, within_s=10)
             print("announced after the claim, s", times)  # noqa: T201 - `pytest -rP` shows it
             late = [line for line in loser.lines if seconds_of(line) > claim.at_ns / 1e9 + HANDED_OVER_S]
-    assert all(found[0] < FIRST_WITHIN_S for found in times.values()), times
+    sent_s = (seconds_of(line) - claim.at_ns / 1e9 for line in seen.matching(f"^[0-9.]+ {mac}"))
+    assert min(at for at in sent_s if at > 0) < FIRST_WITHIN_S
+    assert all(found[0] < FIRST_WITHIN_S + TURN_S for found in times.values()), times
     assert late == []
 
 

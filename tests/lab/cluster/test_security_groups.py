@@ -313,7 +313,9 @@ def test_allowed_and_dropped_packets_are_logged(guarded: Guarded) -> None:
 
     eventually_sync(is_written, within_s=20)
     guarded.site.apply(DECLARED)
-    eventually_sync(lambda: not guarded.site.nb("Meter", "name"), within_s=10)
+    eventually_sync(
+        lambda: all(row["name"].startswith("copp_") for row in guarded.site.nb("Meter", "name")), within_s=10
+    )
 
 
 def test_allowed_and_dropped_packets_are_counted_per_rule(guarded: Guarded) -> None:
