@@ -224,6 +224,7 @@ async def test_schema_is_available_whenever_the_client_reports_connected(server,
 
 async def test_connection_timeout_gives_the_reason_for_each_remote():
     async with Client("OVN_Northbound", ["tcp:127.0.0.1:1", "unix:/nonexistent/sock"]) as client:
+        await eventually(lambda: "not tried yet" not in client.state.reason, within_s=10)
         with pytest.raises(DeadlineExceeded) as caught:
             await client.wait_connected(timeout_s=0.5)
     assert "tcp:127.0.0.1:1: connection refused" in str(caught.value)
@@ -232,6 +233,7 @@ async def test_connection_timeout_gives_the_reason_for_each_remote():
 
 async def test_a_server_without_the_database_is_refused_with_that_reason(server):
     async with Client("OVN_Southbound", [server.remote]) as client:
+        await eventually(lambda: "not tried yet" not in client.state.reason, within_s=10)
         with pytest.raises(DeadlineExceeded, match="does not serve database OVN_Southbound"):
             await client.wait_connected(timeout_s=0.5)
 
@@ -314,7 +316,7 @@ async def test_concurrent_calls_get_their_own_replies(client):
 
 async def test_removing_the_database_ends_the_session(server, client):
     await server.appctl("ovsdb-server/remove-db", server.database)
-    await eventually(lambda: not client.connected, within_s=5)
+    await eventually(lambda: "does not serve" in client.state.reason, within_s=5)
     with pytest.raises(DeadlineExceeded, match="does not serve"):
         await client.wait_connected(timeout_s=0.3)
     await server.appctl("ovsdb-server/add-db", str(server.file))

@@ -130,6 +130,7 @@ async def test_leader_only_client_rejects_followers_with_the_reason(cluster):
     leader = await cluster.leader()
     followers = [member.remote for member in cluster.members if member is not leader]
     async with Client(cluster.database, followers) as client:
+        await eventually(lambda: "not tried yet" not in client.state.reason, within_s=10)
         with pytest.raises(DeadlineExceeded) as caught:
             await client.wait_connected(timeout_s=1)
     for remote in followers:
@@ -150,6 +151,7 @@ async def test_another_cluster_is_refused(cluster):
     wanted = str(uuid.uuid4())
     cluster_id = await cluster.cluster_id()
     async with Client(cluster.database, cluster.remotes, cluster_id=wanted) as client:
+        await eventually(lambda: "not tried yet" not in client.state.reason, within_s=10)
         with pytest.raises(DeadlineExceeded, match=f"wrong cluster: it has {cluster_id}, expected {wanted}"):
             await client.wait_connected(timeout_s=1)
         client.expect_cluster(cluster_id)

@@ -102,6 +102,7 @@ async def test_waiting_for_a_follower_takes_one_connection(cluster, monkeypatch)
     leader = await cluster.leader()
     follower = next(member for member in cluster.members if member is not leader)
     async with proxy(follower) as (remote, accepted), Client(cluster.database, [remote], bulk_operations=10) as client:
+        await eventually(lambda: "not tried yet" not in client.state.reason, within_s=10)
         with pytest.raises(DeadlineExceeded, match="not the leader"):
             await client.wait_connected(timeout_s=1)
         assert len(accepted) == 1

@@ -34,6 +34,7 @@ async def tls_server(tmp_path, authority):
 
 async def why_not(server: OvsdbServer, tls: Tls | None, remote: str | None = None) -> str:
     async with Client(server.database, [remote or server.remote], tls=tls) as client:
+        await eventually(lambda: "not tried yet" not in client.state.reason, within_s=10)
         with pytest.raises(DeadlineExceeded) as caught:
             await client.wait_connected(timeout_s=0.5)
         return str(caught.value)
