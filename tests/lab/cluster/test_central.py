@@ -14,9 +14,11 @@ from tests.lab.cluster.site import CENTRALS, FULL, Site
 from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
+from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.reports.raft_status import RaftStatus
 from ovenbird.plan.repairs.policy import PARTITIONED
+from ovenbird.process.system.keys import command_options
 from ovenbird_lab.lab.faults import Kill, Partition, Stop
 from ovenbird_lab.lab.faults.database_file import raft_status
 from ovenbird_lab.lab.faults.resources import DiskFull
@@ -111,22 +113,48 @@ def nb_follower(site: Site) -> tuple[Callable[[], RaftStatus], Partition]:
     return status, Partition(lab=site.lab, nodes=(follower.name,))
 
 
+def answers_reads(site: Site, name: str) -> bool:
+    """Whether ovn-nbctl on a host accepts the NB member at that host's address."""
+    node, cluster = site.lab.node(name), site.lab.spec.cluster()
+    options = (*command_options(cluster, Database.NB), f"--db={cluster.remote(node.spec.address, Database.NB)}")
+    return node.run(["ovn-nbctl", *options, "--no-leader-only", "--timeout=3", "ls-list"], timeout_s=20).ok
+
+
 def test_partitioned_member_does_not_keep_raising_its_term(breakable: Site) -> None:
     """Without pre-vote, each election that it holds alone can cost the others one when it returns."""
     status, fault = nb_follower(breakable)
     before = status()
+    assert answers_reads(breakable, *fault.nodes)
     fault.inject()
+    refused_from_s = time.monotonic() + 6 * before.election_timer_ms / 1000
     until_s = time.monotonic() + PARTITIONED.after_s + 15 * before.election_timer_ms / 1000
 
     def stays_low() -> bool:
         if (term := status().term) > before.term + 3:
             pytest.fail(f"term {before.term} became {term}")
+        if time.monotonic() > refused_from_s and answers_reads(breakable, *fault.nodes):
+            pytest.fail("it still answers, unlike a member of stock OVN after two elections")
         return time.monotonic() > until_s
 
     eventually_sync(stays_low, within_s=120, every_s=0.5)
     assert not status().is_serving, "its clients must be able to tell that it is cut off"
     fault.heal()
-    eventually_sync(lambda: status().is_serving, within_s=30)
+    eventually_sync(lambda: answers_reads(breakable, *fault.nodes), within_s=30)
+
+
+@pytest.mark.parametrize("is_agent_killed", [False, True])
+def test_follower_accepts_clients_again_after_a_short_partition(breakable: Site, is_agent_killed: bool) -> None:
+    _, fault = nb_follower(breakable)
+    (name,) = fault.nodes
+    fault.inject()
+    eventually_sync(lambda: not answers_reads(breakable, name), within_s=4)
+    if is_agent_killed:
+        kill = Kill(lab=breakable.lab, node=name, daemon="agent", number_of_signal=signal.SIGKILL)
+        kill.inject()
+        kill.verify_injected()
+        kill.heal()
+    fault.heal()
+    eventually_sync(lambda: answers_reads(breakable, name), within_s=20)
 
 
 @pytest.mark.quiet  # the agent has 0.4 s between a missed heartbeat and the earliest election

@@ -83,6 +83,7 @@ class Listening:
         self.for_clients: tuple[Listener, ...] = ()
         self._silence_ms = max(MIN_INACTIVITY_MS, 2 * min_probe_ms)
         self._last: tuple[daemon.Running, int, tuple[Listener, ...]] | None = None
+        self._may_be_closed = True  # by a previous agent
         self.trouble = ""
         """The error that kept the listeners from being configured, or ""."""
 
@@ -131,6 +132,28 @@ class Listening:
             if silence_ms != (self._last[1] if self._last is not None else MIN_INACTIVITY_MS):
                 _log.info(SILENCE_CHANGED, extra={"server": self._server.name, "silence_ms": silence_ms})
         self._last = running, silence_ms, wanted
+
+    async def close(self) -> None:
+        """Disconnect and refuse all remote clients until `reopen`. Raises `OvsdbError` or `OSError`."""
+        remotes = await self._network_remotes()
+        if not {REMOTES, self._own[0].target}.issuperset(remotes):  # another agent could not restore them
+            await daemon.appctl(self._server, "ovsdb-server/reconnect")
+            return
+        self._may_be_closed = True
+        # The database has every listener, so an interruption leaves all of them or none.
+        for remote in sorted(remotes, key=lambda one: one == REMOTES):
+            await daemon.appctl(self._server, "ovsdb-server/remove-remote", remote)
+
+    async def reopen(self) -> None:
+        """Undo `close`. Raises `OvsdbError`, `OSError` or `OvenbirdError`."""
+        if self._may_be_closed and not await self._network_remotes():
+            remote = REMOTES if await self._has_database() else self._own[0].target
+            await daemon.appctl(self._server, "ovsdb-server/add-remote", remote)
+        self._may_be_closed = False
+
+    async def _network_remotes(self) -> list[str]:
+        remotes = (await daemon.appctl(self._server, "ovsdb-server/list-remotes")).split()
+        return [remote for remote in remotes if not remote.startswith("punix:")]
 
     async def _has_database(self) -> bool:
         """Whether the server has the listener database. One with an older schema, which has no roles, is removed."""

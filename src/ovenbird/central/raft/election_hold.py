@@ -76,17 +76,24 @@ class ElectionHold:
         while True:
             due_s = IDLE_POLL_S
             with suppress(OvsdbError, OSError, OvenbirdError):
+                await self._member.listening.reopen()
                 status = await self._member.status()
                 due_s = leader_due_s(status)
                 if await _is_cut_off(status) and not await self._has_pre_vote():
-                    await self._hold_while_cut_off(status)
+                    try:
+                        await self._hold_while_cut_off(status)
+                    finally:
+                        with suppress(OvsdbError, OSError, OvenbirdError):  # must not replace a cancellation
+                            await self._member.listening.reopen()
             await asyncio.sleep(min(due_s, IDLE_POLL_S) if due_s > 0 else POLL_S)
 
     async def _hold_while_cut_off(self, status: RaftStatus) -> None:
-        began_s, has_clients = time.monotonic(), True
+        began_s = time.monotonic()
         while True:
             await self._restart_timeout()
-            await asyncio.sleep(status.election_timer_ms / 1000)
+            if time.monotonic() - began_s >= status.election_timer_ms / 1000:
+                await self._member.listening.close()  # while it knows a leader, it tells clients that it is connected
+            await asyncio.sleep(status.election_timer_ms / 2000)
             if not await _is_cut_off(status := await self._member.status()):
                 return
             lasted_s = time.monotonic() - began_s
@@ -95,9 +102,6 @@ class ElectionHold:
             if lasted_s >= policy.PARTITIONED.after_s:  # without a restart, only an election ends its claim to a leader
                 await asyncio.sleep(2 * status.election_timer_ms / 1000)
                 return
-            if has_clients:  # while it knows a leader, it tells them that it is connected to the cluster
-                has_clients = False
-                await daemon.appctl(self._member.spec, "ovsdb-server/reconnect")
 
     async def _has_pre_vote(self) -> bool:
         return has_pre_vote((await daemon.appctl(self._member.spec, "version")).partition("\n")[0].rpartition(" ")[2])
