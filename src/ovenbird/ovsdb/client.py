@@ -11,7 +11,6 @@ import asyncio
 import json
 import logging
 import random
-import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -27,7 +26,7 @@ from ovenbird.ovsdb.schema import Schema
 from ovenbird.ovsdb.server import ServerDatabase, ServerInfo, judge
 from ovenbird.ovsdb.session import Session
 from ovenbird.ovsdb.signal import Signal
-from ovenbird.ovsdb.successor import ECHO_S, watch_for_move, watch_for_successor
+from ovenbird.ovsdb.successor import ECHO_S, Stay, watch_for_move, watch_for_successor
 from ovenbird.ovsdb.transaction import Result, Transaction, read_answers
 
 log = logging.getLogger(__name__)
@@ -46,12 +45,6 @@ LINGER_S = 2.0
 """How long to wait for outstanding replies when leaving a server. A deposed leader still forwards requests."""
 RETIRED_S = 10.0
 """How long a server stays in use after its remote was removed. A leaving leader serves until it has a successor."""
-EARLY_S, MAX_GRACE_S = 5.0, 30.0
-"""A member that falls silent this early in a session is probably busy with this client's download."""
-STAY_S = 15.0
-"""How long one of many clients stays with a silent member. All members work through a large transaction in turn, and
-each move makes the next one scan its tables for the client's monitors.
-"""
 STAGGER_S = 0.1
 """Head start of each remote over the next, unless it fails earlier. An unreachable remote costs this much."""
 
@@ -107,8 +100,7 @@ class Client:
         self._backoff = backoff
         self._bulk_operations = bulk_operations
         self._patience_s = patience_s
-        self._grace_s = 0.0
-        """How long a new session keeps a silent member. Otherwise a large download would stall one after the other."""
+        self._stay = None if leader_only else Stay()
         self._session: Session | None = None
         self._left: Remote | None = None
         """The remote of the current or most recent session."""
@@ -361,13 +353,7 @@ class Client:
         if not others:
             await watch_for_move(session, *known)
             return
-        began_s, grace_s, self._grace_s = time.monotonic(), self._grace_s, 0.0
-        await asyncio.sleep(grace_s)
-        stay_s = 0.0 if self._leader_only else STAY_S
-        await watch_for_successor(session, others, *known, max(ECHO_S, self._patience_s), stay_s=stay_s)
-        silent_s = session.connection.silent_s
-        if not self._leader_only and time.monotonic() - silent_s - began_s < EARLY_S:
-            self._grace_s = min(2 * silent_s, MAX_GRACE_S)
+        await watch_for_successor(session, others, *known, max(ECHO_S, self._patience_s), stay=self._stay)
 
     def _leave(self, session: Session) -> None:
         """Close a session's connections in the background, so that late replies do not delay the next session."""

@@ -33,6 +33,28 @@ LATE_S = 0.5
 """If a request has no reply for this long, check whether the address has moved."""
 TURN_S = 0.2
 """Interval of that check, and the last chance of a server that shares its address with others behind a proxy."""
+EARLY_S, MAX_GRACE_S = 5.0, 30.0
+"""A member that falls silent this early in a session is probably busy with this client's download."""
+STAY_S = 15.0
+"""For one of many clients. All members work through a large transaction in turn, and each move makes the next one scan
+its tables for the client's monitors.
+"""
+
+
+class Stay:
+    """How long a client that can use any member stays with a silent one."""
+
+    def __init__(self) -> None:
+        self._grace_until_s = 0.0
+
+    def duration_s(self, session: Session) -> float:
+        """Return the time to wait before the other members are queried."""
+        return max(STAY_S if session.polls_index else 0.0, self._grace_until_s - time.monotonic())
+
+    def note_move(self, lasted_s: float, silent_s: float) -> None:
+        """Give the next member more time after a short session, or a download would stall one after the other."""
+        if lasted_s - silent_s < EARLY_S:
+            self._grace_until_s = time.monotonic() + min(2 * silent_s, MAX_GRACE_S)
 
 
 async def watch_for_successor(
@@ -42,12 +64,10 @@ async def watch_for_successor(
     judge: Callable[[ServerDatabase], None],
     echo_s: float = ECHO_S,
     *,
-    stay_s: float = 0.0,
+    stay: Stay | None = None,
 ) -> None:
-    """Abort the session if its server is unresponsive and another server is usable. Runs until then or cancelled.
-
-    One of many clients waits at least `stay_s` more before it queries the other members.
-    """
+    """Abort the session if its server is unresponsive and another server is usable. Runs until then or cancelled."""
+    began_s = time.monotonic()
     while not session.ended.done():
         await (
             _in_step(echo_s)
@@ -59,12 +79,16 @@ async def watch_for_successor(
             continue
         # An election may be in progress, so keep querying for as long as this server stays unresponsive.
         silent_since_s = time.monotonic()
-        if session.polls_index and await _is_alive(session, stay_s + random.uniform(0, echo_s)):
-            continue  # the queries of many clients at once would stall the election
+        # The queries of many clients at once would stall the election.
+        wait_s = (stay.duration_s(session) if stay else 0) + (random.uniform(0, echo_s) if session.polls_index else 0)
+        if wait_s and await _is_alive(session, wait_s):
+            continue
         while session.connection.silent_s >= time.monotonic() - silent_since_s and not session.ended.done():
             queries = (_usable(remote, session.database, tls, judge, ASK_S * echo_s / ECHO_S) for remote in others)
             leaders = await asyncio.gather(*queries)
             if successor := next((remote for remote, leads in zip(others, leaders, strict=True) if leads), None):
+                if stay:
+                    stay.note_move(time.monotonic() - began_s, session.connection.silent_s)
                 # Do not wait for late replies. Outstanding requests fail now with an unknown outcome.
                 reason = f"no response for {session.connection.silent_s:.1f} s"
                 session.abort(f"{reason}, and {successor.text} is available")
