@@ -14,7 +14,7 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.startup_gate import GENEVE_PORT
 from ovenbird.host.switch.database import remote_addresses, tunnel_interfaces, view_of
 from ovenbird.host.switch.underlay import interfaces_with_address
-from ovenbird.host.wire.openflow import change_flows
+from ovenbird.host.wire.openflow import Connection, change_flows
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Replica
@@ -24,7 +24,7 @@ from ovenbird.process.system.addresses import is_local, source_address_to
 from ovenbird.process.waiting import async_attempts
 
 SET_LOCAL_IP = "ovn-set-local-ip"
-COOKIE = "0x6f767372"
+COOKIE = 0x6F767372
 RENEW_S, LOOK_AGAIN_S, RETRY_S = 2.0, 30.0, 0.2
 
 
@@ -40,11 +40,12 @@ async def keep_tunnel_source(chassis: Chassis, layout: Layout, endpoint: str) ->
                 await change_flows(
                     layout, bridge, [f"delete cookie={COOKIE}/-1,udp,nw_src={endpoint}"], timeout_s=RENEW_S
                 )
+    counted: dict[tuple[str, str], int] = {}
     while (replica := chassis.replica) is not None:
         remotes, pause_s = remote_addresses(replica), RETRY_S
         chassis.addresses.follow_tunnels(remotes)
         sources = set(map(source_address_to, remotes)) - {"", endpoint}
-        with suppress(OvenbirdError):  # a daemon is down, which other tasks report
+        with suppress(OvenbirdError, OSError, EOFError):  # a daemon is down, which other tasks report
             if not sources:
                 pause_s = LOOK_AGAIN_S
             elif not is_local(endpoint):
@@ -53,7 +54,7 @@ async def keep_tunnel_source(chassis: Chassis, layout: Layout, endpoint: str) ->
                 await _set_local_ip(replica, layout, endpoint)
                 pause_s = LOOK_AGAIN_S
             else:
-                await _rewrite(replica, layout, endpoint, sources)
+                await _rewrite(replica, layout, endpoint, sources, counted)
                 pause_s = RENEW_S if not chassis.addresses.report() else RETRY_S
         await _await_change(chassis, replica, remotes, pause_s)
 
@@ -77,11 +78,18 @@ async def _set_local_ip(replica: Replica, layout: Layout, endpoint: str) -> None
         await run("ovs-vsctl", f"--db={layout.ovs_socket}", "--no-wait", *words)
 
 
-async def _rewrite(replica: Replica, layout: Layout, endpoint: str, sources: Collection[str]) -> None:
-    """Rewrite with flows: with `local_ip`, the userspace datapath finds no route for marked packets."""
+async def _rewrite(
+    replica: Replica, layout: Layout, endpoint: str, sources: Collection[str], counted: dict[tuple[str, str], int]
+) -> None:
+    """Rewrite with flows: with `local_ip`, the userspace datapath finds no route for marked packets.
+
+    `counted` remembers how many such flows a bridge had after that of a source was added.
+    """
     for source in sources:
         for bridge in filter(None, map(view_of(replica).bridge_of, await interfaces_with_address(source))):
             match = f"cookie={COOKIE},priority=62000,udp,nw_src={source},tp_dst={GENEVE_PORT}"
-            actions, target = f"actions=mod_nw_src:{endpoint},NORMAL", f"unix:{layout.openflow_socket(bridge)}"
-            if actions not in await run("ovs-ofctl", "dump-flows", target, f"cookie={COOKIE}/-1,udp,nw_src={source}"):
-                await change_flows(layout, bridge, [f"add {match},{actions}"], timeout_s=RENEW_S)
+            async with Connection(layout.openflow_socket(bridge)) as switch:
+                if await switch.flow_count(COOKIE) != counted.get((bridge, source)):
+                    flow = f"add {match},actions=mod_nw_src:{endpoint},NORMAL"
+                    await change_flows(layout, bridge, [flow], timeout_s=RENEW_S)
+                    counted[bridge, source] = await switch.flow_count(COOKIE)

@@ -44,8 +44,8 @@ _WITH_COOKIE = struct.Struct("!HHB3xIQ4x")
 """nx_flow_stats_request: out_port, match_len, table_id; then a match of one cookie, padded."""
 _COOKIE = 0x00013C08
 """NXM_NX_COOKIE without a mask."""
-_COUNTED = struct.Struct("!QQ")
-"""The first fields of the aggregate reply: packets, bytes."""
+_COUNTED = struct.Struct("!QQI")
+"""The first fields of the aggregate reply: packets, bytes, flows."""
 _EVENT_DELETED, _EVENT_ABBREVIATED = 1, 3
 _ALL_TABLES, _NO_PORT, _NO_BUFFER = 0xFF, 0xFFFF, 0xFFFFFFFF
 NORMAL, THROUGH_TABLES = 0xFFFA, 0xFFF9
@@ -198,16 +198,20 @@ class Connection:
 
     async def count(self, cookies: Sequence[int]) -> list[tuple[int, int]]:
         """Return the packet and byte counts of all flows with each cookie. Recreated flows start at 0."""
-        found = []
-        for cookie in cookies:
-            wanted = _WITH_COOKIE.pack(_NO_PORT, 4 + 8, _ALL_TABLES, _COOKIE, cookie)
-            number = self._send(_STATS_REQUEST, _STATS.pack(_VENDOR_STATS, 0, NICIRA, _AGGREGATE) + wanted)
-            async with asyncio.timeout(HANDSHAKE_S):
-                kind, answered, body = await self._next()
-            if (kind, answered) != (_STATS_REPLY, number) or len(body) < _STATS.size + _COUNTED.size:
-                raise Unavailable(f"{self._path} returned no flow counters", evidence=body[:4].hex())
-            found.append(_COUNTED.unpack_from(body, _STATS.size))
-        return found
+        return [(await self._aggregate(cookie))[:2] for cookie in cookies]
+
+    async def flow_count(self, cookie: int) -> int:
+        """Return the number of flows with a cookie."""
+        return (await self._aggregate(cookie))[2]
+
+    async def _aggregate(self, cookie: int) -> tuple[int, int, int]:
+        wanted = _WITH_COOKIE.pack(_NO_PORT, 4 + 8, _ALL_TABLES, _COOKIE, cookie)
+        number = self._send(_STATS_REQUEST, _STATS.pack(_VENDOR_STATS, 0, NICIRA, _AGGREGATE) + wanted)
+        async with asyncio.timeout(HANDSHAKE_S):
+            kind, answered, body = await self._next()
+        if (kind, answered) != (_STATS_REPLY, number) or len(body) < _STATS.size + _COUNTED.size:
+            raise Unavailable(f"{self._path} returned no flow counters", evidence=body[:4].hex())
+        return _COUNTED.unpack_from(body, _STATS.size)
 
     async def ask(self, kind: int, body: bytes = b"", *, is_multipart: bool = True) -> list[bytes]:
         """Send a request, and return the bodies of its replies."""
