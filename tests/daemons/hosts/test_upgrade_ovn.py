@@ -23,6 +23,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import NorthdState
 from ovenbird.operations.hosts.upgrade import HostUpgrade
 from ovenbird.ovsdb import Client, Transaction
+from ovenbird.plan.operations import upgrade as upgrade_plan
 from ovenbird.process.daemons.schemas import packaged_schema, packaged_version
 
 NEW = {"ovn": "25.03.0", "ovs": "3.5.0"}
@@ -42,7 +43,7 @@ def older(database: Database, directory: Path) -> Path:
 
 
 async def test_schemas_are_converted_when_the_last_host_has_the_newer_ovn(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr(upgrade, "STARTING_S", 2 * upgrade.CHECK_INTERVAL_S)
+    monkeypatch.setattr(upgrade_plan, "STARTING_S", 2 * upgrade.CHECK_INTERVAL_S)
     schemas = SCHEMAS | {database: older(database, tmp_path) for database in ADDED}
     with databases(tmp_path, size=1, schemas=schemas, only=tuple(Database)) as dbs:
         remotes = dbs.remotes[Database.OVENBIRD]
@@ -73,7 +74,7 @@ async def test_schemas_are_converted_when_the_last_host_has_the_newer_ovn(tmp_pa
             began_s = time.monotonic()
             await report("h1", **NEW)
             await eventually(lambda: service.events.counts[DATABASE_CONVERTED] == 2, within_s=30)
-            assert time.monotonic() - began_s >= upgrade.STARTING_S
+            assert time.monotonic() - began_s >= upgrade_plan.STARTING_S
             wanted = {packaged_version(Database.NB), packaged_version(Database.SB)}
             await eventually(lambda: forms() == wanted, within_s=30)
             await service.store.apply(documents(network("green", "192.168.2.0/24")))

@@ -24,13 +24,11 @@ from ovenbird.model.reports.heartbeat import REPORT_VALID_S, is_reporting
 from ovenbird.model.versions import is_older
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
 from ovenbird.plan.operations.rbac import access_stage, later_stage, may_convert_schema, next_access_stage
-from ovenbird.plan.operations.upgrade import is_operational, schema_upgrade_blockers
+from ovenbird.plan.operations.upgrade import conversion_due_s, schema_upgrade_blockers
 from ovenbird.process.daemons.schemas import packaged_schema, packaged_version
 
 CHECK_INTERVAL_S = 2.0
 WRITE_S = 5.0
-STARTING_S = 60.0
-"""How long NB and SB wait for a central host that is starting. No ovn-northd runs until they are converted."""
 CONVERT_S = math.inf
 """It grows with the data, and a second request would only repeat it. A lost connection ends the wait."""
 
@@ -81,9 +79,7 @@ class Upgrade:
             if is_old:
                 await self._convert(Database.OVENBIRD, self._store.client)
                 return
-            # A host reports its new version before its members have rejoined, so a conversion would lack redundancy.
-            is_starting = any(one.running and not is_operational(one) for one in facts.values())
-            self._due_s = min(self._due_s, time.monotonic() + (STARTING_S if is_starting else 0))
+            self._due_s = conversion_due_s(self._due_s, facts.values(), time.monotonic())
             for database in behind if time.monotonic() >= self._due_s else ():
                 await self._convert(database, self._ovns[database])
         else:

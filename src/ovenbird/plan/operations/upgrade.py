@@ -25,6 +25,8 @@ OVN, OVS = "ovn", "ovs"
 """Packages as agents name them in `HostFacts.versions`."""
 TESTED_UPGRADES = {"23.03": "25.03"}
 """Rolling upgrades that OVN does not support, but that passed Ovenbird's upgrade test."""
+STARTING_S = 60.0
+"""How long NB and SB wait for a central host that is starting. No ovn-northd runs until they are converted."""
 
 
 def release_of(version: str) -> str:
@@ -255,6 +257,15 @@ def stage_of(upgrading: Upgrading, one: HostUpgradeState) -> Stage:
     if one.facts.packages.outdated:
         return Stage.REBOOT
     return Stage.READY if one.boot_id == upgrading.boot_id else Stage.RETURNING
+
+
+def conversion_due_s(due_s: float, centrals: Iterable[HostFacts], now_s: float) -> float:
+    """Return when NB and SB are converted, given the previous result or infinity.
+
+    A host reports its new version before its members have rejoined, so a conversion would lack redundancy.
+    """
+    is_starting = any(one.running and not is_operational(one) for one in centrals)
+    return min(due_s, now_s + (STARTING_S if is_starting else 0))
 
 
 def is_operational(facts: HostFacts) -> bool:
