@@ -33,6 +33,7 @@ from ovenbird.central.raft.tier import CentralTier
 from ovenbird.central.retiring import database_files, retirement_tasks
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.controller_pause import apply_pauses
+from ovenbird.host.chassis.packet_filter import keep_packet_filter
 from ovenbird.host.chassis.southbound import Southbound
 from ovenbird.host.chassis.vlan_bridges import move_vlans
 from ovenbird.host.tunnels.next_hops import keep_tunnel_neighbors
@@ -262,7 +263,7 @@ class Agent:
         self._add("vswitchd", chassis.run_vswitchd)
         self._add("addresses", chassis.run_addresses)
         self._add("ovn-controller", chassis.run_controller)
-        self._add("packet-filter", chassis.run_filter)
+        self._add("packet-filter", lambda: keep_packet_filter(self._host, self._layout, chassis))
         self._add("tunnel-neighbors", lambda: keep_tunnel_neighbors(chassis))
         self._add("vlan-bridges", lambda: move_vlans(self._host, self._layout, chassis))
         self._add("forwarding", chassis.forwarding.run)

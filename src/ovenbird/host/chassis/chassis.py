@@ -19,7 +19,6 @@ from ovenbird.host.chassis.assumptions import Assumptions
 from ovenbird.host.chassis.flows import FlowWatch
 from ovenbird.host.chassis.forwarding import Forwarding
 from ovenbird.host.chassis.pause_exception import suspend_pause_without_switch
-from ovenbird.host.chassis.provider_ports import ProviderPorts
 from ovenbird.host.chassis.startup_gate import StartupGate
 from ovenbird.host.host_network import networkd
 from ovenbird.host.host_network.host_addresses import HostAddresses
@@ -37,13 +36,7 @@ from ovenbird.host.switch.database import (
     workload_interfaces,
 )
 from ovenbird.host.switch.datapath import accept_small_fragments, choose_datapath, remember_datapath
-from ovenbird.host.switch.link import (
-    give_to_userspace,
-    has_interface,
-    interface_indexes,
-    keep_in_userspace,
-    replaced_interfaces,
-)
+from ovenbird.host.switch.link import give_to_userspace, has_interface, interface_indexes
 from ovenbird.host.switch.rebuilt import has_sb_global
 from ovenbird.host.switch.underlay import announce_address, interfaces_with_address
 from ovenbird.model.cluster import INTEGRATION_BRIDGE, Cluster, Database, Host, Role
@@ -61,7 +54,6 @@ from ovenbird.plan.chassis.switch import (
     localnet_patch,
     managed_bridges,
     plan_switch,
-    vlan_bridge,
 )
 from ovenbird.plan.gateway_host.gate import Startup
 from ovenbird.process.agent_state import repair_pause
@@ -72,7 +64,6 @@ from ovenbird.process.daemons.supervisor import DaemonSupervisor
 from ovenbird.process.progress import idle_timeout
 from ovenbird.process.system.keys import tls_of
 from ovenbird.process.system.reserve import Reserve
-from ovenbird.process.system.ruleset import RulesetMonitor
 from ovenbird.process.task_health import task_health
 from ovenbird.process.task_supervisor import supervise_task
 from ovenbird.process.tasks import first_of
@@ -80,15 +71,12 @@ from ovenbird.process.tasks import first_of
 SWITCH_SET = "switch.set"
 SWITCH_REPAIRED = "switch.repaired"
 SWITCH_READY = "switch.ready"
-FILTER_RESTORED = "filter.restored"
-PORT_REOPENED = "switch.port_reopened"
 CONTROLLER_UNSEEN_SB = "ovn_controller.started_without_sb"
 
 SB_TIMEOUT_S = 30.0
 """How long to wait for an SB member before starting ovn-controller. Its reconnect backoff would cost up to 8 s."""
 SB_POLL_S = 0.1
 SETTLE_TIMEOUT_S = 30.0
-FILTER_POLL_S = 2.0
 RESERVE_POLL_S = 1.0
 REPAIR_PAUSE_S = 1.0
 """Minimum interval between repairs, so that a conflict with another writer does not become a busy loop."""
@@ -180,14 +168,18 @@ class Chassis:
         return {*managed_bridges(self._host), *self.addresses.bridges}
 
     @property
+    def is_in_service(self) -> bool:
+        """Whether the running ovs-vswitchd has been set up, and its tunnels are open."""
+        return self._released is not None and self._released == daemon.find(self.vswitchd_spec)
+
+    @property
     def held(self) -> bool | None:
         """Whether the startup gate (`host.chassis.startup_gate`) still holds ovs-vswitchd; None if unknown."""
-        running = daemon.find(self.vswitchd_spec)
-        if self._released is not None and self._released == running:
+        if self.is_in_service:
             return False
         if self._gate is None or self.replica is None or not self.replica.synced:
             return None
-        return not self._gate.is_serving(running)
+        return not self._gate.is_serving(daemon.find(self.vswitchd_spec))
 
     def follow_hosts(self, cluster: Cluster) -> None:
         """Take a configuration with other compute or central hosts."""
@@ -313,47 +305,26 @@ class Chassis:
         verify = partial(self.assumptions.run, lambda: (self.held, self.replica and self.replica.version))
         await first_of(self._controller.run(), supervise_task("assumptions", verify))
 
-    async def run_filter(self) -> None:
-        """Keep the host's IP stack isolated from forwarded traffic, even if the firewall is reloaded."""
-        await self.settled.wait()
-        bridges = (*map(self._host.bridge, self._host.uplinks), *map(vlan_bridge, self._host.uplinks))
-        closed = (name for name in bridges if name not in self.addresses.bridges)
-        provider_ports = ProviderPorts(closed, self._host.address)
-        with RulesetMonitor() as changes:
-            while True:
-                if interface_indexes(self._host.uplinks.values()) != self._uplinks:
-                    self._request_reconcile()
-                    await self._set_links_up()
-                is_changed = changes.has_changed()
-                has_answered_arp = await provider_ports.reconcile(is_filtered=not is_changed)
-                if self.datapath is Datapath.NETDEV:
-                    if is_changed and (lost := await keep_in_userspace(*filter(has_interface, self._taken()))):
-                        _log.warning(FILTER_RESTORED, extra={"interfaces": lost})
-                        has_answered_arp = True
-                    await self._reopen_ports(replaced_interfaces(self._taken()))
-                if has_answered_arp:
-                    await self._announce_addresses()
-                await asyncio.sleep(FILTER_POLL_S)
+    async def follow_uplinks(self) -> None:
+        """Configure the uplinks again if one has appeared or was replaced."""
+        if interface_indexes(self._host.uplinks.values()) != self._uplinks:
+            self._request_reconcile()
+            await self._set_links_up()
 
-    async def _announce_addresses(self) -> None:
+    async def announce_addresses(self) -> None:
+        """Tell the neighbors which interfaces have the host's own addresses."""
         for address in {self._host.address, self._host.endpoint}:
             await announce_address(address)
 
-    def _taken(self) -> Iterator[str]:
+    def interfaces(self) -> Iterator[str]:
         """Yield the interfaces that are ports. It is lazy, because that reads files and is rarely needed."""
         yield from self.addresses.ports
-        yield from self._bond_members()
+        yield from self.bond_members()
         yield from (port.name for port in self._attached.values())
 
-    def _bond_members(self) -> list[str]:
+    def bond_members(self) -> list[str]:
+        """Return the members of the uplinks that are Open vSwitch bonds."""
         return [name for uplink in self._host.uplinks.values() for name in self.bonds.in_switch.get(uplink, ())]
-
-    async def _reopen_ports(self, names: list[str]) -> None:
-        """Delete the ports of these interfaces, so that the reconciliation adds them again."""
-        for name in filter(self.port_number, set(names).difference(self._bond_members())):
-            if self._released and self._released == daemon.find(self.vswitchd_spec) and not repair_pause.is_active:
-                _log.warning(PORT_REOPENED, extra={"interface": name})
-                await run("ovs-vsctl", f"--db={self._layout.ovs_socket}", "--if-exists", "del-port", name)
 
     def attach(self, port: WantedPort) -> None:
         """Request a workload's port on br-int."""
@@ -490,12 +461,12 @@ class Chassis:
         # The health checks report a missing uplink. It must not keep the rest of the host out of service.
         uplinks = interface_indexes(self._host.uplinks.values())
         if uplinks != self._uplinks:
-            await self._announce_addresses()
+            await self.announce_addresses()
         up = [*map(self._host.bridge, self.addresses.host.physnets), *uplinks]
         if up:
             await run("ip", "-batch", "-", stdin="".join(f"link set {name} up\n" for name in up))
         if self.datapath is Datapath.NETDEV:
-            await give_to_userspace(*filter(has_interface, (*self.addresses.ports, *self._bond_members())))
+            await give_to_userspace(*filter(has_interface, (*self.addresses.ports, *self.bond_members())))
         self._uplinks = uplinks
         self.addresses.recheck()
 
