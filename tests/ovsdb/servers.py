@@ -26,7 +26,7 @@ from typing import Self
 from tests.ports import free_port
 from tests.waiting import eventually
 
-from ovenbird.ovsdb import DeadlineExceeded, OvsdbError, Tls, probe_server, unixctl
+from ovenbird.ovsdb import Client, DeadlineExceeded, OvsdbError, Tls, probe_server, unixctl
 
 NB_SCHEMA = Path("/usr/share/ovn/ovn-nb.ovsschema")
 START_S = 15.0
@@ -242,3 +242,13 @@ class OvsdbCluster:
         found = re.search(r"^Term: (\d+)$", status, re.MULTILINE)
         assert found is not None, status
         return int(found.group(1))
+
+
+async def connection_error(client: Client) -> str:
+    """Return the error of a client that has tried every remote in vain."""
+    await eventually(lambda: "not tried yet" not in client.state.reason, within_s=10)
+    try:
+        await client.wait_connected(timeout_s=1)
+    except DeadlineExceeded as error:
+        return str(error)
+    raise AssertionError("the client has connected")

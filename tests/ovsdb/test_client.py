@@ -4,7 +4,7 @@ import asyncio
 import uuid
 
 import pytest
-from tests.ovsdb.servers import OvsdbServer
+from tests.ovsdb.servers import OvsdbServer, connection_error
 from tests.ports import free_port
 from tests.waiting import eventually
 
@@ -224,18 +224,14 @@ async def test_schema_is_available_whenever_the_client_reports_connected(server,
 
 async def test_connection_timeout_gives_the_reason_for_each_remote():
     async with Client("OVN_Northbound", ["tcp:127.0.0.1:1", "unix:/nonexistent/sock"]) as client:
-        await eventually(lambda: "not tried yet" not in client.state.reason, within_s=10)
-        with pytest.raises(DeadlineExceeded) as caught:
-            await client.wait_connected(timeout_s=0.5)
-    assert "tcp:127.0.0.1:1: connection refused" in str(caught.value)
-    assert "unix:/nonexistent/sock: no such file" in str(caught.value)
+        error = await connection_error(client)
+    assert "tcp:127.0.0.1:1: connection refused" in error
+    assert "unix:/nonexistent/sock: no such file" in error
 
 
 async def test_a_server_without_the_database_is_refused_with_that_reason(server):
     async with Client("OVN_Southbound", [server.remote]) as client:
-        await eventually(lambda: "not tried yet" not in client.state.reason, within_s=10)
-        with pytest.raises(DeadlineExceeded, match="does not serve database OVN_Southbound"):
-            await client.wait_connected(timeout_s=0.5)
+        assert "does not serve database OVN_Southbound" in await connection_error(client)
 
 
 async def test_unresponsive_server_is_dropped_and_used_again_when_it_resumes(server):

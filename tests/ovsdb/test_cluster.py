@@ -5,7 +5,7 @@ import shutil
 import uuid
 
 import pytest
-from tests.ovsdb.servers import OvsdbServer
+from tests.ovsdb.servers import OvsdbServer, connection_error
 from tests.ports import free_port
 from tests.waiting import eventually
 
@@ -130,11 +130,9 @@ async def test_leader_only_client_rejects_followers_with_the_reason(cluster):
     leader = await cluster.leader()
     followers = [member.remote for member in cluster.members if member is not leader]
     async with Client(cluster.database, followers) as client:
-        await eventually(lambda: "not tried yet" not in client.state.reason, within_s=10)
-        with pytest.raises(DeadlineExceeded) as caught:
-            await client.wait_connected(timeout_s=1)
+        error = await connection_error(client)
     for remote in followers:
-        assert f"{remote}: not the leader" in str(caught.value)
+        assert f"{remote}: not the leader" in error
 
 
 async def test_waiting_client_is_notified_when_a_follower_becomes_the_leader(cluster):
@@ -151,9 +149,7 @@ async def test_another_cluster_is_refused(cluster):
     wanted = str(uuid.uuid4())
     cluster_id = await cluster.cluster_id()
     async with Client(cluster.database, cluster.remotes, cluster_id=wanted) as client:
-        await eventually(lambda: "not tried yet" not in client.state.reason, within_s=10)
-        with pytest.raises(DeadlineExceeded, match=f"wrong cluster: it has {cluster_id}, expected {wanted}"):
-            await client.wait_connected(timeout_s=1)
+        assert f"wrong cluster: it has {cluster_id}, expected {wanted}" in await connection_error(client)
         client.expect_cluster(cluster_id)
         await client.wait_connected(timeout_s=5)
         client.expect_cluster(wanted)

@@ -7,12 +7,11 @@ import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-import pytest
-from tests.ovsdb.servers import NB_SCHEMA, OvsdbServer
+from tests.ovsdb.servers import NB_SCHEMA, OvsdbServer, connection_error
 from tests.ports import free_port
 from tests.waiting import eventually
 
-from ovenbird.ovsdb import Client, DeadlineExceeded, Replica
+from ovenbird.ovsdb import Client, Replica
 from ovenbird.ovsdb import client as client_module
 from ovenbird.ovsdb import session as session_module
 
@@ -102,7 +101,5 @@ async def test_waiting_for_a_follower_takes_one_connection(cluster, monkeypatch)
     leader = await cluster.leader()
     follower = next(member for member in cluster.members if member is not leader)
     async with proxy(follower) as (remote, accepted), Client(cluster.database, [remote], bulk_operations=10) as client:
-        await eventually(lambda: "not tried yet" not in client.state.reason, within_s=10)
-        with pytest.raises(DeadlineExceeded, match="not the leader"):
-            await client.wait_connected(timeout_s=1)
+        assert "not the leader" in await connection_error(client)
         assert len(accepted) == 1

@@ -5,10 +5,10 @@ from dataclasses import replace
 
 import pytest
 import trustme
-from tests.ovsdb.servers import OvsdbServer
+from tests.ovsdb.servers import OvsdbServer, connection_error
 from tests.waiting import eventually
 
-from ovenbird.ovsdb import Client, DeadlineExceeded, NotConnected, OvsdbError, Tls, Transaction, probe_server
+from ovenbird.ovsdb import Client, NotConnected, OvsdbError, Tls, Transaction, probe_server
 from ovenbird_lab.drill.watch.host_watch import parse_error_line
 
 
@@ -34,10 +34,7 @@ async def tls_server(tmp_path, authority):
 
 async def why_not(server: OvsdbServer, tls: Tls | None, remote: str | None = None) -> str:
     async with Client(server.database, [remote or server.remote], tls=tls) as client:
-        await eventually(lambda: "not tried yet" not in client.state.reason, within_s=10)
-        with pytest.raises(DeadlineExceeded) as caught:
-            await client.wait_connected(timeout_s=0.5)
-        return str(caught.value)
+        return await connection_error(client)
 
 
 async def test_mutual_authentication(tls_server, tmp_path, authority):

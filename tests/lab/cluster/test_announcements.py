@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from tests.lab.cluster.announcements import REPEATED, repeated_s
 from tests.lab.cluster.gateway_watch import GatewayWatch
 from tests.lab.cluster.site import FLOATING, OUTSIDE, OUTSIDE_VLAN, R1, Site, seconds_of
 from tests.waiting import eventually
@@ -24,8 +25,6 @@ A planned move waits up to 1.5 s for the senders to resume; otherwise it takes a
 HANDED_OVER_S = 3.0
 """The maximum time that a gateway keeps serving a router that has moved away."""
 BALANCED = "172.16.0.155"
-REPEATED = 5
-"""Announcements of a MAC address within two seconds. OVN itself sends only at 1 s and 3 s."""
 
 
 @pytest.fixture
@@ -56,16 +55,8 @@ async def test_each_address_is_announced_immediately_and_repeatedly(balanced: Si
         with site.capture("outside", "eth0", "arp or rarp") as seen:
             assert site.cli("gateway", "move", "r1", "--to", after, "--wait").status == 0
             claim = await watch.wait_for({after}, timeout_s=10)
-            times: dict[str, list[float]] = {}
-
-            def repeated() -> bool:
-                for address in (R1, FLOATING, BALANCED):
-                    words = (f"^[0-9.]+ {mac} > ff:ff:ff:ff:ff:ff", f"Request who-has {address} tell {address}")
-                    times[address] = [seconds_of(line) - claim.at_ns / 1e9 for line in seen.matching(*words)]
-                rounds = {round(seconds_of(line) - claim.at_ns / 1e9, 2) for line in seen.matching(words[0])}
-                return len([at for at in rounds if at < 2.5]) >= REPEATED and min(map(len, times.values())) > 2
-
-            await eventually(repeated, within_s=10)
+            requests = (f"Request who-has {address} tell {address}" for address in (R1, FLOATING, BALANCED))
+            times = await repeated_s(seen, claim.at_ns, f"^[0-9.]+ {mac} > ff:ff:ff:ff:ff:ff", requests)
             print("announced after the claim, s", times)  # noqa: T201 - `pytest -rP` shows it
             assert all(found[0] < FIRST_WITHIN_S for found in times.values()), times
             assert site.fdb(mac) == f"x-{after}"

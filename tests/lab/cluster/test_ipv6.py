@@ -9,9 +9,10 @@ import signal
 from collections.abc import Iterator
 
 import pytest
+from tests.lab.cluster.announcements import REPEATED, repeated_s, sent_s
 from tests.lab.cluster.gateway_watch import GatewayWatch
 from tests.lab.cluster.site import DECLARED, GATEWAYS, OUTSIDE6, VLAN, Site, own_address6, ping, seconds_of
-from tests.waiting import eventually, eventually_sync
+from tests.waiting import eventually_sync
 
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Degraded, UserError
@@ -80,8 +81,6 @@ FIRST_WITHIN_S = 0.7
 """Measured from the claim. OVN never announces IPv6 addresses, and announces IPv4 only after a second."""
 TURN_S = 7 / 5
 """The seven addresses of r1 are announced in turn, five a second."""
-REPEATED = 5
-"""Announcements of a MAC address within two seconds. Its IP addresses share the uplink's budget."""
 HANDED_OVER_S = 3.0
 FOREIGN_MAC = "0a:66:00:00:00:66"
 SERVER = """
@@ -362,20 +361,11 @@ async def test_each_address_is_announced_immediately_and_repeatedly(restored: Si
         ):
             assert site.cli("gateway", "move", "r1", "--to", after, "--wait").status == 0
             claim = await watch.wait_for({after}, timeout_s=10)
-            times: dict[str, list[float]] = {}
-
-            def repeated() -> bool:
-                for address in addresses:
-                    found = seen.matching(f" {address} > ff02::1: .*neighbor advertisement, .*tgt is {address}")
-                    times[address] = [seconds_of(line) - claim.at_ns / 1e9 for line in found]
-                rounds = {round(seconds_of(line) - claim.at_ns / 1e9, 2) for line in seen.matching(f"^[0-9.]+ {mac}")}
-                return len([at for at in rounds if at < 2.5]) >= REPEATED and min(map(len, times.values())) > 2
-
-            await eventually(repeated, within_s=10)
+            adverts = (f" {address} > ff02::1: .*neighbor advertisement, .*tgt is {address}" for address in addresses)
+            times = await repeated_s(seen, claim.at_ns, f"^[0-9.]+ {mac}", adverts)
             print("announced after the claim, s", times)  # noqa: T201 - `pytest -rP` shows it
             late = [line for line in loser.lines if seconds_of(line) > claim.at_ns / 1e9 + HANDED_OVER_S]
-    sent_s = (seconds_of(line) - claim.at_ns / 1e9 for line in seen.matching(f"^[0-9.]+ {mac}"))
-    assert min(at for at in sent_s if at > 0) < FIRST_WITHIN_S
+    assert min(at for at in sent_s(seen, claim.at_ns, f"^[0-9.]+ {mac}") if at > 0) < FIRST_WITHIN_S
     assert all(found[0] < FIRST_WITHIN_S + TURN_S for found in times.values()), times
     assert late == []
 
