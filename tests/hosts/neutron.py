@@ -118,13 +118,17 @@ class Neutron:
 
     def start_instance(self, name: str, network: str, host: Machine) -> Any:
         """Bind a port to a host, connect a namespace to it as Nova would a VM, and return the port."""
+        # Neutron refuses the binding until it has processed the event of a new chassis.
+        eventually_sync(lambda: self.call("GET", f"agents?host={host.name}")["agents"], within_s=60, every_s=1)
         binding = {"device_owner": "compute:nova", "device_id": name, "binding__host_id": host.name}
         port = self.create("port", name=name, network_id=self.id_of("network", network), **binding)
         rule = {"security_group_id": port["security_groups"][0], "direction": "ingress", "protocol": "icmp"}
         if not self.call("GET", "security-group-rules?protocol=icmp")["security_group_rules"]:
             self.create("security_group_rule", **rule)
         host.do("sh", "-ec", _PLUG, "sh", name, port["id"], port["mac_address"], port["fixed_ips"][0]["ip_address"])
-        eventually_sync(lambda: self.call("GET", f"ports/{port['id']}")["port"]["status"] == "ACTIVE", within_s=60)
+        eventually_sync(
+            lambda: self.call("GET", f"ports/{port['id']}")["port"]["status"] == "ACTIVE", within_s=60, every_s=1
+        )
         return port
 
 
