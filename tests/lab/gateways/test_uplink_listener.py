@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.ci]
 
 WIRE = """
 import json, select, socket, struct, subprocess
@@ -30,7 +30,7 @@ def frame(operation, ethertype=0x0806, tag=b"", to=ours, last=254):
 
 def receive(listener, count):
     received = []
-    while len(received) < count and select.select([listener], [], [], 20)[0]:
+    while len(received) < count and select.select(listener.filenos(), [], [], 20)[0]:
         received += listener.replies()
     return [[one.destination.hex(":"), one.responder.address, one.responder.vlan, one.ago_s < 20] for one in received]
 """
