@@ -135,8 +135,11 @@ class Wire:
 
     def _receive(self, quiet_s: float) -> None:
         started_s = last_s = time.monotonic()
-        while (left_s := min(last_s + quiet_s, started_s + ROUND_S) - time.monotonic()) > 0:
-            for key, _ in self._selector.select(left_s):
+        while time.monotonic() < started_s + ROUND_S:
+            # Frames of this round may be queued behind older ones, so silence counts only with empty sockets.
+            if not (ready := self._selector.select(last_s + quiet_s - time.monotonic())):
+                return
+            for key, _ in ready:
                 with contextlib.suppress(OSError):
                     if key.data is None:
                         _answer(key.fileobj)
