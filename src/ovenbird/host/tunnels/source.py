@@ -92,4 +92,4 @@ async def _rewrite(
                 if await switch.flow_count(COOKIE) != counted.get((bridge, source)):
                     flow = f"add {match},actions=mod_nw_src:{endpoint},NORMAL"
                     await change_flows(layout, bridge, [flow], timeout_s=RENEW_S)
-                    counted[bridge, source] = await switch.flow_count(COOKIE)
+                    counted[bridge, source] = max(1, await switch.flow_count(COOKIE))  # it may be gone already
