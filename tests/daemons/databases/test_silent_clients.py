@@ -1,4 +1,4 @@
-"""The inactivity timeout of real database servers, for clients that are busy computing."""
+"""The listeners of real database servers: their inactivity timeout, and closing them."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 from tests.ports import free_port
+from tests.waiting import eventually
 
 from ovenbird.central.databases.listening import Listener, Listening
 from ovenbird.ovsdb import Client
@@ -76,3 +77,25 @@ async def test_restarted_agent_resets_the_previous_timeout(server) -> None:
     await Listening(spec, stem, [listener]).keep(10_000)
     with socket.create_connection(("127.0.0.1", port), timeout=40) as northd:
         assert 9 < await silent_for(northd) < 20
+
+
+def accepts(port: int) -> bool:
+    with socket.socket() as client:
+        return client.connect_ex(("127.0.0.1", port)) == 0
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+async def test_remote_of_an_operator_is_closed_too_and_restored_by_the_next_agent(server, is_restarted) -> None:
+    spec, port, stem = server
+    own, other = [Listener(f"ptcp:{port}:127.0.0.1")], free_port()
+    await daemon.appctl(spec, "ovsdb-server/add-remote", f"ptcp:{other}:127.0.0.1")
+    await Listening(spec, stem, own).close()
+    await Listening(spec, stem, own).keep(60_000)  # opens a port again
+    await Listening(spec, stem, own).close()
+    await eventually(lambda: not accepts(port) and not accepts(other), within_s=5)
+    if is_restarted:
+        await daemon.stop(spec)
+        await daemon.start(spec)
+    await Listening(spec, stem, own).reopen()
+    await daemon.appctl(spec, "version")  # the server has applied the last change
+    assert (accepts(port), accepts(other)) == (True, not is_restarted)

@@ -139,7 +139,7 @@ def test_partitioned_member_does_not_keep_raising_its_term(breakable: Site) -> N
     eventually_sync(stays_low, within_s=120, every_s=0.5)
     assert not status().is_serving, "its clients must be able to tell that it is cut off"
     fault.heal()
-    eventually_sync(lambda: answers_reads(breakable, *fault.nodes), within_s=30)
+    eventually_sync(lambda: status().is_serving and answers_reads(breakable, *fault.nodes), within_s=30)
 
 
 @pytest.mark.parametrize("is_agent_killed", [False, True])

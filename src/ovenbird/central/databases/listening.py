@@ -25,6 +25,7 @@ from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.capabilities import listener_dscp
 from ovenbird.plan.objects.rbac import ROLE
 from ovenbird.plan.raft.election_timer import MIN_INACTIVITY_MS
+from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.command import run
 from ovenbird.process.daemons import daemon
 
@@ -83,7 +84,8 @@ class Listening:
         self.for_clients: tuple[Listener, ...] = ()
         self._silence_ms = max(MIN_INACTIVITY_MS, 2 * min_probe_ms)
         self._last: tuple[daemon.Running, int, tuple[Listener, ...]] | None = None
-        self._may_be_closed = True  # by a previous agent
+        self._closed_file = Path(f"{stem}.closed-remotes")
+        """The server's pid and the remotes that `close` has removed, so that another agent can restore them."""
         self.trouble = ""
         """The error that kept the listeners from being configured, or ""."""
 
@@ -127,7 +129,7 @@ class Listening:
                 await daemon.appctl(self._server, "ovsdb-server/add-db", str(listening_file(self._stem)))
             rows = self._listener_transaction(await daemon.appctl(self._server, "version"))
             _check(await run("ovsdb-client", "transact", f"unix:{self._stem}.sock", rows, timeout_s=DEADLINE_S))
-            if REMOTES not in (await daemon.appctl(self._server, "ovsdb-server/list-remotes")).split():
+            if REMOTES not in await self._network_remotes():
                 await daemon.appctl(self._server, "ovsdb-server/add-remote", REMOTES)
             if silence_ms != (self._last[1] if self._last is not None else MIN_INACTIVITY_MS):
                 _log.info(SILENCE_CHANGED, extra={"server": self._server.name, "silence_ms": silence_ms})
@@ -135,21 +137,25 @@ class Listening:
 
     async def close(self) -> None:
         """Disconnect and refuse all remote clients until `reopen`. Raises `OvsdbError` or `OSError`."""
-        remotes = await self._network_remotes()
-        if not {REMOTES, self._own[0].target}.issuperset(remotes):  # another agent could not restore them
-            await daemon.appctl(self._server, "ovsdb-server/reconnect")
+        remotes, running = await self._network_remotes(), daemon.find(self._server)
+        if not remotes or running is None:
             return
-        self._may_be_closed = True
-        # The database has every listener, so an interruption leaves all of them or none.
+        write_atomically(self._closed_file, "\n".join([str(running.pid), *{*remotes, *self._closed_remotes()}]))
+        # The database gives the listeners their roles, so it is removed last and added first.
         for remote in sorted(remotes, key=lambda one: one == REMOTES):
             await daemon.appctl(self._server, "ovsdb-server/remove-remote", remote)
 
     async def reopen(self) -> None:
-        """Undo `close`. Raises `OvsdbError`, `OSError` or `OvenbirdError`."""
-        if self._may_be_closed and not await self._network_remotes():
-            remote = REMOTES if await self._has_database() else self._own[0].target
+        """Undo `close`. Raises `OvsdbError` or `OSError`."""
+        for remote in sorted(self._closed_remotes(), key=lambda one: one != REMOTES):
             await daemon.appctl(self._server, "ovsdb-server/add-remote", remote)
-        self._may_be_closed = False
+        self._closed_file.unlink(missing_ok=True)
+
+    def _closed_remotes(self) -> list[str]:
+        if not self._closed_file.exists() or (running := daemon.find(self._server)) is None:
+            return []
+        pid, *remotes = self._closed_file.read_text("utf-8").split("\n")
+        return remotes if pid == str(running.pid) else []
 
     async def _network_remotes(self) -> list[str]:
         remotes = (await daemon.appctl(self._server, "ovsdb-server/list-remotes")).split()
