@@ -175,11 +175,12 @@ class Chassis:
     @property
     def held(self) -> bool | None:
         """Whether the startup gate (`host.chassis.startup_gate`) still holds ovs-vswitchd; None if unknown."""
-        if self.is_in_service:
+        running = daemon.find(self.vswitchd_spec)
+        if running is not None and running == self._released:
             return False
         if self._gate is None or self.replica is None or not self.replica.synced:
             return None
-        return not self._gate.is_serving(daemon.find(self.vswitchd_spec))
+        return not self._gate.is_serving(running)
 
     def follow_hosts(self, cluster: Cluster) -> None:
         """Take a configuration with other compute or central hosts."""
