@@ -14,7 +14,7 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.startup_gate import GENEVE_PORT
 from ovenbird.host.switch.database import remote_addresses, tunnel_interfaces, view_of
 from ovenbird.host.switch.underlay import interfaces_with_address
-from ovenbird.host.wire.openflow import Connection, change_flows
+from ovenbird.host.wire.openflow import Connection, change_flows, match_cookie, match_source
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Replica
@@ -40,7 +40,7 @@ async def keep_tunnel_source(chassis: Chassis, layout: Layout, endpoint: str) ->
                 await change_flows(
                     layout, bridge, [f"delete cookie={COOKIE}/-1,udp,nw_src={endpoint}"], timeout_s=RENEW_S
                 )
-    counted: dict[tuple[str, str], int] = {}
+    written: set[str] = set()
     while (replica := chassis.replica) is not None:
         remotes, pause_s = remote_addresses(replica), RETRY_S
         chassis.addresses.follow_tunnels(remotes)
@@ -54,7 +54,7 @@ async def keep_tunnel_source(chassis: Chassis, layout: Layout, endpoint: str) ->
                 await _set_local_ip(replica, layout, endpoint)
                 pause_s = LOOK_AGAIN_S
             else:
-                await _rewrite(replica, layout, endpoint, sources, counted)
+                await _rewrite(replica, layout, endpoint, sources, written)
                 pause_s = RENEW_S if not chassis.addresses.report() else RETRY_S
         await _await_change(chassis, replica, remotes, pause_s)
 
@@ -79,17 +79,17 @@ async def _set_local_ip(replica: Replica, layout: Layout, endpoint: str) -> None
 
 
 async def _rewrite(
-    replica: Replica, layout: Layout, endpoint: str, sources: Collection[str], counted: dict[tuple[str, str], int]
+    replica: Replica, layout: Layout, endpoint: str, sources: Collection[str], written: set[str]
 ) -> None:
     """Rewrite with flows: with `local_ip`, the userspace datapath finds no route for marked packets.
 
-    `counted` remembers how many such flows a bridge had after that of a source was added.
+    A source that is not in `written` may have the flow of a previous endpoint.
     """
     for source in sources:
         for bridge in filter(None, map(view_of(replica).bridge_of, await interfaces_with_address(source))):
             match = f"cookie={COOKIE},priority=62000,udp,nw_src={source},tp_dst={GENEVE_PORT}"
             async with Connection(layout.openflow_socket(bridge)) as switch:
-                if await switch.flow_count(COOKIE) != counted.get((bridge, source)):
+                if source not in written or not await switch.flow_count(match_cookie(COOKIE) + match_source(source)):
                     flow = f"add {match},actions=mod_nw_src:{endpoint},NORMAL"
                     await change_flows(layout, bridge, [flow], timeout_s=RENEW_S)
-                    counted[bridge, source] = max(1, await switch.flow_count(COOKIE))  # it may be gone already
+        written.add(source)

@@ -13,8 +13,10 @@ import struct
 import time
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass
 from enum import Enum
+from ipaddress import IPv4Address
 from pathlib import Path
 from types import TracebackType
 from typing import Self
@@ -40,10 +42,10 @@ _MONITOR = struct.Struct("!IHHHB5x")
 _INITIAL, _ADDED, _DELETED, _MODIFIED = 1, 2, 4, 8
 _UPDATE = struct.Struct("!HHHHHHHBxQ")
 """nx_flow_update_full: length, event, reason, priority, idle and hard timeout, match_len, table_id, cookie."""
-_WITH_COOKIE = struct.Struct("!HHB3xIQ4x")
-"""nx_flow_stats_request: out_port, match_len, table_id; then a match of one cookie, padded."""
-_COOKIE = 0x00013C08
-"""NXM_NX_COOKIE without a mask."""
+_FLOW_STATS = struct.Struct("!HHB3x")
+"""nx_flow_stats_request: out_port, match_len, table_id. A padded match follows."""
+_COOKIE, _ETHERTYPE, _IP_SOURCE = 0x00013C08, 0x00000602, 0x00000E04
+"""NXM_NX_COOKIE, NXM_OF_ETH_TYPE and NXM_OF_IP_SRC without a mask."""
 _COUNTED = struct.Struct("!QQI")
 """The first fields of the aggregate reply: packets, bytes, flows."""
 _EVENT_DELETED, _EVENT_ABBREVIATED = 1, 3
@@ -118,6 +120,16 @@ def _ingress(match: bytes) -> Ingress | None:
     return Ingress(int.from_bytes(fields[_DATAPATH]), int.from_bytes(fields[_INPORT]), mac)
 
 
+def match_cookie(cookie: int) -> bytes:
+    """Build a match for `Connection.flow_count`. Matches can be concatenated."""
+    return struct.pack("!IQ", _COOKIE, cookie)
+
+
+def match_source(address: str) -> bytes:
+    """Build a match of an IPv4 source address."""
+    return struct.pack("!IHI", _ETHERTYPE, 0x0800, _IP_SOURCE) + IPv4Address(address).packed
+
+
 def packet_out(in_port: int, frame: bytes, rule: int = NORMAL) -> bytes:
     """Build the body of a packet-out message that injects a frame as if it had arrived on a port.
 
@@ -145,16 +157,15 @@ class Connection:
         """Connect. Raises OSError if the socket is closed, or Unavailable if the peer does not support OpenFlow 1.0."""
         async with asyncio.timeout(HANDSHAKE_S):
             self._reader, self._writer = await asyncio.open_unix_connection(str(self._path))
-            try:
+            with ExitStack() as on_failure:  # callers retry for as long as ovs-vswitchd hangs
+                on_failure.callback(self._writer.close)
                 self._send(_HELLO)
                 kind, _, body = await self._receive()
                 if kind != _HELLO or not _offers_version(body, self._version):
                     name = f"OpenFlow1{self._version - 1}"
                     message = f"OpenFlow version negotiation with {self._path} failed: it does not allow {name}"
                     raise Unavailable(message, subject=str(self._path))
-            except BaseException:  # `__aexit__` is not called, and callers retry for as long as ovs-vswitchd hangs
-                self._writer.close()
-                raise
+                on_failure.pop_all()
         return self
 
     async def __aexit__(
@@ -198,20 +209,33 @@ class Connection:
 
     async def count(self, cookies: Sequence[int]) -> list[tuple[int, int]]:
         """Return the packet and byte counts of all flows with each cookie. Recreated flows start at 0."""
-        return [(await self._aggregate(cookie))[:2] for cookie in cookies]
+        return [(await self._aggregate(match_cookie(cookie), _ALL_TABLES, _NO_PORT))[:2] for cookie in cookies]
 
-    async def flow_count(self, cookie: int) -> int:
-        """Return the number of flows with a cookie."""
-        return (await self._aggregate(cookie))[2]
+    async def flow_count(self, match: bytes = b"", *, table: int = _ALL_TABLES, out_port: int = _NO_PORT) -> int:
+        """Return the number of flows that are at least as specific as a match."""
+        return (await self._aggregate(match, table, out_port))[2]
 
-    async def _aggregate(self, cookie: int) -> tuple[int, int, int]:
-        wanted = _WITH_COOKIE.pack(_NO_PORT, 4 + 8, _ALL_TABLES, _COOKIE, cookie)
-        number = self._send(_STATS_REQUEST, _STATS.pack(_VENDOR_STATS, 0, NICIRA, _AGGREGATE) + wanted)
+    async def _aggregate(self, match: bytes, table: int, out_port: int) -> tuple[int, int, int]:
+        head = _STATS.pack(_VENDOR_STATS, 0, NICIRA, _AGGREGATE) + _FLOW_STATS.pack(out_port, len(match), table)
+        request = head + match + bytes(-len(match) % 8)
+        reply = await self._call(_STATS_REQUEST, request, least_bytes=_STATS.size + _COUNTED.size)
+        return _COUNTED.unpack_from(reply, _STATS.size)
+
+    async def _call(self, kind: int, body: bytes, *, least_bytes: int) -> bytes:
+        """Send a request and return its only reply."""
+        number = self._send(kind, body)
         async with asyncio.timeout(HANDSHAKE_S):
-            kind, answered, body = await self._next()
-        if (kind, answered) != (_STATS_REPLY, number) or len(body) < _STATS.size + _COUNTED.size:
-            raise Unavailable(f"{self._path} returned no flow counters", evidence=body[:4].hex())
-        return _COUNTED.unpack_from(body, _STATS.size)
+            while True:
+                got, answered, answer = await self._next()
+                if answered != number:
+                    self._on_unsolicited(got, answer)
+                elif got == _ERROR or len(answer) < least_bytes:
+                    raise Unavailable(f"{self._path} rejected an OpenFlow request", evidence=answer[:4].hex())
+                else:
+                    return answer
+
+    def _on_unsolicited(self, kind: int, body: bytes) -> None:
+        """Handle a message that arrives while `_call` waits."""
 
     async def ask(self, kind: int, body: bytes = b"", *, is_multipart: bool = True) -> list[bytes]:
         """Send a request, and return the bodies of its replies."""

@@ -11,8 +11,7 @@ import os
 import struct
 from collections.abc import Collection, Mapping
 
-from ovenbird.host.wire.openflow import CONTROLLER, HANDSHAKE_S, Connection
-from ovenbird.model.errors import Unavailable
+from ovenbird.host.wire.openflow import CONTROLLER, Connection, match_cookie
 
 COOKIE = 0x6F76656E70726F62
 """OVN's own cookies have 32 bits."""
@@ -27,17 +26,14 @@ _OUTER_BYTES = 20 + 8 + 8
 _FRAME = struct.Struct("!6s6sH8s")
 """Destination, source, ethertype, token; zeros follow."""
 
-_ERROR, _VENDOR, _GET_CONFIG, _SET_CONFIG, _PACKET_IN, _PACKET_OUT, _STATS_REQUEST = 1, 4, 7, 9, 10, 13, 16
-_NICIRA, _SET_CONTROLLER_ID, _VENDOR_STATS, _AGGREGATE, _NXM_COOKIE = 0x2320, 20, 0xFFFF, 1, 0x00013C08
-_ANY_PORT, _ALL_TABLES, _NO_BUFFER, _WHOLE_PACKET = 0xFFFF, 0xFF, 0xFFFFFFFF, 0xFFFF
+_VENDOR, _GET_CONFIG, _SET_CONFIG, _PACKET_IN, _PACKET_OUT = 4, 7, 9, 10, 13
+_NICIRA, _SET_CONTROLLER_ID = 0x2320, 20
+_NO_BUFFER, _WHOLE_PACKET = 0xFFFFFFFF, 0xFFFF
 _OUT = struct.Struct("!IHHHHHH")
 """ofp_packet_out: buffer, in_port, length of the actions; then one output action: type, length, port, max_len."""
 _IN = struct.Struct("!6xH2x")
 """ofp_packet_in: in_port."""
-_AGGREGATE_REQUEST = struct.Struct("!HHII4xHHB3x")
-"""A vendor statistics request, then nx_flow_stats_request: out_port, match_len, table_id."""
 _MAX_QUEUED_BYTES = 1 << 20
-_FLOW_COUNT = struct.Struct("!32xI")
 
 
 def flows(address: str) -> list[str]:
@@ -108,27 +104,12 @@ class ProbeConnection(Connection):
 
     async def has_flows(self) -> bool:
         """Return whether the probe flows are installed. ovn-controller removes them when it connects."""
-        return await self._flow_count(0, _ANY_PORT, struct.pack("!IQ", _NXM_COOKIE, COOKIE)) == FLOWS
+        return await self.flow_count(match_cookie(COOKIE), table=0) == FLOWS
 
     async def outputs_to(self, port: int) -> bool:
         """Return whether any flow outputs to a port. Open vSwitch scans every flow for this."""
-        return await self._flow_count(_ALL_TABLES, port, b"") > 0
+        return await self.flow_count(out_port=port) > 0
 
-    async def _flow_count(self, table: int, out_port: int, match: bytes) -> int:
-        head = _AGGREGATE_REQUEST.pack(_VENDOR_STATS, 0, _NICIRA, _AGGREGATE, out_port, len(match), table)
-        body = await self._call(_STATS_REQUEST, head + match + bytes(-len(match) % 8), least_bytes=_FLOW_COUNT.size)
-        return int(_FLOW_COUNT.unpack_from(body)[0])
-
-    async def _call(self, kind: int, body: bytes, *, least_bytes: int) -> bytes:
-        """Send a request and return its response, recording the probe replies that arrive before it."""
-        number = self._send(kind, body)
-        async with asyncio.timeout(HANDSHAKE_S):
-            while True:
-                got, answered, answer = await self._next()
-                if got == _PACKET_IN:
-                    if (reply := reply_in(answer, self._token)) and reply[0] in self._returned:
-                        self._returned[reply[0]].add(reply[1])
-                elif answered == number:
-                    if got == _ERROR or len(answer) < least_bytes:
-                        raise Unavailable(f"{self._path} rejected an OpenFlow request", evidence=answer[:4].hex())
-                    return answer
+    def _on_unsolicited(self, kind: int, body: bytes) -> None:
+        if kind == _PACKET_IN and (reply := reply_in(body, self._token)) and reply[0] in self._returned:
+            self._returned[reply[0]].add(reply[1])
