@@ -87,6 +87,14 @@ def test_every_kind_of_stream_flows_and_loses_nothing(running: Running) -> None:
         assert running.parts(kind, "breaks") == []
 
 
+def test_killed_probe_reports_no_request_in_flight_as_lost(running: Running) -> None:
+    eventually_sync(lambda: all(running.parts(kind, "received") for kind in KINDS), within_s=10)
+    running.process.kill()
+    running.process.wait(timeout=10)
+    for kind in KINDS:
+        assert dict(running.parts(kind, "sent")).keys() == dict(running.parts(kind, "received")).keys(), kind
+
+
 def test_connection_reset_is_a_break_and_the_probe_reconnects(running: Running) -> None:
     eventually_sync(lambda: flowing(running) == set(KINDS), within_s=10)
     reset = "tcp flags & (fin|syn|rst) == 0 tcp dport 7007 counter reject with tcp reset"

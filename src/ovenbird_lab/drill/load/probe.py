@@ -42,6 +42,7 @@ CONNECT_S, RETRY_S = 1.0, 0.2
 STALL_S = 30.0
 """A connection that receives nothing for this long is closed. TCP itself would keep trying for 15 minutes."""
 FLUSH_S, IDLE_S = 1.0, 0.2
+IN_FLIGHT_NS = 150_000_000
 NICENESS = -10
 """The nice(2) value, so that CPU load caused by the fault does not look like an outage."""
 REALTIME_PRIORITY = 2
@@ -121,11 +122,18 @@ class Stream(ABC):
             self.flows = True
             emit({"flowing": self.name})
 
-    def flush(self) -> None:
-        """Write the data recorded since the last flush."""
-        if self.sent or self.received or self.breaks:
-            emit({"name": self.name, "sent": self.sent, "received": self.received, "breaks": self.breaks})
-            self.sent, self.received, self.breaks = [], [], []
+    def flush(self, *, in_flight_ns: int = 0) -> None:
+        """Write the data recorded since the last flush, except the newest requests that still await their replies.
+
+        If the probe is killed before the next flush, those would look lost.
+        """
+        answered, since_ns = dict(self.received), time.time_ns() - in_flight_ns
+        end = len(self.sent)
+        while end and self.sent[end - 1][0] not in answered and self.sent[end - 1][1] > since_ns:
+            end -= 1
+        if end or self.received or self.breaks:
+            emit({"name": self.name, "sent": self.sent[:end], "received": self.received, "breaks": self.breaks})
+            self.sent, self.received, self.breaks = self.sent[end:], [], []
 
 
 class DatagramStream(Stream):
@@ -444,7 +452,7 @@ def run(config: dict[str, Any]) -> None:
         if now_s - flush_s >= FLUSH_S:
             flush_s = now_s
             for stream in streams:
-                stream.flush()
+                stream.flush(in_flight_ns=IN_FLIGHT_NS)
         for key, events in selector.select(max(0.0, due_s - time.monotonic())):
             handler: Callable[[int], None] = key.data
             handler(events)
