@@ -177,6 +177,14 @@ def test_control_plane_drills_show_the_write_outage():
     assert "API writes" in found["Control plane and host drills"]["gateway-crash"]
 
 
+@pytest.mark.parametrize("figure", ["outage_ms", "return_outage_ms"])
+def test_traffic_is_the_longest_gap_of_the_fault_and_the_return(figure):
+    measured = figures.measured(both())
+    measured["drills"]["gateway-crash"]["ours"][figure] = {"worst": 3192.0}
+    found = tables(figures.markdown(measured, control_plane=["gateway-crash"]))
+    assert found["Control plane and host drills"]["gateway-crash"]["Traffic"] == "3192"
+
+
 def test_invalid_runs_and_seeds_stay_off_the_page():
     invalid = run(9000, verified=False)
     text = figures.markdown(figures.measured([*both(), invalid, run(3000, seed=987654)]))

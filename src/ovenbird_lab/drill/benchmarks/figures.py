@@ -52,16 +52,17 @@ of a Prometheus scrape](../how-to/monitoring.md), [connection
 replication](../explanation/connection-replication.md#measurements) and [large clusters](sizing.md).
 """
 DATA_PLANE_HEADS = ("Drill", "Median", "Worst", "TCP", "Return", "Detection", "Runs", "Date")
-CONTROL_PLANE_HEADS = ("Drill", "Traffic", "API writes", "NB commits", "Return", "Runs", "Date")
+CONTROL_PLANE_HEADS = ("Drill", "Traffic", "API writes", "NB commits", "Runs", "Date")
 STOCK_HEADS = ("Drill", "Median", "Worst", "TCP", "Runs", "Date")
 DATA_PLANE = """\
-Measured by `scripts/drills` and `scripts/gateway-figures`. TCP and Return are those of the worst run. **Detection**
+Measured by the [drill commands](../how-to/run-drills.md#update-the-published-benchmarks).
+TCP and Return are those of the worst run. **Detection**
 is the time that BFD needs to detect the fault: 600 ms with the default timers, 150 ms with `timers: fast`. In the
 drills of gateway routers and active-active routers, the TCP streams pass an ordinary router beside them. The drills
 that were compared with stock OVN in one lab are not repeated here."""
 CONTROL_PLANE = """\
-Measured by `scripts/drills`; each value is that of the worst run. **Traffic** is the longest gap in any stream,
-including TCP. **API writes** is the longest time between two acknowledged changes, and **NB commits** the longest
+Each value is that of the worst run. **Traffic** is the longest gap in any stream, including TCP, during the fault or
+the return. **API writes** is the longest time between two acknowledged changes, and **NB commits** the longest
 time between two changes that reached the Northbound database. The drill writes up to ten changes per second."""
 STOCK = """\
 Measured by `scripts/drills --baseline`, with Ovenbird's agents stopped and BFD at its default of 1000 ms x 3. Where
@@ -190,8 +191,9 @@ def _data_plane_row(name: str, side: Mapping[str, Any]) -> list[str]:
 
 
 def _control_plane_row(name: str, side: Mapping[str, Any]) -> list[str]:
-    worst = (cell(side, figure) for figure in ("outage_ms", "write_outage_ms", "nb_outage_ms", "return_outage_ms"))
-    return [f"`{name}`", *worst, runs_cell(side), side["date"]]
+    gaps_ms = (side[figure]["worst"] for figure in ("outage_ms", "return_outage_ms") if side.get(figure))
+    writes = cell(side, "write_outage_ms"), cell(side, "nb_outage_ms")
+    return [f"`{name}`", number(max(gaps_ms, default=None)), *writes, runs_cell(side), side["date"]]
 
 
 def _failure(name: str, side: Mapping[str, Any]) -> str:
