@@ -159,6 +159,24 @@ def test_active_host_reports_that_the_standby_has_no_pacemaker(site: Trio) -> No
     assert active_and_standby(site) == (here, there)
 
 
+@pytest.mark.parametrize(
+    ("fault", "repair"),
+    [
+        pytest.param("systemctl stop corosync-qdevice", "systemctl start corosync-qdevice", id="stopped"),
+        pytest.param("ip rule add dport 5403 prohibit", "ip rule del dport 5403 prohibit", id="blocked"),
+    ],
+)
+def test_active_host_reports_that_the_standby_has_no_witness(site: Trio, fault: str, repair: str) -> None:
+    here, there = active_and_standby(site)
+    there.do(*fault.split())
+    try:
+        message = f"the witness is not voting for {there.name}"
+        eventually_sync(lambda: message in here.run("ovenbird", "status").stdout, within_s=20, every_s=1)
+    finally:
+        there.do(*repair.split())
+    assert active_and_standby(site) == (here, there)
+
+
 def until_active(machine: Machine) -> None:
     """Wait until a host is promoted."""
     eventually_sync(lambda: machine.path("/run/ovenbird/databases-active").exists(), within_s=60)

@@ -7,7 +7,7 @@ import time
 from dataclasses import replace
 
 from ovenbird.model.errors import Down, Timeout
-from ovenbird.plan.pacemaker.report import PacemakerReport, read_missing_votes, read_report
+from ovenbird.plan.pacemaker.report import PacemakerReport, read_missing_votes, read_report, read_witness_votes
 from ovenbird.process.command import run
 
 QUERY_TIMEOUT_S = 3.0
@@ -40,7 +40,7 @@ async def query_pacemaker() -> PacemakerReport | None:
         votes = await run(
             "sh", "-c", "corosync-quorumtool -s || :", timeout_s=QUERY_TIMEOUT_S
         )  # it fails without quorum
-        return replace(report, missing_votes=read_missing_votes(votes))
+        return replace(report, missing_votes=read_missing_votes(votes), with_witness_vote=read_witness_votes(votes))
     except (Down, Timeout, ValueError):
         return None
 

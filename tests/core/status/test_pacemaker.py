@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from ovenbird.plan.pacemaker.report import PacemakerReport
+from ovenbird.plan.pacemaker.report import PacemakerReport, read_witness_votes
 from ovenbird.plan.status.observation import DatabaseView, Member, MemberState, Snapshot
 from ovenbird.plan.status.rules.active_backup import pacemaker_rules
 
@@ -40,6 +40,23 @@ def rules(report: PacemakerReport | None, *, answers: bool) -> list[str]:
 )
 def test_each_failover_blocker_is_reported(report: PacemakerReport | None, expected: list[str]) -> None:
     assert rules(report, answers=report is not None) == expected
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "expected"),
+    [
+        ("A,V,NMW", "A,V,NMW", []),
+        ("A,V,NMW", "NR", ["the witness is not voting for h2"]),
+        ("A,V,NMW", "NA,V,NMW", ["the witness is not voting for h2"]),
+        ("A,NV,NMW", "A,V,NMW", ["the witness is not voting for h1"]),
+        ("", "", ["the witness is not voting"]),
+    ],
+)
+def test_each_host_needs_the_vote_of_the_witness(first, second, expected) -> None:
+    members = f"     30201          1 {first:>10} h1 (local)\n     11107          1 {second:>10} h2\n"
+    report = replace(FINE, with_witness_vote=read_witness_votes(members))
+    seen = Snapshot(cluster="pair", observer="h1", at_s=0, pacemaker=report, uses_witness=True)
+    assert [reason.message.partition(":")[0] for reason in pacemaker_rules(seen)] == expected
 
 
 def test_raft_cluster_has_no_pacemaker_reasons() -> None:

@@ -59,6 +59,7 @@ from ovenbird.plan.gateways.bfd import bfd_timers, warnings
 from ovenbird.plan.gateways.foreign_states import MODE as FOREIGN
 from ovenbird.plan.northbound.settings import setting_warnings
 from ovenbird.plan.objects.gateway_ports import GatewayPort, gateway_ports_of
+from ovenbird.plan.pacemaker.site import site_of
 from ovenbird.plan.raft.peer_reports import log_warnings
 from ovenbird.plan.status.assessment import Health, evaluate_health
 from ovenbird.plan.status.clients import client_warnings
@@ -214,6 +215,7 @@ class StatusReporter:
             databases=with_terms(views, terms),
             pacemaker=pacemaker,
             pacemaker_answers=pacemaker is not None or not service.cluster.is_active_backup,
+            uses_witness=site_of(service.cluster).uses_witness,
             log_entries={database.short: one.log_entries for database, one in own.items()},
             northds=tuple(self._northds(nodes, local_northd, now_s)),
             controller=self._controller(),

@@ -46,6 +46,8 @@ class PacemakerReport:
     """Fencing devices that are currently unusable because their BMCs do not respond."""
     missing_votes: int = 0
     """Votes of offline hosts and of an unreachable witness."""
+    with_witness_vote: frozenset[str] = frozenset()
+    """The hosts that the witness votes for. Each has its own connection, and counts the vote only for itself."""
 
 
 def read_report(text: str) -> PacemakerReport:
@@ -90,6 +92,11 @@ def read_missing_votes(text: str) -> int:
     """Return the number of missing votes in the output of corosync-quorumtool(8)."""
     expected, total = (re.search(rf"^{name} votes:\s+(\d+)", text, re.M) for name in ("Expected", "Total"))
     return int(expected[1]) - int(total[1]) if expected and total else 0
+
+
+def read_witness_votes(text: str) -> frozenset[str]:
+    """Return the hosts whose quorum device is alive and voting in the output of corosync-quorumtool(8)."""
+    return frozenset(re.findall(r"\sA,V,N?MW +(\S+)", text))
 
 
 def _is(element: Element, name: str) -> bool:

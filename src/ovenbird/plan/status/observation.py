@@ -346,6 +346,7 @@ class Snapshot:
     pacemaker: PacemakerReport | None = None
     """The observer's own Pacemaker, in active-backup mode; None if it was not queried or did not respond."""
     pacemaker_answers: bool = True
+    uses_witness: bool = False
     log_entries: Mapping[str, int] = field(default_factory=dict)
     """Database -> log entries since the observer's own member last compacted its file."""
     northds: tuple[Northd, ...] = ()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from ovenbird.plan.pacemaker.promotion import MAY_BE_NEWER, NOT_DECLARED
+from ovenbird.plan.pacemaker.report import PacemakerReport
 from ovenbird.plan.status.observation import DatabaseView, MemberState, Snapshot
 from ovenbird.plan.status.reason import Reason, Remedy, because, degraded, down
 
@@ -29,13 +30,7 @@ def pacemaker_rules(snapshot: Snapshot) -> Iterator[Reason]:
         yield degraded(
             "pacemaker.maintenance", observer, message, Remedy("Run `crm_attribute --name maintenance-mode --delete`")
         )
-    if report.missing_votes > len(report.offline):
-        message = "the witness is not voting: if a central host fails now, the databases stop"
-        hint = (
-            "On the witness, run `systemctl status corosync-qnetd`; to replace it, run `ovenbird host add NAME "
-            "--witness`. If it serves several clusters, see `ovenbird docs two-hosts#share-a-witness`"
-        )
-        yield degraded("pacemaker.no_witness", observer, message, Remedy(hint))
+    yield from _witness_rules(snapshot, report)
     serving = (MemberState.LEADER, MemberState.FOLLOWER)
     running = {one.host for database in snapshot.databases for one in database.members_in(*serving)}
     for host in sorted(running & set(report.offline)):  # the replica rules report a host that is down
@@ -65,6 +60,22 @@ def pacemaker_rules(snapshot: Snapshot) -> Iterator[Reason]:
         yield degraded(
             "pacemaker.no_fence", observer, message, Remedy("Check that its BMC responds; run `crm_mon -1` for details")
         )
+
+
+def _witness_rules(snapshot: Snapshot, report: PacemakerReport) -> Iterator[Reason]:
+    without_vote = set(report.online) - report.with_witness_vote if snapshot.uses_witness else set()
+    if without_vote and report.with_witness_vote:
+        for host in sorted(without_vote):
+            message = f"the witness is not voting for {host}: if the other central host fails now, the databases stop"
+            hint = f"On {host}, run `systemctl status corosync-qdevice`, and check that it can reach the witness"
+            yield degraded("pacemaker.no_witness", host, message, Remedy(hint))
+    elif without_vote or report.missing_votes > len(report.offline):
+        message = "the witness is not voting: if a central host fails now, the databases stop"
+        hint = (
+            "On the witness, run `systemctl status corosync-qnetd`; to replace it, run `ovenbird host add NAME "
+            "--witness`. If it serves several clusters, see `ovenbird docs two-hosts#share-a-witness`"
+        )
+        yield degraded("pacemaker.no_witness", snapshot.observer, message, Remedy(hint))
 
 
 MAX_LAG_S = 8
