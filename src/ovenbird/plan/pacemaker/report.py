@@ -46,7 +46,7 @@ class PacemakerReport:
     """Fencing devices that are currently unusable because their BMCs do not respond."""
     missing_votes: int = 0
     """Votes of offline hosts and of an unreachable witness."""
-    with_witness_vote: frozenset[str] = frozenset()
+    with_witness_vote: tuple[str, ...] = ()
     """The hosts that the witness votes for. Each has its own connection, and counts the vote only for itself."""
 
 
@@ -94,9 +94,9 @@ def read_missing_votes(text: str) -> int:
     return int(expected[1]) - int(total[1]) if expected and total else 0
 
 
-def read_witness_votes(text: str) -> frozenset[str]:
+def read_witness_votes(text: str) -> tuple[str, ...]:
     """Return the hosts whose quorum device is alive and voting in the output of corosync-quorumtool(8)."""
-    return frozenset(re.findall(r"\sA,V,N?MW +(\S+)", text))
+    return tuple(re.findall(r"\sA,V,N?MW +(\S+)", text))
 
 
 def _is(element: Element, name: str) -> bool:

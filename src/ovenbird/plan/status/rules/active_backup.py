@@ -63,7 +63,7 @@ def pacemaker_rules(snapshot: Snapshot) -> Iterator[Reason]:
 
 
 def _witness_rules(snapshot: Snapshot, report: PacemakerReport) -> Iterator[Reason]:
-    without_vote = set(report.online) - report.with_witness_vote if snapshot.uses_witness else set()
+    without_vote = set(report.online) - set(report.with_witness_vote) if snapshot.uses_witness else set()
     if without_vote and report.with_witness_vote:
         for host in sorted(without_vote):
             message = f"the witness is not voting for {host}: if the other central host fails now, the databases stop"
