@@ -39,6 +39,7 @@ nav:
   - Home: index.md
   - Get started:
       - concepts.md
+      - Comparison: comparison.md
       - requirements.md
       - tutorial/first-lab.md
       - tutorial/install.md
@@ -139,6 +140,7 @@ nav:
       - reference/boot.md
       - Labs: reference/lab.md
       - Drills: reference/drills.md
+      - reference/compatibility.md
       - reference/limits.md
       - reference/known-defects.md
       - reference/userspace-datapath.md
