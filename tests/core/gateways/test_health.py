@@ -19,7 +19,6 @@ from ovenbird.plan.gateways.health import (
     is_waiting,
     unhealthy_gateways,
 )
-from ovenbird.plan.gateways.hysteresis import FAST_PROBES_AFTER_FAILURE, NORMAL_INTERVAL_S, SLOW_INTERVAL_S, ProbeState
 
 OK, BAD, UNKNOWN = CheckResult(State.OK), CheckResult(State.BAD, "evidence"), CheckResult(State.UNKNOWN)
 HOP = "next hop of public"
@@ -121,7 +120,7 @@ def test_next_hop_that_returns_moves_nothing_although_gateways_notice_it_at_diff
     timeline = Timeline()
     timeline.at(0, measured("g1", hop=BAD), measured("g2", hop=BAD))
     assert not is_waiting(timeline.statuses, 60, POLICY)
-    for now_s in (60, 60 + SLOW_INTERVAL_S):
+    for now_s in (60, 61.05):
         assert timeline.at(now_s, measured("g1", hop=BAD), measured("g2")) == set()
         assert is_waiting(timeline.statuses, now_s, POLICY)
     assert timeline.at(61.5, measured("g1", hop=BAD), measured("g2")) == {"g1"}, "it did not return for g1"
@@ -131,7 +130,7 @@ def test_next_hop_that_answers_for_the_first_time_moves_nothing():
     timeline = Timeline()
     gateways = corroborated([measured("g1", hop=CheckResult(State.UNKNOWN, unanswered_probes=5)), measured("g2")])
     assert timeline.at(0, *gateways) == set()
-    assert timeline.at(SLOW_INTERVAL_S, *gateways) == set()
+    assert timeline.at(1.05, *gateways) == set()
     assert timeline.at(1.5, *gateways) == {"g1"}, "its uplink is miswired"
 
 
@@ -262,41 +261,6 @@ def test_deleted_network_does_not_extend_a_hold_down():
     for now_s in (1, 11):
         seen = timeline.at(now_s, Measurements(name="g1", is_fresh=True, physnets={"ext": without}), measured("g2"))
     assert seen == set()
-
-
-def after(probing: ProbeState, outcomes: str) -> ProbeState:
-    """Apply `outcomes`, which has one character per probe: + for a reply and - for a miss."""
-    for outcome in outcomes:
-        probing = probing.after_reply() if outcome == "+" else probing.after_timeout()
-    return probing
-
-
-def test_five_consecutive_misses_fail_and_three_replies_recover():
-    assert after(ProbeState(), "-----").state is State.UNKNOWN, "a target that never replied stays unknown"
-    assert after(ProbeState(), "+----").state is State.OK
-    assert after(ProbeState(), "+----+----").state is State.OK, "not consecutive"
-    bad = after(ProbeState(), "+-----")
-    assert bad.state is State.BAD
-    assert after(bad, "++").state is State.BAD
-    assert after(bad, "++-++").state is State.BAD, "not consecutive"
-    assert after(bad, "+++").state is State.OK
-
-
-def test_suspect_target_is_probed_quickly_and_a_dead_one_slowly():
-    assert after(ProbeState(), "+").pause_s == after(ProbeState(), "+--+").pause_s == NORMAL_INTERVAL_S
-    assert after(ProbeState(), "---").pause_s == SLOW_INTERVAL_S, "it has never replied"
-    detection_s, probing = 0.0, ProbeState().after_reply()
-    while probing.state is State.OK:
-        detection_s, probing = detection_s + probing.pause_s, probing.after_timeout()
-    assert 0.3 <= detection_s <= 0.4, "long enough to ignore a short stall, but short enough to limit an outage"
-    again_s, answers = 0.0, probing
-    while answers.state is State.BAD:
-        again_s, answers = again_s + answers.pause_s, answers.after_reply()
-    assert again_s < POLICY.next_hop_s, "a target that returns immediately recovers before any router moves"
-    assert after(probing, "-" * FAST_PROBES_AFTER_FAILURE).pause_s == SLOW_INTERVAL_S
-    assert after(probing, "-" * 100 + "++").pause_s == SLOW_INTERVAL_S, (
-        "a target that was down for long recovers slowly"
-    )
 
 
 findings = st.sampled_from([OK, BAD, UNKNOWN])

@@ -13,17 +13,16 @@ from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
 
-from ovenbird.host.wire.arp_probe import BROADCAST, ArpSocket, Target, request
-from ovenbird.host.wire.next_hops import finding_of
+from ovenbird.host.wire.arp_probe import Target
+from ovenbird.host.wire.next_hops import HEADER_BYTES, NextHops
 from ovenbird.host.wire.vlan_beacon import PeerSocket
 from ovenbird.model.reports.facts import CheckResult, State
 from ovenbird.model.reports.loss import UplinkLoss
 from ovenbird.plan.gateway_host.loss import BURST, LossWindow
 from ovenbird.plan.gateway_host.peers import ROUND_S, Message
-from ovenbird.plan.gateway_host.probing import DOUBT_MISSES, NextHop, Prober, Subject
+from ovenbird.plan.gateway_host.probing import DOUBT_MISSES, Prober, Subject
 from ovenbird.plan.gateways.next_hops import Hop
 
-HEADER_BYTES, TAG_BYTES = 14, 4
 _BEACON = struct.Struct("!IHB")
 """The sender's token and round. The last frame of a burst also has the number of the others."""
 
@@ -32,13 +31,13 @@ class UplinkProbes:
     """The probes on one provider bridge."""
 
     def __init__(self, physnet: str, bridge: str, frames_per_s: int, token: int) -> None:
-        self.prober = Prober(frames_per_s)
+        self.prober = Prober[Target](frames_per_s)
         self.hops: Mapping[str, Hop] = {}
         self._physnet = physnet
         self._bridge = bridge
         self._token = token
-        self._targets: dict[str, Target] = {}
-        self._sockets: tuple[ArpSocket, PeerSocket] | None = None
+        self._next_hops = NextHops(bridge, self.prober)
+        self._peer_socket: PeerSocket | None = None
         self._inbound = defaultdict[str, LossWindow](LossWindow)
         self._received = Counter[tuple[int, int]]()
         self._round, self._round_s = 0, 0.0
@@ -46,17 +45,16 @@ class UplinkProbes:
     @property
     def own_mac(self) -> str:
         """The address for the other gateways' frames."""
-        return self._sockets[1].own.hex() if self._sockets else ""
+        return self._peer_socket.own.hex() if self._peer_socket else ""
 
     def set_hops(self, hops: Mapping[str, Hop], with_alternatives: Collection[str]) -> None:
         """Set the next hops, by measurement name."""
-        self.hops, self._targets = hops, {name: Target(hop.address, hop.vlan) for name, hop in hops.items()}
-        self.prober.set_subjects(
-            {
-                name: Subject(target=self._targets[name], mtu=hop.mtu, has_alternative=hop.address in with_alternatives)
-                for name, hop in hops.items()
-            }
-        )
+        self.hops = hops
+        subjects = {}
+        for name, hop in hops.items():
+            target = Target(hop.address, hop.vlan)
+            subjects[name] = Subject(target=target, mtu=hop.mtu, has_alternative=hop.address in with_alternatives)
+        self.prober.set_subjects(subjects)
 
     def macs(self) -> dict[str, str]:
         """Return the MAC addresses of the next hops that respond."""
@@ -70,9 +68,10 @@ class UplinkProbes:
 
     def close(self) -> None:
         """Stop probing."""
-        for each in self._sockets or ():
-            each.close()
-        self._sockets = None
+        self._next_hops.close()
+        if self._peer_socket is not None:
+            self._peer_socket.close()
+            self._peer_socket = None
 
     def tick(self, messages: Mapping[str, Message], switch_alive_s: float | None) -> dict[str, CheckResult]:
         """Read the replies, send what is due, and return the results. See `Prober.tick`."""
@@ -81,30 +80,20 @@ class UplinkProbes:
             return {}
         self.prober.hear([each.probes[self._physnet] for each in messages.values() if self._physnet in each.probes])
         try:
-            if self._sockets is None:
-                self._sockets, switch_alive_s = (ArpSocket(self._bridge, ipv6=True), PeerSocket(self._bridge)), None
-            self._probe(self._sockets[0], switch_alive_s)
-            self._read_bursts(self._sockets[1], messages)
+            if self._peer_socket is None:
+                self._peer_socket = PeerSocket(self._bridge)
+            self._next_hops.exchange(switch_alive_s)
+            self._read_bursts(self._peer_socket, messages)
             if time.monotonic() - self._round_s >= ROUND_S:
-                self._send_bursts(self._sockets[1], messages)
+                self._send_bursts(self._peer_socket, messages)
         except OSError as error:
-            # The bridge is missing or was recreated. No probe could be sent, so the next hop's state is unknown.
             self.close()
-            return {name: CheckResult(State.UNKNOWN, f"{self._bridge}: {error.strerror}") for name in self.hops}
-        return {name: self._finding(hop) for name, hop in self.prober.hops.items()}
-
-    def _finding(self, hop: NextHop) -> CheckResult:
-        found = finding_of(self._targets[hop.name], self.prober.state_of(hop), hop.missed)
-        is_doubtful = found.state is State.OK and self.prober.is_doubtful(hop)
-        return replace(found, missed_probes=DOUBT_MISSES) if is_doubtful else found
-
-    def _probe(self, socket: ArpSocket, switch_alive_s: float | None) -> None:
-        answers = socket.answers()
-        replies = [(name, mac.hex(":")) for one, mac in answers for name, its in self._targets.items() if its == one]
-        for probe in self.prober.tick(replies, time.monotonic(), switch_alive_s):
-            target = self._targets[probe.name]
-            frame = request(target, socket.own, bytes.fromhex(probe.mac.replace(":", "")) or BROADCAST)
-            socket.send_frame(frame.ljust(probe.size_bytes + HEADER_BYTES + TAG_BYTES * bool(target.vlan), b"\0"))
+            return self._next_hops.results_after(error)
+        results = self._next_hops.results()
+        for name, hop in self.prober.hops.items():
+            if results[name].state is State.OK and self.prober.is_doubtful(hop):
+                results[name] = replace(results[name], missed_probes=DOUBT_MISSES)
+        return results
 
     def _read_bursts(self, socket: PeerSocket, messages: Mapping[str, Message]) -> None:
         senders = {message.token: peer for peer, message in messages.items()}

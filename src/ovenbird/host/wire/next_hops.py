@@ -1,53 +1,28 @@
-"""Probes a few next hops from a compute host. Gateways use `host.gateways.uplink_probes`.
-
-Each next hop's interval depends only on its own state (`plan.gateways.hysteresis`), and it has at most one probe
-outstanding.
-"""
+"""Sends the probes that a `Prober` asks for on one interface, and hands it the replies."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Mapping
-from dataclasses import dataclass, field
 
-from ovenbird.host.wire.arp_probe import BROADCAST, ArpSocket, Target
+from ovenbird.host.wire.arp_probe import BROADCAST, ArpSocket, Target, request
 from ovenbird.model.reports.facts import CheckResult, State
-from ovenbird.plan.gateways.hysteresis import FAILURE_THRESHOLD, FAST_INTERVAL_S, NORMAL_INTERVAL_S, ProbeState
+from ovenbird.plan.gateway_host.probing import FAILURE_THRESHOLD, Prober, Subject
 
-EARLY_S = 0.005
-"""A tick may send a probe this much before it is due."""
-
-
-@dataclass(slots=True)
-class _NextHop:
-    target: Target
-    probing: ProbeState = field(default_factory=ProbeState)
-    mac: bytes = BROADCAST
-    """The destination of the next probe."""
-    is_pending: bool = False
-    """Whether a probe is outstanding."""
-    due_s: float = 0.0
-    """When the last probe times out and the next one is due (monotonic)."""
+HEADER_BYTES, TAG_BYTES = 14, 4
 
 
 class NextHops:
-    """The next hops behind one provider bridge, by measurement name."""
+    """The next hops behind a provider bridge or a workload's interface, by measurement name."""
 
-    def __init__(self, bridge: str) -> None:
-        self._bridge = bridge
+    def __init__(self, interface: str, prober: Prober[Target]) -> None:
+        self.prober = prober
+        self._interface = interface
         self._socket: ArpSocket | None = None
-        self._hops: dict[str, _NextHop] = {}
 
-    def missed(self, name: str) -> int:
-        """Return how many consecutive probes a next hop has missed."""
-        return self._hops[name].probing.missed
-
-    def set_targets(self, wanted: Mapping[str, Target]) -> None:
-        """Set the next hops to probe. Unchanged ones keep their state."""
-        self._hops = {
-            name: hop if (hop := self._hops.get(name)) is not None and hop.target == target else _NextHop(target)
-            for name, target in wanted.items()
-        }
+    def set_targets(self, targets: Mapping[str, Target]) -> None:
+        """Set the next hops, for a host that does not measure loss and so needs no full-size probes."""
+        self.prober.set_subjects({name: Subject(target=target, mtu=0) for name, target in targets.items()})
 
     def close(self) -> None:
         """Stop probing."""
@@ -55,55 +30,42 @@ class NextHops:
             self._socket.close()
             self._socket = None
 
-    @property
-    def pause_s(self) -> float:
-        """The seconds until the next `tick`; shorter while a next hop is suspect."""
-        return (
-            FAST_INTERVAL_S
-            if any(hop.probing.pause_s == FAST_INTERVAL_S for hop in self._hops.values())
-            else NORMAL_INTERVAL_S
-        )
-
-    @property
-    def has_suspect(self) -> bool:
-        """Whether a next hop has missed a probe, but not yet enough to be declared down."""
-        probings = (hop.probing for hop in self._hops.values())
-        return any(each.state is not State.BAD and 0 < each.missed < FAILURE_THRESHOLD for each in probings)
-
     def tick(self, *, count_misses: bool) -> dict[str, CheckResult]:
-        """Read the replies, send the probes that are due, and return the results. Call it every `pause_s`."""
-        if not self._hops:
+        """Read the replies, send the probes that are due, and return the results."""
+        if not self.prober.hops:
             self.close()
             return {}
         try:
-            self._exchange(count_misses=count_misses)
+            self.exchange(time.monotonic() if count_misses else None)
         except OSError as error:
-            # The bridge is missing or was recreated. No probe could be sent, so the next hop's state is unknown.
             self.close()
-            return {name: CheckResult(State.UNKNOWN, f"{self._bridge}: {error.strerror}") for name in self._hops}
-        return {name: finding_of(hop.target, hop.probing.state, hop.probing.missed) for name, hop in self._hops.items()}
+            return self.results_after(error)
+        return self.results()
 
-    def _exchange(self, *, count_misses: bool) -> None:
-        ipv6 = any(hop.target.is_ipv6 for hop in self._hops.values())
-        if self._socket is not None and self._socket.ipv6 != ipv6:
-            self.close()
+    def exchange(self, switch_alive_s: float | None) -> None:
+        """Read the replies and send the probes that are due; see `Prober.tick`. It may raise `OSError`."""
         if self._socket is None:
-            self._socket = ArpSocket(self._bridge, ipv6=ipv6)
-            for hop in self._hops.values():
-                hop.is_pending = False
-        replies, now_s = dict(self._socket.answers()), time.monotonic()
-        for hop in self._hops.values():
-            if (mac := replies.get(hop.target)) is not None:
-                hop.probing, hop.mac, hop.is_pending = hop.probing.after_reply(), mac, False
-            if now_s < hop.due_s - EARLY_S:
-                continue
-            if hop.is_pending:
-                if count_misses:
-                    hop.probing = hop.probing.after_timeout()
-                # Its MAC address may have changed, for example after an upstream failover.
-                hop.mac = BROADCAST
-            self._socket.send(hop.target, hop.mac)
-            hop.is_pending, hop.due_s = True, now_s + hop.probing.pause_s
+            self._socket = ArpSocket(self._interface, ipv6=True)
+            switch_alive_s = None  # the replies to earlier probes were lost with the old socket
+        macs = dict(self._socket.answers())
+        targets = {name: hop.subject.target for name, hop in self.prober.hops.items()}
+        replies = [(name, macs[target].hex(":")) for name, target in targets.items() if target in macs]
+        for probe in self.prober.tick(replies, time.monotonic(), switch_alive_s):
+            target = targets[probe.name]
+            destination = bytes.fromhex(probe.mac.replace(":", "")) or BROADCAST
+            frame_bytes = HEADER_BYTES + (TAG_BYTES if target.vlan else 0) + probe.size_bytes
+            self._socket.send_frame(request(target, self._socket.own, destination).ljust(frame_bytes, b"\0"))
+
+    def results(self) -> dict[str, CheckResult]:
+        """Return the state of each next hop."""
+        return {
+            name: finding_of(hop.subject.target, self.prober.state_of(hop), hop.missed)
+            for name, hop in self.prober.hops.items()
+        }
+
+    def results_after(self, error: OSError) -> dict[str, CheckResult]:
+        """Return unknown results: the interface is missing or was recreated, so no probe could be sent."""
+        return dict.fromkeys(self.prober.hops, CheckResult(State.UNKNOWN, f"{self._interface}: {error.strerror}"))
 
 
 def finding_of(target: Target, state: State, missed: int) -> CheckResult:

@@ -20,10 +20,14 @@ from ovenbird.model.ipv6 import derived_address6
 from ovenbird.model.reports.facts import CheckResult, State
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.gateways.hysteresis import FAILURE_THRESHOLD, NORMAL_INTERVAL_S
+from ovenbird.plan.gateway_host.probing import FAILURE_THRESHOLD, Prober
 from ovenbird.plan.gateways.next_hops import shared_vias
 from ovenbird.plan.objects.port_settings import PortSettings
 
+FRAMES_PER_S = 10
+"""The budget for each workload. It gets five probes a second while it responds, and one while it does not."""
+LATE_S = 1.3
+"""After a longer delay of this process, a missing reply proves nothing."""
 IDLE_S = 1.0
 """The interval for checking whether a next hop has appeared on this host."""
 GONE_S = 5.0
@@ -59,10 +63,10 @@ class WorkloadHops:
                 if not self._is_known or local != self._local:
                     with suppress(OvsdbError):  # while the database is unreachable, keep the current targets
                         await self._select_targets(local)
-                late = time.monotonic() - last_s > 2 * NORMAL_INTERVAL_S + IDLE_S
+                late = time.monotonic() - last_s > LATE_S
                 last_s = time.monotonic()
                 self._set_report({port: self._finding(port, late=late) for port in self._wanted})
-                await asyncio.sleep(min((hops.pause_s for _, hops in self._probers.values()), default=IDLE_S))
+                await asyncio.sleep(min((hops.prober.pause_s for _, hops in self._probers.values()), default=IDLE_S))
         finally:
             for _, hops in self._probers.values():
                 hops.close()
@@ -91,7 +95,7 @@ class WorkloadHops:
                 del self._probers[port]
         for port, target in self._wanted.items():
             if port in local and port not in self._probers:
-                self._probers[port] = (local[port], NextHops(local[port]))
+                self._probers[port] = (local[port], NextHops(local[port], Prober(FRAMES_PER_S, slows_down=False)))
             if port in self._probers:
                 self._probers[port][1].set_targets({port: target})
 
@@ -103,7 +107,8 @@ class WorkloadHops:
             # Probes and replies do not pass through the switch, so its state cannot explain a missing reply.
             found = hops.tick(count_misses=not late)[port]
             # For the same reason, a workload that has never replied counts as dead, unlike an external next hop.
-            is_dead = found.state is State.UNKNOWN and hops.missed(port) >= FAILURE_THRESHOLD
+            # It is probed once a second, so the sixth miss comes 5 s after the first probe.
+            is_dead = found.state is State.UNKNOWN and hops.prober.hops[port].missed > FAILURE_THRESHOLD
             return CheckResult(State.BAD, found.evidence) if is_dead else found
         gone_s = time.monotonic() - self._gone_s.setdefault(port, time.monotonic())
         if gone_s < GONE_S:

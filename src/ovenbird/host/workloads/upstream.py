@@ -18,11 +18,15 @@ from ovenbird.model.objects.kinds import Key
 from ovenbird.model.reports.facts import CheckResult
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.gateways.hysteresis import SLOW_INTERVAL_S
+from ovenbird.plan.gateway_host.probing import Prober
 from ovenbird.plan.gateways.next_hops import hops_to_probe
 from ovenbird.plan.objects.names import localnet_port
 
 PROBE_S = 5.0
+RETRY_S = 1.05
+"""The interval while a router has missed a probe, but is not down yet."""
+UNLIMITED_FRAMES_PER_S = 100_000
+"""Every router is probed in every round. The length of the rounds is what limits the rate."""
 
 
 class UpstreamProber:
@@ -32,15 +36,18 @@ class UpstreamProber:
         self.report: dict[str, CheckResult] = {}
         self._chassis = chassis
         self._networks = ObjectReader(objects)
-        self._probes = {physnet: NextHops(host.bridge(physnet)) for physnet in host.uplinks}
+        self._probes = {
+            physnet: NextHops(host.bridge(physnet), Prober(UNLIMITED_FRAMES_PER_S, slows_down=False))
+            for physnet in host.uplinks
+        }
 
     async def run(self) -> None:
         """Probe until cancelled."""
         try:
             while True:
                 await self._probe()
-                has_suspect = any(each.has_suspect for each in self._probes.values())
-                await asyncio.sleep(SLOW_INTERVAL_S if has_suspect else PROBE_S)
+                has_suspect = any(probes.prober.has_suspect for probes in self._probes.values())
+                await asyncio.sleep(RETRY_S if has_suspect else PROBE_S)
         finally:
             for probes in self._probes.values():
                 probes.close()
@@ -49,7 +56,7 @@ class UpstreamProber:
         ports, found = self._chassis.logical_ports(), dict[str, CheckResult]()
         connected = {name for port in ports if localnet_port(name := port.rpartition("_")[0]) == port}
         with suppress(OvsdbError):  # while the database is unreachable, probe the networks that are known
-            await self._networks.read({Key("ExternalNetwork", name) for name in connected}, SLOW_INTERVAL_S)
+            await self._networks.read({Key("ExternalNetwork", name) for name in connected}, RETRY_S)
         specs = {key.name: read_object(row["spec"]) for key, row in self._networks.rows().items()}
         for physnet, probes in self._probes.items():
             hops = hops_to_probe({name: spec for name, spec in specs.items() if spec.get("physnet") == physnet}, ())

@@ -1,4 +1,4 @@
-"""Decides which next hops a gateway probes on one uplink, and when one is down. Pure; times are monotonic.
+"""Decides which next hops a host probes on one interface, and when one is down. Pure; times are monotonic.
 
 One next hop, the sentinel, is probed often and stands for the whole path. The others take turns within the budget.
 
@@ -14,14 +14,22 @@ from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
+from typing import Generic, TypeVar
 from zlib import crc32
 
 from ovenbird.model.reports.facts import State
 from ovenbird.model.reports.loss import NO_LOSS, UplinkLoss
 from ovenbird.plan.gateway_host.budget import Bucket, shares
 from ovenbird.plan.gateway_host.loss import LossWindow
-from ovenbird.plan.gateways.hysteresis import FAILURE_THRESHOLD, FAST_INTERVAL_S, SUCCESS_THRESHOLD
 
+Address = TypeVar("Address")
+
+FAILURE_THRESHOLD = 5
+"""The fewest consecutive misses after which a next hop is down."""
+SUCCESS_THRESHOLD = 3
+"""The consecutive replies after which it is up again."""
+FAST_INTERVAL_S = 0.05
+"""The time allowed for a reply from a next hop that has missed a probe."""
 TICK_S = 0.1
 """Also the time allowed for a reply."""
 EARLY_S = 0.005
@@ -60,12 +68,13 @@ class Experience:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Subject:
+class Subject(Generic[Address]):
     """A next hop to probe."""
 
-    target: object
+    target: Address
     """Its address. If that changes, probing starts afresh."""
     mtu: int = 1500
+    """The size of its full-size probes. With 0, all its probes are small."""
     has_alternative: bool = False
     """Whether it is one of several for a prefix, so that a failure matters even if all gateways share it."""
 
@@ -82,11 +91,11 @@ class Probe:
 
 
 @dataclass(slots=True, eq=False)
-class NextHop:
+class NextHop(Generic[Address]):
     """The probes of one next hop."""
 
     name: str
-    subject: Subject
+    subject: Subject[Address]
     state: State = State.UNKNOWN
     mac: str = ""
     missed: int = 0
@@ -113,16 +122,21 @@ class NextHop:
         return self.state is State.OK and (self.missed > 0 or self.lost_full_size)
 
 
-class Prober:
-    """The next hops of one uplink. Call `tick` every `pause_s`, and after `hear`."""
+class Prober(Generic[Address]):
+    """The next hops of one interface. Call `tick` every `pause_s`, and after `hear`.
 
-    def __init__(self, frames_per_s: int) -> None:
-        self.hops: dict[str, NextHop] = {}
+    A call sends each next hop at most one probe, so a host that calls it less often probes more slowly.
+    """
+
+    def __init__(self, frames_per_s: int, *, slows_down: bool = True) -> None:
+        """`slows_down` is for probes that may overload a router's policer."""
+        self.hops: dict[str, NextHop[Address]] = {}
         self.shares = shares(frames_per_s, 0)
         self.slowdown = 1
         self.loses_frames = False
-        self.sentinel: NextHop | None = None
+        self.sentinel: NextHop[Address] | None = None
         self._frames_per_s = frames_per_s
+        self._slows_down = slows_down
         self._peers: Sequence[Experience] = ()
         self._turns, self._extra = Bucket(), Bucket()
         self._results: deque[bool] = deque(maxlen=60)
@@ -131,12 +145,12 @@ class Prober:
         self._late_s: deque[float] = deque([-math.inf], maxlen=SLOW_REPLIES)
         self._sent_s: deque[float] = deque()
         self._full_size = LossWindow()
-        self._witnesses: list[NextHop] = []
+        self._witnesses: list[NextHop[Address]] = []
         self._is_path_down = False
         self._path_probes = 0
         self._now_s = self._path_due_s = self._slowed_s = -math.inf
 
-    def set_subjects(self, wanted: Mapping[str, Subject]) -> None:
+    def set_subjects(self, wanted: Mapping[str, Subject[Address]]) -> None:
         """Set the next hops to probe. Those with the same address keep their state."""
         before, self.hops = self.hops, {}
         for name, subject in sorted(wanted.items(), key=lambda each: (-each[1].mtu, each[0])):
@@ -185,11 +199,11 @@ class Prober:
             for hop in self.hops.values()
         )
 
-    def state_of(self, hop: NextHop) -> State:
+    def state_of(self, hop: NextHop[Address]) -> State:
         """Return whether a next hop is reachable."""
         return State.BAD if self._is_path_down and hop.state is State.OK else hop.state
 
-    def is_doubtful(self, hop: NextHop) -> bool:
+    def is_doubtful(self, hop: NextHop[Address]) -> bool:
         """Return whether a next hop that is not down yet would be a poor reason to move a router here."""
         return max(hop.missed, self.sentinel.missed if self.sentinel and self._witnesses else 0) >= DOUBT_MISSES
 
@@ -218,7 +232,8 @@ class Prober:
                     self._miss(hop, hop.pending)
                 hop.pending = None
         self._choose_sentinel()
-        self._adapt_rate()
+        if self._slows_down:
+            self._adapt_rate()
         return self._due()
 
     def _choose_sentinel(self) -> None:
@@ -230,10 +245,10 @@ class Prober:
     def _is_slow(self) -> bool:
         return self._now_s - self._late_s[0] < SLOW_S
 
-    def _timeout_s(self, hop: NextHop) -> float:
+    def _timeout_s(self, hop: NextHop[Address]) -> float:
         return SLOW_FACTOR * TICK_S if self._is_slow else FAST_INTERVAL_S if hop.is_suspect else TICK_S
 
-    def _reply(self, hop: NextHop, mac: str) -> None:
+    def _reply(self, hop: NextHop[Address], mac: str) -> None:
         if self._is_path_silent:  # an outage has ended, which says nothing about single next hops
             for each in self.hops.values():
                 if each.state is not State.OK:
@@ -257,7 +272,7 @@ class Prober:
             hop.checks = 1
         hop.missed, hop.pending, hop.lost_full_size = 0, None, False
 
-    def _count(self, hop: NextHop) -> None:
+    def _count(self, hop: NextHop[Address]) -> None:
         """Count a reply, and the misses before it. A long silence is an outage, which says nothing about loss."""
         if hop.pending and hop.pending.size_bytes:
             self._full_size.add(1, 0, self._now_s)
@@ -272,7 +287,7 @@ class Prober:
             hop.lost_s = self._now_s
             self._gaps_s.append(self._now_s)
 
-    def _take_back_miss(self, hop: NextHop) -> None:
+    def _take_back_miss(self, hop: NextHop[Address]) -> None:
         if hop.owed and self._now_s - hop.owed[-1][0] < 1:
             hop.owed.pop()[1].add(0, -1, self._now_s)
             was_slow = self._is_slow
@@ -282,7 +297,7 @@ class Prober:
                 self._results.clear()
                 self.slowdown, hop.window, self._full_size = 1, LossWindow(), LossWindow()
 
-    def _miss(self, hop: NextHop, probe: Probe) -> None:
+    def _miss(self, hop: NextHop[Address], probe: Probe) -> None:
         if self._is_path_down and hop.state is State.OK:
             return
         hop.answered, hop.checks = 0, 0
@@ -317,7 +332,7 @@ class Prober:
         gaps = sum(missed and not following for missed, following in pairwise(results))
         return max(sum(results[-20:]) / 20, sum(results) / len(results)) if gaps > 1 else 0.0
 
-    def _misses_needed(self, hop: NextHop) -> int:
+    def _misses_needed(self, hop: NextHop[Address]) -> int:
         peers, own = () if hop.subject.has_alternative else self._peers, self._miss_rate
         theirs = min((1 if hop.key in peer.silent else peer.missed_percent / 100 for peer in peers), default=0)
         if min(own, theirs) >= POLICED_RATE:
@@ -361,7 +376,7 @@ class Prober:
                 found.append(self._send(hop, 0))
         return found
 
-    def _is_urgent(self, hop: NextHop, waited_s: float, *, is_focus: bool) -> bool:
+    def _is_urgent(self, hop: NextHop[Address], waited_s: float, *, is_focus: bool) -> bool:
         """Return whether to probe a next hop out of turn."""
         if hop.checks:
             return True
@@ -377,7 +392,7 @@ class Prober:
         )
         return is_focus and is_alone and self.slowdown == 1 and waited_s >= FOCUS_INTERVAL_S
 
-    def _send(self, hop: NextHop, size_bytes: int) -> Probe:
+    def _send(self, hop: NextHop[Address], size_bytes: int) -> Probe:
         # After a miss it is a broadcast, because the MAC address may have changed in an upstream failover.
         hop.pending = Probe(hop.name, "" if hop.missed else hop.mac, size_bytes)
         hop.sent_s, hop.checks = self._now_s, max(0, hop.checks - 1)
