@@ -107,7 +107,9 @@ _SCALE = _files("lab", "hosts/many hosts/uninvolved")
 _FOREIGN = _files("lab", "gateways/foreign_drain databases/backup")
 _RECOVERY = _files("lab", "hosts/removal_and_replacement databases/raft_members databases/raft_recovery")
 _CERTIFICATES = _files("lab", "access/certificates access/encryption access/ca_rotation")
-_DATABASES = _files("lab", "access/clients databases/conversion hosts/upgrade databases/pacemaker")
+_DATABASES = _files(
+    "lab", "access/clients databases/conversion hosts/upgrade databases/pacemaker databases/outdated_copy"
+)
 _REPAIRS = _files("lab", "cluster/causes cluster/internals cluster/repairs databases/repairs hosts/failing_tasks")
 _LABS = _files(
     "lab",
@@ -161,10 +163,10 @@ OTHERS = (
     Shard(name="lab-databases", paths=_DATABASES),
     Shard(name="lab-faults", paths=_LABS),
     Shard(name="lab-repairs", paths=_REPAIRS),
-    Shard(name="lab-site", paths=_files("lab/site", "networks bonds restart")),
+    Shard(name="lab-site", paths=_files("lab/site", "networks bonds")),
     Shard(name="lab-site-changes", paths=_files("lab/site", "change corosync zones")),
     replace(_kernel("", _files("lab/site", "bonds")), name="lab-site-kernel-bonds"),
-    replace(_kernel("", _files("lab/site", "change restart"), "one_by_one", "rebooted"), name="lab-site-kernel"),
+    replace(_kernel("", _files("lab/site", "change"), "one_by_one"), name="lab-site-kernel"),
     Shard(name="lab-exhaustion", paths=_EXHAUSTION),
     Shard(name="drift-databases", paths=_DRIFT, cases=("bound]", "[switch")),
     Shard(name="drift-hosts", paths=_DRIFT, cases=("[flows", "[links", "[files")),

@@ -106,7 +106,7 @@ def test_a_cluster_works_behind_both_firewalls_and_no_host_is_locked_out(boot: B
 
     second.do("firewall-cmd", "--zone=work", "--add-rich-rule=rule family=ipv4 port port=6644 protocol=tcp reject")
     assert "br-phy" in follow_advice(second, *join_command(first, "h2"), "--uplink", "ext=eth1")
-    assert [follow_warnings(host) for host in hosts] == [{"6665", "6666", "6667"}] * 2
+    assert [follow_warnings(host) for host in hosts] == [{"6665", "6666"}] * 2
     for is_rebooted in (False, True):
         if is_rebooted:
             reboot(hosts)

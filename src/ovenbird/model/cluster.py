@@ -42,8 +42,6 @@ REPLICATION_PORT = 6665
 """TCP port on which a gateway receives the connections of other gateways."""
 MIGRATION_PORT = 6666
 """TCP port on which the source of a live migration serves the guest's connections."""
-SB_COPY_PORT = 6667
-"""TCP port on which a gateway lends its copy of SB to compute hosts."""
 KEY_FILES = ("ca.pem", "host.pem", "host-key.pem")
 """The CA certificate, the host certificate, and the host's private key."""
 SB_PROBE_MS = 5000

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from ovenbird.plan.chassis.southbound_path import (
     BACK_S,
+    CATCH_UP_S,
     LOST_S,
-    Offer,
     Path,
     SouthboundState,
     Step,
-    choose_lenders,
     next_step,
     works_alone,
 )
@@ -26,9 +28,38 @@ def test_working_members_are_kept() -> None:
     assert next_step(seen(members=True, relay_filled=True)) is Step.STAY
 
 
-def test_unused_copy_is_kept_until_the_relay_has_current_data() -> None:
-    assert next_step(seen(members=True, has_old_copy=True)) is Step.STAY
-    assert next_step(seen(members=True, relay_filled=True, has_old_copy=True)) is Step.DISCARD_COPY
+@pytest.mark.parametrize("relay_filled", [False, True])
+@pytest.mark.parametrize("needs_copy", [False, True])
+def test_old_copy_is_discarded_as_soon_as_a_member_is_reachable(relay_filled: bool, needs_copy: bool) -> None:
+    state = seen(members=True, for_s=0.0, has_old_copy=True, relay_filled=relay_filled, needs_copy=needs_copy)
+    assert next_step(state) is Step.DISCARD_COPY
+
+
+def test_old_copy_is_kept_while_only_a_former_member_is_reachable() -> None:
+    assert next_step(seen(members=True, is_member_retired=True, has_old_copy=True)) is Step.STAY
+
+
+def test_no_copy_is_taken_from_a_relay_that_is_behind() -> None:
+    assert next_step(seen(relay_filled=True, relay_is_behind=True)) is Step.STAY
+    assert next_step(seen(members=True, needs_copy=True, relay_filled=True, relay_is_behind=True)) is Step.STAY
+
+
+def test_relay_that_is_behind_is_reported_unless_it_may_still_catch_up() -> None:
+    behind = seen(members=True, relay_filled=True, relay_is_behind=True)
+    assert works_alone(behind, copy_served=False, behind_s=CATCH_UP_S - 1) == (True, "")
+    assert not works_alone(behind, copy_served=False, behind_s=CATCH_UP_S)[0]
+    assert not works_alone(replace(behind, members=False), copy_served=False)[0]
+
+
+def test_relay_is_restarted_only_if_it_can_be_filled_again() -> None:
+    waiting = seen(members=True, relay_filled=True, relay_backs_off=True)
+    assert next_step(waiting) is Step.RESTART_RELAY
+    assert next_step(replace(waiting, members=False, for_s=0.0)) is Step.STAY
+    assert next_step(replace(waiting, relay_filled=False)) is Step.STAY, "it has just been restarted"
+
+
+def test_relay_that_is_only_slow_is_not_restarted() -> None:
+    assert next_step(seen(members=True, relay_filled=True, relay_is_behind=True)) is Step.STAY
 
 
 def test_short_loss_of_the_members_causes_no_switch() -> None:
@@ -83,12 +114,3 @@ def test_every_step_is_possible_in_the_state_that_causes_it(there: SouthboundSta
 def test_gateway_without_a_peer_uses_a_copy_at_once_even_if_the_members_work() -> None:
     assert next_step(seen(members=True, relay_filled=True, needs_copy=True)) is Step.TAKE_COPY
     assert next_step(seen(Path.COPY, members=True, needs_copy=True)) is Step.STAY
-
-
-def test_compute_host_borrows_only_the_newest_copy_of_its_own_sb_while_no_gateway_reaches_it():
-    def copy(nb_cfg, cid="a"):
-        return Offer(has_members=False, cid=cid, nb_cfg=nb_cfg)
-
-    offers = {"g1": copy(6), "g2": copy(7), "g3": copy(9, "other"), "g4": Offer(has_members=False)}
-    assert choose_lenders(offers, "a", 7) == (["g2"], "")
-    assert choose_lenders(offers, "a", 8)[0] == choose_lenders(offers | {"g5": Offer()}, "a", 0)[0] == []

@@ -71,10 +71,10 @@ def test_the_table_has_every_port_of_the_databases():
 @pytest.mark.parametrize(
     ("roles", "is_active_backup", "ports"),
     [
-        (list(Role), False, ["6641:6645,6660:6661,6663:6664 proto tcp", "6081 proto udp", "6665:6667 proto tcp"]),
+        (list(Role), False, ["6641:6645,6660:6661,6663:6664 proto tcp", "6081 proto udp", "6665:6666 proto tcp"]),
         ([Role.CENTRAL], False, ["6641:6645,6660:6661,6663:6664 proto tcp"]),
-        (list(Role), True, ["6641:6642,6660:6661 proto tcp", "5405,6081 proto udp", "6665:6667 proto tcp"]),
-        ([Role.GATEWAY], True, ["6081 proto udp", "6660,6665:6667 proto tcp"]),
+        (list(Role), True, ["6641:6642,6660:6661 proto tcp", "5405,6081 proto udp", "6665:6666 proto tcp"]),
+        ([Role.GATEWAY], True, ["6081 proto udp", "6660,6665:6666 proto tcp"]),
     ],
 )
 def test_ports_follow_from_roles_and_database_model(roles: list[Role], is_active_backup: bool, ports: list[str]):
@@ -153,7 +153,7 @@ def test_outgoing_connections_are_checked():
     assert commands(ufw(policy="OUTPUT DROP"), host) == [
         "ufw allow out to 10.98.0.0/24 port 6642,6660:6661 proto tcp",
         "ufw allow out to 10.98.0.0/24 port 6081 proto udp",
-        "ufw allow out to 10.98.0.0/24 port 6666:6667 proto tcp",
+        "ufw allow out to 10.98.0.0/24 port 6666 proto tcp",
     ]
 
 

@@ -69,11 +69,8 @@ def test_new_gateway_waits_for_the_senders_unless_the_old_one_fails():
     assert host.after(0.1, sessions={"g2": False, "n1": True}).may_announce
 
 
-def test_copy_is_kept_until_the_relay_has_caught_up():
-    lagging = replace(SB, has_old_copy=True, relay_lags=True)
-    states = lagging, replace(lagging, relay_filled=False), replace(lagging, relay_lags=False)
-    steps = [Host(southbound=one).decision.southbound for one in states]
-    assert steps == [Step.RESTART_RELAY, Step.STAY, Step.DISCARD_COPY]
+def test_relay_is_restarted_if_it_waits_to_reconnect_after_an_outage():
+    assert Host(southbound=replace(SB, relay_backs_off=True)).decision.southbound is Step.RESTART_RELAY
 
 
 DUTY, OFFER = Duty(port="r", physnet="ext", standbys=G2), Offer(physnets=EXT, request=5)

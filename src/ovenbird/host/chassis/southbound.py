@@ -2,10 +2,8 @@
 
 A gateway's ovn-controller normally connects directly to the SB members. A local SB relay, which only this agent reads,
 holds all of SB in memory. When no member is reachable, the agent copies the relay's contents to a file, serves that
-copy, and points ovn-controller to it until a member is back (docs/adr/0006-southbound-copy.md). The agent never writes
-to the relay, and never points ovn-controller to an empty SB.
-
-A compute host that loses its flows meanwhile borrows that copy (`ovenbird.host.chassis.lending`).
+copy, and points ovn-controller to it until a member is back (docs/adr/0006-southbound-copy.md). The agent changes
+nothing through the relay, and never points ovn-controller to an empty SB, or to a copy that is known to be outdated.
 
 The copy is also used when the only other gateway has failed (`ovenbird.host.gateways.pair`). It then omits that gateway
 from the HA chassis groups, because ovn-controller serves a router without any BFD peer only as its sole candidate.
@@ -16,7 +14,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import random
 import re
 import time
 from collections.abc import Sequence
@@ -24,16 +21,15 @@ from dataclasses import replace
 from functools import partial
 
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.chassis.lending import borrow, lend
+from ovenbird.host.chassis.relay_progress import RelayProgress
 from ovenbird.host.switch.rebuilt import RebuiltSouthbound
-from ovenbird.host.wire.replication_protocol import BROKEN
 from ovenbird.model.cluster import Cluster, Database, Host, Role
-from ovenbird.model.errors import OvenbirdError, Unavailable
+from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import SouthboundReport
 from ovenbird.ovsdb import Client, OvsdbError, Row, Transaction
 from ovenbird.ovsdb.transaction import Condition
-from ovenbird.plan.chassis.southbound_path import LOST_S, Offer, Path, SouthboundState, Step, works_alone
+from ovenbird.plan.chassis.southbound_path import LOST_S, Path, SouthboundState, Step, works_alone
 from ovenbird.plan.repairs import policy
 from ovenbird.process.atomic_file import copy_atomically, read_or_empty, rename, write_atomically
 from ovenbird.process.command import run
@@ -52,7 +48,8 @@ RELAY_SAVED = "southbound.relay_saved"
 COPY_LEFT = "southbound.copy_left"
 COPY_FAILED = "southbound.copy_failed"
 COPY_NOT_SAVED = "southbound.copy_not_saved"
-BORROWED, NOT_BORROWED = "southbound.copy_borrowed", "southbound.copy_not_borrowed"
+NOT_BORROWED = "southbound.copy_not_borrowed"
+"""A compute host has neither flows nor SB. The name is from versions in which it could use a gateway's copy."""
 REBUILT = "southbound.rebuilt"
 POLL_S, IDLE_POLL_S = 0.25, 2.5
 COPY_TIMEOUT_S = 30.0
@@ -60,8 +57,6 @@ RESTORE_TIMEOUT_S = 1.0
 """Less than the time that a stopping agent waits for its tasks."""
 RETRY_S = 2.0
 """Delay before retrying a failed copy."""
-TURN_PER_HOST_S = 0.1
-"""Limits the requests to a gateway when all hosts boot."""
 PROBE_MS = 2500
 """A member is considered down after twice this time: sooner than by ovn-controller (10 s), later than a long commit."""
 UNRESPONSIVE_S = 2.0
@@ -141,8 +136,9 @@ class Southbound:
         self._host = host
         self._chassis = chassis
         self._is_gateway = Role.GATEWAY in host.roles
-        self._borrow_s = time.monotonic() + LOST_S
-        self._refusal = ""
+        self._connected_s = time.monotonic()
+        """When a compute host last had a member."""
+        self._has_reported_no_flows = False
         self._rebuilt = RebuiltSouthbound(chassis.logical_ports)
         self._news = chassis.news
         self._relay = DaemonSupervisor(relay_spec(cluster, layout), before_renewal=self._save_relay)
@@ -156,6 +152,9 @@ class Southbound:
         self._relayed: Client
         self._filled: daemon.Running | None = None
         """The relay process that is known to hold SB."""
+        self._progress = RelayProgress(layout.southbound_relay.with_suffix(".behind"))
+        self._is_after_outage = False
+        """Whether the relay has yet to reconnect after an outage."""
         self._had_members = False
         self._report: SouthboundReport | None = None
         self._omitted: str | None = None
@@ -212,11 +211,8 @@ class Southbound:
             group = await stack.enter_async_context(asyncio.TaskGroup())
             if self._is_gateway:
                 group.create_task(self._run_relay(members))
-            if self._is_gateway and (tls := tls_of(self._cluster)):
-                lending = partial(
-                    lend, lambda: self._cluster, self._host, tls, self._offer, self._layout.southbound_copy_served
-                )
-                group.create_task(supervise_task("southbound-lending", lending))
+                compare = partial(self._progress.run, members, self._relayed, lambda: self._is_known_cluster(members))
+                group.create_task(supervise_task("southbound-relay-progress", compare))
             if self._path is Path.COPY:
                 self._copy_task = group.create_task(self._copy.run())
             stack.push_async_callback(self._restore_peer)
@@ -257,7 +253,9 @@ class Southbound:
     async def _save_relay(self) -> None:
         """Make a copy before a restart empties the relay: the new members may not respond for a long time."""
         async with self._stepping:
-            if self._copy_task is None and self._filled is not None and self._filled == daemon.find(self._relay.spec):
+            await self._progress.check_relay(self._relayed)
+            is_filled = self._filled is not None and self._filled == daemon.find(self._relay.spec)
+            if self._copy_task is None and is_filled and not self._progress.is_behind:
                 try:
                     _log.info(RELAY_SAVED, extra=await self._make_copy())
                 except (OvenbirdError, OSError) as error:
@@ -266,7 +264,7 @@ class Southbound:
     async def _step(self, group: asyncio.TaskGroup, client: Client) -> None:
         members = self._had_members = client.connected and await self._members_usable(client)
         if not self._is_gateway:
-            await self._step_without_relay(group, client)
+            await self._step_without_relay(client)
             return
         if self._relayed.connected and self._relay.running is not None:
             self._filled = self._relay.running
@@ -280,43 +278,26 @@ class Southbound:
             await asyncio.sleep(RETRY_S)
         self._update_report(self._observe(members))
 
-    async def _step_without_relay(self, group: asyncio.TaskGroup, client: Client) -> None:
-        """Keep the installed flows while SB is down. Only a switch without any needs a copy."""
-        if self._had_members and self._copy_task is not None:
+    async def _step_without_relay(self, client: Client) -> None:
+        """Report a compute host that has lost its flows while SB is down. It waits for SB, as in stock OVN."""
+        if self._path is Path.COPY:  # an older version has borrowed it from a gateway
             await self._leave_copy()
-            self._layout.southbound_copy_served.unlink(missing_ok=True)
         if client.connected:
-            self._borrow_s, self._refusal = time.monotonic() + LOST_S, ""
-        elif self.on_members and self._chassis.flows.is_empty and time.monotonic() >= self._borrow_s:
-            try:
-                await self._borrow(group)
-            except (OvenbirdError, OvsdbError, *BROKEN) as error:
-                if self._refusal != (refusal := str(error) or repr(error)):
-                    _log.warning(NOT_BORROWED, extra={"error": refusal})
-                pause_s = max(RETRY_S, TURN_PER_HOST_S * len(self._cluster.hosts))
-                self._borrow_s, self._refusal = time.monotonic() + random.uniform(1, 2) * pause_s, refusal
-
-    async def _borrow(self, group: asyncio.TaskGroup) -> None:
-        tls, replica, file = tls_of(self._cluster), self._chassis.replica, self._layout.southbound_copy_served
-        if tls is None or replica is None or not replica.synced:
-            raise Unavailable("conf.db cannot be read" if tls else "the cluster does not use TLS")
-        if self._copy_task is None:
-            applied = max(int(row["external_ids"].get("ovn-nb-cfg", 0)) for row in replica.table("Bridge").values())
-            unfinished = file.with_suffix(".unfinished")
-            gateway = await borrow(self._cluster, self._host, tls, unfinished, cid=self._known_cid, applied_cfg=applied)
-            rename(unfinished, file)
-            _log.warning(BORROWED, extra={"gateway": gateway, "bytes": file.stat().st_size})
-        await self._serve_copy(group)
+            self._connected_s, self._has_reported_no_flows = time.monotonic(), False
+            return
+        has_lost_members = time.monotonic() - self._connected_s >= LOST_S
+        if has_lost_members and self._chassis.flows.is_empty and not self._has_reported_no_flows:
+            self._has_reported_no_flows = True
+            why = "br-int has no flows and no SB member is reachable; the workloads are offline until one is"
+            _log.warning(NOT_BORROWED, extra={"error": why})
 
     @property
     def _known_cid(self) -> str:
         return read_or_empty(self._layout.southbound_cluster).strip()
 
-    async def _offer(self) -> Offer:
-        if self._had_members or self.on_members:
-            return Offer(has_members=self._had_members)
-        (row,) = await self._select("SB_Global", "nb_cfg")
-        return Offer(has_members=False, cid=self._known_cid, nb_cfg=row["nb_cfg"])
+    def _is_known_cluster(self, client: Client) -> bool:
+        """Return whether the member is of the SB that ovn-controller uses, and not of a recreated one."""
+        return client.server is not None and client.server.cid in (None, self._known_cid)
 
     async def _select(self, table: str, column: str, *where: Condition) -> Sequence[Row]:
         async with Client(Database.SB.value, [f"unix:{self._layout.southbound_copy}.sock"], leader_only=False) as copy:
@@ -342,24 +323,28 @@ class Southbound:
                 await self._leave_copy()
             case Step.RESTART_RELAY:
                 if await repairs.make(policy.RELAY_BACKS_OFF, self._relay.spec):
-                    self._filled = None
+                    self._filled, self._is_after_outage = None, False
             case Step.DISCARD_COPY:
                 self._discard_copy()
 
     def _observe(self, members: bool) -> SouthboundState:
+        if self._is_after_outage and self._relayed.connected and not _is_reconnecting(self._relay.spec):
+            self._is_after_outage = False
+        member = self._members.remote if self._members is not None else None
         seen = SouthboundState(
             path=self._path,
             members=members,
+            is_member_retired=members and member not in self._cluster.remotes(Database.SB),
             relay_filled=self._filled is not None and self._filled == self._relay.running,
+            relay_is_behind=self._progress.is_behind,
+            relay_backs_off=self._is_after_outage,
             has_old_copy=self._layout.southbound_copy_served.exists() or self._layout.southbound_copy_file.exists(),
         )
-        if members and seen.has_old_copy:
-            seen = replace(seen, relay_lags=not self._relayed.connected or _is_reconnecting(self._relay.spec))
         self._forwarding.observe(southbound=seen)
         return seen
 
     def _update_report(self, seen: SouthboundState) -> None:
-        ready, why = works_alone(seen, copy_served=self._copy.up.is_set())
+        ready, why = works_alone(seen, copy_served=self._copy.up.is_set(), behind_s=self._progress.behind_s)
         relay = "connected" if self._relayed.connected else "not connected"
         report = SouthboundReport(
             path=seen.path.value, relay=relay, works_alone=ready, why=why, failed_peer=self._failed_peer
@@ -416,7 +401,12 @@ class Southbound:
 
     async def _leave_copy(self) -> None:
         """Point ovn-controller to the members, then stop the copy. ovn-controller repeats its writes there."""
+        try:
+            self._discard_copy()  # first, so that no crash leaves a copy that is older than the flows
+        except OSError as error:
+            _log.error(COPY_FAILED, extra={"error": str(error)})
         self._switch_to(Path.MEMBERS)
+        self._is_after_outage = True
         self._chassis.ports_in_copy = frozenset()
         self._omitted = None
         if self._copy_task is not None:
@@ -424,6 +414,7 @@ class Southbound:
             await asyncio.gather(self._copy_task, return_exceptions=True)
             self._copy_task = None
         await self._copy.retire()
+        self._layout.southbound_copy_served.unlink(missing_ok=True)  # its server may have compacted it meanwhile
         _log.info(COPY_LEFT)
 
     def _discard_copy(self) -> None:

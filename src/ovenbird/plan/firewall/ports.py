@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from enum import Enum
 
-from ovenbird.model.cluster import JOIN_PORT, MIGRATION_PORT, REPLICATION_PORT, SB_COPY_PORT, Database, Role
+from ovenbird.model.cluster import JOIN_PORT, MIGRATION_PORT, REPLICATION_PORT, Database, Role
 
 WITNESS_PORT = 5403
 _NB, _SB, _OWN = Database.NB, Database.SB, Database.OVENBIRD
@@ -40,8 +40,7 @@ class Service:
 
 GENEVE = Service("Geneve", "udp", (6081,), Group.CHASSIS, Group.CHASSIS)
 _COROSYNC = Service("Corosync", "udp", (5405,), Group.ACTIVE_BACKUP, Group.ACTIVE_BACKUP)
-_SB_COPY = Service("copy of SB", "tcp", (SB_COPY_PORT,), Group.GATEWAYS, Group.CHASSIS, is_optional=True)
-TUNNEL_SERVICES = (GENEVE, _COROSYNC, _SB_COPY)
+TUNNEL_SERVICES = (GENEVE, _COROSYNC)
 """What uses a separate tunnel network."""
 SERVICES = (
     Service("API", "tcp", (JOIN_PORT,), Group.CENTRAL, Group.HOSTS),
@@ -57,7 +56,6 @@ SERVICES = (
     Service("monitoring", "tcp", (JOIN_PORT,), Group.NOT_CENTRAL, Group.CENTRAL, is_optional=True),
     Service("connection replication", "tcp", (REPLICATION_PORT,), Group.GATEWAYS, Group.GATEWAYS, is_optional=True),
     Service("live migration", "tcp", (MIGRATION_PORT,), Group.CHASSIS, Group.CHASSIS, is_optional=True),
-    _SB_COPY,
 )
 
 
