@@ -77,25 +77,33 @@ def config_of(state: KernelState, link: str) -> Config:
     nexthops = tuple(_nexthops(state, link))
     ids = {item.slot for item in nexthops}
     routes = [item for family, text in state.routes.items() for item in _routes(text, family, link, ids)]
-    prefixes = {item: found[1] for item in routes if (found := _PREFIX_ROUTE.fullmatch(item.words))}
-    shown = [one for one in state.links[link].get("addr_info", ()) if not one.get("dadfailed")]
-    # The kernel lists the newest IPv6 address first, and prefers it as the source.
-    shown = [one for one in shown if one["family"] == "inet"] + [one for one in shown[::-1] if one["family"] != "inet"]
-    routed = {ip_network(one) for one in prefixes.values()} if "UP" in state.links[link]["flags"] else None
-    # NetworkManager adds the route to fe80::/64 itself. It stays, as every link has its own.
-    derived = {_network(one) for one in shown if not one.get("noprefixroute")} | {ip_network("fe80::/64")}
+    prefix_routes = {item: ip_network(match[1]) for item in routes if (match := _PREFIX_ROUTE.fullmatch(item.words))}
+    addresses = _addresses_in_order(state.links[link])
+    # A link that is down has no routes, so a missing prefix route then does not mean that it was deleted.
+    is_down = "UP" not in state.links[link]["flags"]
+    routed = set(prefix_routes.values())
+    derived = {_network(shown) for shown in addresses if not shown.get("noprefixroute")}
+    derived.add(ip_network("fe80::/64"))  # NetworkManager adds this route itself. It stays, as every link has its own.
     return (
-        *(_address(one, link, has_route=routed is None or _network(one) in routed) for one in shown),
+        *(_address(shown, link, has_route=is_down or _network(shown) in routed) for shown in addresses),
         *nexthops,
-        *(item for item in routes if item not in prefixes or ip_network(prefixes[item]) not in derived),
+        *(item for item in routes if prefix_routes.get(item) not in derived),
         *_lines(RULE, state.rules, link),
         *_lines(NEIGHBOUR, state.neighbours, link),
     )
 
 
+def _addresses_in_order(link: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+    """Return the usable addresses, oldest first. The kernel lists the newest IPv6 one first, and prefers it."""
+    usable = [shown for shown in link.get("addr_info", ()) if not shown.get("dadfailed")]
+    ipv4 = [shown for shown in usable if shown["family"] == "inet"]
+    ipv6 = [shown for shown in usable if shown["family"] != "inet"]
+    return ipv4 + ipv6[::-1]
+
+
 def _after(words: str, keyword: str) -> str:
-    found = re.search(rf"(?:^| ){keyword} (\S+)", words)
-    return found[1] if found else ""
+    match = re.search(rf"(?:^| ){keyword} (\S+)", words)
+    return match[1] if match else ""
 
 
 def _generic(line: str, link: str) -> str:
@@ -109,7 +117,8 @@ def _network(shown: Mapping[str, Any]) -> object:
 
 
 def _address(shown: Mapping[str, Any], link: str, *, has_route: bool) -> Item:
-    family, local, length = 4 if shown["family"] == "inet" else 6, shown["local"], shown["prefixlen"]
+    family = 4 if shown["family"] == "inet" else 6
+    local, length = shown["local"], shown["prefixlen"]
     words = [f"{local} peer {shown['address']}/{length}" if "address" in shown else f"{local}/{length}", f"dev {LINK}"]
     words += [f"{key} {shown[key]}" for key in ("broadcast", "scope", "metric") if key in shown]
     if (label := shown.get("label", link)) != link:
@@ -117,7 +126,9 @@ def _address(shown: Mapping[str, Any], link: str, *, has_route: bool) -> Item:
     flags = {flag for flag in _ADDRESS_FLAGS if shown.get(flag)}
     if not has_route and (family == 6 or length < 32 or "address" in shown):
         flags.add("noprefixroute")  # the prefix route was deleted or changed
-    valid, preferred = shown["valid_life_time"], 0 if shown.get("temporary") else shown["preferred_life_time"]
+    valid = shown["valid_life_time"]
+    # A temporary address is kept only for its open connections.
+    preferred = 0 if shown.get("temporary") else shown["preferred_life_time"]
     lifetime = f"valid_lft {valid} preferred_lft {preferred}".replace(str(_FOREVER), "forever")
     return Item(
         kind=LINK_LOCAL if family == 6 and shown["scope"] == "link" else ADDRESS,
@@ -148,7 +159,8 @@ def route_slot(words: str, family: int) -> str:
 
 def _routes(text: str, family: int, link: str, nexthop_ids: Collection[str]) -> Iterator[Item]:
     seen = set()
-    for line in text.splitlines():
+    # Despite -oneline, ip(8) prints the details of a route's nexthop object on a line of their own.
+    for line in text.replace("\n\tnh_info ", " nh_info ").splitlines():
         words = _generic(line, link).replace(" rto_min lock ", " rto_min ")  # always locked, and ip(8) rejects the word
         expires = _EXPIRES.search(words)
         head, *hops = _EXPIRES.sub("", words).partition(" nh_info ")[0].split(" nexthop ")
@@ -188,12 +200,12 @@ def addresses_of(config: Config) -> tuple[str, ...]:
 
 def configured_addresses(config: Config) -> tuple[str, ...]:
     """Return the addresses, except those from router advertisements, which any link gets when it is up."""
-    return addresses_of(tuple(one for one in config if not (one.lifetime and one.slot.endswith("/64"))))
+    return addresses_of(tuple(item for item in config if not (item.lifetime and item.slot.endswith("/64"))))
 
 
 def has_address(config: Config, address: str) -> bool:
     """Return whether the configuration has this address."""
-    return any(one.partition("/")[0] == address for one in addresses_of(config))
+    return any(prefix.partition("/")[0] == address for prefix in addresses_of(config))
 
 
 def without_address(config: Config, address: str) -> Config:
@@ -208,8 +220,10 @@ def uses_ra(config: Config) -> bool:
 
 def gateways_of(config: Config) -> tuple[str, ...]:
     """Return the next hops that are reached through the link."""
-    found = (re.findall(rf"via (?:inet6? )?(\S+) dev {LINK}", item.words) for item in config)
-    return tuple(dict.fromkeys(gateway for gateways in found for gateway in gateways))
+    gateways = []
+    for item in config:
+        gateways += re.findall(rf"via (?:inet6? )?(\S+) dev {LINK}", item.words)
+    return tuple(dict.fromkeys(gateways))
 
 
 def movable(config: Config) -> Config:
@@ -283,6 +297,7 @@ def _ip(item: Item, verb: str, link: str, *more: str) -> Command:
     head, separator, hops = item.words.partition(" nexthop ")  # ip(8) reads next hops last
     words = " ".join([head, *more, separator, hops]).split()
     words = [link + word.removeprefix(LINK) if word.startswith(LINK) else word for word in words]
+    # The kernel rejects a label that is longer than an interface name may be.
     words = [word[:15] if before == "label" else word for before, word in zip(["", *words], words, strict=False)]
     family = (f"-{item.family}",) if item.family else ()
     return ("ip", *family, ADDRESS if item.kind == LINK_LOCAL else item.kind, verb, *words)
@@ -367,14 +382,14 @@ def _rules_for_only(ruleset: str, interface: str, bridge: str) -> Iterator[str]:
 
 def links_towards(state: KernelState, addresses: Iterable[str]) -> set[str]:
     """Return the links that are directly connected to any of these IPv4 addresses."""
-    wanted = [IPv4Address(each) for each in addresses if ":" not in each]
+    wanted = [IPv4Address(address) for address in addresses if ":" not in address]
     networks = (
-        (name, IPv4Network((one["local"], one["prefixlen"]), strict=False))
+        (name, IPv4Network((shown["local"], shown["prefixlen"]), strict=False))
         for name, link in state.links.items()
-        for one in link.get("addr_info", ())
-        if one["family"] == "inet"
+        for shown in link.get("addr_info", ())
+        if shown["family"] == "inet"
     )
-    return {name for name, network in networks if any(each in network for each in wanted)}
+    return {name for name, network in networks if any(address in network for address in wanted)}
 
 
 def can_be_port(link: Mapping[str, Any]) -> bool:
