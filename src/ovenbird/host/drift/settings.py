@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -34,14 +34,14 @@ class SettingsWatch:
         self._layout = layout
         self._first: dict[str, Row | None] = {}
         """Each row's original state. None for one poll, in which its creator may still complete it."""
-        self._named: list[Change] = []
+        self._reported: list[Change] = []
         self._rstp: dict[str, tuple[Running | None, bool]] = {}
         """Bridge -> the ovs-vswitchd that has run RSTP on it, and whether it still does."""
 
     @property
     def findings(self) -> list[HostFinding]:
         """What is not reverted."""
-        return [HostFinding(message=each.text, command=each.command) for each in self._named] + [
+        return [HostFinding(message=change.text, command=change.command) for change in self._reported] + [
             HostFinding(message=f"ports of {name} may still be blocked by RSTP", command=RESTART_SWITCH)
             for name, state in self._rstp.items()
             if state == (self._chassis.vswitchd, False)
@@ -64,23 +64,40 @@ class SettingsWatch:
                         version = seen if await self._check(replica) else None
 
     async def _check(self, replica: Replica) -> bool:
-        """Revert or name the changes. Return False if there is more to do even if nothing else changes."""
+        """Revert or report the changes. Return False if there is more to do even if nothing else changes."""
         rows = list(self._rows(replica))
-        self._first = {
-            row.uuid: self._first[row.uuid] or row if row.uuid in self._first else None for _, row, _ in rows
-        }
+        self._remember_first_states(row for _, row, _ in rows)
         self._rstp = {name: (running, False) for name, (running, _) in self._rstp.items()}
         self._rstp |= {row["name"]: (self._chassis.vswitchd, True) for _, row, _ in rows if row.get(RSTP)}
-        found: dict[Change, bool] = {}
+        to_revert: list[Change] = []
+        to_report: list[Change] = []
         for table, row, interface in rows:
-            if (first := self._first[row.uuid]) and first is not row:
-                is_ours = is_generated(self._first.get(interface) or {})
-                found |= {each: is_ours for each in changes(table, first, row) if not self._is_declared(each)}
-        self._named = [each for each, is_ours in found.items() if repair_pause.is_active or not is_ours]
-        for change in () if repair_pause.is_active else filter(found.get, found):
-            await run("ovs-vsctl", f"--db={self._layout.ovs_socket}", "--no-wait", *change.undo[1:])
-            _log.warning(SWITCH_REPAIRED, extra={"what": change.text})
-        return all(self._first.values()) and not any(found.values())
+            first = self._first[row.uuid]
+            if first is None or first is row:
+                continue
+            changed = [change for change in changes(table, first, row) if not self._is_declared(change)]
+            if is_generated(self._first.get(interface) or {}):
+                to_revert += changed
+            else:
+                to_report += changed
+        if repair_pause.is_active:
+            self._reported = to_report + to_revert
+        else:
+            self._reported = to_report
+            for change in to_revert:
+                await run("ovs-vsctl", f"--db={self._layout.ovs_socket}", "--no-wait", *change.undo[1:])
+                _log.warning(SWITCH_REPAIRED, extra={"what": change.text})
+        return all(self._first.values()) and not to_revert
+
+    def _remember_first_states(self, rows: Iterable[Row]) -> None:
+        """Take a row's state at the second poll that sees it, because its creator may write it in several steps."""
+        first_states: dict[str, Row | None] = {}
+        for row in rows:
+            if row.uuid in self._first:
+                first_states[row.uuid] = self._first[row.uuid] or row
+            else:
+                first_states[row.uuid] = None
+        self._first = first_states
 
     def _is_declared(self, change: Change) -> bool:
         return change.column == "mtu" and self._chassis.attached_mtu(change.row) == change.now

@@ -126,7 +126,7 @@ def bgp_problems(at: int, host: HostFields) -> Iterator[FieldProblem]:
     """Yield the problems in the BGP settings of the host at index `at` of the file.
 
     Problems are (message, path, hint) tuples, to which the caller adds line numbers. Single fields are validated in
-    `cluster_fields.py`.
+    `model.objects.cluster`.
     """
     bgp, path = host.bgp, ("hosts", at, "bgp")
     if bgp is None:

@@ -1,6 +1,6 @@
 """The fields of `cluster.yaml`, with their types and bounds.
 
-Each field is validated on its own. Rules that involve several fields are in `cluster_file.py` and `cluster_bgp.py`.
+Each field is validated on its own. Rules that involve several fields are in `model.manifests.cluster_file`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Admission checks for single objects, against the state that would result from the request.
 
-Floating IPs and load balancers are checked in `inbound.py`. Rules among the networks of one router or one physical
-network are in `topology.py`. Each check records its problems in `Findings` and changes nothing.
+Floating IPs and load balancers are checked in `load_balancers_and_floating_ips.py`. Rules among the networks of one
+router or one physical network are in `topology.py`. Each check records its problems in `Findings` and changes nothing.
 """
 
 from __future__ import annotations

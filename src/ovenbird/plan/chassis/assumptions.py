@@ -43,8 +43,8 @@ def check_ingress(first_table: str) -> str | None:
 
 def a_router(arp_replies: str) -> str:
     """Return the match for the flows of one router; "" if the host has none."""
-    found = re.search(r"(metadata=\w+).*push:NXM_NX_ARP_SHA.*resubmit\(,\d+\),move:", arp_replies)
-    return found[1] if found else ""
+    match = re.search(r"(metadata=\w+).*push:NXM_NX_ARP_SHA.*resubmit\(,\d+\),move:", arp_replies)
+    return match[1] if match else ""
 
 
 def check_neighbors(arp_replies: str, router: str, tables: tuple[int, int]) -> str | None:
@@ -64,6 +64,6 @@ def check_acl_hints(flows: str) -> str | None:
 
 
 def _check_table(what: str, assumed: int, pattern: str, flows: str) -> str | None:
-    if not (found := set(map(int, re.findall(pattern, flows)))):
+    if not (tables := set(map(int, re.findall(pattern, flows)))):
         return None
-    return "" if assumed in found else f"{what} is in OpenFlow table {min(found)}, not {assumed}"
+    return "" if assumed in tables else f"{what} is in OpenFlow table {min(tables)}, not {assumed}"

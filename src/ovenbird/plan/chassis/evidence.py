@@ -24,10 +24,10 @@ def missing_evidence(host: Host, facts: HostFacts) -> dict[str, str]:
     """Return the measurements that are unknown for a host, each with the reason."""
     # The status has separate rules for ovn-northd, which is unresponsive while it computes a large network.
     unresponsive = (name for name, daemon in facts.daemons.items() if daemon.alive is None and name != NORTHD)
-    found = {name: facts.daemons[name].activity or "no response on its control socket" for name in unresponsive}
+    missing = {name: facts.daemons[name].activity or "no response on its control socket" for name in unresponsive}
     if host.is_chassis:
-        found = dict(_of_chassis(host, facts)) | found
-    return found
+        missing = dict(_of_chassis(host, facts)) | missing
+    return missing
 
 
 def _of_chassis(host: Host, facts: HostFacts) -> Iterator[tuple[str, str]]:

@@ -20,7 +20,9 @@ def claimed_port(interface: str, kind: str, ids: Mapping[str, str]) -> str:
 def port_of(interface: str, kind: str, ids: Mapping[str, str]) -> str:
     """Return the port that an interface is bound to, or else the name that it claims, which may be misspelled."""
     bound = ids.get(IFACE_ID, "")
-    return bound if bound and "ovn-installed" in ids else claimed_port(interface, kind, ids) or bound
+    if bound and "ovn-installed" in ids:
+        return bound
+    return claimed_port(interface, kind, ids) or bound
 
 
 def binding_keys(port: str, ids: Mapping[str, str], *, is_declared: bool | None) -> dict[str, str | None]:
@@ -72,12 +74,14 @@ def update_guests(before: Mapping[str, Guest], installed_at: Mapping[str, str], 
     ovn-controller records on each interface when it installed the port (`ovn-installed-ts`). While two guests claim the
     same port, its binding moves between their hosts twice a second.
     """
-    found = {}
-    for port, since in installed_at.items():
-        guest = before.get(port, Guest(since, now_s))
-        losses_s = tuple(at_s for at_s in guest.losses_s if at_s > now_s - MEMORY_S)
-        if guest.installed_at != since:
-            losses_s += (now_s,) if guest.installed_at else ()
-            guest = Guest(since, now_s)
-        found[port] = replace(guest, losses_s=losses_s)
-    return found
+    guests = {}
+    for port, timestamp in installed_at.items():
+        guest = before.get(port, Guest(timestamp, now_s))
+        losses_s = [at_s for at_s in guest.losses_s if at_s > now_s - MEMORY_S]
+        if guest.installed_at != timestamp:
+            # A new timestamp means that the binding was lost in between, even if no poll has seen that.
+            if guest.installed_at:
+                losses_s.append(now_s)
+            guest = Guest(timestamp, now_s)
+        guests[port] = replace(guest, losses_s=tuple(losses_s))
+    return guests

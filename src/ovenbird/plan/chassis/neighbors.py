@@ -55,8 +55,8 @@ def to_share(bindings: Iterable[MacBinding], ports: Mapping[str, RouterPort], si
     Older ones are needed when SB returns: ovn-northd ages them out at once, perhaps before this gateway has reconnected
     and can store them again.
     """
-    active = sorted((one for one in bindings if one.port in ports), key=lambda one: -one.at_ms)
-    neighbors = (_neighbor(one, ports[one.port], since_ms) for one in active)
+    active = sorted((binding for binding in bindings if binding.port in ports), key=lambda binding: -binding.at_ms)
+    neighbors = (_neighbor(binding, ports[binding.port], since_ms) for binding in active)
     return list(islice(filter(None, neighbors), MAX_BINDINGS))
 
 
@@ -76,9 +76,13 @@ def _neighbor(binding: MacBinding, port: RouterPort, since_ms: int) -> Neighbor 
 
 def due(neighbors: Sequence[Neighbor], sent_s: Mapping[Neighbor, float], hosts: int, now_s: float) -> list[Neighbor]:
     """Return the bindings to send to `hosts` hosts in this tick: new ones first, then those that waited longest."""
-    most = max(1, min(BINDINGS_PER_TICK, PACKETS_PER_TICK // max(1, hosts)))
-    waiting = [one for one in neighbors[: most * _ROUND_TICKS] if now_s - sent_s.get(one, -math.inf) >= REPEAT_S]
-    return sorted(waiting, key=lambda one: sent_s.get(one, -math.inf))[:most]
+    limit = max(1, min(BINDINGS_PER_TICK, PACKETS_PER_TICK // max(1, hosts)))
+    waiting = [
+        neighbor
+        for neighbor in neighbors[: limit * _ROUND_TICKS]
+        if now_s - sent_s.get(neighbor, -math.inf) >= REPEAT_S
+    ]
+    return sorted(waiting, key=lambda neighbor: sent_s.get(neighbor, -math.inf))[:limit]
 
 
 def to_keep(bindings: Iterable[MacBinding], declared: Container[str], since_ms: int) -> list[MacBinding]:
@@ -86,18 +90,18 @@ def to_keep(bindings: Iterable[MacBinding], declared: Container[str], since_ms: 
 
     Another system deletes bindings on purpose, and one that came back might never age out.
     """
-    wanted = (one for one in bindings if one.port in declared or one.at_ms >= since_ms)
-    return sorted(wanted, key=lambda one: -one.at_ms)[:MAX_BINDINGS]
+    wanted = (binding for binding in bindings if binding.port in declared or binding.at_ms >= since_ms)
+    return sorted(wanted, key=lambda binding: -binding.at_ms)[:MAX_BINDINGS]
 
 
 def to_restore(kept: Iterable[MacBinding], stored: Iterable[MacBinding]) -> tuple[list[MacBinding], list[MacBinding]]:
     """Return the kept bindings that SB needs now, and those that it has but ovn-northd may still age out."""
-    in_sb = {(one.port, one.address): one for one in stored}
+    in_sb = {(binding.port, binding.address): binding for binding in stored}
     needed, waiting = [], []
-    for one in kept:
-        other = in_sb.get((one.port, one.address))
-        if other is not None and other.mac == one.mac:
-            waiting.append(one)
-        elif other is None or other.at_ms < one.at_ms:
-            needed.append(one)
+    for binding in kept:
+        stored_binding = in_sb.get((binding.port, binding.address))
+        if stored_binding is not None and stored_binding.mac == binding.mac:
+            waiting.append(binding)
+        elif stored_binding is None or stored_binding.at_ms < binding.at_ms:
+            needed.append(binding)
     return needed, waiting

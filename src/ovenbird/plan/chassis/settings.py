@@ -1,7 +1,8 @@
 """Judges changes to the Open vSwitch settings that Ovenbird does not write itself. Pure.
 
 Nobody configures a tunnel or a patch port by hand, so a change to one is reverted. Any other may be an operator's or a
-hypervisor's, so it is named. A setting counts as changed if it differs from when the row was new, or the agent started.
+hypervisor's, so it is reported. A setting counts as changed if it differs from when the row was new, or the agent
+started.
 """
 
 from __future__ import annotations
@@ -32,14 +33,17 @@ _RECONCILED_BY_TYPE = {"geneve": ("options", "bfd", "type"), "internal": ("mtu_r
 
 def watched_columns(schema: Mapping[str, Any]) -> dict[str, list[str]]:
     """Return the columns with settings, from the RFC 7047 schema."""
-    return {
-        table: [
-            name
-            for name, column in schema["tables"][table]["columns"].items()
-            if name in _LINK or not (column.get("ephemeral") or _STATUS.fullmatch(name) or name == "external_ids")
-        ]
-        for table in TABLES
-    }
+    watched = {}
+    for table in TABLES:
+        columns = schema["tables"][table]["columns"]
+        watched[table] = [name for name, column in columns.items() if _is_setting(name, column)]
+    return watched
+
+
+def _is_setting(name: str, column: Mapping[str, Any]) -> bool:
+    if name in _LINK:  # they are status columns, but show what `ip link set` has done
+        return True
+    return not (column.get("ephemeral") or _STATUS.fullmatch(name) or name == "external_ids")
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +72,8 @@ class Change:
     def undo(self) -> tuple[str, ...]:
         """The command that reverts it."""
         if self.column in _LINK:
-            return ("ip", "link", "set", self.row, *(("mtu", str(self.before)) if self.column == "mtu" else ("up",)))
+            setting = ("mtu", str(self.before)) if self.column == "mtu" else ("up",)
+            return ("ip", "link", "set", self.row, *setting)
         if self.key and self.before is None:
             return ("ovs-vsctl", "remove", self.table, self.row, self.column, self.key)
         return ("ovs-vsctl", "set", self.table, self.row, f"{self.setting}={_value(self.before)}")
@@ -80,26 +85,44 @@ class Change:
 
 
 def _value(value: Any) -> str:
-    if value is None or isinstance(value, frozenset):
-        return f"[{','.join(sorted(map(_value, value or ())))}]"
-    return value if isinstance(value, str) and re.fullmatch(r"[\w.-]+", value) else json.dumps(value)
+    """Return a value in the syntax of ovs-vsctl."""
+    if value is None:
+        return "[]"
+    if isinstance(value, frozenset):
+        return f"[{','.join(sorted(map(_value, value)))}]"
+    if isinstance(value, str) and re.fullmatch(r"[\w.-]+", value):
+        return value
+    return json.dumps(value)
 
 
 def changes(table: str, before: Mapping[str, Any], now: Mapping[str, Any]) -> Iterator[Change]:
     """Yield the settings that differ between two states of a row."""
-    for column, value in now.items():
-        old = before.get(column, value)
-        if old == value or column in _RECONCILED_BY_TYPE.get(before.get("type", ""), ()):
+    reconciled_columns = _RECONCILED_BY_TYPE.get(before.get("type", ""), ())
+    for column, new_value in now.items():
+        old_value = before.get(column, new_value)
+        if old_value == new_value or column in reconciled_columns:
             continue
-        if column in _LINK and not (old and value and value < old and now["type"] in ("", "system")):
-            continue  # only "down" and a smaller MTU harm
-        was, has = (old, value) if isinstance(value, Mapping) else ({"": old}, {"": value})
-        for key in sorted({*was, *has}):
-            change = Change(table, now.get("name", "."), column, str(key), was.get(key), has.get(key))
+        if column in _LINK and not _harms_link(now["type"], old_value, new_value):
+            continue
+        is_map = isinstance(new_value, Mapping)
+        old_by_key = old_value if is_map else {"": old_value}
+        new_by_key = new_value if is_map else {"": new_value}
+        for key in sorted({*old_by_key, *new_by_key}):
+            change = Change(table, now.get("name", "."), column, str(key), old_by_key.get(key), new_by_key.get(key))
             if change.before != change.now and not _RECONCILED.fullmatch(f"{table}.{change.setting}"):
                 yield change
 
 
+def _harms_link(interface_type: str, old_value: Any, new_value: Any) -> bool:
+    """Return whether a Linux interface was set down, or got a smaller MTU. A missing device has no value."""
+    if interface_type not in ("", "system") or not (old_value and new_value):
+        return False
+    return bool(new_value < old_value)  # "down" sorts before "up"
+
+
 def is_generated(interface: Mapping[str, Any]) -> bool:
-    """Return whether an interface is a tunnel or a patch port that OVN or Ovenbird has created."""
+    """Return whether an interface is a tunnel or a patch port that OVN or Ovenbird has created.
+
+    The name must match too, or an operator's changes to a patch port of their own would be reverted.
+    """
     return interface.get("type") in ("patch", "geneve") and bool(re.match(r"patch-.*-to-|ovn", interface["name"]))

@@ -82,78 +82,86 @@ class AddressWatch:
         A new address waits until the previous gateway has released it, because its reply would redirect the switches.
         """
         self._owners = owners
-        self._due_s = {one: self._due_s.get(one, now_s + RECENT_S) for one in owners if one.address}
-        self._suspects = {key: each for key, each in self._suspects.items() if key[0] in owners}
+        self._due_s = {owned: self._due_s.get(owned, now_s + RECENT_S) for owned in owners if owned.address}
+        self._suspects = {(owned, mac): suspect for (owned, mac), suspect in self._suspects.items() if owned in owners}
 
     def handle_replies(self, answers: Iterable[tuple[Probe, str]], now_s: float) -> set[Announcement]:
         """Process (probe, responder's MAC) pairs, and return the addresses that a second gateway answered for."""
         replies = dict.fromkeys(answers)
         self._note_controls(replies, now_s)
-        ours = {(one.physnet, one.vlan, one.address): one for one in self._due_s} if replies else {}
+        ours = {(owned.physnet, owned.vlan, owned.address): owned for owned in self._due_s} if replies else {}
         duplicated = set()
         for probe, mac in replies:
-            one = ours.get((probe.physnet, probe.vlan, probe.address))
-            if one is None or not self._is_suspicious(one, probe, mac):
+            owned = ours.get((probe.physnet, probe.vlan, probe.address))
+            if owned is None or not self._is_suspicious(owned, probe, mac):
                 continue
-            if mac == one.mac:
-                duplicated.add(one)
-            if (suspect := self._suspects.get((one, mac))) is not None:
-                suspect.answered, suspect.missed = suspect.answered + bool(suspect.missed), 0
+            if mac == owned.mac:
+                duplicated.add(owned)
+            if (suspect := self._suspects.get((owned, mac))) is not None:
+                if suspect.missed:  # several replies in one round count once
+                    suspect.answered += 1
+                suspect.missed = 0
             elif len(self._suspects) < MAX_SUSPECTS:
-                self._suspects[one, mac] = _Suspect(now_s + RECHECK_S - ROUND_S)
-        self._suspects = {key: each for key, each in self._suspects.items() if not self._is_proxy(*key)}
+                self._suspects[owned, mac] = _Suspect(now_s + RECHECK_S - ROUND_S)
+        self._suspects = {key: suspect for key, suspect in self._suspects.items() if not self._is_proxy(*key)}
         return duplicated
 
     def due(self, now_s: float, frames_per_s: Mapping[str, float] | None = None) -> list[Probe]:
         """Return the probes to send now, within each physical network's budget, and record them as sent."""
         soon_s = now_s + ROUND_S / 2  # rounds are never exactly on time
-        again = {key: each for key, each in self._suspects.items() if each.due_s <= soon_s}
+        again = {key: suspect for key, suspect in self._suspects.items() if suspect.due_s <= soon_s}
         for key, suspect in again.items():
-            suspect.due_s, suspect.missed = now_s + RECHECK_S, suspect.missed + 1
+            suspect.due_s = now_s + RECHECK_S
+            suspect.missed += 1
             if suspect.missed > CONFIRMATIONS:
                 del self._suspects[key]
-        suspected = {one for one, _ in self._suspects}
-        waiting = (one for one, due_s in self._due_s.items() if due_s <= soon_s and one not in suspected)
+        suspected = {owned for owned, _ in self._suspects}
+        waiting = (owned for owned, due_s in self._due_s.items() if due_s <= soon_s and owned not in suspected)
         regular = self._within_budget(sorted(waiting, key=self._due_s.__getitem__), frames_per_s or {}, now_s)
-        self._due_s |= {one: now_s + PERIOD_S for one, _ in again}
-        controls = {probe for one, mac in again if mac != one.mac for probe in self._controls_of(one)}
-        self._controls = {probe for one, mac in self._suspects if mac != one.mac for probe in self._controls_of(one)}
-        return list(
-            dict.fromkeys((*regular, *(probe for _, probe in self._probes(one for one, _ in again)), *controls))
-        )
+        self._due_s |= {owned: now_s + PERIOD_S for owned, _ in again}
+        rechecks = [probe for _, probe in self._probes(owned for owned, _ in again)]
+        self._controls = self._control_probes(self._suspects)
+        return list(dict.fromkeys((*regular, *rechecks, *self._control_probes(again))))
+
+    def _control_probes(self, suspects: Iterable[tuple[Announcement, str]]) -> set[Probe]:
+        """Return the probes that tell an ARP proxy from a machine that has the address. A gateway is never a proxy."""
+        return {probe for owned, mac in suspects if mac != owned.mac for probe in self._controls_of(owned)}
 
     def _within_budget(self, waiting: list[Announcement], rates: Mapping[str, float], now_s: float) -> list[Probe]:
-        found = []
-        for physnet in sorted({one.physnet for one in waiting}):
-            rate, bucket = rates.get(physnet, 2 * PER_ROUND), self._buckets.setdefault(physnet, Bucket())
+        probes = []
+        for physnet in sorted({owned.physnet for owned in waiting}):
+            rate = rates.get(physnet, 2 * PER_ROUND)
+            bucket = self._buckets.setdefault(physnet, Bucket())
             bucket.fill(rate, rate * ROUND_S, now_s)
-            chosen = [one for one in waiting if one.physnet == physnet][:PER_ROUND]
-            for one, pairs in groupby(self._probes(chosen), key=itemgetter(0)):
-                probes = [probe for _, probe in pairs]
-                left = [probe for probe in probes if probe != self._half_done.get(physnet)]
-                found += (sent := [probe for probe in left if bucket.take()])
-                if sent != left:
-                    self._half_done |= {physnet: sent[0]} if sent else {}
+            chosen = [owned for owned in waiting if owned.physnet == physnet][:PER_ROUND]
+            for owned, pairs in groupby(self._probes(chosen), key=itemgetter(0)):
+                # With a budget of one frame a round, an address' second probe would otherwise never be sent.
+                unsent = [probe for _, probe in pairs if probe != self._half_done.get(physnet)]
+                affordable = [probe for probe in unsent if bucket.take()]
+                probes += affordable
+                if affordable != unsent:
+                    if affordable:
+                        self._half_done[physnet] = affordable[0]
                     break
                 self._half_done.pop(physnet, None)
-                self._due_s[one] = now_s + PERIOD_S
-        return found
+                self._due_s[owned] = now_s + PERIOD_S
+        return probes
 
     @property
     def conflicts(self) -> tuple[AddressConflict, ...]:
         """The confirmed conflicts."""
         return tuple(
             AddressConflict(
-                address=one.address,
-                localnet=one.localnet,
-                physnet=one.physnet,
-                vlan=one.vlan,
-                port=self._owners[one].port,
-                mac=one.mac,
+                address=owned.address,
+                localnet=owned.localnet,
+                physnet=owned.physnet,
+                vlan=owned.vlan,
+                port=self._owners[owned].port,
+                mac=owned.mac,
                 other_mac=mac,
             )
-            for one, mac in sorted(self._suspects)
-            if self._suspects[one, mac].answered >= CONFIRMATIONS
+            for owned, mac in sorted(self._suspects)
+            if self._suspects[owned, mac].answered >= CONFIRMATIONS
         )
 
     def _probes(self, chosen: Iterable[Announcement]) -> Iterator[tuple[Announcement, Probe]]:
@@ -162,36 +170,42 @@ class AddressWatch:
         Without NAT, OVN answers for a router's own address only to senders in its subnet. A router that has no other
         address is therefore also probed from the subnet's network address, which no machine uses.
         """
-        addresses = Counter((one.localnet, one.mac) for one in self._due_s if "." in one.address)
-        for one in chosen:
-            yield one, Probe(one.physnet, one.vlan, one.address)
-            if "." in one.address and addresses[one.localnet, one.mac] == 1 and not self._owners[one].is_distributed:
-                subnet = self._subnet(one)
+        ipv4_counts = Counter((owned.localnet, owned.mac) for owned in self._due_s if "." in owned.address)
+        for owned in chosen:
+            yield owned, Probe(owned.physnet, owned.vlan, owned.address)
+            if (
+                "." in owned.address
+                and ipv4_counts[owned.localnet, owned.mac] == 1
+                and not self._owners[owned].is_distributed
+            ):
+                subnet = self._subnet(owned)
                 if subnet.num_addresses > 2:
-                    yield one, Probe(one.physnet, one.vlan, one.address, str(subnet.network_address))
+                    yield owned, Probe(owned.physnet, owned.vlan, owned.address, str(subnet.network_address))
 
-    def _is_suspicious(self, one: Announcement, probe: Probe, mac: str) -> bool:
-        if mac == one.mac:
-            return not self._owners[one].is_distributed
+    def _is_suspicious(self, owned: Announcement, probe: Probe, mac: str) -> bool:
+        if mac == owned.mac:
+            return not self._owners[owned].is_distributed
         # Some proxies answer only requests that have a sender address, so control probes would not reveal them.
-        return probe.sender == UNSPECIFIED and not self._is_proxy(one, mac)
+        return probe.sender == UNSPECIFIED and not self._is_proxy(owned, mac)
 
     def _note_controls(self, answers: Iterable[tuple[Probe, str]], now_s: float) -> None:
         macs = {mac for _, mac in self._suspects}
         self._control_answers = {key: at_s for key, at_s in self._control_answers.items() if now_s - at_s < PROXY_S}
-        self._control_answers |= {key: now_s for key in answers if key[0] in self._controls and key[1] in macs}
+        for probe, mac in answers:
+            if probe in self._controls and mac in macs:
+                self._control_answers[probe, mac] = now_s
 
-    def _is_proxy(self, one: Announcement, mac: str) -> bool:
-        controls = self._controls_of(one)
+    def _is_proxy(self, owned: Announcement, mac: str) -> bool:
+        controls = self._controls_of(owned)
         return bool(controls) and all((probe, mac) in self._control_answers for probe in controls)
 
-    def _controls_of(self, one: Announcement) -> list[Probe]:
-        return [Probe(one.physnet, one.vlan, address) for address in control_addresses(str(self._subnet(one)))]
+    def _controls_of(self, owned: Announcement) -> list[Probe]:
+        return [Probe(owned.physnet, owned.vlan, address) for address in control_addresses(str(self._subnet(owned)))]
 
-    def _subnet(self, one: Announcement) -> IPv4Network | IPv6Network:
+    def _subnet(self, owned: Announcement) -> IPv4Network | IPv6Network:
         """Return the router's subnet that contains the address, or else the surrounding /24 or /64."""
-        address = ip_address(one.address)
-        for text in self._owners[one].networks:
+        address = ip_address(owned.address)
+        for text in self._owners[owned].networks:
             try:
                 subnet = ip_interface(text).network
             except ValueError:

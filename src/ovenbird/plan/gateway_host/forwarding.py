@@ -131,71 +131,72 @@ class Decision:
 def decide(before: State, seen: Snapshot, now_s: float) -> tuple[State, Decision]:
     """Return the next state and the decision. It may be called at any rate."""
     state = _advance(before, seen, now_s)
-    move, muted = state.move, state.muting.by_isolation | state.muting.by_stale_flows
-    is_moving = now_s < move.pause_until_s
-    pause = f"planned move {seen.requests.own}" if is_moving else ""
-    if state.gate.phase is Phase.GATEWAYS or state.first_sessions_s > -math.inf:
-        pause = Phase.GATEWAYS.value
-    is_handing_over = is_moving and seen.is_paused and seen.paused_for == pause
+    move, isolated = state.move, state.isolation
+    muted = state.muting.by_isolation | state.muting.by_stale_flows
     answering = _without_macs(seen.served, muted)
-    # In a failover there is no reason to wait for the senders, because no other gateway serves the addresses.
+    pause = _pause(state, now_s)
+    # A paused ovn-controller keeps its flows, so the old gateway forwards until all senders have switched.
+    is_handing_over = now_s < move.pause_until_s and seen.is_paused and seen.paused_for == pause
+    # The new gateway must not attract traffic while the senders still use the old one. In a failover there is no reason
+    # to wait for them, because no other gateway serves the addresses.
     is_early = now_s < move.early_until_s and now_s - state.lost_gateway_s > RECENT_LOSS_S
-    arriving = answering - move.served_before if is_early else frozenset()
+    steered: Addresses = frozenset()
+    if is_handing_over:
+        steered = answering
+    elif is_early:
+        steered = answering - move.served_before
+    # An announcement from stale flows would attract the traffic of a router that has moved.
     has_current_flows = not (seen.is_controller_bad or seen.is_paused)
     failed_peer = seen.peer_round.peer if seen.peer_round and state.pair.phase is pair.Phase.ALONE else ""
-    reason = _reason(state, pause, is_early=is_early)
     return state, Decision(
-        reason=reason,
+        reason=_reason(state, pause, is_early=is_early),
         tunnels=_tunnels(state),
         pause=pause,
         is_handing_over=is_handing_over,
         southbound=_southbound_step(state, now_s, needs_copy=bool(failed_peer) and seen.shares_routers),
         failed_peer=failed_peer,
-        rules=Rules(
-            is_blocked=state.isolation.blocked,
-            muted=muted,
-            suppressed=frozenset(move.suppressed_s),
-            steered=answering if is_handing_over else arriving,
-        ),
+        rules=Rules(is_blocked=isolated.blocked, muted=muted, suppressed=frozenset(move.suppressed_s), steered=steered),
         answering=answering,
         withdrawn=move.withdrawn(now_s),
         has_current_flows=has_current_flows,
         may_announce=has_current_flows and not is_early and seen.startup is None,
-        is_isolated=state.isolation.alone_since_s is not None or state.isolation.restricted,
+        is_isolated=isolated.is_active,
         probes_peer=state.pair.phase is not pair.Phase.IDLE,
-        has_timers=bool(pause or is_early or move.suppressed_s) or state.isolation.recovering,
+        has_timers=bool(pause or is_early or move.suppressed_s) or isolated.recovering,
     )
 
 
 def can_take_over(seen: Snapshot, decision: Decision) -> bool:
     """Return whether OVN would activate routers here if another gateway yielded. That needs SB, and a third host."""
     has_sb = seen.southbound is not None and (seen.southbound.members or seen.southbound.path is Path.COPY)
-    up = [peer for peer, is_up in (seen.sessions or {}).items() if is_up]
-    has_witness = len(up) > 1 or any(peer not in seen.gateways for peer in up)
+    # ovn-controller serves no router while all its BFD sessions are down, and the one to the yielding gateway will be.
+    live_peers = [peer for peer, is_up in (seen.sessions or {}).items() if is_up]
+    has_witness = len(live_peers) > 1 or any(peer not in seen.gateways for peer in live_peers)
     return has_sb and has_witness and decision.tunnels is Tunnels.OPEN and not seen.is_controller_bad
 
 
 def _advance(before: State, seen: Snapshot, now_s: float) -> State:
-    was = before.seen
-    sessions = seen.sessions or {} if seen.startup is None else {}
-    paired = before.pair
-    if seen.peer_round is not was.peer_round:  # silence is counted in probes
-        paired = (
-            pair.next_state(paired, replace(seen.peer_round, sessions=sessions)) if seen.peer_round else PairState()
-        )
-    yielded = yielding.advance(before.yielding, seen.uplinks, now_s) if seen.startup is None else Yield()
-    # A gateway whose only peer has failed is not isolated.
-    isolated = _isolation(before.isolation, seen, {} if paired.phase is pair.Phase.ALONE else sessions, yielded, now_s)
-    has_lost = any((was.sessions or {}).get(peer) and not sessions.get(peer) for peer in seen.gateways)
-    has_same_sb = was.southbound and seen.southbound and was.southbound.members == seen.southbound.members
-    is_first = gate.are_first_sessions(was.sessions, sessions) and not seen.served
-    first_s = now_s if is_first and before.first_sessions_s == -math.inf else before.first_sessions_s
+    measured_sessions = seen.sessions or {}
+    if seen.startup is None:
+        sessions = measured_sessions
+        yielded = yielding.advance(before.yielding, seen.uplinks, now_s)
+    else:
+        # The gate itself keeps the sessions down, which must not look like an isolation or a failed peer.
+        sessions = {}
+        yielded = Yield()
+    paired = _pair(before, seen, sessions)
+    # The survivor of two gateways has no live session either. If it counted as isolated, it would mute the routers
+    # that it has to take over.
+    is_survivor = paired.phase is pair.Phase.ALONE
+    isolated = _isolation(before.isolation, seen, {} if is_survivor else sessions, yielded, now_s)
+    sessions_before = before.seen.sessions or {}
+    has_lost_gateway = any(sessions_before.get(peer) and not sessions.get(peer) for peer in seen.gateways)
     return State(
         seen=seen,
-        gate=gate.advance(before.gate, seen.startup, seen.sessions or {}, now_s),
-        first_sessions_s=first_s if gate.awaits_gateways(sessions, seen.gateways, now_s - first_s) else -math.inf,
-        lost_gateway_s=now_s if has_lost else before.lost_gateway_s,
-        members_changed_s=before.members_changed_s if has_same_sb else now_s,
+        gate=gate.advance(before.gate, seen.startup, measured_sessions, now_s),
+        first_sessions_s=_first_sessions_s(before, seen, sessions, now_s),
+        lost_gateway_s=now_s if has_lost_gateway else before.lost_gateway_s,
+        members_changed_s=_members_changed_s(before, seen, now_s),
         move=planned_move.advance(before.move, seen.requests, seen.served, now_s),
         pair=paired,
         yielding=yielded,
@@ -204,40 +205,89 @@ def _advance(before: State, seen: Snapshot, now_s: float) -> State:
     )
 
 
+def _pair(before: State, seen: Snapshot, sessions: Sessions) -> PairState:
+    """Advance only with a new round of probes, so that a stall of this process is not taken for the peer's silence."""
+    if seen.peer_round is None:
+        return PairState()
+    if seen.peer_round is before.seen.peer_round:
+        return before.pair
+    return pair.next_state(before.pair, replace(seen.peer_round, sessions=sessions))
+
+
+def _first_sessions_s(before: State, seen: Snapshot, sessions: Sessions, now_s: float) -> float:
+    """Return since when a new gateway has waited for BFD with the other gateways; -inf if it does not wait.
+
+    If it saw a compute host first, it would claim routers that are active elsewhere.
+    """
+    since_s = before.first_sessions_s
+    if since_s == -math.inf and not seen.served and gate.are_first_sessions(before.seen.sessions, sessions):
+        since_s = now_s
+    return since_s if gate.awaits_gateways(sessions, seen.gateways, now_s - since_s) else -math.inf
+
+
+def _members_changed_s(before: State, seen: Snapshot, now_s: float) -> float:
+    """Return when the SB members last became reachable or unreachable."""
+    previous, current = before.seen.southbound, seen.southbound
+    if previous and current and previous.members == current.members:
+        return before.members_changed_s
+    return now_s
+
+
 def _isolation(before: Isolation, seen: Snapshot, sessions: Sessions, yielded: Yield, now_s: float) -> Isolation:
-    # In both cases no other gateway serves the routers, so muting would only prolong the outage.
+    if seen.southbound is None:  # a compute host, whose addresses no other host takes over
+        return Isolation()
+    # In both of these cases no other gateway serves the routers, so muting would only prolong the outage.
     is_recalled = yielded.recalled_s is not None and now_s - yielded.recalled_s < isolation.MAX_RECOVERY_S
-    is_shared = is_recalled or (
-        bool(seen.isolated_peers_s)
-        and isolation.are_all_isolated(sessions, seen.gateways, seen.isolated_peers_s, now_s)
-    )
-    fresh = seen.southbound is None or seen.southbound.path is Path.MEMBERS
-    sessions = sessions if seen.southbound else {}  # only gateways have that
+    is_shared = is_recalled or isolation.are_all_isolated(sessions, seen.gateways, seen.isolated_peers_s, now_s)
+    fresh = seen.southbound.path is Path.MEMBERS
     return isolation.evaluate(sessions, seen.gateways, seen.follows_sb, before, now_s, fresh=fresh, is_shared=is_shared)
 
 
 def _muting(before: Muting, seen: Snapshot, isolated: Isolation, now_s: float) -> Muting:
-    is_watched = isolated.restricted or isolated.alone_since_s is not None
-    served_s = {one: before.served_since_s.get(one, now_s) for one in seen.served} if is_watched else {}
-    steady = frozenset(one for one, since_s in served_s.items() if now_s - since_s >= STEADY_S)
+    # When the tunnels recover, the flows may claim a router before the BFD state shows the recovery. So an address
+    # counts as this gateway's own only after it has served it for a while.
+    served_since_s = {}
+    if isolated.is_active:
+        served_since_s = {address: before.served_since_s.get(address, now_s) for address in seen.served}
+    steady = _older_than(STEADY_S, served_since_s, now_s)
+    # The flows of a failed ovn-controller keep answering for routers that other gateways have taken over.
     works = not seen.is_controller_bad
-    stale_s = isolation.stale_addresses(seen.served, seen.claimed_elsewhere, works, before.stale_since_s, now_s)
+    stale_since_s = isolation.stale_addresses(seen.served, seen.claimed_elsewhere, works, before.stale_since_s, now_s)
     return Muting(
-        served_since_s=served_s,
-        stale_since_s=stale_s,
+        served_since_s=served_since_s,
+        stale_since_s=stale_since_s,
         by_isolation=isolation.muted(seen.known, steady, before.by_isolation, isolated),
-        by_stale_flows=frozenset(one for one, at_s in stale_s.items() if now_s - at_s >= isolation.STALE_AFTER_S),
+        by_stale_flows=_older_than(isolation.STALE_AFTER_S, stale_since_s, now_s),
     )
 
 
+def _older_than(age_s: float, since_s: Mapping[Announcement, float], now_s: float) -> Addresses:
+    return frozenset(address for address, at_s in since_s.items() if now_s - at_s >= age_s)
+
+
 def _without_macs(addresses: Addresses, muted: Addresses) -> Addresses:
-    macs = {(one.localnet, one.mac) for one in muted}
-    return frozenset(one for one in addresses if (one.localnet, one.mac) not in macs) if macs else addresses
+    """Leave out all addresses that share a MAC address with a muted one, because muting works by MAC address."""
+    if not muted:
+        return addresses
+    muted_macs = {(address.localnet, address.mac) for address in muted}
+    return frozenset(address for address in addresses if (address.localnet, address.mac) not in muted_macs)
+
+
+def _pause(state: State, now_s: float) -> str:
+    """Return why ovn-controller must be paused, or ""."""
+    # While sessions come up one at a time, it would claim the routers of the gateways that it does not see yet.
+    if state.gate.phase is Phase.GATEWAYS or state.first_sessions_s > -math.inf:
+        return Phase.GATEWAYS.value
+    if now_s < state.move.pause_until_s:
+        return f"planned move {state.seen.requests.own}"
+    return ""
 
 
 def _tunnels(state: State) -> Tunnels:
     if state.gate.phase is Phase.OPEN:
+        # A gateway that yields sends no BFD, so that OVN fails over. It still receives, to learn who is alive.
         return Tunnels.RECEIVE_ONLY if state.yielding.duties else Tunnels.OPEN
+    # No session may come up before the pause of ovn-controller has been attempted.
     is_paused = state.gate.phase is Phase.GATEWAYS and state.seen.paused_for == Phase.GATEWAYS.value
     return Tunnels.GATEWAYS_ONLY if is_paused else Tunnels.CLOSED
 
@@ -249,8 +299,9 @@ def _southbound_step(state: State, now_s: float, *, needs_copy: bool) -> Step:
 
 
 def _reason(state: State, pause: str, *, is_early: bool) -> str:
+    """Return the most restrictive of the reasons that apply."""
     reasons = (
-        (state.gate.phase.value, state.gate.phase.value),
+        (state.gate.phase is not Phase.OPEN, state.gate.phase.value),
         (state.yielding.duties, "it has yielded its routers, because its uplink failed and no controller moved them"),
         (state.isolation.blocked, "it is isolated, and ovn-controller cannot release its routers"),
         (state.isolation.recovering, "it was isolated, and does not know the active gateways yet"),
@@ -260,4 +311,4 @@ def _reason(state: State, pause: str, *, is_early: bool) -> str:
         (state.pair.phase is pair.Phase.ALONE, "the only other gateway has failed"),
         (is_early, "the senders of a planned move still use the old gateway"),
     )
-    return next((text for holds, text in reasons if holds), "")
+    return next((text for applies, text in reasons if applies), "")

@@ -62,6 +62,11 @@ class Isolation:
     """Since when it has seen all other gateways and used the SB members."""
 
     @property
+    def is_active(self) -> bool:
+        """Whether all tunnels are down, or the gateway has not recovered from that yet."""
+        return self.alone_since_s is not None or self.restricted
+
+    @property
     def recovering(self) -> bool:
         """Whether a tunnel is up again, but the active gateways are not reliably known yet."""
         return self.restricted and self.back_since_s is not None
@@ -97,17 +102,18 @@ def evaluate(
     `works` is whether ovn-controller works, or None if unknown. `fresh` is whether it uses the SB members rather than
     the local copy. `is_shared` is the result of `are_all_isolated`.
     """
-    isolated = is_isolated(sessions)
-    alone_since_s = _since(before.alone_since_s, isolated, now_s)
+    alone_since_s = _since(before.alone_since_s, is_isolated(sessions), now_s)
     works_since_s = _since(before.works_since_s, bool(works), now_s)
     fails_since_s = _since(before.fails_since_s, works is False, now_s)
+    # An ovn-controller that fails cannot release the routers that the other gateways have taken over.
     blocked = before.blocked
-    if alone_since_s is None or (works_since_s is not None and now_s - works_since_s >= WORKS_S):
+    if alone_since_s is None or _has_lasted(WORKS_S, works_since_s, now_s):
         blocked = False
-    elif fails_since_s is not None and now_s - alone_since_s >= ALONE_S and now_s - fails_since_s >= FAILS_S:
+    elif _has_lasted(ALONE_S, alone_since_s, now_s) and _has_lasted(FAILS_S, fails_since_s, now_s):
         blocked = True
-    is_recent = alone_since_s is not None and now_s - alone_since_s < RELAPSE_S
-    now = replace(
+    # A flapping link must not legitimize the routers that were claimed while it was up for a moment.
+    is_recent = alone_since_s is not None and not _has_lasted(RELAPSE_S, alone_since_s, now_s)
+    state = replace(
         before,
         blocked=blocked,
         relapsed=is_recent and (before.recovering or before.relapsed),
@@ -115,27 +121,28 @@ def evaluate(
         works_since_s=works_since_s,
         fails_since_s=fails_since_s,
     )
+    not_recovering = replace(state, back_since_s=None, settled_since_s=None)
     if is_shared:
-        return replace(now, blocked=False, restricted=False, back_since_s=None, settled_since_s=None)
+        return replace(not_recovering, blocked=False, restricted=False)
     if alone_since_s is not None:
-        restricted = before.restricted or now_s - alone_since_s >= ALONE_S
-        return replace(now, restricted=restricted, back_since_s=None, settled_since_s=None)
-    return (
-        _evaluate_recovery(now, sessions, gateways, fresh and works is not False, now_s) if before.restricted else now
-    )
+        return replace(not_recovering, restricted=before.restricted or _has_lasted(ALONE_S, alone_since_s, now_s))
+    if before.restricted:
+        return _evaluate_recovery(state, sessions, gateways, fresh and works is not False, now_s)
+    return state
 
 
 def _evaluate_recovery(
-    now: Isolation, sessions: Mapping[str, bool | None], gateways: Collection[str], fresh: bool, now_s: float
+    state: Isolation, sessions: Mapping[str, bool | None], gateways: Collection[str], fresh: bool, now_s: float
 ) -> Isolation:
     """Decide whether a recovering gateway can trust its view of the other gateways again."""
-    back_since_s = now_s if now.back_since_s is None else now.back_since_s
-    settled = fresh and all(up for peer, up in sessions.items() if peer in gateways)
-    settled_since_s = _since(now.settled_since_s, settled, now_s)
-    enough = settled_since_s is not None and now_s - settled_since_s >= SETTLED_S
-    if enough or now_s - back_since_s >= MAX_RECOVERY_S or not sessions:
-        return replace(now, restricted=False, back_since_s=None, settled_since_s=None)
-    return replace(now, back_since_s=back_since_s, settled_since_s=settled_since_s)
+    back_since_s = _since(state.back_since_s, True, now_s)
+    sees_all_gateways = all(is_up for peer, is_up in sessions.items() if peer in gateways)
+    settled_since_s = _since(state.settled_since_s, fresh and sees_all_gateways, now_s)
+    # Another gateway may really be dead, and then its routers must not stay muted here.
+    is_overdue = _has_lasted(MAX_RECOVERY_S, back_since_s, now_s)
+    if _has_lasted(SETTLED_S, settled_since_s, now_s) or is_overdue or not sessions:
+        return replace(state, restricted=False, back_since_s=None, settled_since_s=None)
+    return replace(state, back_since_s=back_since_s, settled_since_s=settled_since_s)
 
 
 def muted(known: frozenset[T], served: frozenset[T], before: frozenset[T], state: Isolation) -> frozenset[T]:
@@ -144,8 +151,10 @@ def muted(known: frozenset[T], served: frozenset[T], before: frozenset[T], state
         return frozenset()
     if state.recovering:
         return before & known
+    if state.blocked:
+        return known
     trusted = served - before if state.relapsed else served
-    return known if state.blocked else known - trusted
+    return known - trusted
 
 
 def stale_addresses(
@@ -156,8 +165,17 @@ def stale_addresses(
     `served` comes from the flows, `elsewhere` has the addresses that others claim, and `before_s` is the previous
     result.
     """
-    return {} if works else {one: before_s.get(one, now_s) for one in served if one in elsewhere}
+    if works:
+        return {}
+    return {address: before_s.get(address, now_s) for address in served if address in elsewhere}
 
 
 def _since(before_s: float | None, holds: bool, now_s: float) -> float | None:
-    return (now_s if before_s is None else before_s) if holds else None
+    """Return since when a condition has held without interruption, or None if it does not hold."""
+    if not holds:
+        return None
+    return now_s if before_s is None else before_s
+
+
+def _has_lasted(duration_s: float, since_s: float | None, now_s: float) -> bool:
+    return since_s is not None and now_s - since_s >= duration_s

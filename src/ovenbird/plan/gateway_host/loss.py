@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
 
 from ovenbird.model.reports.loss import NO_LOSS, Loss
 
@@ -26,55 +27,77 @@ SUSPECT_S = 5.0
 """How long after its last loss a tunnel gets its own bursts."""
 
 
+@dataclass(slots=True)
+class _Second:
+    """The probes of one second."""
+
+    at_s: int
+    sent: int = 0
+    lost: int = 0
+
+
 class LossWindow:
     """The recent samples of one path."""
 
     def __init__(self) -> None:
-        self._seconds: deque[list[int]] = deque()
-        """The time, the probes sent and the probes lost."""
+        self._seconds: deque[_Second] = deque()
         self._reported: Loss | None = None
         self._reported_s = -math.inf
 
     def add(self, sent: int, lost: int, now_s: float) -> None:
-        """Record a sample. A negative loss takes back that of a probe that was only late."""
-        if lost < 0:
-            if last := next((each for each in reversed(self._seconds) if each[2]), None):
-                last[2] -= 1
-            return
-        if not self._seconds or self._seconds[-1][0] != int(now_s):
-            self._seconds.append([int(now_s), 0, 0])
+        """Record a sample."""
+        if not self._seconds or self._seconds[-1].at_s != int(now_s):
+            self._seconds.append(_Second(int(now_s)))
             self._expire(now_s)
-        self._seconds[-1][1] += sent
-        self._seconds[-1][2] += lost
+        self._seconds[-1].sent += sent
+        self._seconds[-1].lost += lost
+
+    def take_back(self) -> None:
+        """Forget the latest loss, because that probe was only late."""
+        for second in reversed(self._seconds):
+            if second.lost:
+                second.lost -= 1
+                return
 
     def loss(self, now_s: float) -> Loss | None:
         """Return the rate. It changes rarely, because each change of a host report is a database write."""
-        if now_s - self._reported_s >= (REPORT_EVERY_S if self._reported and self._reported.least else 1.0):
+        interval_s = REPORT_EVERY_S if self._reported and self._reported.least else 1.0
+        if now_s - self._reported_s >= interval_s:
+            self._reported_s = now_s
             self._expire(now_s)
-            found, self._reported_s = self._estimate(), now_s
-            if not (found and self._reported and _is_close(found, self._reported)):
-                self._reported = found
+            estimate = self._estimate()
+            if not (estimate and self._reported and _is_close(estimate, self._reported)):
+                self._reported = estimate
         return self._reported
 
     def _expire(self, now_s: float) -> None:
-        while self._seconds and self._seconds[0][0] < now_s - WINDOW_S:
+        while self._seconds and self._seconds[0].at_s < now_s - WINDOW_S:
             self._seconds.popleft()
 
     def _estimate(self) -> Loss | None:
         seconds = list(self._seconds)
-        lossy = [at for at, each in enumerate(seconds) if each[2]]
-        if not lossy:
-            return NO_LOSS if len(seconds) >= (1 if self._reported else LASTING_S) else None
-        _, sent, lost = map(sum, zip(*seconds, strict=True))
+        lossy_indexes = [index for index, second in enumerate(seconds) if second.lost]
+        if not lossy_indexes:
+            # A gateway that has just started must not look better than one that has measured for longer.
+            needed = 1 if self._reported else LASTING_S
+            return NO_LOSS if len(seconds) >= needed else None
+        sent = sum(second.sent for second in seconds)
+        lost = sum(second.lost for second in seconds)
         # The bounds cover the whole window, so that those of two gateways can be compared.
-        least, most = _wilson_percent(lost, sent, -3), _wilson_percent(lost, sent, 2)
-        during, after = (sum(each[1] for each in part) for part in (seconds[lossy[0] :], seconds[lossy[-1] + 1 :]))
-        if len(lossy) < LASTING_S or least < SIGNIFICANT_PERCENT:
+        least = _wilson_percent(lost, sent, -3)
+        most = _wilson_percent(lost, sent, 2)
+        # A short burst or a slight loss is shown, but must not move routers.
+        if len(lossy_indexes) < LASTING_S or least < SIGNIFICANT_PERCENT:
             return Loss(round(100 * lost / sent, 1), 0.0, most)
-        if after * lost / (during - after) >= ENDED_AFTER and len(seconds) - lossy[-1] > LASTING_S:
-            self._seconds = deque(seconds[lossy[-1] + 1 :])
+        clean_seconds = seconds[lossy_indexes[-1] + 1 :]
+        sent_since_first_loss = sum(second.sent for second in seconds[lossy_indexes[0] :])
+        sent_since_last_loss = sum(second.sent for second in clean_seconds)
+        # A repaired path must not stay lossy for the rest of the window.
+        expected_losses = sent_since_last_loss * lost / (sent_since_first_loss - sent_since_last_loss)
+        if expected_losses >= ENDED_AFTER and len(clean_seconds) >= LASTING_S:
+            self._seconds = deque(clean_seconds)
             return NO_LOSS
-        return Loss(round(100 * lost / during, 1), least, most)
+        return Loss(round(100 * lost / sent_since_first_loss, 1), least, most)
 
 
 def _wilson_percent(lost: int, sent: int, z: float) -> float:
@@ -83,8 +106,8 @@ def _wilson_percent(lost: int, sent: int, z: float) -> float:
     return round(100 * (lost + z * z / 2 + spread) / (sent + z * z), 1)
 
 
-def _is_close(one: Loss, other: Loss) -> bool:
-    pairs = (one.percent, other.percent), (one.least, other.least), (one.most, other.most)
+def _is_close(loss: Loss, reported: Loss) -> bool:
+    pairs = (loss.percent, reported.percent), (loss.least, reported.least), (loss.most, reported.most)
     return all(bool(new) == bool(old) and math.isclose(new, old, rel_tol=0.2, abs_tol=1) for new, old in pairs)
 
 
@@ -105,13 +128,14 @@ class TunnelSampler:
     def due(self, peers: Sequence[str], asked: Collection[str], now_s: float) -> dict[str, int]:
         """Return how many full-size probes to send to each host in this round."""
         self._lost_s = {peer: at_s for peer, at_s in self._lost_s.items() if now_s - at_s < SUSPECT_S}
-        lasting = (peer for peer, one in self._suspects.items() if (one.loss(now_s) or NO_LOSS).least)
+        lasting = (peer for peer, window in self._suspects.items() if (window.loss(now_s) or NO_LOSS).least)
+        # In this order, so that new suspects cannot displace a tunnel whose loss is established.
         wanted = [peer for peer in dict.fromkeys((*lasting, *self._lost_s, *sorted(asked))) if peer in peers]
         self._suspects = {peer: self._suspects.get(peer) or LossWindow() for peer in wanted[:MAX_SUSPECTS]}
         others = [peer for peer in peers if peer not in self._suspects]
         self._turn += BURST
-        chosen = [others[(self._turn + at) % len(others)] for at in range(min(BURST, len(others)))]
-        if not chosen:
+        chosen = [others[(self._turn + offset) % len(others)] for offset in range(min(BURST, len(others)))]
+        if not chosen:  # there are no other tunnels, so they lose nothing
             self._pool.add(0, 0, now_s)
         return {peer: BURST // len(chosen) for peer in chosen} | dict.fromkeys(self._suspects, BURST)
 
@@ -126,4 +150,5 @@ class TunnelSampler:
     def report(self, now_s: float) -> tuple[Loss | None, Mapping[str, Loss]]:
         """Return the loss of the tunnels in general, and of those that differ."""
         pool = self._pool.loss(now_s)
-        return pool, {peer: loss for peer, one in self._suspects.items() if (loss := one.loss(now_s)) and loss != pool}
+        suspects = {peer: window.loss(now_s) for peer, window in self._suspects.items()}
+        return pool, {peer: loss for peer, loss in suspects.items() if loss and loss != pool}

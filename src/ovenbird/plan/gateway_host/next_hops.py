@@ -43,11 +43,11 @@ class Upstream:
     mac: str
     """Its MAC address; "" while it does not respond."""
 
-    def serves(self, one: Announcement) -> bool:
+    def serves(self, announcement: Announcement) -> bool:
         """Return whether an address is in this next hop's network."""
-        if (one.physnet, one.vlan) != (self.physnet, self.vlan) or "." not in one.address:
+        if (announcement.physnet, announcement.vlan) != (self.physnet, self.vlan) or "." not in announcement.address:
             return False
-        return ip_address(one.address) in ip_network(self.cidr, strict=False)
+        return ip_address(announcement.address) in ip_network(self.cidr, strict=False)
 
 
 @dataclass(slots=True)
@@ -116,19 +116,24 @@ class Claims:
         self, served: Collection[Announcement], lost: Mapping[str, float], now_s: float, now_ms: int
     ) -> bool:
         """Update the served addresses, and return whether they changed. `lost` maps peers to their failure times."""
-        macs = {one.mac for one in served}
-        gone, new = self._claims.keys() - macs, macs - self._claims.keys()
+        macs = {announcement.mac for announcement in served}
+        gone = self._claims.keys() - macs
+        new = macs - self._claims.keys()
         for mac in gone:
             del self._claims[mac]
             self._released[mac] = (now_s, now_ms)
-        before = {peer: round(1000 * (now_s - at_s)) for peer, at_s in lost.items() if now_s - at_s < LOST_S}
-        timed = sum(one.is_timed and now_s - one.taken_s < 1 for one in self._claims.values()) if new else 0
-        for count, mac in enumerate(sorted(new), timed):
+        if not new:
+            return bool(gone)
+        lost_ago_ms = {peer: round(1000 * (now_s - at_s)) for peer, at_s in lost.items() if now_s - at_s < LOST_S}
+        # The routers of one takeover arrive in several steps, which must not multiply the requests outside the budget.
+        timed_count = sum(claim.is_timed and now_s - claim.taken_s < 1 for claim in self._claims.values())
+        for count, mac in enumerate(sorted(new), timed_count):
             released_s, _ = self._released.pop(mac, (-math.inf, 0))
+            # An isolated gateway releases its routers. If it gets them back, the outage is the gap in between.
             is_resumed = any(released_s >= at_s - RELEASE_LEAD_S for at_s in lost.values())
-            self._claims[mac] = Claim(now_s, now_ms, before, round(1000 * (now_s - released_s)) if is_resumed else None)
-            self._claims[mac].is_timed = count < MAX_TIMED
-        return bool(gone or new)
+            gap_ms = round(1000 * (now_s - released_s)) if is_resumed else None
+            self._claims[mac] = Claim(now_s, now_ms, lost_ago_ms, gap_ms, is_timed=count < MAX_TIMED)
+        return True
 
     def is_urgent(self, mac: str, now_s: float) -> bool:
         """Return whether a MAC address' request goes out regardless of the budget."""
@@ -157,20 +162,24 @@ class Claims:
             and now_s - claim.requested_s < REPLY_TIMEOUT_S
         )
 
-    def next_hop_to_probe(self, one: Announcement, upstreams: Iterable[Upstream], now_s: float) -> Upstream | None:
+    def next_hop_to_probe(
+        self, announcement: Announcement, upstreams: Iterable[Upstream], now_s: float
+    ) -> Upstream | None:
         """Return the next hop to send a request to along with an announcement, or None.
 
         Each MAC address gets one request per round, however many IP addresses it has.
         """
-        claim = self._claims.get(one.mac)
+        claim = self._claims.get(announcement.mac)
         if claim is None or not claim.is_open or claim.requested_s == now_s:
             return None
-        return next((each for each in upstreams if each.mac and each.serves(one)), None)
+        return next((upstream for upstream in upstreams if upstream.mac and upstream.serves(announcement)), None)
 
-    def note_request(self, one: Announcement, upstream: Upstream, now_s: float) -> None:
+    def note_request(self, announcement: Announcement, upstream: Upstream, now_s: float) -> None:
         """Record that a request was sent."""
-        claim = self._claims[one.mac]
-        claim.upstream, claim.address, claim.requested_s = upstream, one.address, now_s
+        claim = self._claims[announcement.mac]
+        claim.upstream = upstream
+        claim.address = announcement.address
+        claim.requested_s = now_s
         claim.requests += 1
 
     def handle_reply(self, mac: str, next_hop: str, vlan: int, now_s: float) -> bool:
@@ -182,22 +191,26 @@ class Claims:
             return False
         if claim.requested_s < claim.open_since_s:
             return False  # the reply to an earlier request
-        claim.answered_s = now_s if claim.answered_s is None else claim.answered_s
-        claim.reopened_s, claim.state, claim.requests = None, ClaimState.ANSWERED, 0
+        if claim.answered_s is None:
+            claim.answered_s = now_s
+        claim.reopened_s = None
+        claim.state = ClaimState.ANSWERED
+        claim.requests = 0
         self._proven.add(next_hop)
         return True
 
     def expire(self, upstreams: Collection[Upstream], now_s: float) -> bool:
         """Time out unanswered claims and drop old entries. Return whether anything changed."""
         changed = False
-        alive = {each.address for each in upstreams if each.mac}
+        alive = {upstream.address for upstream in upstreams if upstream.mac}
         for claim in self._claims.values():
             was_asked = claim.is_timed or claim.requests > PACED_REQUESTS
             if claim.is_open and was_asked and now_s - claim.open_since_s >= REPLY_TIMEOUT_S:
-                next_hop = claim.upstream.address if claim.upstream is not None else ""
-                found = ClaimState.SILENT if next_hop in alive & self._proven else ClaimState.UNKNOWN
-                changed |= claim.state is not found
-                claim.state = found
+                # Only a router that is alive and is known to answer such requests proves anything by its silence.
+                is_conclusive = claim.upstream is not None and claim.upstream.address in alive & self._proven
+                state = ClaimState.SILENT if is_conclusive else ClaimState.UNKNOWN
+                changed |= claim.state is not state
+                claim.state = state
         old = [mac for mac, (at_s, _) in self._released.items() if now_s - at_s > REPORT_FOR_S]
         for mac in old:
             del self._released[mac]

@@ -58,7 +58,10 @@ class Round:
 
 def next_state(before: PairState, seen: Round) -> PairState:
     """Return the state after a round."""
-    missed = {name: 0 if yes else before.missed.get(name, MAX_MISSED) + 1 for name, yes in seen.answered.items()}
+    missed = {}
+    for physnet, has_answered in seen.answered.items():
+        # A network that has never delivered a probe says nothing about the peer.
+        missed[physnet] = 0 if has_answered else before.missed.get(physnet, MAX_MISSED) + 1
     phase = _next_phase(before.phase, seen, missed)
     return PairState() if phase is Phase.IDLE else PairState(phase=phase, missed=missed)
 
@@ -69,6 +72,7 @@ def _next_phase(before: Phase, seen: Round, missed: Mapping[str, int]) -> Phase:
     is_heard = any(seen.answered.values())
     if before is Phase.ALONE:
         return Phase.IDLE if is_heard or any(seen.sessions.values()) else Phase.ALONE
+    # Only the failure of a session that was seen up, and is the only one, needs this mechanism.
     if before is Phase.IDLE or seen.sessions != {seen.peer: False} or not missed:
         return Phase.IDLE
     # A peer that outlives the session may be given the routers by a controller that this host cannot reach. So the
@@ -77,4 +81,5 @@ def _next_phase(before: Phase, seen: Round, missed: Mapping[str, int]) -> Phase:
         return Phase.IDLE
     if min(missed.values()) * PROBE_INTERVAL_MS < max(seen.detect_ms, MIN_SILENCE_MS):
         return Phase.SUSPECT
+    # Without its own uplinks, this gateway may be the one that is cut off.
     return Phase.ALONE if seen.has_uplinks else Phase.IDLE

@@ -43,28 +43,35 @@ class Move:
 
     def withdrawn(self, now_s: float) -> frozenset[Announcement]:
         """Return the addresses that another gateway now advertises, and that this one forwards a little longer."""
-        return frozenset(one for one, at_s in self.suppressed_s.items() if now_s - at_s >= WITHDRAW_DELAY_S)
+        return frozenset(address for address, at_s in self.suppressed_s.items() if now_s - at_s >= WITHDRAW_DELAY_S)
 
 
 def advance(before: Move, requests: Requests, served: frozenset[Announcement], now_s: float) -> Move:
     """Return the state after these observations."""
-    was = before.requests
-    if requests == was and not before.suppressed_s:
+    previous = before.requests
+    if requests == previous and not before.suppressed_s:
         return before
-    pause_until_s = _deadline_s(was.own, requests.own, before.pause_until_s, now_s + MAX_PAUSE_S)
-    suppressed_s = {one: at_s for one, at_s in before.suppressed_s.items() if now_s - at_s < SUPPRESS_S}
-    if requests.silence != was.silence and now_s < pause_until_s:
-        suppressed_s |= {one: now_s for one in served if one.mac in requests.silence}
+    pause_until_s = _deadline_s(previous.own, requests.own, before.pause_until_s, now_s + MAX_PAUSE_S)
+    # An address that is still here after the move has been abandoned must be announced again.
+    suppressed_s = {
+        address: at_s
+        for address, at_s in before.suppressed_s.items()
+        if address in served and now_s - at_s < SUPPRESS_S
+    }
+    # A request that arrives after the pause has ended is outdated: the routers may have stayed.
+    if requests.silence != previous.silence and now_s < pause_until_s:
+        suppressed_s |= {address: now_s for address in served if address.mac in requests.silence}
     return Move(
         requests=requests,
         pause_until_s=pause_until_s,
-        early_until_s=_deadline_s(was.senders, requests.senders, before.early_until_s, now_s + EARLY_S),
-        served_before=before.served_before if was.senders == requests.senders else served,
-        suppressed_s={one: at_s for one, at_s in suppressed_s.items() if one in served},
+        early_until_s=_deadline_s(previous.senders, requests.senders, before.early_until_s, now_s + EARLY_S),
+        served_before=before.served_before if previous.senders == requests.senders else served,
+        suppressed_s=suppressed_s,
     )
 
 
-def _deadline_s(was: int, request: int, before_s: float, new_s: float) -> float:
+def _deadline_s(previous_request: int, request: int, previous_deadline_s: float, new_deadline_s: float) -> float:
+    """Return the deadline of a request. It starts once, so a controller that dies cannot leave a host paused."""
     if not request:
         return -math.inf
-    return before_s if request == was else new_s
+    return previous_deadline_s if request == previous_request else new_deadline_s

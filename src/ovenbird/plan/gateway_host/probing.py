@@ -50,6 +50,8 @@ SLOW_REPLIES, SLOW_FACTOR, SLOW_S = 3, 5, 60.0
 MAX_SILENT = 32
 PEAK = 1.3
 """With retries, the probes of any second stay below this multiple of the budget."""
+RESERVED_PROBES = 3
+"""This much of the peak is kept for the sentinel and its witnesses."""
 POLICED_RATE = 0.15
 """If all gateways miss this many probes, the misses may not be independent: a policer can starve one of them."""
 
@@ -142,23 +144,31 @@ class Prober(Generic[Address]):
         self._results: deque[bool] = deque(maxlen=60)
         """Whether each recent probe was missed. Misses enter when a reply ends them."""
         self._gaps_s: deque[float] = deque([-math.inf], maxlen=LOSSY_GAPS)
+        """When the latest runs of missed probes ended."""
         self._late_s: deque[float] = deque([-math.inf], maxlen=SLOW_REPLIES)
+        """When the latest late replies arrived."""
         self._sent_s: deque[float] = deque()
         self._full_size = LossWindow()
         self._witnesses: list[NextHop[Address]] = []
         self._is_path_down = False
         self._path_probes = 0
-        self._now_s = self._path_due_s = self._slowed_s = -math.inf
+        self._now_s = -math.inf
+        self._path_due_s = -math.inf
+        self._slowed_s = -math.inf
 
     def set_subjects(self, wanted: Mapping[str, Subject[Address]]) -> None:
         """Set the next hops to probe. Those with the same address keep their state."""
-        before, self.hops = self.hops, {}
-        for name, subject in sorted(wanted.items(), key=lambda each: (-each[1].mtu, each[0])):
-            is_known = name in before and before[name].subject.target == subject.target
-            self.hops[name] = before[name] if is_known else NextHop(name, subject)
+        previous = self.hops
+        self.hops = {}
+        # The sentinel is the first one that responds. With the largest MTU, its full-size probes cover all others.
+        for name in sorted(wanted, key=lambda name: (-wanted[name].mtu, name)):
+            subject = wanted[name]
+            is_known = name in previous and previous[name].subject.target == subject.target
+            self.hops[name] = previous[name] if is_known else NextHop(name, subject)
             self.hops[name].subject = subject
         self.shares = shares(self._frames_per_s, len(wanted))
-        self._is_path_down &= self.sentinel in self.hops.values()
+        if self.sentinel not in self.hops.values():
+            self._is_path_down = False
         self._choose_sentinel()
 
     def hear(self, peers: Sequence[Experience]) -> None:
@@ -166,21 +176,26 @@ class Prober(Generic[Address]):
         if peers == self._peers:
             return
         for hop in self.hops.values():
-            before, now = (sum(hop.key in peer.silent for peer in each) for each in (self._peers, peers))
-            if now > before and hop.state is State.OK and not self._has_gaps:
+            silent_before = sum(hop.key in peer.silent for peer in self._peers)
+            silent_now = sum(hop.key in peer.silent for peer in peers)
+            # All gateways must notice a shared failure, and its end, together. Otherwise the routers would move to the
+            # one that is last to notice the failure. Behind a policer, more probes would only cause more misses.
+            if silent_now > silent_before and hop.state is State.OK and not self._has_gaps:
                 hop.checks = CROSS_CHECKS
-            elif now < before and hop.state is not State.OK:
+            elif silent_now < silent_before and hop.state is not State.OK:
                 hop.checks = 1
         self._peers = peers
 
     @property
     def experience(self) -> Experience:
         """What to tell the other gateways."""
+        # Next hops that are still undecided come first, because the list is cut off.
         silent = sorted((hop.state is not State.OK, hop.key) for hop in self.hops.values() if hop.missed)
-        last = list(self._results)[-CROSS_CHECKS - 1 :]
+        latest_results = list(self._results)[-CROSS_CHECKS - 1 :]
+        miss_rate = max(self._miss_rate, sum(latest_results) / (CROSS_CHECKS + 1))
         return Experience(
             silent=tuple(key for _, key in silent[:MAX_SILENT]),
-            missed_percent=5 * round(20 * max(self._miss_rate, sum(last) / (CROSS_CHECKS + 1))),
+            missed_percent=5 * round(20 * miss_rate),  # in steps of 5, because each change is sent at once
             is_lossy=self._has_gaps or self.slowdown > 1,
             loses_frames=self.loses_frames,
         )
@@ -205,7 +220,8 @@ class Prober(Generic[Address]):
 
     def is_doubtful(self, hop: NextHop[Address]) -> bool:
         """Return whether a next hop that is not down yet would be a poor reason to move a router here."""
-        return max(hop.missed, self.sentinel.missed if self.sentinel and self._witnesses else 0) >= DOUBT_MISSES
+        missed_by_path = self.sentinel.missed if self.sentinel and self._witnesses else 0
+        return max(hop.missed, missed_by_path) >= DOUBT_MISSES
 
     def loss(self, now_s: float) -> UplinkLoss:
         """Return the loss rates."""
@@ -239,25 +255,29 @@ class Prober(Generic[Address]):
     def _choose_sentinel(self) -> None:
         first = next((hop for hop in self.hops.values() if hop.state is State.OK), None)
         if first is not self.sentinel and not self._is_path_down:
-            self.sentinel, self._witnesses, self._full_size = first, [], LossWindow()
+            self.sentinel = first
+            self._witnesses = []
+            self._full_size = LossWindow()
 
     @property
     def _is_slow(self) -> bool:
         return self._now_s - self._late_s[0] < SLOW_S
 
     def _timeout_s(self, hop: NextHop[Address]) -> float:
-        return SLOW_FACTOR * TICK_S if self._is_slow else FAST_INTERVAL_S if hop.is_suspect else TICK_S
+        if self._is_slow:
+            return SLOW_FACTOR * TICK_S
+        return FAST_INTERVAL_S if hop.is_suspect else TICK_S
 
     def _reply(self, hop: NextHop[Address], mac: str) -> None:
-        if self._is_path_silent:  # an outage has ended, which says nothing about single next hops
-            for each in self.hops.values():
-                if each.state is not State.OK:
-                    each.checks = 1
-                elif each not in (hop, self.sentinel):
-                    each.missed, each.checks, each.pending = 0, 0, None
-        hop.mac, self._witnesses, self._is_path_down = mac, [], False
+        if self._is_path_silent:
+            self._end_outage(hop)
+        hop.mac = mac
+        self._witnesses = []
+        self._is_path_down = False
+        # A slow router keeps its longer timeout for as long as it needs it.
         if self._is_slow and self._now_s - hop.sent_s > TICK_S + FAST_INTERVAL_S / 2:
             self._late_s.append(self._now_s)
+        # A reply that no probe waits for belongs to one that was counted as missed.
         if hop.state is State.OK and not (hop.pending or hop.is_suspect):
             self._take_back_miss(hop)
             return
@@ -268,57 +288,93 @@ class Prober(Generic[Address]):
                 self._take_back_miss(hop)
         elif hop.state is State.UNKNOWN or hop.answered >= SUCCESS_THRESHOLD:
             hop.state = State.OK
-        else:
+        else:  # one that returns at once is healthy again before any router moves
             hop.checks = 1
-        hop.missed, hop.pending, hop.lost_full_size = 0, None, False
+        hop.missed = 0
+        hop.pending = None
+        hop.lost_full_size = False
+
+    def _end_outage(self, replying: NextHop[Address]) -> None:
+        """Forget the misses during an outage of the whole path, which say nothing about single next hops."""
+        for hop in self.hops.values():
+            if hop.state is not State.OK:
+                hop.checks = 1
+            elif hop not in (replying, self.sentinel):
+                hop.missed = 0
+                hop.checks = 0
+                hop.pending = None
 
     def _count(self, hop: NextHop[Address]) -> None:
         """Count a reply, and the misses before it. A long silence is an outage, which says nothing about loss."""
         if hop.pending and hop.pending.size_bytes:
             self._full_size.add(1, 0, self._now_s)
             return
-        if hop.lost_full_size:
-            self._full_size.add(1, 1, self._now_s)
         lost = min(hop.missed, FAILURE_THRESHOLD)
         hop.window.add(lost + 1, lost, self._now_s)
-        self._results.extend([*[True] * hop.missed, False])
-        hop.owed.extend([(self._now_s, hop.window)] * lost + [(self._now_s, self._full_size)] * hop.lost_full_size)
+        self._results.extend([True] * hop.missed + [False])
+        hop.owed.extend([(self._now_s, hop.window)] * lost)
+        if hop.lost_full_size:
+            self._full_size.add(1, 1, self._now_s)
+            hop.owed.append((self._now_s, self._full_size))
         if lost:
             hop.lost_s = self._now_s
             self._gaps_s.append(self._now_s)
 
     def _take_back_miss(self, hop: NextHop[Address]) -> None:
-        if hop.owed and self._now_s - hop.owed[-1][0] < 1:
-            hop.owed.pop()[1].add(0, -1, self._now_s)
-            was_slow = self._is_slow
-            self._late_s.append(self._now_s)
-            self._gaps_s.append(-math.inf)
-            if self._is_slow and not was_slow:
-                self._results.clear()
-                self.slowdown, hop.window, self._full_size = 1, LossWindow(), LossWindow()
+        """Keep a router that replies late, because its CPU is busy, from looking like a lossy path."""
+        if not hop.owed:
+            return
+        counted_s, window = hop.owed[-1]
+        if self._now_s - counted_s >= 1:
+            return
+        hop.owed.pop()
+        window.take_back()
+        was_slow = self._is_slow
+        self._late_s.append(self._now_s)
+        self._gaps_s.append(-math.inf)
+        if self._is_slow and not was_slow:  # everything so far was measured with a timeout that was too short
+            self._results.clear()
+            self.slowdown = 1
+            hop.window = LossWindow()
+            self._full_size = LossWindow()
 
     def _miss(self, hop: NextHop[Address], probe: Probe) -> None:
         if self._is_path_down and hop.state is State.OK:
             return
-        hop.answered, hop.checks = 0, 0
-        hop.lost_full_size |= bool(probe.size_bytes)
-        hop.missed += not probe.size_bytes
-        misses = hop.missed + hop.lost_full_size
-        if hop is self.sentinel and misses == 2:
-            others = [each for each in self.hops.values() if each.state is State.OK and each is not hop]
-            self._witnesses = sorted(others, key=lambda each: each.mac == hop.mac)[:WITNESSES]
-            for each in self._witnesses:
-                each.checks = 1
-        has_witnesses = hop is not self.sentinel or all(each.missed for each in self._witnesses)
-        if hop.state is State.OK and misses >= self._misses_needed(hop) + (0 if has_witnesses else FAILURE_THRESHOLD):
-            hop.state, hop.checks = State.BAD, 1
+        hop.answered = 0
+        hop.checks = 0
+        if probe.size_bytes:
+            hop.lost_full_size = True
+        else:
+            hop.missed += 1
+        if hop.state is not State.OK:
+            return
+        misses = hop.missed + int(hop.lost_full_size)
+        needed = self._misses_needed(hop)
+        if hop is self.sentinel:
+            if misses == 2:
+                self._ask_witnesses(hop)
+            # Until the witnesses have their results, a dead next hop cannot be told from a dead path.
+            if not all(witness.missed for witness in self._witnesses):
+                needed += FAILURE_THRESHOLD
+        if misses >= needed:
+            hop.state = State.BAD
+            hop.checks = 1
             self._is_path_down = hop is self.sentinel and self._is_path_silent
-        elif hop.state is State.OK and misses % FAILURE_THRESHOLD == 0 and self._miss_rate >= POLICED_RATE:
+        elif misses % FAILURE_THRESHOLD == 0 and self._miss_rate >= POLICED_RATE:
+            # A gateway that a policer starves gets no reply that would end the gap, but it must slow down too.
             self._gaps_s.append(self._now_s)
+
+    def _ask_witnesses(self, sentinel: NextHop[Address]) -> None:
+        """Probe other next hops at once. Those with another MAC address are preferred, as they are other routers."""
+        others = [hop for hop in self.hops.values() if hop.state is State.OK and hop is not sentinel]
+        self._witnesses = sorted(others, key=lambda hop: hop.mac == sentinel.mac)[:WITNESSES]
+        for witness in self._witnesses:
+            witness.checks = 1
 
     @property
     def _is_path_silent(self) -> bool:
-        return bool(self._witnesses) and all(each.missed for each in self._witnesses)
+        return bool(self._witnesses) and all(witness.missed for witness in self._witnesses)
 
     @property
     def _has_gaps(self) -> bool:
@@ -326,75 +382,101 @@ class Prober(Generic[Address]):
 
     @property
     def _miss_rate(self) -> float:
-        if self._results.count(True) < 2:
+        """The share of probes that are missed by chance. A single run of misses was an outage, and does not count."""
+        if True not in self._results:
             return 0.0
         results = list(self._results)
-        gaps = sum(missed and not following for missed, following in pairwise(results))
-        return max(sum(results[-20:]) / 20, sum(results) / len(results)) if gaps > 1 else 0.0
+        gaps = sum(is_missed and not is_next_missed for is_missed, is_next_missed in pairwise(results))
+        if gaps < 2:
+            return 0.0
+        return max(sum(results[-20:]) / 20, sum(results) / len(results))
 
     def _misses_needed(self, hop: NextHop[Address]) -> int:
-        peers, own = () if hop.subject.has_alternative else self._peers, self._miss_rate
-        theirs = min((1 if hop.key in peer.silent else peer.missed_percent / 100 for peer in peers), default=0)
-        if min(own, theirs) >= POLICED_RATE:
+        """Return the length of a silence that chance cannot explain."""
+        peers = () if hop.subject.has_alternative else self._peers
+        own_rate = self._miss_rate
+        peer_rates = (1 if hop.key in peer.silent else peer.missed_percent / 100 for peer in peers)
+        luckiest_rate = min(peer_rates, default=0)
+        if min(own_rate, luckiest_rate) >= POLICED_RATE:
             return LOSSY_MISSES
-        rate = min(0.99, max(own, theirs, CHANCE))
-        is_lossy = own > 0 or any(peer.missed_percent for peer in peers)
+        rate = min(0.99, max(own_rate, luckiest_rate, CHANCE))
+        is_lossy = own_rate > 0 or any(peer.missed_percent for peer in peers)
         most = LOSSY_MISSES if is_lossy else SHARED_MISSES
         return max(FAILURE_THRESHOLD, min(most, math.ceil(math.log(CHANCE, rate))))
 
     def _adapt_rate(self) -> None:
+        # A policer hits all gateways, and only their probes. Any other loss is real, and must be measured at full rate.
         is_real = self.loses_frames or any(peer.loses_frames or not peer.is_lossy for peer in self._peers)
-        is_losing = self._has_gaps and self._gaps_s[-1] - self._slowed_s >= SLOWER_AFTER_S * self.slowdown
-        if is_losing and not is_real:
-            self.slowdown, self._slowed_s = min(MAX_SLOWDOWN, 2 * self.slowdown), self._now_s
+        is_still_losing = self._has_gaps and self._gaps_s[-1] - self._slowed_s >= SLOWER_AFTER_S * self.slowdown
+        if is_still_losing and not is_real:
+            self.slowdown = min(MAX_SLOWDOWN, 2 * self.slowdown)
+            self._slowed_s = self._now_s
         elif self.slowdown > 1 and self._now_s - self._slowed_s >= FASTER_AFTER_S:
-            self.slowdown, self._slowed_s = self.slowdown // 2, self._now_s
+            self.slowdown //= 2
+            self._slowed_s = self._now_s
 
     def _due(self) -> list[Probe]:
-        now_s, rates, sentinel = self._now_s, self.shares, self.sentinel
-        turns_per_s = (rates.other_next_hops + (0 if sentinel else rates.path)) / self.slowdown
-        self._turns.fill(turns_per_s, 2 * TICK_S * turns_per_s, now_s)
-        self._extra.fill(rates.extra / self.slowdown, rates.extra + 1, now_s)
+        now_s, sentinel = self._now_s, self.sentinel
+        self._fill_buckets()
+        # A switch with ARP inspection disables a port that sends too many frames within one second.
         while self._sent_s and now_s - self._sent_s[0] >= 1:
             self._sent_s.popleft()
-        found, peak = [], max(PEAK * self._frames_per_s, self._frames_per_s + 3)
+        peak = max(PEAK * self._frames_per_s, self._frames_per_s + RESERVED_PROBES)
+        probes = []
         if sentinel and not sentinel.pending and len(self._sent_s) < peak and now_s >= self._path_due_s - EARLY_S:
-            self._path_due_s, self._path_probes = now_s + self.slowdown / rates.path, self._path_probes + 1
-            is_plain = (
-                sentinel.missed or sentinel.lost_full_size or sentinel.checks or self._path_probes % FULL_SIZE_EVERY
-            )
-            found.append(self._send(sentinel, 0 if is_plain else sentinel.subject.mtu))
-        idle = sorted((hop for hop in self.hops.values() if not hop.pending), key=lambda hop: hop.sent_s)
+            probes.append(self._probe_path(sentinel))
+        idle = [hop for hop in self.hops.values() if not hop.pending]
         focus = max(self.hops.values(), key=lambda hop: hop.lost_s, default=None)
-        for hop in sorted(idle, key=lambda hop: (hop is not sentinel, hop not in self._witnesses)):
-            if len(self._sent_s) >= peak - (0 if hop is sentinel or hop in self._witnesses else 3):
+        for hop in sorted(idle, key=lambda hop: (hop is not sentinel, hop not in self._witnesses, hop.sent_s)):
+            tests_path = hop is sentinel or hop in self._witnesses
+            limit = peak if tests_path else peak - RESERVED_PROBES
+            if len(self._sent_s) >= limit:
                 break
             waited_s = now_s - hop.sent_s + EARLY_S
-            is_turn = hop is not sentinel and waited_s >= self.slowdown / rates.each_next_hop
+            is_turn = hop is not sentinel and waited_s >= self.slowdown / self.shares.each_next_hop
             is_urgent = self._is_urgent(hop, waited_s, is_focus=hop is focus)
             if (is_turn and self._turns.take()) or (is_urgent and self._extra.take()):
-                found.append(self._send(hop, 0))
-        return found
+                probes.append(self._send(hop, 0))
+        return probes
+
+    def _fill_buckets(self) -> None:
+        turns_per_s = self.shares.other_next_hops
+        if self.sentinel is None:  # its share helps to find the first next hop that responds
+            turns_per_s += self.shares.path
+        turns_per_s /= self.slowdown
+        self._turns.fill(turns_per_s, 2 * TICK_S * turns_per_s, self._now_s)
+        self._extra.fill(self.shares.extra / self.slowdown, self.shares.extra + 1, self._now_s)
+
+    def _probe_path(self, sentinel: NextHop[Address]) -> Probe:
+        self._path_due_s = self._now_s + self.slowdown / self.shares.path
+        self._path_probes += 1
+        # A path that drops only large frames is lossy but not down, so only small probes decide about a suspect.
+        is_in_doubt = sentinel.missed or sentinel.lost_full_size or sentinel.checks
+        is_full_size = self._path_probes % FULL_SIZE_EVERY == 0 and not is_in_doubt
+        return self._send(sentinel, sentinel.subject.mtu if is_full_size else 0)
 
     def _is_urgent(self, hop: NextHop[Address], waited_s: float, *, is_focus: bool) -> bool:
         """Return whether to probe a next hop out of turn."""
         if hop.checks:
             return True
+        # While the whole path is in question, retries of single next hops would only use up the budget.
         if self._is_path_down or (hop is not self.sentinel and self._witnesses):
             return False
         if hop.is_suspect:  # quick retries would only feed a policer
             is_quick = self._misses_needed(hop) <= 2 * FAILURE_THRESHOLD
             return is_quick or (hop is not self.sentinel and waited_s >= FOCUS_INTERVAL_S * self.slowdown)
-        if hop.state is State.UNKNOWN:
+        if hop.state is State.UNKNOWN:  # a gateway that has started without its uplink must notice that soon
             return hop.missed < FAILURE_THRESHOLD and waited_s >= 1
-        is_alone = (
-            self.sentinel is not None and self._now_s - self.sentinel.lost_s >= LOSSY_S > self._now_s - hop.lost_s
-        )
-        return is_focus and is_alone and self.slowdown == 1 and waited_s >= FOCUS_INTERVAL_S
+        if not is_focus or self.sentinel is None or self.slowdown > 1:
+            return False
+        # Its turns are too rare to measure a loss that the sentinel does not share.
+        loses_alone = self._now_s - hop.lost_s < LOSSY_S <= self._now_s - self.sentinel.lost_s
+        return loses_alone and waited_s >= FOCUS_INTERVAL_S
 
     def _send(self, hop: NextHop[Address], size_bytes: int) -> Probe:
         # After a miss it is a broadcast, because the MAC address may have changed in an upstream failover.
         hop.pending = Probe(hop.name, "" if hop.missed else hop.mac, size_bytes)
-        hop.sent_s, hop.checks = self._now_s, max(0, hop.checks - 1)
+        hop.sent_s = self._now_s
+        hop.checks = max(0, hop.checks - 1)
         self._sent_s.append(self._now_s)
         return hop.pending

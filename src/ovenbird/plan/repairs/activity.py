@@ -64,11 +64,15 @@ class Liveness:
 def observe(before: Liveness, sample: Sample) -> Liveness:
     """Return the result after another check."""
     has_run = before.activity is not Activity.RESPONDS and sample.ticks != before.ticks
-    activity, gap_s = _activity(sample, has_run=has_run), sample.at_s - before.at_s
-    if sample.has_responded or has_run or sample.states[0] in WORKING_STATES or gap_s > LATE_S:
+    activity = _activity(sample, has_run=has_run)
+    gap_s = sample.at_s - before.at_s
+    is_working = sample.has_responded or has_run or sample.states[0] in WORKING_STATES
+    if is_working or gap_s > LATE_S:
         idle_s = 0.0
+    elif before.is_idle and activity is before.activity:
+        idle_s = before.idle_s + gap_s
     else:  # while only another thread works, the main one may or may not be waiting for it
-        idle_s = before.idle_s + (gap_s if before.is_idle and activity is before.activity else 0.0)
+        idle_s = before.idle_s
     return Liveness(activity=activity, idle_s=idle_s, at_s=sample.at_s, ticks=sample.ticks)
 
 

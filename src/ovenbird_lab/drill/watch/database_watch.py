@@ -1,6 +1,6 @@
 """Watches all database members and reports roles, controller epochs and gateway claims as one history.
 
-Each member is watched separately and the observations are merged (`merged_history.py`), so that a lost member hides no
+Each member is watched separately and the observations are merged (`MergedHistory`), so that a lost member hides no
 change and a lagging member adds no false one. This observer must not write.
 """
 
