@@ -7,7 +7,7 @@ import pytest
 from tests.cache import CHECKOUT
 
 from ovenbird.plan.capabilities import untested_releases
-from ovenbird.plan.chassis.assumptions import check_acl_hints, check_ingress
+from ovenbird.plan.chassis.assumptions import a_router, check_acl_hints, check_ingress, check_neighbors
 from ovenbird.plan.conntrack.nat import Translations
 from ovenbird.plan.northbound.view import ActualRow
 from ovenbird.plan.operations.vlan_tags import endangered_tags
@@ -75,3 +75,28 @@ def test_rpm_transaction_counts_as_an_unfinished_upgrade(tmp_path, monkeypatch):
         rpm.stdout.readline()
         assert packages.are_half_upgraded()
     assert not packages.are_half_upgraded()
+
+
+def test_ingress_table_is_compared_with_the_assumed_one():
+    flow = " priority=100,in_port=1 actions=load:0x2->NXM_NX_REG14[],resubmit(,{})\n"
+    assert check_ingress(flow.format(8) + flow.format(45)) == ""
+    assert check_ingress(flow.format(45) + flow.format(9)) == "the ingress pipeline is in OpenFlow table 9, not 8"
+
+
+def test_tables_of_mac_bindings_are_compared_with_the_assumed_ones():
+    replies = (
+        " priority=100,arp,metadata=0x3,arp_op=2 actions=push:NXM_NX_ARP_SHA[],"
+        "load:0->NXM_NX_REG10[6],resubmit(,67),move:NXM_NX_REG10[6]->OXM_OF_PKT_REG4[2]\n"
+    )
+    router = " priority=0,ip,metadata=0x3 actions=mod_dl_dst:00:00:00:00:00:00,resubmit(,66)\n"
+    assert (a_router(replies), a_router(router)) == ("metadata=0x3", "")
+    assert check_neighbors(replies, router, (66, 67)) == ""
+    assert check_neighbors(replies, router, (66, 68)) == "lookup_arp is in OpenFlow table 67, not 68"
+    assert check_neighbors(replies, router, (65, 67)) == "get_arp is in OpenFlow table 66, not 65"
+    assert check_neighbors(replies.replace("[6]", "[7]"), router, (66, 67)) == "lookup_arp does not use NXM_NX_REG10[6]"
+
+
+def test_acl_hints_must_be_in_the_assumed_bits():
+    flows = " priority=4 actions=load:0x1->NXM_NX_XXREG0[104],load:0x1->NXM_NX_XXREG0[106]"
+    assert check_acl_hints(flows) == ""
+    assert check_acl_hints(flows.replace("106", "107")) == "no flow sets the ACL hint reg0[10]"

@@ -50,3 +50,22 @@ def test_the_grace_period_starts_again_after_a_measurement():
     grace, missing = Grace(15), {"flows": "why"}
     steps = [(missing, 0), (missing, 14), ({}, 15), (missing, 16), (missing, 30), (missing, 31)]
     assert [grace.overdue(*step) for step in steps] == [{}, {}, {}, {}, {}, missing]
+
+
+ALONE = "failover without the central hosts"
+
+
+@pytest.mark.parametrize(
+    ("changes", "missing"),
+    [
+        ({"daemons": {"ovs-vswitchd": DaemonReport(pid=1)}}, {"ovs-vswitchd": "no response on its control socket"}),
+        ({"daemons": {"ovs-vswitchd": DaemonReport(pid=1, activity="it computes")}}, {"ovs-vswitchd": "it computes"}),
+        ({"daemons": {"ovn-northd": DaemonReport(pid=1)}, "switch": {}}, {}),
+        ({"controller": "unknown"}, {"ovn-controller": "it does not report whether it is connected to SB"}),
+        ({"switch": {}}, {"flows": "not measured yet"}),
+        ({"southbound": None}, {ALONE: "not measured yet"}),
+        ({"southbound": SouthboundReport(why="the relay is starting")}, {ALONE: "the relay is starting"}),
+    ],
+)
+def test_status_says_why_evidence_is_missing(changes, missing):
+    assert missing_evidence(GATEWAY, replace(COMPLETE, **changes)) == missing

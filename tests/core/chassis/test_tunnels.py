@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ovenbird.host.wire.tunnel_probe import reply_in, request
-from ovenbird.model.reports.sections import TunnelFault
+from ovenbird.model.reports.sections import TunnelFault, TunnelsReport
 from ovenbird.plan.chassis import tunnels
 
 
@@ -98,3 +98,32 @@ def test_reply_is_matched_by_its_token_and_a_request_is_not_a_reply() -> None:
 @given(st.binary(max_size=80))
 def test_arbitrary_bytes_are_not_a_reply(body: bytes) -> None:
     assert reply_in(body, b"\xa5" * 8) is None
+
+
+def test_working_tunnel_is_probed_every_five_rounds_and_never_looked_up() -> None:
+    prober, probed = Prober(1), []
+    prober.run(11, lambda _: probed.append(prober.round) or 1500)
+    assert probed == [1, 1, 6, 6, 11, 11], "with a small and a full-size probe"
+    assert prober.tunnels["h0"].is_used is None
+
+
+def test_silent_hosts_are_listed_once_every_tunnel_has_a_result() -> None:
+    prober, hosts = Prober(3), ["h0", "no tunnel"]
+    path_mtus = {"h0": 1500, "h1": 1400, "h2": 0}
+    prober.run(2, path_mtus.get)
+    assert tunnels.silent_hosts(prober.tunnels, hosts) is None
+    prober.run(1, path_mtus.get)
+    assert tunnels.silent_hosts(prober.tunnels, hosts) == ("h2", "no tunnel")
+    prober.run(1, lambda _: 1400)
+    prober.run(2, path_mtus.get)
+    assert tunnels.silent_hosts(prober.tunnels, hosts) == ("no tunnel",), "its silences are not consecutive"
+
+
+@pytest.mark.parametrize(
+    ("silent_for_h2", "silent_for_h3", "answers"),
+    [(("h1",), (), True), (("h1",), None, False), (None, None, None)],
+)
+def test_host_answers_if_any_other_host_gets_its_replies(silent_for_h2, silent_for_h3, answers) -> None:
+    silent = {"h1": (), "h2": silent_for_h2, "h3": silent_for_h3}
+    reports = {host: TunnelsReport(silent=hosts) for host, hosts in silent.items()}
+    assert tunnels.answers_probes("h1", {**reports, "older version": None}) is answers

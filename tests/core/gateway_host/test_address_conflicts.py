@@ -4,13 +4,22 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from ovenbird.host.wire.arp_probe import Target, reply, request
-from ovenbird.plan.gateway_host.address_conflicts import MAX_SUSPECTS, PER_ROUND, UNSPECIFIED, AddressWatch, Probe
+from ovenbird.model.reports.address_conflicts import AddressConflict
+from ovenbird.plan.gateway_host.address_conflicts import (
+    MAX_SUSPECTS,
+    PER_ROUND,
+    UNSPECIFIED,
+    AddressWatch,
+    Probe,
+    control_addresses,
+)
 from ovenbird.plan.gateway_host.announcing import RECENT_S, Announcement, Ingress, Owner
 
 MAC, FLOATING_MAC, FOREIGN, PROXY = (f"0a:00:00:00:00:0{number}" for number in range(1, 5))
@@ -112,3 +121,67 @@ ADVERTISEMENT = bytes(12) + b"\x86\xdd" + bytes(6) + bytes((58, 255)) + bytes(32
 def test_arbitrary_frames_do_not_break_the_parser(head: bytes, rest: bytes) -> None:
     found = reply(head + rest)
     assert found is None or len(found.mac) == 6
+
+
+def probes_of(owners: dict[Announcement, Owner]) -> set[tuple[str, str]]:
+    gateway = Gateway(owners)
+    gateway.run(6)
+    return {(probe.address, probe.sender) for probe in gateway.sent[-1]}
+
+
+def test_conflict_names_the_port_the_network_and_both_mac_addresses() -> None:
+    gateway = Gateway(owned(ADDRESS))
+    gateway.run(11, has(FOREIGN, ADDRESS))
+    assert gateway.watch.conflicts == (
+        AddressConflict(
+            address=ADDRESS,
+            localnet="public_localnet",
+            physnet="ext",
+            vlan=7,
+            port="r1_public",
+            mac=MAC,
+            other_mac=FOREIGN,
+        ),
+    )
+    assert {(probe.physnet, probe.vlan) for turn in gateway.sent for probe in turn} == {("ext", 7)}
+
+
+def test_suspect_is_probed_every_two_seconds_and_confirmed_or_cleared_by_three_probes() -> None:
+    gateway = Gateway(owned(ADDRESS))
+    reported = [bool(gateway.run(1, has(MAC, ADDRESS) if second < 12 else has(MAC))) for second in range(30)]
+    assert [second for second, probes in enumerate(gateway.sent) if probes] == [5, 7, 9, 11, 13, 15, 17, 19, 24, 29]
+    assert [second for second, is_reported in enumerate(reported) if is_reported] == list(range(10, 19))
+
+
+def test_only_a_routers_sole_address_is_also_probed_from_its_subnet() -> None:
+    plain = {(ADDRESS, UNSPECIFIED)}
+    assert probes_of(owned(ADDRESS, "2001:db8::1")) == plain | {(ADDRESS, "172.16.0.0"), ("2001:db8::1", UNSPECIFIED)}
+    assert probes_of(owned(ADDRESS, "172.16.0.2")) == plain | {("172.16.0.2", UNSPECIFIED)}
+    assert probes_of(owned(ADDRESS, mac=FLOATING_MAC)) == plain
+    for networks, senders in (((f"{ADDRESS}/31",), ()), ((f"{ADDRESS}/32", "10.0.0.1/8"), ("172.16.0.0",))):
+        owners = {address: replace(owner, networks=networks) for address, owner in owned(ADDRESS).items()}
+        assert probes_of(owners) == plain | {(ADDRESS, sender) for sender in senders}
+
+
+@pytest.mark.parametrize(
+    ("subnet", "hosts"), [("10.0.0.0/24", {32, 96, 160, 224}), ("10.0.0.0/29", {1, 3, 5, 6}), ("10.0.0.0/30", set())]
+)
+def test_control_addresses_are_spread_over_the_subnet_without_its_broadcast(subnet: str, hosts: set[int]) -> None:
+    assert control_addresses(subnet) == {f"10.0.0.{host}" for host in hosts}
+
+
+@pytest.mark.parametrize("frames_per_s", [0.5, 1, 3])
+def test_every_probe_gets_its_turn_within_the_budget_of_its_network(frames_per_s: float) -> None:
+    owners = {}
+    for number in range(10):
+        owner = Owner(port="r", gateway=GATEWAY, answering=GATEWAY, networks=(f"{ADDRESS}/16",))
+        for physnet in ("ext", "other"):
+            owners[Announcement(physnet, physnet, 0, f"0a:00:00:00:01:0{number}", f"172.16.1.{number}")] = owner
+    watch = AddressWatch()
+    watch.watch(owners, 0)
+    budget = {"ext": frames_per_s, "other": frames_per_s}
+    sent = [probe for now_s in range(5, 65) for probe in watch.due(now_s, budget)]
+    for physnet in budget:
+        own = [probe for probe in sent if probe.physnet == physnet]
+        assert len(own) == 60 * frames_per_s
+        assert len(set(own[:20])) == 20

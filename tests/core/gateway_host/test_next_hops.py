@@ -7,7 +7,7 @@ import struct
 from ovenbird.host.wire.arp_probe import Target, reply
 from ovenbird.host.wire.icmpv6 import next_hop_request
 from ovenbird.model.lenient_json import to_json
-from ovenbird.model.reports.facts import AnnouncementsReport
+from ovenbird.model.reports.facts import AnnouncementsReport, ClaimReport, ClaimState
 from ovenbird.plan.gateway_host.announcing import LATE_OFFSETS_S, OFFSETS_S, Announcement, Schedule
 from ovenbird.plan.gateway_host.next_hops import LOST_S, REPLY_TIMEOUT_S, REPORT_FOR_S, Claims, Upstream
 
@@ -155,3 +155,46 @@ def test_claim_reports_the_gap_only_if_the_address_was_released_because_of_a_pee
         claims.set_served([one()], lost, 122.0, 27_000)
         assert claims.report(122.0).claims[MAC].gap_ms == gap_ms
         assert claims.report(122.0).claims[MAC].lost.keys() == lost.keys()
+
+
+def routers(count: int) -> list[Announcement]:
+    return [one(f"172.16.0.{number}", mac=f"0a:00:00:00:01:0{number}") for number in range(1, count + 1)]
+
+
+def test_only_four_routers_of_a_takeover_are_confirmed_outside_the_budget() -> None:
+    addresses = routers(7)
+    claims = serving(*addresses[:2])
+    assert not claims.set_served(addresses[:2], {}, 100.25, 5250)
+    claims.set_served(addresses[:6], {}, 100.5, 5500)
+    assert [claims.is_urgent(address.mac, 100.5) for address in addresses] == [True] * 4 + [False] * 3
+    claims.set_served(addresses, {}, 101.0, 6000)
+    assert [claims.is_urgent(address.mac, 105.0) for address in addresses] == [False, False, True, True] + [
+        False
+    ] * 2 + [True]
+
+
+def test_router_that_waits_for_the_budget_reports_no_time_and_is_silent_only_after_four_requests() -> None:
+    *_, answered, unanswered = addresses = routers(6)
+    claims = serving(*addresses, lost={"g1": 99.5})
+    waiting = {"address": "", "next_hop": "", "taken_ms": 5000, "state": "unknown", "lost": {"g1": 500}}
+    assert to_json(claims.report(100.0).claims[answered.mac]) == waiting
+    requested(claims, answered, 103.0)
+    claims.handle_reply(answered.mac, UPSTREAM.address, 7, 103.0)
+    assert to_json(claims.report(103.0).claims[answered.mac]) == waiting | {"state": "answered"}
+    states = []
+    for now_s in range(110, 114):
+        requested(claims, unanswered, now_s)
+        claims.expire([UPSTREAM], now_s)
+        states.append(state(claims, now_s, unanswered.mac))
+    assert states == ["unknown"] * 3 + ["silent"]
+    assert not claims.expire([UPSTREAM], 114.0)
+    (report,) = claims.report(100.0 + REPORT_FOR_S).claims.values()
+    assert (report.address, report.next_hop) == (unanswered.address, UPSTREAM.address), "only a problem stays"
+
+
+def test_reply_is_awaited_for_five_seconds_and_only_from_a_live_next_hop() -> None:
+    claims = serving(one())
+    assert claims.next_hop_to_probe(one(), [DEAD_UPSTREAM], 100.0) is None
+    assert claims.report(100.0).claims[MAC] == ClaimReport(taken_ms=5000, state=ClaimState.WAITING)
+    requested(claims, one(), 100.0)
+    assert [claims.awaited_physnets(now_s) for now_s in (104.9, 105.0)] == [{"ext"}, set()]

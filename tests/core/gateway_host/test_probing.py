@@ -1,13 +1,16 @@
 """When next hops are probed and when they are down, on a virtual clock."""
 
 from collections import Counter
+from itertools import cycle
+from zlib import crc32
 
 import pytest
 
 from ovenbird.host.workloads import next_hops as workloads
 from ovenbird.host.workloads import upstream
 from ovenbird.model.reports.facts import State
-from ovenbird.plan.gateway_host.probing import Prober, Subject
+from ovenbird.model.reports.loss import NO_LOSS, UplinkLoss
+from ovenbird.plan.gateway_host.probing import Experience, Prober, Subject
 
 MAC = "02:00:00:00:00:01"
 
@@ -29,6 +32,7 @@ class Link:
         self.sent = []
         self.delay_s = 0.0
         self.macs = {}
+        self.switch_alive_s = lambda: self.now_s
         self._pause_s = pause_s or (lambda: prober.pause_s)
         self._in_flight = []
         prober.set_subjects({name: Subject(target=name, mtu=mtu) for name in names})
@@ -37,7 +41,7 @@ class Link:
         self.now_s += self._pause_s()
         replies = [(name, self.macs.get(name, MAC)) for due_s, name in self._in_flight if due_s <= self.now_s]
         self._in_flight = [(due_s, name) for due_s, name in self._in_flight if due_s > self.now_s]
-        probes = self.prober.tick(replies, self.now_s, self.now_s)
+        probes = self.prober.tick(replies, self.now_s, self.switch_alive_s())
         self.sent += [(self.now_s, probe) for probe in probes]
         self._in_flight += [(self.now_s + self.delay_s, probe.name) for probe in probes if answers(probe)]
         return probes
@@ -59,6 +63,11 @@ class Link:
             assert self.now_s < limit_s, f"{name} is still {self.state(name)}"
             self.step(answers)
         return round(self.now_s - next(at_s for at_s, probe in self.sent[first:] if probe.name == name), 2)
+
+    def next_probes(self, answers):
+        while not (probes := self.step(answers)):
+            pass
+        return probes
 
     def follow(self, outcomes):
         """Answer the next probes according to `outcomes`, with + for a reply and - for a miss. Return the states."""
@@ -127,3 +136,220 @@ def test_compute_host_finds_one_dead_upstream_router_among_others(dead):
     link.run(20)
     assert link.until(State.BAD, lambda probe: probe.name != dead, dead) == 9.2
     assert [name for name in "abc" if link.state(name) is State.BAD] == [dead]
+
+
+def gateway(names=("router",), *, frames_per_s=10, **macs):
+    link = Link(Prober(frames_per_s), names)
+    link.macs = macs
+    link.run(15)
+    return link
+
+
+def losing(pattern, name="router"):
+    """Return a function that answers the probes of one next hop by a repeated pattern, and all of the others."""
+    outcomes = cycle(pattern)
+    return lambda probe: probe.name != name or next(outcomes) == "+"
+
+
+def key(name):
+    return crc32(name.encode())
+
+
+def test_first_next_hop_gets_five_probes_a_second_and_every_fifth_has_full_size():
+    link = gateway("abc")
+    assert Counter((probe.name, probe.size_bytes) for probe in link.run(10)) == {
+        ("a", 0): 40,
+        ("a", 1500): 10,
+        ("b", 0): 10,
+        ("c", 0): 10,
+    }
+    assert link.prober.loss(link.now_s) == UplinkLoss(path=NO_LOSS, full_size=NO_LOSS)
+    assert link.prober.experience == Experience()
+
+
+def test_next_hop_with_the_largest_mtu_stands_for_the_path_and_known_ones_keep_their_state():
+    link = gateway("abc")
+    link.prober.set_subjects({"a": Subject(target="a"), "b": Subject(target="b", mtu=9000), "c": Subject(target="new")})
+    assert [link.state(name) for name in "abc"] == [State.OK, State.OK, State.UNKNOWN]
+    assert {probe.name: probe.size_bytes for probe in link.run(2) if probe.size_bytes} == {"b": 9000}
+
+
+def test_many_next_hops_share_a_quarter_of_the_budget():
+    link = gateway([f"{number:02}" for number in range(26)])
+    link.run(10)
+    assert Counter(probe.name for probe in link.run(20)) == dict.fromkeys(link.prober.hops, 2) | {"00": 100}
+
+
+def test_retries_are_small_broadcasts_and_the_next_hop_is_doubtful_before_it_is_down():
+    link = gateway()
+    link.follow("+")
+    stages = []
+    for _ in range(5):
+        (probe,) = link.next_probes(nothing)
+        hop = link.prober.hops["router"]
+        stages.append((probe.mac, probe.size_bytes, link.prober.has_suspect, link.prober.is_doubtful(hop)))
+    assert stages == [(MAC, 0, False, False)] + [("", 0, True, False)] * 2 + [("", 0, True, True)] * 2
+    assert link.prober.experience.silent == (key("router"),)
+
+
+def test_next_hop_that_has_never_replied_is_asked_once_a_second():
+    link = Link(Prober(10))
+    link.run(2.5, nothing)
+    assert link.prober.has_suspect
+    link.run(2, nothing)
+    assert not link.prober.has_suspect
+    assert len(link.run(10, nothing)) == 10
+
+
+@pytest.mark.parametrize("has_run_s", [None, 0.0])
+def test_misses_do_not_count_while_the_switch_stalls(has_run_s):
+    link = gateway()
+    link.switch_alive_s = lambda: has_run_s
+    link.run(10, nothing)
+    assert link.state() is State.OK
+    assert link.prober.has_suspect is (has_run_s is not None), "the first miss starts the check of the switch"
+
+
+def test_dead_path_takes_all_next_hops_down_at_once_and_one_reply_brings_them_back():
+    names = [f"{number:02}" for number in range(21)]
+    link = gateway(names)
+    assert link.until(State.BAD, nothing, "00") <= 0.4
+    assert {link.state(name) for name in names} == {State.BAD}
+    assert not link.prober.has_suspect
+    assert len(link.run(10, nothing)) <= 80
+    assert link.prober.pause_s == 0.1
+    link.run(1)
+    assert {link.state(name) for name in names} == {State.OK}
+    assert link.prober.loss(link.now_s).next_hops == {}, "an outage is no loss"
+
+
+def test_witnesses_are_other_routers_so_that_one_dead_router_is_not_a_dead_path():
+    link = gateway("abcde", d="02:00:00:00:00:0d", e="02:00:00:00:00:0e")
+    link.until(State.BAD, lambda probe: probe.name in "de", "a")
+    assert [link.state(name) for name in "de"] == [State.OK] * 2
+    link.run(5, lambda probe: probe.name in "de")
+    assert [link.state(name) for name in "abcde"] == [State.BAD] * 3 + [State.OK] * 2
+    assert Counter(probe.name for probe in link.run(10, lambda probe: probe.name in "de"))["d"] == 50
+
+
+@pytest.mark.parametrize(
+    ("peers", "has_alternative", "misses"),
+    [
+        pytest.param([Experience()], False, 5, id="the other gateway gets replies"),
+        pytest.param([Experience(silent=(key("router"),))], False, 25, id="no gateway does"),
+        pytest.param([Experience(silent=(key("router"),)), Experience()], False, 5, id="one of two does"),
+        pytest.param([Experience(silent=(key("router"),))], True, 5, id="its route has an alternative"),
+        pytest.param([Experience(missed_percent=25)], False, 10, id="the other gateway loses some"),
+        pytest.param([Experience(missed_percent=90)], False, 60, id="the other gateway loses most"),
+    ],
+)
+def test_silence_must_be_longer_than_what_the_other_gateways_see_by_chance(peers, has_alternative, misses):
+    link = gateway()
+    link.prober.set_subjects({"router": Subject(target="router", mtu=0, has_alternative=has_alternative)})
+    link.prober.hear(peers)
+    link.until(State.BAD, nothing)
+    assert link.prober.hops["router"].missed == misses
+
+
+def test_silence_at_another_gateway_is_verified_at_once_and_so_is_its_end():
+    names = [f"{number:02}" for number in range(26)]
+    link = gateway(names)
+    link.run(10)
+
+    def probes_of_last(peer, answers):
+        link.prober.hear([peer])
+        return [probe.name for probe in link.run(0.3, answers)].count("25")
+
+    assert probes_of_last(Experience(silent=(key("25"),)), everything) == 3
+    assert probes_of_last(Experience(silent=(key("25"),), is_lossy=True), everything) == 0
+    link.prober.hear([Experience()])
+    link.until(State.BAD, losing("-", "25"), "25")
+    link.run(2, losing("-", "25"))
+    assert probes_of_last(Experience(silent=(key("25"),)), losing("-", "25")) == 0
+    assert probes_of_last(Experience(), everything) > 0
+    link.run(0.3)
+    assert link.state("25") is State.OK
+
+
+def test_loss_is_measured_and_told_to_the_other_gateways():
+    link = Link(Prober(10), mtu=0)
+    link.prober.hear([Experience()])
+    link.run(40, losing("+++-"))
+    path = link.prober.loss(link.now_s).path
+    assert (path.percent, path.least > 10) == (pytest.approx(25, abs=1), True)
+    assert (link.prober.experience.missed_percent, link.prober.experience.is_lossy) == (25, True)
+    assert link.prober.slowdown == 1, "the other gateway loses nothing, so no policer is at work"
+    link.run(20)
+    assert link.prober.experience == Experience()
+
+
+def test_own_loss_rate_makes_a_longer_silence_necessary():
+    link = Link(Prober(10), mtu=0)
+    link.prober.hear([Experience()])
+    link.follow("+" + "++-+" * 20)
+    link.until(State.BAD, nothing)
+    assert link.prober.hops["router"].missed == 10
+
+
+def test_loss_of_full_size_probes_alone_is_reported_and_takes_nothing_down():
+    link = Link(Prober(10))
+    link.run(30, lambda probe: not probe.size_bytes)
+    loss = link.prober.loss(link.now_s)
+    assert (link.state(), loss.path, loss.full_size.percent, loss.slowdown) == (State.OK, NO_LOSS, 100, 1)
+
+
+def test_single_lossy_next_hop_is_probed_more_often_to_measure_it():
+    link = gateway("abc")
+    link.prober.hear([Experience()])
+    answers = losing("+++-", "c")
+    link.run(20, answers)
+    counts = Counter(probe.name for probe in link.run(10, answers))
+    assert (counts["b"] <= 10, 30 <= counts["c"] <= 50) == (True, True), counts
+    loss = link.prober.loss(link.now_s)
+    assert (loss.path, list(loss.next_hops), loss.next_hops["c"].least > 0) == (NO_LOSS, ["c"], True)
+    link.run(12)
+    assert Counter(probe.name for probe in link.run(10))["c"] == 10
+
+
+def test_probes_slow_down_while_all_gateways_lose_them_and_speed_up_every_two_minutes():
+    link = Link(Prober(10), "ab", mtu=0)
+    link.prober.hear([Experience(is_lossy=True)])
+    link.run(120, losing("++-", "a"))
+    assert link.prober.loss(link.now_s).slowdown == 8
+    link.run(10)
+    assert Counter(probe.name for probe in link.run(16)) == {"a": 10, "b": 2}
+    assert link.prober.experience.is_lossy
+    slowdowns = []
+    for _ in range(4):
+        link.run(120)
+        slowdowns.append(link.prober.slowdown)
+    assert slowdowns == [4, 2, 1, 1]
+
+
+@pytest.mark.parametrize("is_own", [True, False])
+def test_probes_do_not_slow_down_if_frames_between_the_gateways_are_lost_too(is_own):
+    link = gateway()
+    link.prober.loses_frames = is_own
+    link.prober.hear([Experience(is_lossy=True, loses_frames=not is_own)])
+    link.run(20, losing("++-"))
+    assert (link.prober.slowdown, link.prober.experience.loses_frames) == (1, is_own)
+
+
+def test_slow_router_gets_more_time_and_its_late_replies_are_no_loss():
+    link = gateway()
+    link.delay_s = 0.22
+    link.run(90)
+    assert link.state() is State.OK
+    assert link.prober.loss(link.now_s) == UplinkLoss(path=NO_LOSS, full_size=NO_LOSS)
+    assert link.prober.experience == Experience()
+    assert all(probe.mac for probe in link.run(70)), "no probe is retried"
+    link.delay_s = 0
+    link.run(61)
+    assert link.until(State.BAD, nothing) == 0.3
+
+
+def test_slow_router_that_dies_is_found_after_five_long_timeouts():
+    link = gateway()
+    link.delay_s = 0.22
+    link.run(10)
+    assert link.until(State.BAD, nothing) == 2.5
