@@ -37,6 +37,7 @@ def test_spread_central_hosts_get_no_warning(zones: str) -> None:
         ("AABbc", "from h2 to h5 (zone c);"),
         ("AAAbbc", "from h3 to h4 (zone b), then from h2 to h6 (zone c);"),
         ("AABb", "add hosts in other zones"),
+        ("AABC", "add hosts in other zones"),
         ("AAABCb", "from h3 to h6 (zone b);"),
     ],
 )
