@@ -256,10 +256,10 @@ def exporting(tier: Central, tmp_path: Path):
     return layout, run
 
 
-def test_command_gets_each_intact_backup_once_also_after_failures(exporting, tmp_path: Path) -> None:
+def test_command_gets_the_newest_intact_backup_once_also_after_failures(exporting, tmp_path: Path) -> None:
     layout, run = exporting
     copy, remote = f'#!/bin/sh\ncp --backup "$1" {tmp_path}/remote\n', tmp_path / "remote"
-    intact = {file.name: file.read_bytes() for file in layout.backups.iterdir()}
+    newest = max(layout.backups.iterdir())
     assert read_exports(layout) is None
     assert run("#!/bin/sh\necho password; exit 3").endswith("exited with status 3")
     assert "status 3" in next(export_findings(layout)).message
@@ -269,8 +269,22 @@ def test_command_gets_each_intact_backup_once_also_after_failures(exporting, tmp
     assert "is not a valid backup" in run(copy)
     damaged.unlink()
     assert run(copy) == ""
-    assert {file.name: file.read_bytes() for file in remote.iterdir()} == intact
+    assert {file.name: file.read_bytes() for file in remote.iterdir()} == {newest.name: newest.read_bytes()}
     assert "over 3 hours old" in next(export_findings(layout)).message
+
+
+def test_backlog_leaves_the_newest_backup_as_the_latest(exporting, tmp_path: Path) -> None:
+    layout, run = exporting
+    assert run(f'#!/bin/sh\nbasename "$1" > {tmp_path}/latest\n') == ""
+    assert (tmp_path / "latest").read_text().strip() == max(layout.backups.iterdir()).name
+
+
+def test_backup_from_the_future_does_not_end_the_exports(exporting, tmp_path: Path) -> None:
+    layout, run = exporting
+    newest = max(layout.backups.iterdir())
+    (layout.backups / f"a_c1_2099-01-01T000000Z{backups.SUFFIX}").write_bytes(newest.read_bytes())
+    assert run(f'#!/bin/sh\nbasename "$1" > {tmp_path}/latest\n') == ""
+    assert (tmp_path / "latest").read_text().strip() == newest.name
 
 
 def test_command_runs_only_if_root_alone_can_have_written_it(exporting, tmp_path: Path) -> None:

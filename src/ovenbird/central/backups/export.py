@@ -1,4 +1,4 @@
-"""Gives each of a host's backups to the operator's command, which copies it to another site.
+"""Gives a host's newest backup to the operator's command, which copies it to another site.
 
 The command runs as root, so it is a file that only root can have written, and never part of the desired state.
 """
@@ -72,11 +72,17 @@ async def export_backups(backups: Backups, layout: Layout) -> None:
 
 
 async def export_pending(backups: Backups, layout: Layout, timeout_s: float = TIMEOUT_S) -> None:
-    """Export the backups that the command has not accepted yet, newest first, until it fails."""
+    """Export the newest intact backup, unless the command has accepted it or a newer one.
+
+    A backlog is skipped. Sent after the newest backup, it would leave the oldest as the latest at a destination that
+    keeps one file or the last snapshots. Sent before, it would delay the one that matters.
+    """
     damaged: dict[int, str] = {}
     while (before := read_exports(layout)) is not None:
         files = backups.times()
-        pending = files.keys() - {*before.made_s, *damaged}
+        # A backup from the future, made while the clock was wrong, must not hold back those that follow it.
+        accepted_s = max((made_s for made_s in before.made_s if made_s <= time.time()), default=-1)
+        pending = {made_s for made_s in files if made_s > accepted_s} - {*before.made_s, *damaged}
         now, is_over = replace(before, error="; ".join(damaged.values())), not pending
         try:
             command = _trusted(layout)
