@@ -1,4 +1,4 @@
-"""The listeners of real database servers: their inactivity timeout, and closing them."""
+"""The listeners of real database servers: their inactivity timeout, and restoring closed ones."""
 
 from __future__ import annotations
 
@@ -85,13 +85,12 @@ def accepts(port: int) -> bool:
 
 
 @pytest.mark.parametrize("is_restarted", [False, True])
-async def test_remote_of_an_operator_is_closed_too_and_restored_by_the_next_agent(server, is_restarted) -> None:
+async def test_listeners_that_an_older_version_has_closed_are_restored(server, is_restarted) -> None:
     spec, port, stem = server
     own, other = [Listener(f"ptcp:{port}:127.0.0.1")], free_port()
-    await daemon.appctl(spec, "ovsdb-server/add-remote", f"ptcp:{other}:127.0.0.1")
-    await Listening(spec, stem, own).close()
-    await Listening(spec, stem, own).keep(60_000)  # opens a port again
-    await Listening(spec, stem, own).close()
+    await daemon.appctl(spec, "ovsdb-server/remove-remote", own[0].target)
+    closed = [str(daemon.find(spec).pid), own[0].target, f"ptcp:{other}:127.0.0.1"]
+    Path(f"{stem}.closed-remotes").write_text("\n".join(closed))
     await eventually(lambda: not accepts(port) and not accepts(other), within_s=5)
     if is_restarted:
         await daemon.stop(spec)

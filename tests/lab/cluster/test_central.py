@@ -5,14 +5,13 @@ from __future__ import annotations
 import contextlib
 import re
 import signal
-import time
 from collections.abc import Callable
 from typing import Any
 
 import pytest
 from tests.lab.cluster.site import CENTRALS, FULL, Site
 from tests.lab.labs import Topology
-from tests.waiting import eventually_sync
+from tests.waiting import eventually_sync, stays_true
 
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError
@@ -120,52 +119,36 @@ def answers_reads(site: Site, name: str) -> bool:
     return node.run(["ovn-nbctl", *options, "--no-leader-only", "--timeout=3", "ls-list"], timeout_s=20).ok
 
 
-def test_partitioned_member_does_not_keep_raising_its_term(breakable: Site) -> None:
+def test_partitioned_member_refuses_clients_and_does_not_keep_raising_its_term(breakable: Site) -> None:
     """Without pre-vote, each election that it holds alone can cost the others one when it returns."""
     status, fault = nb_follower(breakable)
-    before = status()
+    timer_s = status().election_timer_ms / 1000
     assert answers_reads(breakable, *fault.nodes)
     fault.inject()
-    refused_from_s = time.monotonic() + 6 * before.election_timer_ms / 1000
-    until_s = time.monotonic() + PARTITIONED.after_s + 15 * before.election_timer_ms / 1000
+    eventually_sync(lambda: not answers_reads(breakable, *fault.nodes), within_s=10 * timer_s)
 
-    def stays_low() -> bool:
-        if (term := status().term) > before.term + 3:
-            pytest.fail(f"term {before.term} became {term}")
-        if time.monotonic() > refused_from_s and answers_reads(breakable, *fault.nodes):
-            pytest.fail("it still answers, unlike a member of stock OVN after two elections")
-        return time.monotonic() > until_s
+    def has_stopped_its_elections() -> bool:
+        term = status().term
+        stays_true(lambda: status().term == term, for_s=8 * timer_s)
+        return True
 
-    eventually_sync(stays_low, within_s=120, every_s=0.5)
-    assert not status().is_serving, "its clients must be able to tell that it is cut off"
+    eventually_sync(has_stopped_its_elections, within_s=PARTITIONED.after_s + 20 * timer_s)
+    assert not answers_reads(breakable, *fault.nodes)
     fault.heal()
     eventually_sync(lambda: status().is_serving and answers_reads(breakable, *fault.nodes), within_s=30)
 
 
-@pytest.mark.parametrize("is_agent_killed", [False, True])
-def test_follower_accepts_clients_again_after_a_short_partition(breakable: Site, is_agent_killed: bool) -> None:
+def test_member_accepts_clients_after_a_partition_in_which_its_agent_died(breakable: Site) -> None:
     _, fault = nb_follower(breakable)
     (name,) = fault.nodes
     fault.inject()
-    eventually_sync(lambda: not answers_reads(breakable, name), within_s=4)
-    if is_agent_killed:
-        kill = Kill(lab=breakable.lab, node=name, daemon="agent", number_of_signal=signal.SIGKILL)
-        kill.inject()
-        kill.verify_injected()
-        kill.heal()
+    eventually_sync(lambda: not answers_reads(breakable, name), within_s=10)
+    kill = Kill(lab=breakable.lab, node=name, daemon="agent", number_of_signal=signal.SIGKILL)
+    kill.inject()
+    kill.verify_injected()
     fault.heal()
     eventually_sync(lambda: answers_reads(breakable, name), within_s=20)
-
-
-@pytest.mark.quiet  # the agent has 0.4 s between a missed heartbeat and the earliest election
-def test_partitioned_follower_returns_without_an_election(breakable: Site) -> None:
-    status, fault = nb_follower(breakable)
-    before = status()
-    fault.inject()
-    eventually_sync(lambda: not status().is_serving, within_s=30)
-    fault.heal()
-    eventually_sync(lambda: status().is_serving, within_s=30)
-    assert (status().term, status().leader) == (before.term, before.leader)
+    kill.heal()
 
 
 def northd_states(site: Site) -> dict[str, str]:

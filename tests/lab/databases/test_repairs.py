@@ -10,7 +10,7 @@ from tests.lab.labs import CENTRALS_ONLY, await_healthy
 from tests.waiting import eventually_sync, stays_true
 
 from ovenbird.plan.capabilities import has_pre_vote
-from ovenbird_lab.lab.faults import DiskStall, Partition
+from ovenbird_lab.lab.faults import DiskStall, Kill, Partition
 from ovenbird_lab.lab.faults.database_file import raft_status
 from ovenbird_lab.lab.faults.network import SwitchOutage
 
@@ -36,18 +36,33 @@ def test_short_switch_outage_restarts_nothing(lab):
     assert daemons(lab) == before
 
 
-def test_follower_returns_from_a_long_partition_without_an_election(lab):
+def test_member_in_a_long_partition_is_restarted_only_without_pre_vote(lab):
     await_healthy(lab)
     node = next(node for node in lab.nodes.values() if not raft_status(node, "nb").is_leader)
-    term, server, cut = raft_status(node, "nb").term, node.daemon("nb"), Partition(lab=lab, nodes=(node.name,))
+    server, cut = node.daemon("nb"), Partition(lab=lab, nodes=(node.name,))
     cut.inject()
     if has_pre_vote(shell(node, "ovsdb-server --version").split()[3]):
         stays_true(lambda: server.is_alive, for_s=25)
     else:
-        eventually_sync(lambda: not server.is_alive, within_s=20)
+        stays_true(lambda: server.is_alive, for_s=10)
+        eventually_sync(lambda: not server.is_alive, within_s=15)
     cut.heal()
     await_healthy(lab)
-    assert raft_status(node, "nb").term == term
+
+
+def test_upgraded_agent_opens_the_listeners_that_an_older_one_had_closed(lab):
+    await_healthy(lab)
+    node, control = lab.node("c2"), "ovs-appctl -t /run/ovn/ovnsb_db.ctl ovsdb-server"
+    agent = Kill(lab=lab, node="c2", daemon="agent")
+    agent.inject()
+    before = shell(node, f"{control}/list-remotes").split()
+    closed = [remote for remote in before if not remote.startswith("punix:")]
+    for remote in closed:
+        shell(node, f"{control}/remove-remote {remote}")
+    node.path("/run/ovn/ovnsb_db.closed-remotes").write_text("\n".join([str(node.daemon("sb").pid), *closed]))
+    agent.heal()
+    eventually_sync(lambda: set(shell(node, f"{control}/list-remotes").split()) == set(before), within_s=30)
+    await_healthy(lab)
 
 
 def test_members_restart_after_a_comment_that_is_not_utf8(lab):

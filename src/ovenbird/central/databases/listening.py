@@ -25,7 +25,6 @@ from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.capabilities import listener_dscp
 from ovenbird.plan.objects.rbac import ROLE
 from ovenbird.plan.raft.election_timer import MIN_INACTIVITY_MS
-from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.command import run
 from ovenbird.process.daemons import daemon
 
@@ -85,7 +84,7 @@ class Listening:
         self._silence_ms = max(MIN_INACTIVITY_MS, 2 * min_probe_ms)
         self._last: tuple[daemon.Running, int, tuple[Listener, ...]] | None = None
         self._closed_file = Path(f"{stem}.closed-remotes")
-        """The server's pid and the remotes that `close` has removed, so that another agent can restore them."""
+        """The server's pid and the remotes that an older version has removed from it during a partition."""
         self.trouble = ""
         """The error that kept the listeners from being configured, or ""."""
 
@@ -135,18 +134,9 @@ class Listening:
                 _log.info(SILENCE_CHANGED, extra={"server": self._server.name, "silence_ms": silence_ms})
         self._last = running, silence_ms, wanted
 
-    async def close(self) -> None:
-        """Disconnect and refuse all remote clients until `reopen`. Raises `OvsdbError` or `OSError`."""
-        remotes, running = await self._network_remotes(), daemon.find(self._server)
-        if not remotes or running is None:
-            return
-        write_atomically(self._closed_file, "\n".join([str(running.pid), *{*remotes, *self._closed_remotes()}]))
-        # The database gives the listeners their roles, so it is removed last and added first.
-        for remote in sorted(remotes, key=lambda one: one == REMOTES):
-            await daemon.appctl(self._server, "ovsdb-server/remove-remote", remote)
-
     async def reopen(self) -> None:
-        """Undo `close`. Raises `OvsdbError` or `OSError`."""
+        """Restore the listeners that an older version has left closed. Raises `OvsdbError` or `OSError`."""
+        # The database gives the listeners their roles, so it is added first.
         for remote in sorted(self._closed_remotes(), key=lambda one: one != REMOTES):
             await daemon.appctl(self._server, "ovsdb-server/add-remote", remote)
         self._closed_file.unlink(missing_ok=True)

@@ -7,7 +7,8 @@ A member learns the election timer from the Raft log, so one that was away may a
 leader's heartbeat interval. It times out even after it has caught up, because the new timer does not move the deadline
 that is already running.
 
-A follower's election can be postponed. Only a restart makes a candidate a follower again. A large
+The election of a follower without a leader can be postponed. One that has just lost its leader is left alone, because
+only a failed election makes it disconnect its clients. Only a restart makes a candidate a follower again. A large
 database takes long to load, so a partition must have lasted: a short one may be that of a switch between all hosts.
 """
 
@@ -26,20 +27,17 @@ from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.reports.raft_status import RaftStatus
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.capabilities import has_pre_vote
-from ovenbird.plan.raft.election_timer import MAX_HOLD_S, is_in_contact, is_waiting_for_leader, leader_due_s
+from ovenbird.plan.raft.election_timer import MAX_HOLD_S, is_in_contact, is_waiting_for_leader
 from ovenbird.plan.raft.quorum import majority
 from ovenbird.plan.repairs import policy
-from ovenbird.process.agent_state import repair_pause
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.repairs import repairs
 from ovenbird.process.progress import working_process
 from ovenbird.process.tasks import run_together
 
 CANDIDATE_RESTARTED = "database.candidate_restarted"
-FOLLOWER_RESTARTED = "database.follower_restarted"
 POLL_S = 0.25
 """Well below the default timer of 1 s."""
-IDLE_POLL_S = 2.0
 MAX_HOPELESS_ELECTIONS = 5
 """With equal timers, another member wins sooner."""
 LOST_ELECTIONS_S = 5.0
@@ -69,39 +67,7 @@ class ElectionHold:
 
     async def run(self) -> None:
         """Run until cancelled. Other hosts are queried separately, because that can take longer than a timer."""
-        await run_together(self._watch_member, self._watch_heartbeats, self._look_for_leader)
-
-    async def _watch_heartbeats(self) -> None:
-        """Notice a partition before the follower's first election, so that it can return without any."""
-        while True:
-            due_s = IDLE_POLL_S
-            with suppress(OvsdbError, OSError, OvenbirdError):
-                await self._member.listening.reopen()
-                status = await self._member.status()
-                due_s = leader_due_s(status)
-                if await _is_cut_off(status) and not await self._has_pre_vote():
-                    try:
-                        await self._hold_while_cut_off(status)
-                    finally:
-                        with suppress(OvsdbError, OSError, OvenbirdError):  # must not replace a cancellation
-                            await self._member.listening.reopen()
-            await asyncio.sleep(min(due_s, IDLE_POLL_S) if due_s > 0 else POLL_S)
-
-    async def _hold_while_cut_off(self, status: RaftStatus) -> None:
-        began_s = time.monotonic()
-        while True:
-            await self._restart_timeout()
-            if time.monotonic() - began_s >= status.election_timer_ms / 1000:
-                await self._member.listening.close()  # while it knows a leader, it tells clients that it is connected
-            await asyncio.sleep(status.election_timer_ms / 2000)
-            if not await _is_cut_off(status := await self._member.status()):
-                return
-            lasted_s = time.monotonic() - began_s
-            if await self._restart(policy.PARTITIONED, status, lasted_s):
-                return
-            if lasted_s >= policy.PARTITIONED.after_s:  # without a restart, only an election ends its claim to a leader
-                await asyncio.sleep(2 * status.election_timer_ms / 1000)
-                return
+        await run_together(self._watch_member, self._look_for_leader)
 
     async def _has_pre_vote(self) -> bool:
         return has_pre_vote((await daemon.appctl(self._member.spec, "version")).partition("\n")[0].rpartition(" ")[2])
@@ -168,8 +134,7 @@ class ElectionHold:
         """Make the member a follower without a leader, if the policy agrees. Its supervisor starts the server."""
         if not await repairs.make(rule, self._member.spec, lasted_s):
             return False
-        event = CANDIDATE_RESTARTED if status.role == "candidate" else FOLLOWER_RESTARTED
-        _log.warning(event, extra={"database": self._member.database.value, "term": status.term})
+        _log.warning(CANDIDATE_RESTARTED, extra={"database": self._member.database.value, "term": status.term})
         self._held_s = 0.0
         return True
 
@@ -178,8 +143,3 @@ class ElectionHold:
         await daemon.appctl(self._member.spec, "cluster/failure-test", "delay-election")
         await daemon.appctl(self._member.spec, "cluster/failure-test", "clear")
         self._held_s = time.monotonic()
-
-
-async def _is_cut_off(status: RaftStatus) -> bool:
-    """Whether a follower has missed a heartbeat and cannot reach a majority. A paused cluster is left alone."""
-    return leader_due_s(status) <= 0 and not repair_pause.is_active and await is_partitioned(status)

@@ -14,7 +14,6 @@ Nor does a single stall, in which a server did not run at all, such as the pause
 
 from __future__ import annotations
 
-import math
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -58,8 +57,6 @@ MAX_HOLD_S = MAX_TIMER_MS / 1000 / 2
 """Longer than any leader's heartbeat interval, which is a third of its timer."""
 SLOW_FOLLOWER_MS = 10_000
 """A leader disconnects a slow follower, so one is taken for absent only when it has also been silent for this long."""
-OVERDUE = 0.6
-"""In election timers. A follower has then missed a heartbeat, and does not start an election yet."""
 _BLOCKED = re.compile(r"Unreasonably long (\d+)ms poll interval \((\d+)ms user, (\d+)ms system\)")
 """The log message of ovsdb-server for an event loop iteration of one second or more, in any thread."""
 
@@ -98,14 +95,6 @@ def is_in_contact(contact: Contact | None, now_s: float) -> bool:
 def is_waiting_for_leader(status: RaftStatus) -> bool:
     """Whether a member has not heard from a leader yet, and will start an election when its own timer expires."""
     return status.status == "cluster member" and status.role == "follower" and not status.is_serving
-
-
-def leader_due_s(status: RaftStatus) -> float:
-    """Return the time until the next message of a follower's leader is overdue; infinity for other members."""
-    silent_ms = next((one.last_message_ms for one in status.members if one.nickname == status.leader), None)
-    if silent_ms is None or not status.is_serving:
-        return math.inf
-    return (OVERDUE * status.election_timer_ms - silent_ms) / 1000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -77,7 +77,9 @@ HUNG = Rule(action=Action.KILL, daemon="Any other daemon", symptom="is hung", af
 HUNG_SWITCH = replace(HUNG, daemon="ovs-vswitchd", after_s=10)
 HUNG_AND_BLOCKING = replace(HUNG, daemon="ovn-northd, or a gateway's ovn-controller", after_s=0)
 """The first holds the lock that the other instances need, and the second keeps answering for routers that move."""
-PARTITIONED = Rule(action=Action.RESTART, daemon=_MEMBER, symptom="is partitioned and has no pre-vote", after_s=15)
+PARTITIONED = Rule(
+    action=Action.RESTART, daemon=_MEMBER, symptom="is a partitioned candidate without pre-vote", after_s=15
+)
 OUTVOTED = Rule(action=Action.RESTART, daemon=_MEMBER, symptom="keeps holding elections that it cannot win")
 JOIN_STUCK = Rule(
     action=Action.RESTART,
