@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import json
+import re
+import subprocess
+import sys
 import time
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -68,6 +71,20 @@ async def wait_for_status(site: Site, text: str, on: str = "c1") -> str:
     return await eventually(matching_output, within_s=WITHIN_S, every_s=0.5)
 
 
+def printed_recovery(status: str) -> list[str]:
+    """Return the arguments of the command that the status asks for if no member is consistent."""
+    found = re.search(r"run `ovenbird (db recover[^`]*)` on a central host", " ".join(status.split()))
+    assert found, status
+    return found[1].split()
+
+
+def run_on(site: Site, host: str, command: list[str]) -> str:
+    words = (str(Path(sys.prefix, "bin/ovenbird")), *command, "--root", str(site.layout(host).root), "--node", host)
+    done = subprocess.run(site.enter(*words), capture_output=True, text=True, timeout=120, check=False)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
 def archived(site: Site, database: Database) -> set[str]:
     files = {host: site.layout(host).database_file(database) for host in HOSTS}
     return {host for host, file in files.items() if any(file.parent.glob(f"{file.name}.re*"))}
@@ -125,12 +142,14 @@ async def test_all_members_inconsistent_requires_recovery_by_an_operator(site: S
     await add_switch(site, "kept")
     began_s = time.monotonic()
     await corrupt_log(site, Database.NB, "Logical_Switch", *HOSTS)
-    assert "`ovenbird db recover` on a central host" in await wait_for_status(site, "nb on c1, c2, c3 is inconsistent")
+    command = printed_recovery(await wait_for_status(site, "nb on c1, c2, c3 is inconsistent"))
     await wait_for_status(site, "DOWN")
     await eventually(lambda: recover(site, "c2")["error"]["code"] == "inconsistent", within_s=WITHIN_S)
     assert not archived(site, Database.NB)
 
-    assert recover(site, "c2", "--inconsistent").get("recovered") == ["nb"]
+    output = run_on(site, "c2", command)
+    assert re.search(r"nb has lost these changes.*\n(  .*\n)*  created Logical_Switch skipped ", output), output
+    assert "kept" not in output
     await wait_for_status(site, "HEALTHY")
     await add_switch(site, "new")
     assert sorted(await switches(site, "c2")) == ["kept", "new"]
@@ -146,7 +165,8 @@ async def test_only_consistent_copy_of_the_desired_state_becomes_the_new_cluster
     await eventually(lambda: recover(site, "c1")["error"]["code"] == "inconsistent", within_s=WITHIN_S)
     assert recover(site, "c3", "--inconsistent")["error"]["hint"] == "run the same command on c1"
 
-    assert recover(site, "c1", "--inconsistent").get("recovered") == ["ovenbird"]
+    result = recover(site, "c1", "--inconsistent")
+    assert (result.get("recovered"), result["skipped"]) == (["ovenbird"], {})
     await wait_for_status(site, "HEALTHY")
     await declare(site, "new", 2)
     for name in ("skipped", "new"):
@@ -157,8 +177,9 @@ async def test_recovery_works_without_host_reports_when_all_members_skipped_the_
     await declare(site, "kept", 1)
     await declare(site, "skipped", 2)
     await corrupt_log(site, Database.OVENBIRD, "Object", *HOSTS, is_last=True)
-    assert "`ovenbird db recover`" in await wait_for_status(site, "ovenbird on c1 is inconsistent")
-    await eventually(lambda: recover(site, "c1", "--inconsistent").get("recovered") == ["ovenbird"], within_s=WITHIN_S)
+    assert "`ovenbird db recover" in await wait_for_status(site, "ovenbird on c1 is inconsistent")
+    skipped = await eventually(lambda: recover(site, "c1", "--inconsistent").get("skipped"), within_s=WITHIN_S)
+    assert "created Network/skipped" in skipped["ovenbird"]
     await declare(site, "new", 3)
     await wait_for_status(site, "HEALTHY")
     assert [one["name"] for one in ask(site, "get", "networks", "-o", "json").json["objects"]] == ["kept", "new"]

@@ -3,14 +3,25 @@
 from __future__ import annotations
 
 import json
+import os
 import shutil
+import signal
 import subprocess
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.daemons.databases.test_raft_consistency import HOSTS, NO_ROW, WITHIN_S, archived, declare, wait_for_status
+from tests.daemons.databases.test_raft_consistency import (
+    HOSTS,
+    NO_ROW,
+    WITHIN_S,
+    archived,
+    declare,
+    printed_recovery,
+    run_on,
+    wait_for_status,
+)
 from tests.daemons.databases.test_raft_members import end
 from tests.daemons.databases.test_raft_recovery import add_switch, recover, switches
 from tests.daemons.hosts.test_moved import ask
@@ -267,16 +278,61 @@ async def test_after_a_reload_no_member_sends_a_client_only_the_changes(site: Si
     assert [(await resume(host, last_id))[0] for host in HOSTS] == [False] * len(HOSTS)
 
 
-async def test_returning_member_that_wins_the_election_and_replaces_the_entries_of_the_majority(site: Site) -> None:
+async def replace_log_of_c3(site: Site) -> None:
+    """Let c1 return as the leader. The agents are frozen, because their own writes could make members inconsistent."""
     await lose_changes(site, freeze=True, c1_can_win=True)
-    member = await site.status("c3", Database.SB)
+    signal_agents(site, signal.SIGSTOP)
     signal_servers(site, "c2", "STOP")  # or c3 could vote for it
+    signal_servers(site, "c1", "CONT")
+    await eventually(lambda: has_replaced_entries(site, "c3"), within_s=WITHIN_S)
+
+
+def has_replaced_entries(site: Site, host: str) -> bool:
+    logs = [RaftLog(site.layout(host).database_file(database)) for database in Database]
+    for log in logs:
+        log.advance()
+    return all(log.replaced_at for log in logs)
+
+
+def signal_agents(site: Site, number: signal.Signals) -> None:
+    for host in HOSTS:
+        os.kill(site.agent_pid(host), number)
+
+
+def resume_agents(site: Site) -> None:
+    """Resume them without the servers that have diverged, so that nothing is written through those."""
+    for host in ("c2", "c3"):
+        signal_servers(site, host, "KILL")
+    signal_agents(site, signal.SIGCONT)
+    for host in HOSTS:  # nsenter stops when its child does
+        site.agents[host].send_signal(signal.SIGCONT)
+
+
+async def test_write_through_a_member_with_a_replaced_log_is_reported_and_named_by_the_recovery(site: Site) -> None:
+    """ovsdb-server commits it, although no member can apply it once all have the leader's entries."""
+    await replace_log_of_c3(site)
+    async with client_of(site, Database.NB, "c3") as client:
+        await client.wait_connected(timeout_s=WITHIN_S)
+        txn = Transaction()
+        txn.delete("Logical_Switch", where=[("name", "==", "foreign-later")])
+        txn.insert("Logical_Switch", {"name": "foreign-forwarded"})
+        await client.transact(txn, timeout_s=WITHIN_S)
+    resume_agents(site)
+    command = printed_recovery(await wait_for_status(site, "nb on c1, c2, c3 is inconsistent"))
+    assert "  created Logical_Switch foreign-forwarded " in run_on(site, "c1", command)
+    await assert_members_agree(site, "foreign-lost")
+    await add_switch(site, "new")
+
+
+async def test_returning_member_that_wins_the_election_and_replaces_the_entries_of_the_majority(site: Site) -> None:
+    await replace_log_of_c3(site)
+    member = await site.status("c3", Database.SB)
     # The leader's entries may not apply to the diverged content, and the agent may notice that first.
     site.layout("c3").inconsistent_member(Database.SB).write_text(f"{member.sid}\n")
-    signal_servers(site, "c1", "CONT")
-    await eventually(lambda: events_of(site, "c3", "database.diverged") == EVERY_DATABASE, within_s=WITHIN_S)
     signal_servers(site, "c2", "CONT")
-    for host in ("c2", "c3"):  # a member serves its old content until its agent next reads the file
+    await eventually(lambda: has_replaced_entries(site, "c2"), within_s=WITHIN_S)
+    resume_agents(site)
+    for host in ("c2", "c3"):
         await eventually(
             lambda host=host: events_of(site, host, "database.rewound") == EVERY_DATABASE, within_s=WITHIN_S
         )

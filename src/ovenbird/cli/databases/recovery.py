@@ -15,9 +15,12 @@ if TYPE_CHECKING:
 
     from ovenbird.model.cluster import Database
     from ovenbird.model.layout import Layout
+    from ovenbird.plan.raft.recovery import DatabaseCopies
 
 DONE_S = 60.0
 POLL_S = 0.5
+MAX_PRINTED = 50
+"""Skipped changes of one database. One entry can have thousands of rows."""
 
 
 @click.command(epilog="Example: ovenbird db recover --without c2 --without c3")
@@ -51,6 +54,7 @@ def recover(gone: tuple[str, ...], root: Path, node: str, output: str, *, incons
     layout = Layout(root)
     cluster = read_cluster_config(layout).cluster
     host = find_host(cluster, node_name(layout, node))
+    skipped: dict[str, list[str]] = {}
     if cluster.is_active_backup:
         asyncio.run(force_local_promotion(host.name, gone, layout))
         databases = tuple(Database)
@@ -58,15 +62,30 @@ def recover(gone: tuple[str, ...], root: Path, node: str, output: str, *, incons
         settled = asyncio.run(settled_survey(cluster, host.name, gone, layout))
         seen = [asyncio.run(with_consistency(cluster, layout, each)) for each in settled]
         databases = databases_to_recover(host.name, gone, seen, inconsistent=inconsistent)
-        for copies in seen:
-            if copies.database in databases:
-                request_recovery(layout, copies, host.name)
+        chosen = [copies for copies in seen if copies.database in databases]
+        skipped = _skipped(layout, chosen, host.name)  # before the recovery compacts the log
+        for copies in chosen:
+            request_recovery(layout, copies, host.name)
     asyncio.run(_await_done(layout, databases, is_active_backup=cluster.is_active_backup))
-    result = {"host": host.name, "recovered": [database.short for database in databases], "without": sorted(gone)}
+    recovered = [database.short for database in databases]
+    result = {"host": host.name, "recovered": recovered, "without": sorted(gone), "skipped": skipped}
     emit(result, output, lambda: as_text(result, is_active_backup=cluster.is_active_backup))
     for client in () if cluster.is_active_backup else KnownClients(layout).current({}):
-        if set(client.databases).intersection(result["recovered"]):
+        if set(client.databases).intersection(recovered):
             say(f"warning: restart client {client.name}, then run `ovenbird client confirm {client.name}`")
+
+
+def _skipped(layout: Layout, chosen: Sequence[DatabaseCopies], host: str) -> dict[str, list[str]]:
+    """Return the changes that this host's inconsistent members lack. ovn-northd and the chassis write SB again."""
+    from ovenbird.central.raft.skipped import skipped_changes
+    from ovenbird.model.cluster import Database
+
+    inconsistent = (copies.database for copies in chosen if copies.member_on(host).is_inconsistent)
+    return {
+        database.short: skipped_changes(layout.database_file(database))
+        for database in inconsistent
+        if database is not Database.SB
+    }
 
 
 async def _await_done(layout: Layout, databases: Sequence[Database], *, is_active_backup: bool) -> None:
@@ -116,5 +135,19 @@ def as_text(result: dict[str, Any], *, is_active_backup: bool) -> str:
         )
     return (
         f"{', '.join(result['recovered'])}: recovered from the copy on {result['host']} as a single-member "
-        f"cluster\n{never}next: check `ovenbird db members`; hosts that join or rejoin become members"
+        f"cluster\n{_skipped_text(result['skipped'])}{never}"
+        "next: check `ovenbird db members`; hosts that join or rejoin become members"
     )
+
+
+def _skipped_text(skipped: dict[str, list[str]]) -> str:
+    lines: list[str] = []
+    for database, changes in skipped.items():
+        if not changes:
+            lines.append(f"{database} has lost a change that cannot be listed, because its log no longer shows it")
+            continue
+        lines.append(f"{database} has lost these changes, which the member had skipped:")
+        lines += [f"  {change}" for change in changes[:MAX_PRINTED]]
+        if len(changes) > MAX_PRINTED:
+            lines.append(f"  and {len(changes) - MAX_PRINTED} more")
+    return "".join(f"{line}\n" for line in lines)

@@ -203,7 +203,7 @@ def _consistency(database: DatabaseView) -> Iterator[Reason]:
         hint = "The member is replaced automatically within a minute; if not, run `ovenbird db recover` to see why"
     else:
         where = others[0].host if others else "a central host"
-        hint = f"Too few consistent members remain to replace it: run `ovenbird db recover` on {where}"
+        hint = f"Too few consistent members remain to replace it: run `ovenbird db recover --inconsistent` on {where}"
     leads = any(one.host in database.inconsistent for one in database.members_in(MemberState.LEADER))
     message = f"{name} on {hosts} is inconsistent: it failed to apply a change and rejects writes"
     yield (down if leads else degraded)("database.inconsistent", name, message, Remedy(hint)).on(*database.inconsistent)
