@@ -127,7 +127,11 @@ class ElectionHold:
             # One that is still working through the leader's messages may yet catch up.
             is_idle = working_process(self._member.spec.pids) is None
             self._term, self._hopeless = status.term, self._hopeless + is_idle if is_behind else 0
-            if self._hopeless >= MAX_HOPELESS_ELECTIONS and await self._restart(policy.OUTVOTED, status):
+            if self._hopeless < MAX_HOPELESS_ELECTIONS:
+                return
+            # While the other hosts were asked, it may have found a leader, as it does after the outage of a switch.
+            status = await self._member.status()
+            if status.role == "candidate" and await self._restart(policy.OUTVOTED, status):
                 self._hopeless, self._is_outvoted = 0, True
 
     async def _restart(self, rule: policy.Rule, status: RaftStatus, lasted_s: float = 0.0) -> bool:
