@@ -167,7 +167,7 @@ OTHERS = (
     Shard(name="lab-site-changes", paths=_files("lab/site", "change corosync zones")),
     replace(_kernel("", _files("lab/site", "bonds")), name="lab-site-kernel-bonds"),
     replace(_kernel("", _files("lab/site", "change"), "one_by_one"), name="lab-site-kernel"),
-    Shard(name="lab-exhaustion", paths=_EXHAUSTION),
+    Shard(name="lab-exhaustion", paths=_EXHAUSTION + _files("lab", "drift/scans")),
     Shard(name="drift-databases", paths=_DRIFT, cases=("bound]", "[switch")),
     Shard(name="drift-hosts", paths=_DRIFT, cases=("[flows", "[links", "[files")),
     Shard(name="soak-regressions", paths=_files("lab", "drill/soak_regressions")),

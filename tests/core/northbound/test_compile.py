@@ -83,7 +83,7 @@ def test_external_network_with_and_without_vlan():
 def test_network_without_router_has_dhcp_without_router_option():
     alone = declared("alone", Network(cidr="10.0.0.0/24"))
     rows = rows_of(alone, key=alone.key)
-    assert tables(rows) == ["Logical_Switch", "DHCP_Options", *COPP]
+    assert tables(rows) == ["Logical_Switch", "DHCP_Options"]
     options = rows[1].columns["options"]
     assert "router" not in options
     assert options["server_id"] == "10.0.0.1"
@@ -92,7 +92,7 @@ def test_network_without_router_has_dhcp_without_router_option():
 
 def test_network_without_dhcp_has_no_options_row_and_its_ports_refer_to_none():
     quiet = declared("blue", Network(cidr="192.168.1.0/24", dhcp=False))
-    assert tables(rows_of(quiet, key=quiet.key)) == ["Logical_Switch", *COPP]
+    assert tables(rows_of(quiet, key=quiet.key)) == ["Logical_Switch"]
     assert only(rows_of(quiet, VM1, key=VM1.key), "Logical_Switch_Port").columns["dhcpv4_options"] is None
 
 

@@ -27,7 +27,7 @@ from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.diff import audit, diff
 from ovenbird.plan.northbound.view import TABLES
 from ovenbird.plan.objects.inventory import Inventory
-from ovenbird.plan.objects.rows import ConflictKind, Placement, Plan
+from ovenbird.plan.objects.rows import OWNER, ConflictKind, Placement, Plan, row_uuid
 
 pytestmark = pytest.mark.daemons
 
@@ -289,3 +289,42 @@ async def test_static_routes(ovn):
     assert flows(ovn, "r1", "lr_in_ip_routing_ecmp", "192.168.1.5")
     assert flows(ovn, "r1", "lr_in_ip_routing_ecmp", "192.168.1.6")
     assert ovn.complaints() == []
+
+
+def add_former_copp(ovn: OvnCentral, table: str, owner: Declared, protocols: str) -> None:
+    """Give a switch or router the one meter for all protocols that earlier versions compiled."""
+    name, mark = f"copp_{owner.key.kind}_{owner.name}", f"external_ids:{OWNER}={owner.key}"
+    copp, band = row_uuid("Copp", name), row_uuid("Meter_Band", name)
+    meters = " ".join(f"meters:{protocol}={name}" for protocol in protocols.split())
+    if table == "Logical_Router":
+        commands = f"set Copp {copp} {meters} -- set Meter_Band {band} rate=1000 burst_size=2000"
+    else:
+        commands = f"""
+            --id=@band create Meter_Band action=drop rate=1000 burst_size=2000 {mark}
+            -- create Meter name={name} unit=pktps bands=@band {mark}
+            -- --id=@copp create Copp name={name} {meters} {mark} -- set {table} {owner.name} copp=@copp
+        """
+    ovn.nbctl(*commands.split())
+
+
+async def test_upgrade_leaves_only_the_meter_for_unresolved_addresses(ovn):
+    await declare(ovn, *SAMPLE)
+    add_former_copp(ovn, "Logical_Switch", BLUE, "dhcpv4-opts dhcpv6-opts dns igmp nd-na reject")
+    add_former_copp(ovn, "Logical_Router", R1, "arp icmp4-error icmp6-error nd-na nd-ns nd-ra-opts reject tcp-reset")
+    await eventually(lambda: len(list(ovn.index().named("Copp", "copp_Network_blue"))) == 1, within_s=DEADLINE_S)
+    ovn.realise()
+    await declare(ovn, *SAMPLE)
+    for table in ("Copp", "Meter"):
+        assert ovn.nbctl("--bare", "--columns=name", "list", table).split() == ["copp_Router_r1"]
+    assert ovn.nbctl("--bare", "--columns=rate", "list", "Meter_Band").split() == ["10000"]
+    metered = ovn.sbctl("--bare", "--columns=match", "find", "Logical_Flow", "controller_meter!=[]").splitlines()
+    assert {match[:28] for match in metered if match} == {"eth.dst == 00:00:00:00:00:00"}
+
+
+@pytest.mark.parametrize(("table", "name"), [("Logical_Switch", "blue"), ("Logical_Router", "r1")])
+async def test_copp_row_of_the_operator_is_kept(ovn, table, name):
+    await declare(ovn, *SAMPLE)
+    own = ovn.nbctl(*f"--id=@own create Copp name=own -- set {table} {name} copp=@own".split()).strip()
+    await eventually(lambda: ovn.index().row("Copp", own), within_s=DEADLINE_S)
+    await declare(ovn, *SAMPLE)
+    assert ovn.nbctl("get", table, name, "copp").strip() == own

@@ -10,8 +10,8 @@
     FloatingIP       NAT; router policies
     LoadBalancer     Load_Balancer; in the port groups of its targets: hairpin ACLs
 
-Ports, floating IPs and gateway ports with QoS settings also have QoS rows. Networks and routers have a Copp row and
-a meter, and a port with a connection limit has a Port_Group and an ACL.
+Ports, floating IPs and gateway ports with QoS settings also have QoS rows. A router has a Copp row and a meter,
+and a port with a connection limit has a Port_Group and an ACL.
 
 A row belongs to the object that most often causes it to change, so that few objects are recompiled after a change (see
 `plan.northbound.dirty`). Compilation never reads NB and never fails. An object with missing references gets only the
@@ -68,10 +68,10 @@ def compile_object(key: Key, inventory: InventoryView, context: CompileContext) 
             rows = _port_rows(declared, spec, inventory, context)
             rows = with_tracking(declared, rows) if rows and spec.max_connections else rows
         case Network() as spec:
-            rows = with_copp(declared, "Logical_Switch", network_rows(declared, spec, inventory, context))
+            rows = tuple(network_rows(declared, spec, inventory, context))
             rows += tuple(responder_rows(declared, spec, inventory, context.capabilities))
         case Router() as spec:
-            rows = with_copp(declared, "Logical_Router", router_rows(declared, spec, inventory, context))
+            rows = with_copp(declared, router_rows(declared, spec, inventory, context))
         case FloatingIP() as spec:
             rows = _floating_ip_rows(declared, spec, inventory)
         case LoadBalancer() as spec:

@@ -9,24 +9,28 @@ from ovenbird.model.objects.kinds import Declared
 from ovenbird.plan.objects import names
 from ovenbird.plan.objects.rows import OWNER, NbRow, Parent, row_uuid
 
-RATE_PPS, BURST_PACKETS = 1000, 2000
-"""For each network or router on each host. A booting guest needs about ten, and a failover two for each neighbor."""
-_PROTOCOLS = {
-    "Logical_Switch": "dhcpv4-opts dhcpv6-opts dns igmp nd-na reject",
-    "Logical_Router": "arp arp-resolve icmp4-error icmp6-error nd-na nd-ns nd-ns-resolve nd-ra-opts reject tcp-reset",
-}
-"""See ovn-nb(5), Copp. Replies to health checks are exempt, because a flood would take healthy targets offline."""
+RATE_PPS, BURST_PACKETS = 10_000, 10_000
+"""For each router on each host. Open vSwitch and ovn-controller handle fewer, so without a meter they lose as many."""
+_PROTOCOLS = ("arp-resolve", "nd-ns-resolve")
+"""Packets for an unresolved address (ovn-nb(5), Copp), which an ordinary stream to a deleted host sends at any rate.
+
+A meter cannot tell a flood from the urgent packets of the same protocol. Neighbor advertisements, path MTU errors,
+DHCP and DNS therefore have none.
+"""
 
 
-def with_copp(declared: Declared, table: str, rows: Sequence[NbRow]) -> tuple[NbRow, ...]:
-    """Limit the packets that an object's switches or routers pass to ovn-controller."""
+def with_copp(declared: Declared, rows: Sequence[NbRow]) -> tuple[NbRow, ...]:
+    """Keep a flood to an unresolved address behind a Router from displacing all other packets for ovn-controller."""
     key, name = declared.key, names.copp_meter(declared.key)
     owner = {"external_ids": {OWNER: str(key)}}
-    copp, meter, band = (row_uuid(each, name) for each in ("Copp", "Meter", "Meter_Band"))
+    copp, meter, band = (row_uuid(table, name) for table in ("Copp", "Meter", "Meter_Band"))
     rate = {"action": "drop", "rate": RATE_PPS, "burst_size": BURST_PACKETS}
     return (
-        *(replace(row, columns={**row.columns, "copp": copp}) if row.table == table else row for row in rows),
-        NbRow("Copp", copp, {"name": name, "meters": dict.fromkeys(_PROTOCOLS[table].split(), name), **owner}, key),
+        *(
+            replace(row, columns={**row.columns, "copp": copp}) if row.table == "Logical_Router" else row
+            for row in rows
+        ),
+        NbRow("Copp", copp, {"name": name, "meters": dict.fromkeys(_PROTOCOLS, name), **owner}, key),
         NbRow("Meter", meter, {"name": name, "unit": "pktps", **owner}, key),
         NbRow("Meter_Band", band, rate | owner, key, Parent("Meter", meter, "bands")),
     )

@@ -130,10 +130,13 @@ def dhcpv6_options(network: str) -> str:
 
 
 def copp_meter(owner: Key) -> str:
-    """Return the name of a Network's or Router's Copp row and of its meter."""
+    """Return the name of a Router's Copp row and of its meter."""
     return f"copp_{owner.kind}_{owner.name}"
 
 
 def copp_owner(meter: str) -> str:
-    """Return the object, as Kind/name, of a meter that `copp_meter` has named; "" for another meter."""
+    """Return the object, as Kind/name, of a meter that `copp_meter` has named; "" for another meter.
+
+    Networks have such a meter while a controller of an earlier version is active.
+    """
     return "/".join(meter.split("_")[1:]) if meter.startswith(("copp_Network_", "copp_Router_")) else ""
