@@ -17,6 +17,7 @@ from ovenbird.plan.gateway_host.announcing import (
     Ingress,
     Schedule,
     announcements,
+    lowest_vlans,
 )
 
 MAC, OTHER = "0a:00:00:00:00:01", "0a:00:00:00:00:02"
@@ -59,6 +60,11 @@ def test_mac_without_an_ipv4_address_is_also_announced_by_itself() -> None:
 
 def test_a_switch_without_a_physical_network_announces_nothing() -> None:
     assert announcements([each for each in switch(f"{MAC} 172.16.0.1") if each.type != "localnet"]) == {}
+
+
+def test_gateways_reach_each_other_on_the_lowest_vlan_of_each_physical_network() -> None:
+    elsewhere = Announcement("other_localnet", "other", 9, MAC, "")
+    assert lowest_vlans([one(vlan=7), one(vlan=3), one(vlan=5), elsewhere]) == {"ext": 3, "other": 9}
 
 
 def port(name: str, key: int, mac: str) -> Binding:
@@ -212,7 +218,7 @@ def test_recent_addresses_are_announced_again_after_the_previous_gateway_release
     schedule.set_addresses(frozenset({old}), 100.0)
     schedule.set_addresses(frozenset({old, new}), 200.0)
     assert set(schedule.due(200.3)) == {old, new}
-    assert schedule.next_s > 200.4
+    assert schedule.next_s == 200.5
     schedule.restart_recent(200.4)
     assert schedule.due(200.4) == [new]
     assert schedule.next_s == 200.4 + OFFSETS_S[1]

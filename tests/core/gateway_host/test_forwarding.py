@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ovenbird.plan.chassis.southbound_path import Path, SouthboundState, Step
-from ovenbird.plan.gateway_host.announcing import Announcement, Pacer
+from ovenbird.plan.gateway_host.announcing import Announcement
 from ovenbird.plan.gateway_host.forwarding import Snapshot, State, Tunnels, decide
 from ovenbird.plan.gateway_host.gate import Startup
 from ovenbird.plan.gateway_host.planned_move import Requests
@@ -94,15 +94,3 @@ def test_gateway_yields_only_if_that_costs_nothing(obstacle):
     assert host.after(0.5).tunnels is Tunnels.OPEN
     assert host.after(0.6).tunnels is (Tunnels.OPEN if obstacle else Tunnels.RECEIVE_ONLY)
     assert host.after(1, uplinks=replace(DEAD, duties=frozenset(), first_for=frozenset())).tunnels is Tunnels.OPEN
-
-
-def test_each_mac_is_announced_at_once_and_the_addresses_are_paced():
-    addresses = [replace(ONE, mac=f"0a:00:00:00:00:{n % 20:02x}", address=f"192.0.2.{n}") for n in range(100)]
-    pacer = Pacer(10)
-    pacer.note_takeover(0)
-    sent = [(0, one) for one in pacer.take(addresses, addresses, 0)]
-    assert len({one.mac for _, one in sent}) == len(sent) == 20
-    while (now_s := pacer.next_s) < 30:
-        sent += [(now_s, one) for one in pacer.take([], addresses[:-1], now_s)]
-    assert [one for _, one in sent if one.address] == addresses[:-1]
-    assert len([one for at_s, one in sent if one.address and at_s < 1]) <= 7

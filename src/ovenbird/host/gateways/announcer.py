@@ -33,11 +33,11 @@ from ovenbird.plan.gateway_host.announcing import (
     Binding,
     Ingress,
     Owner,
-    Pacer,
     Schedule,
     ServedAddresses,
     announcements,
 )
+from ovenbird.plan.gateway_host.pacing import Pacer
 from ovenbird.plan.objects.rows import ANNOUNCED6
 from ovenbird.process.tasks import first_of
 from ovenbird.process.waiting import wait_event
@@ -79,6 +79,8 @@ class Announcer:
         self._flows_changed = asyncio.Event()
         self._known: Mapping[Announcement, Owner] = {}
         self._schedule = Schedule()
+        self._defended: set[Announcement] = set()
+        """Addresses that are due because of a conflict, and therefore do not wait behind refreshes."""
         self._off = chassis.assumptions.off
         self._admission = AdmissionFlows(layout.openflow_socket(INTEGRATION_BRIDGE), self._flows_changed.set)
         self._bridges: dict[str, Connection] = {}
@@ -87,11 +89,11 @@ class Announcer:
     @property
     def active(self) -> dict[Announcement, Owner]:
         """The addresses of the routers that are active here and not muted, distributed floating IPs included."""
-        muted = {(one.localnet, one.mac) for one in self._forwarding.decision.rules.muted}
+        muted = {(address.localnet, address.mac) for address in self._forwarding.decision.rules.muted}
         return {
-            one: owner
-            for one, owner in self._known.items()
-            if self._admission.admits(owner.gateway) and (one.localnet, one.mac) not in muted
+            address: owner
+            for address, owner in self._known.items()
+            if self._admission.admits(owner.gateway) and (address.localnet, address.mac) not in muted
         }
 
     @property
@@ -106,7 +108,7 @@ class Announcer:
     @property
     def address_ports(self) -> dict[str, str]:
         """External address -> its `gateway_port`."""
-        return {one.address: self.gateway_port(one) for one in self._known if one.address}
+        return {address.address: self.gateway_port(address) for address in self._known if address.address}
 
     def admits(self, ingress: Ingress) -> bool:
         """Return whether this host has the flow that admits packets to a router port."""
@@ -116,16 +118,19 @@ class Announcer:
         """Announce these once more, if this host still answers for them."""
         if addresses:
             self._schedule.send_now(time.monotonic(), addresses)
+            self._defended.update(addresses)
             self._woken.set()
 
-    def gateway_port(self, one: Announcement) -> str:
+    def gateway_port(self, address: Announcement) -> str:
         """Return the router port whose active gateway answers for a known address; "" for a distributed one."""
-        owner = self._known[one]
+        owner = self._known[address]
         return "" if owner.is_distributed else owner.port
 
     def repeat(self) -> None:
         """Restart the announcements of recently acquired addresses, now that the previous gateway has released them."""
         self._schedule.restart_recent(time.monotonic())
+        for pacer in self._pacers.values():
+            pacer.hurry()
         self._confirmation.reconfirm()
         self._woken.set()
 
@@ -156,7 +161,7 @@ class Announcer:
             self._has_read = True  # even if disconnected since: a reconnect without changes yields nothing
             if known != self._known:
                 self._known = known
-                self._observe(frozenset(one for one in known if one.physnet in self._host.physnets))
+                self._observe(frozenset(address for address in known if address.physnet in self._host.physnets))
 
     async def _watch_flows(self) -> None:
         while True:
@@ -165,7 +170,7 @@ class Announcer:
 
     def _observe(self, known: frozenset[Announcement]) -> None:
         self._flows_changed.clear()
-        served = frozenset(one for one in known if self._admission.admits(self._known[one].answering))
+        served = frozenset(address for address in known if self._admission.admits(self._known[address].answering))
         self._forwarding.observe(known=known, served=served)
         self._woken.set()
 
@@ -187,7 +192,7 @@ class Announcer:
         """Update the schedule and the routes, and return the addresses that are announced with frames."""
         decision, now_s = self._forwarding.decision, time.monotonic()
         self._confirmation.set_served(decision.answering)
-        framed = frozenset(one for one in decision.answering if one.physnet in self._host.uplinks)
+        framed = frozenset(address for address in decision.answering if address.physnet in self._host.uplinks)
         if self._routed is not None:
             routes = decision.answering - framed - decision.withdrawn
             is_known = self._admission.is_followed and Feature.ANNOUNCEMENTS not in self._off
@@ -195,8 +200,8 @@ class Announcer:
         framed -= decision.rules.suppressed
         if new := self._schedule.set_addresses(framed, now_s):
             _log.info(ANNOUNCED, extra={"addresses": len(new), "first": min(new).address})
-            for physnet in {one.physnet for one in new}:
-                self._pacers[physnet].note_takeover(now_s)
+        for physnet, pacer in self._pacers.items():
+            pacer.set_served(frozenset(address for address in framed if address.physnet == physnet))
         return framed
 
     async def _reannounce(self) -> None:
@@ -220,17 +225,22 @@ class Announcer:
             return
         served, now_s = self._follow_decision(), time.monotonic()
         due = self._schedule.due(now_s, self._confirmation.unconfirmed)
-        for physnet, pacer in self._pacers.items():
-            frames = self._frames(pacer, [one for one in due if one.physnet == physnet], served, now_s)
+        urgent = self._schedule.recent(now_s) | self._defended
+        self._defended.clear()
+        # The served addresses can change during a send, so all pacers get their part first.
+        by_physnet = {physnet: self._frames(physnet, due, urgent, now_s) for physnet in self._pacers}
+        for physnet, frames in by_physnet.items():
             for start in range(0, len(frames), BATCH_SIZE):
                 if start:
                     served = self._follow_decision() if await self._are_flows_current() else frozenset()
-                macs = {(one.localnet, one.mac) for one in served}
-                ports = {localnet: self._chassis.patch_number(localnet) for localnet in {each for each, _ in macs}}
+                macs = {(address.localnet, address.mac) for address in served}
+                ports = {
+                    localnet: self._chassis.patch_number(localnet) for localnet in {localnet for localnet, _ in macs}
+                }
                 batch = [
-                    (ports[one.localnet], data)
-                    for one, data in frames[start : start + BATCH_SIZE]
-                    if (one.localnet, one.mac) in macs and ports[one.localnet]
+                    (ports[address.localnet], data)
+                    for address, data in frames[start : start + BATCH_SIZE]
+                    if (address.localnet, address.mac) in macs and ports[address.localnet]
                 ]
                 await self._send_to(self._host.bridge(physnet), batch)
 
@@ -241,16 +251,19 @@ class Announcer:
         return is_read and self._forwarding.decision.may_announce and Feature.ANNOUNCEMENTS not in self._off
 
     def _frames(
-        self, pacer: Pacer, due: list[Announcement], served: frozenset[Announcement], now_s: float
+        self, physnet: str, due: list[Announcement], urgent: frozenset[Announcement], now_s: float
     ) -> list[tuple[Announcement, bytes]]:
-        paced = pacer.take(due, served, now_s)
-        frames = [(one, frame(one)) for one in paced]
-        urgent = [one for one in due if self._confirmation.is_urgent(one, now_s)]
-        for one in (*urgent, *(one for one in paced if one.address)):
-            if (request := self._confirmation.arp_request(one, now_s)) is not None:
-                frames.append((one, request))
-                if not self._confirmation.is_urgent(one, now_s):
-                    pacer.charge()
+        """Return the announcements to send on an uplink now, and the requests for their confirmation."""
+        pacer = self._pacers[physnet]
+        due = [address for address in due if address.physnet == physnet]
+        paced = pacer.take(due, urgent, now_s)
+        frames = [(address, frame(address)) for address in paced]
+        timed = [address for address in due if self._confirmation.is_urgent(address, now_s)]
+        for address in (*timed, *paced):
+            if (request := self._confirmation.arp_request(address, now_s)) is not None:
+                frames.append((address, request))
+                if not self._confirmation.is_urgent(address, now_s):
+                    pacer.charge(address)
         return frames
 
     async def _send_to(self, bridge: str, frames: list[tuple[int, bytes]]) -> None:

@@ -11,15 +11,13 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass, field
 from ipaddress import ip_address
 from zlib import crc32
 
-from ovenbird.plan.gateway_host.budget import Bucket, shares
-
-OFFSETS_S = (0.0, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 4.0)
-"""The send times after an address is acquired."""
+OFFSETS_S = (0.0, 0.05, 0.5, 1.0, 2.0, 4.0)
+"""The send times after an address is acquired. Each costs a broadcast per router, which storm control counts."""
 LATE_OFFSETS_S = (8.0, 16.0, 32.0)
 """Additional send times while the upstream router has not confirmed the address."""
 REFRESH_S = 60.0
@@ -112,7 +110,10 @@ _NO_PORT = Binding(logical_port="", type="", datapath="")
 
 def lowest_vlans(addresses: Collection[Announcement]) -> dict[str, int]:
     """Return one VLAN of each physical network, on which the gateways can reach each other."""
-    return dict(sorted({(one.physnet, one.vlan) for one in addresses}, reverse=True))
+    lowest: dict[str, int] = {}
+    for address in addresses:
+        lowest[address.physnet] = min(address.vlan, lowest.get(address.physnet, address.vlan))
+    return lowest
 
 
 def announcements(bindings: Collection[Binding]) -> dict[Announcement, Owner]:
@@ -125,15 +126,18 @@ def announcements(bindings: Collection[Binding]) -> dict[Announcement, Owner]:
     for binding in bindings:
         if binding.type == "localnet":
             localnets.setdefault(binding.datapath, []).append(binding)
-    found: dict[Announcement, Owner] = {}
+    owners: dict[Announcement, Owner] = {}
     for binding in bindings:
-        for localnet in localnets.get(binding.datapath, ()) if binding.nat_addresses else ():
+        for localnet in localnets.get(binding.datapath, ()):
             for mac, words in _by_mac(binding.nat_addresses).items():
                 owner = _owner(mac, words, ports.get(binding.peer, _NO_PORT), ports)
                 addresses = set(filter(_is_address, words))
-                for name in addresses if any("." in address for address in addresses) else {*addresses, ""}:
-                    found[Announcement(localnet.logical_port, localnet.physnet, localnet.vlan, mac, name)] = owner
-    return found
+                has_ipv4 = any("." in address for address in addresses)
+                if not has_ipv4:
+                    addresses.add("")
+                for address in addresses:
+                    owners[Announcement(localnet.logical_port, localnet.physnet, localnet.vlan, mac, address)] = owner
+    return owners
 
 
 def _owner(mac: str, words: Iterable[str], peer: Binding, ports: Mapping[str, Binding]) -> Owner:
@@ -142,7 +146,7 @@ def _owner(mac: str, words: Iterable[str], peer: Binding, ports: Mapping[str, Bi
     A port with `reside-on-redirect-chassis` admits packets on every chassis: it follows the gateway port that it names.
     """
     named = (ports.get(match[1], _NO_PORT) for word in sorted(words) if (match := _RESIDENT.fullmatch(word)))
-    redirect = next((each for each in named if each.type == "chassisredirect"), None)
+    redirect = next((port for port in named if port.type == "chassisredirect"), None)
     port = ports.get(redirect.peer, _NO_PORT) if redirect else peer
     gateway = Ingress(port.datapath_key, port.port_key, port.addresses.partition(" ")[0].lower())
     answering = gateway if redirect else Ingress(port.datapath_key, port.port_key, mac)
@@ -151,12 +155,12 @@ def _owner(mac: str, words: Iterable[str], peer: Binding, ports: Mapping[str, Bi
 
 
 def _by_mac(nat_addresses: Iterable[str]) -> dict[str, set[str]]:
-    found: dict[str, set[str]] = {}
+    words: dict[str, set[str]] = {}
     for text in nat_addresses:
         mac, *rest = text.split() or [""]
         if _MAC.fullmatch(mac):
-            found.setdefault(mac.lower(), set()).update(rest)
-    return found
+            words.setdefault(mac.lower(), set()).update(rest)
+    return words
 
 
 def _is_address(word: str) -> bool:
@@ -184,24 +188,24 @@ class Schedule:
         for gone in self._progress.keys() - addresses:
             del self._progress[gone]
         new = addresses - self._progress.keys()
-        for one in new:
-            self._progress[one] = _Progress(now_s, now_s)
+        for address in new:
+            self._progress[address] = _Progress(now_s, now_s)
         return new
 
     def recent(self, now_s: float) -> frozenset[Announcement]:
         """Return the recently acquired addresses."""
-        return frozenset(one for one, progress in self._progress.items() if now_s - progress.since_s <= RECENT_S)
+        acquired = self._progress.items()
+        return frozenset(address for address, progress in acquired if now_s - progress.since_s <= RECENT_S)
 
     def restart_recent(self, now_s: float) -> None:
         """Restart the schedule of the recently acquired addresses."""
-        for progress in self._progress.values():
-            if now_s - progress.since_s <= RECENT_S:
-                progress.since_s = progress.next_s = now_s
+        for address in self.recent(now_s):
+            self._progress[address] = _Progress(now_s, now_s)
 
     def send_now(self, now_s: float, only: Collection[Announcement] | None = None) -> None:
         """Make all addresses, or only the given ones, due now."""
-        for one, progress in self._progress.items():
-            if only is None or one in only:
+        for address, progress in self._progress.items():
+            if only is None or address in only:
                 progress.next_s = min(progress.next_s, now_s)
 
     def due(self, now_s: float, unconfirmed: Collection[str] = ()) -> list[Announcement]:
@@ -210,12 +214,12 @@ class Schedule:
         `unconfirmed` has the MAC addresses that the upstream router has not confirmed. Send times that were missed
         while this process was delayed result in a single announcement.
         """
-        ready = [one for one, progress in self._progress.items() if progress.next_s <= now_s]
-        ready.sort(key=lambda one: (-self._progress[one].since_s, one))
-        for one in ready:
-            progress = self._progress[one]
-            offsets_s = OFFSETS_S + LATE_OFFSETS_S if one.mac in unconfirmed else OFFSETS_S
-            progress.next_s = progress.since_s + _next_offset_s(one, now_s - progress.since_s, offsets_s)
+        ready = [address for address, progress in self._progress.items() if progress.next_s <= now_s]
+        ready.sort(key=lambda address: (-self._progress[address].since_s, address))
+        for address in ready:
+            progress = self._progress[address]
+            offsets_s = OFFSETS_S + LATE_OFFSETS_S if address.mac in unconfirmed else OFFSETS_S
+            progress.next_s = progress.since_s + _next_offset_s(address, now_s - progress.since_s, offsets_s)
         return ready
 
     @property
@@ -224,57 +228,12 @@ class Schedule:
         return min((progress.next_s for progress in self._progress.values()), default=math.inf)
 
 
-def _next_offset_s(one: Announcement, elapsed_s: float, offsets_s: tuple[float, ...]) -> float:
+def _next_offset_s(address: Announcement, elapsed_s: float, offsets_s: tuple[float, ...]) -> float:
     """Return the next send time of an announcement, relative to when its address was acquired."""
     later_s = elapsed_s + 1e-6  # tolerate floating-point rounding
     for offset_s in offsets_s:
         if offset_s > later_s:
             return offset_s
     # Spread addresses that were acquired together over the interval in one-second batches.
-    first_s = OFFSETS_S[-1] + 1 + crc32(f"{one.mac} {one.address}".encode()) % int(REFRESH_S)
+    first_s = OFFSETS_S[-1] + 1 + crc32(f"{address.mac} {address.address}".encode()) % int(REFRESH_S)
     return first_s + max(0, math.floor((later_s - first_s) / REFRESH_S) + 1) * REFRESH_S
-
-
-TAKEOVER_S = 30.0
-"""How long after acquiring an address a gateway may use the extra share of its budget."""
-
-
-class Pacer:
-    """Keeps the announcements on one uplink within its budget.
-
-    A router keeps its MAC address when it moves, so only the switches must learn anything, and any frame tells them. A
-    MAC address that is due is therefore announced at once, by RARP if the budget is spent. IP addresses wait in turn.
-    """
-
-    def __init__(self, frames_per_s: int) -> None:
-        self._shares = shares(frames_per_s, 0)
-        self._bucket = Bucket()
-        self._waiting: dict[Announcement, None] = {}
-        self._taken_s = -math.inf
-        self.next_s = math.inf
-        """When the next waiting address can be sent."""
-
-    def note_takeover(self, now_s: float) -> None:
-        """Allow the extra share from now on."""
-        if now_s - self._taken_s >= 1:
-            self._bucket = Bucket()
-        self._taken_s = now_s
-
-    def charge(self) -> None:
-        """Count an additional frame."""
-        self._bucket.tokens -= 1
-
-    def take(self, due: Sequence[Announcement], served: Collection[Announcement], now_s: float) -> list[Announcement]:
-        """Return what to send now."""
-        is_recent = now_s - self._taken_s < TAKEOVER_S
-        rate = self._shares.extra if is_recent else self._shares.announcements
-        self._bucket.fill(rate, rate / 2, now_s)
-        self._waiting = dict.fromkeys(one for one in (*self._waiting, *due) if one in served and one.address)
-        found: list[Announcement] = []
-        while self._waiting and self._bucket.take():
-            found.append(next(iter(self._waiting)))
-            del self._waiting[found[-1]]
-        self.next_s = now_s + (1 - self._bucket.tokens) / rate if self._waiting else math.inf
-        covered = {(one.localnet, one.mac) for one in found}
-        macs = {(one.localnet, one.mac): one for one in due}
-        return [*(replace(one, address="") for key, one in macs.items() if key not in covered), *found]
