@@ -34,6 +34,10 @@ def moves(site, since_s):
     return [(one["to"], one["cause"]) for one in changes if one["at_ms"] > 1000 * since_s]
 
 
+def has_copy(site, name):
+    return "ovnsb_copy" in site.vswitch(name, "Open_vSwitch", "external_ids")[0]["external_ids"]["ovn-remote"]
+
+
 def gateway(site, name):
     return next(one for one in site.api.get("/v1/gateways")["gateways"] if one["name"] == name)
 
@@ -86,14 +90,11 @@ def test_gateway_yields_without_the_central_hosts_but_not_the_last_one(breakable
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
 
-    def has_copy(name):
-        return "ovnsb_copy" in site.vswitch(name, "Open_vSwitch", "external_ids")[0]["external_ids"]["ovn-remote"]
-
     def flows():
         eventually_sync(lambda: lost(site, 10) == 0, within_s=6 * SLOW)
 
     inject(site, "power-off", "c1")
-    eventually_sync(lambda: all(map(has_copy, GATEWAYS)), within_s=30)
+    eventually_sync(lambda: all(has_copy(site, name) for name in GATEWAYS), within_s=30)
     first = inject(site, "link-down", active, interface="eth1")
     flows()
     first.heal()
@@ -105,6 +106,32 @@ def test_gateway_yields_without_the_central_hosts_but_not_the_last_one(breakable
     assert ping(site.workload("vm1"), "172.16.0.102"), "a floating IP needs a gateway even from within"
     again.heal()
     flows()
+
+
+def test_gateway_with_an_l2gateway_port_does_not_yield(breakable):
+    site = breakable
+    active = site.active("r1")
+    port = f"lsp-set-type bridged l2gateway -- lsp-set-options bridged network_name=ext l2gateway-chassis={active}"
+
+    def nbctl(words):
+        site.central().run(["ovn-nbctl", "--wait=hv", *words.split()], timeout_s=30).checked()
+
+    def yields():
+        return site.lab.node(active).logs()["agent"].read_text().count('"uplink.yielded"')
+
+    nbctl(f"ls-add bridged-switch -- lsp-add bridged-switch bridged -- {port}")
+    eventually_sync(lambda: site.bound_to("bridged") == active, within_s=10)
+    before, outage = yields(), inject(site, "power-off", "c1")
+    try:
+        for name in GATEWAYS:
+            eventually_sync(lambda name=name: has_copy(site, name), within_s=30)
+        inject(site, "link-down", active, interface="eth1")
+        assert lost(site, 60 * SLOW, 0.1) == 60 * SLOW
+        assert yields() == before
+    finally:
+        outage.heal()
+        site.lab.up()
+        eventually_sync(lambda: site.central().run(["ovn-nbctl", "ls-del", "bridged-switch"]).status == 0, within_s=30)
 
 
 def test_copy_has_a_change_that_was_made_between_two_outages(breakable):

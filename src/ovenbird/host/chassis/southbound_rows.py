@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator, Collection, Iterator
 
 from ovenbird.model.cluster import Cluster
 from ovenbird.ovsdb import Client, Replica, Row, Transaction
+from ovenbird.plan.gateway_host.yielding import Bound
 from ovenbird.plan.objects.rows import OWNER
 
 TABLES = {
@@ -25,8 +26,8 @@ TABLES = {
     "Chassis": ("name",),
 }
 CLAIMED, PINNED = "chassisredirect", "l3gateway"
-KINDS = ("patch", PINNED, "localnet", CLAIMED)
-"""The Port_Binding types that define what to announce, on which network, and where a router is active."""
+KINDS = ("patch", PINNED, "localnet", CLAIMED, "l2gateway", "external")
+"""The Port_Binding types that define what to announce, on which network, and what is bound to a gateway."""
 WRITE_S = 2.0
 WHERE = {"Port_Binding": [("type", "==", kind) for kind in KINDS]}
 
@@ -70,6 +71,20 @@ class SouthboundRows:
             _router_port(row)
             for row in self._replica.table("Port_Binding").values()
             if row["type"] in (CLAIMED, PINNED) and names.get(row["chassis"], chassis) != chassis
+        )
+
+    def bound_to(self, chassis: str) -> frozenset[Bound]:
+        """Return the kinds of ports that were bound to a chassis when SB was last read."""
+        if self._replica is None:
+            return frozenset()
+        members, groups = map(self._replica.table, ("HA_Chassis", "HA_Chassis_Group"))
+        own = {uuid for uuid, row in self._replica.table("Chassis").items() if row["name"] == chassis}
+        others = {uuid for uuid, member in members.items() if member["chassis"] and member["chassis"] not in own}
+        shared = {uuid for uuid, group in groups.items() if not others.isdisjoint(group["ha_chassis"])}
+        return frozenset(
+            Bound(type=row["type"], has_standby=row["ha_chassis_group"] in shared)
+            for row in self._replica.table("Port_Binding").values()
+            if row["chassis"] in own
         )
 
     def unclaimed(self) -> frozenset[str]:

@@ -25,7 +25,8 @@ async def watch_uplinks(
     while True:
         before = forwarding.seen.uplinks
         dead = frozenset(physnet for physnet, is_up in health.connected.items() if is_up is False)
-        seen = Uplinks(dead=dead, request=1 + secrets.randbits(31) if dead - before.dead else before.request)
+        has_new_failure = bool(dead - before.dead)
+        seen = Uplinks(dead=dead, request=1 + secrets.randbits(31) if has_new_failure else before.request)
         if (dead and forwarding.seen.served) or forwarding.decision.tunnels is Tunnels.RECEIVE_ONLY:
             offers = {peer: message.offer for peer, message in health.peers.messages.items()}
             forwarding.observe(uplinks=_with_details(replace(seen, offers=offers), chassis, rows, announcer))
@@ -36,7 +37,7 @@ async def watch_uplinks(
 
 def _with_details(seen: Uplinks, chassis: Chassis, rows: SouthboundRows, announcer: Announcer) -> Uplinks:
     orders = rows.managed_orders()
-    ports = {(announcer.gateway_port(one), one.physnet) for one in chassis.forwarding.seen.served}
+    ports = {(announcer.gateway_port(address), address.physnet) for address in chassis.forwarding.seen.served}
     duties = (
         Duty(port=port, physnet=physnet, standbys=frozenset(map(chassis.host_of, orders.get(port, ()))))
         for port, physnet in ports
@@ -46,6 +47,7 @@ def _with_details(seen: Uplinks, chassis: Chassis, rows: SouthboundRows, announc
         seen,
         duties=frozenset(duties),
         is_needed=bool(chassis.workloads()) or repair_pause.is_active,
-        heard=frozenset(one.chassis for one in chassis.bfd_sessions() if one.state in ("init", "up")),
+        bound=rows.bound_to(chassis.name),
+        heard=frozenset(session.chassis for session in chassis.bfd_sessions() if session.state in ("init", "up")),
         first_for=first_for if rows.is_current else None,
     )

@@ -38,6 +38,21 @@ class Duty:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Bound:
+    """A port that SB has bound to this gateway, other than a workload's."""
+
+    type: str
+    has_standby: bool
+    """Whether its HA chassis group has another chassis."""
+
+    @property
+    def is_pinned(self) -> bool:
+        """Whether no other chassis would take it over, so that silent tunnels would only cut it off."""
+        follows_bfd = self.type in ("chassisredirect", "external")
+        return not (follows_bfd and self.has_standby)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Uplinks:
     """The observations. The details are needed only while a physical network is dead, or the gateway has yielded."""
 
@@ -47,11 +62,18 @@ class Uplinks:
     duties: frozenset[Duty] = frozenset()
     is_needed: bool = False
     """Whether it has workloads, which need their own tunnels, or the cluster is paused."""
+    bound: frozenset[Bound] = frozenset()
+    """As last known. Unlike `duties`, it includes ports without an announced address, such as an l2gateway."""
     offers: Mapping[str, Offer] = field(default_factory=dict)
     heard: frozenset[str] = frozenset()
     """The peers whose BFD packets arrive."""
     first_for: frozenset[str] | None = None
     """The gateway ports for which it has the highest priority; None while SB is unreachable."""
+
+    @property
+    def needs_tunnels(self) -> bool:
+        """Whether yielding would cut off something that stays here."""
+        return self.is_needed or any(port.is_pinned for port in self.bound)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,33 +92,50 @@ def advance(before: Yield, seen: Uplinks, now_s: float) -> Yield:
     """Return the state after these observations."""
     if before.duties:
         return _continue(before, seen, now_s)
-    if not seen.duties or any(duty.physnet not in seen.dead for duty in seen.duties):
-        return Yield(recalled_s=before.recalled_s)
-    since_s = now_s if before.possible_since_s is None else before.possible_since_s
-    willing = {
-        peer: offer.physnets
-        for peer, offer in seen.offers.items()
-        if offer.request == seen.request and offer.unreached.isdisjoint(seen.heard)
-    }
-    if seen.is_needed or not _are_covered(seen.duties, willing):
+    if not _may_yield(seen):
         return Yield(recalled_s=before.recalled_s)
     # The time counts from the consent, because gateways do not notice the end of a shared outage together.
-    return Yield(duties=seen.duties) if now_s - since_s >= CONTROLLER_S else replace(before, possible_since_s=since_s)
+    since_s = now_s if before.possible_since_s is None else before.possible_since_s
+    if now_s - since_s >= CONTROLLER_S:
+        return Yield(duties=seen.duties)
+    return replace(before, possible_since_s=since_s)
+
+
+def _may_yield(seen: Uplinks) -> bool:
+    """Return whether yielding helps some router and harms nothing."""
+    if not seen.duties or seen.needs_tunnels:
+        return False
+    if any(duty.physnet not in seen.dead for duty in seen.duties):
+        return False  # a router on a working uplink would be interrupted for nothing
+    willing: dict[str, frozenset[str]] = {}
+    for peer, offer in seen.offers.items():
+        knows_this_failure = offer.request == seen.request
+        reaches_our_senders = offer.unreached.isdisjoint(seen.heard)
+        if knows_this_failure and reaches_our_senders:
+            willing[peer] = offer.physnets
+    return _are_covered(seen.duties, willing)
 
 
 def _continue(before: Yield, seen: Uplinks, now_s: float) -> Yield:
     """Keep yielding even if the uplink recovers: without a controller, a return would preempt and lose packets."""
     # On a physical network that is still dead here, any live gateway does at least as well.
-    able = dict.fromkeys(seen.heard, seen.dead) | {peer: one.physnets | seen.dead for peer, one in seen.offers.items()}
-    if seen.is_needed or not _are_covered(before.duties, able):
+    able = dict.fromkeys(seen.heard, seen.dead)
+    for peer, offer in seen.offers.items():
+        able[peer] = offer.physnets | seen.dead
+    if seen.needs_tunnels or not _are_covered(before.duties, able):
         return Yield(recalled_s=now_s)
-    if seen.first_for is not None and seen.first_for.isdisjoint(duty.port for duty in before.duties):
+    if seen.first_for is None:  # without SB, nothing shows whether a return would preempt
+        return replace(before, sound_since_s=None)
+    if seen.first_for.isdisjoint(duty.port for duty in before.duties):  # a controller has changed the priorities
         return Yield()
-    if seen.dead or seen.first_for is None:
+    if seen.dead:
         return replace(before, sound_since_s=None)
     since_s = now_s if before.sound_since_s is None else before.sound_since_s
-    return Yield() if now_s - since_s >= RETURN_S else replace(before, sound_since_s=since_s)
+    if now_s - since_s >= RETURN_S:
+        return Yield()
+    return replace(before, sound_since_s=since_s)
 
 
 def _are_covered(duties: Collection[Duty], physnets: Mapping[str, frozenset[str]]) -> bool:
+    """Return whether each duty has a standby that can serve its physical network. `physnets` is by gateway."""
     return all(any(duty.physnet in physnets.get(peer, ()) for peer in duty.standbys) for duty in duties)

@@ -1,0 +1,92 @@
+"""When a gateway with a dead uplink silences its tunnels, and when it returns."""
+
+from dataclasses import replace
+
+import pytest
+
+from ovenbird.plan.gateway_host.yielding import Bound, Duty, Offer, Uplinks, Yield, advance
+
+EXT, NOTHING = frozenset({"ext"}), frozenset()
+DUTY, OFFER = Duty(port="r", physnet="ext", standbys=frozenset({"g2", "g3"})), Offer(physnets=EXT, request=5)
+DEAD = Uplinks(dead=EXT, request=5, duties=frozenset({DUTY}), offers={"g2": OFFER}, heard=frozenset({"g2", "n1"}))
+YIELDED = Yield(duties=DEAD.duties)
+REPAIRED = replace(DEAD, dead=NOTHING, duties=NOTHING, first_for=frozenset({"r"}))
+
+
+def after(state, *steps):
+    for now_s, seen in steps:
+        state = advance(state, seen, now_s)
+    return state
+
+
+def test_controller_gets_a_second_from_the_latest_consent():
+    assert not after(Yield(), (10, DEAD), (10.9, DEAD)).duties
+    assert after(Yield(), (10, DEAD), (10.9, DEAD), (11, DEAD)) == YIELDED
+    assert not after(Yield(), (10, DEAD), (10.5, replace(DEAD, offers={})), (11, DEAD), (11.9, DEAD)).duties
+
+
+@pytest.mark.parametrize(
+    ("kind", "has_standby", "yields"),
+    [
+        ("l2gateway", False, False),
+        ("l2gateway", True, False),
+        ("l3gateway", False, False),
+        ("chassisredirect", False, False),
+        ("external", False, False),
+        ("chassisredirect", True, True),
+        ("external", True, True),
+    ],
+)
+def test_port_that_cannot_move_prevents_and_ends_yielding(kind, has_standby, yields):
+    bound = {Bound(type="chassisredirect", has_standby=True), Bound(type=kind, has_standby=has_standby)}
+    seen = replace(DEAD, bound=frozenset(bound))
+    assert after(Yield(), (0, seen), (5, seen)) == (YIELDED if yields else Yield())
+    assert advance(YIELDED, seen, 7) == (YIELDED if yields else Yield(recalled_s=7))
+
+
+@pytest.mark.parametrize(
+    "obstacle",
+    [
+        {"duties": NOTHING},
+        {"dead": NOTHING},
+        {"is_needed": True},
+        {"offers": {"g2": replace(OFFER, request=4)}},
+        {"offers": {"g2": replace(OFFER, physnets=frozenset({"other"}))}},
+        {"offers": {"g2": replace(OFFER, unreached=frozenset({"n1"}))}},
+        {"offers": {"g4": OFFER}},
+        {
+            "duties": {DUTY, replace(DUTY, physnet="other")},
+            "offers": {"g2": replace(OFFER, physnets=frozenset({"ext", "other"}))},
+        },
+    ],
+)
+def test_obstacle_prevents_yielding_and_keeps_the_time_of_a_recall(obstacle):
+    seen = replace(DEAD, **obstacle)
+    assert after(Yield(recalled_s=1), (2, DEAD), (3, seen), (9, seen)) == Yield(recalled_s=1)
+
+
+@pytest.mark.parametrize(
+    ("seen", "is_recalled"),
+    [
+        (replace(DEAD, offers={}), False),
+        (replace(DEAD, offers={"g2": Offer()}), False),
+        (replace(DEAD, offers={}, heard=frozenset({"n1"})), True),
+        (replace(REPAIRED, offers={"g2": Offer()}), True),
+        (replace(REPAIRED, offers={}), True),
+        (replace(DEAD, is_needed=True), True),
+    ],
+)
+def test_gateway_returns_once_it_would_serve_better_than_its_standbys(seen, is_recalled):
+    assert advance(YIELDED, seen, 7) == (Yield(recalled_s=7) if is_recalled else YIELDED)
+
+
+def test_gateway_returns_at_once_when_it_has_lost_its_priority():
+    assert advance(YIELDED, replace(DEAD, first_for=frozenset({"another"})), 7) == Yield()
+
+
+def test_gateway_preempts_only_after_its_uplink_and_sb_have_worked_for_15_s():
+    assert after(YIELDED, (10, REPAIRED), (24.9, REPAIRED)).duties
+    assert after(YIELDED, (10, REPAIRED), (24.9, REPAIRED), (25, REPAIRED)) == Yield()
+    for setback in (replace(REPAIRED, dead=EXT), replace(REPAIRED, first_for=None)):
+        assert after(YIELDED, (10, REPAIRED), (11, setback), (12, REPAIRED), (26, REPAIRED)).duties
+        assert after(YIELDED, (10, setback), (99, setback)) == YIELDED
