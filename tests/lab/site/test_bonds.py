@@ -2,19 +2,38 @@
 
 from __future__ import annotations
 
+import time
+
 import pytest
-from tests.lab.cluster.site import DISTRIBUTED, FLOATING, Site, ping
+from tests.lab.cluster.site import DISTRIBUTED, FLOATING, OUTSIDE, R1, Site, ping
 from tests.lab.guest_events import shell
 from tests.lab.labs import IN_GUEST
 from tests.lab.site.layout import LAYOUT, await_headline, host_with, move_r1, outage_below
 from tests.waiting import eventually_sync
 
+from ovenbird.plan.gateway_host.announcing import REANNOUNCE_OFFSETS_S
 from ovenbird_lab.lab.faults import LinkDown, heal
 from ovenbird_lab.lab.topology import BOND_MEMBERS
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900), pytest.mark.topology(LAYOUT)]
 each_kind = pytest.mark.parametrize("gateway", ["g1", "g2"] if IN_GUEST else ["g2"])
 in_guest = pytest.mark.skipif(not IN_GUEST, reason="needs the kernel's bonding driver")
+STAYS, LEAVES = "52:54:00:00:00:41", "52:54:00:00:00:42"
+GUESTS = f"""
+ovn-nbctl ls-add provider -- lsp-add provider wire -- lsp-set-type wire localnet -- lsp-set-addresses wire unknown \\
+    -- lsp-set-options wire network_name=ext -- lsp-add provider stays -- lsp-set-addresses stays {STAYS} \\
+    -- lsp-add provider leaves -- lsp-set-addresses leaves {LEAVES}
+"""
+PLUG = """
+ip netns add $0
+ip link add $0 type veth peer name eth0 netns $0
+ip netns exec $0 sysctl -q net.ipv6.conf.eth0.disable_ipv6=1
+ip -n $0 link set eth0 address $1 up
+ip -n $0 address add 172.16.0.${1##*:}/24 dev eth0
+ip link set $0 up
+ovs-vsctl add-port br-int $0 -- set Interface $0 external_ids:iface-id=$0
+"""
+"""Without attached-mac, as LXC does it."""
 
 
 def bond(site: Site, host: str) -> dict:
@@ -23,6 +42,11 @@ def bond(site: Site, host: str) -> dict:
 
 def is_linux(site: Site, host: str) -> bool:
     return site.lab.node(host).spec.bond == "linux"
+
+
+def change_member(site: Site, host: str, member: str) -> None:
+    linux, ovs = "ip link set bond0 type bond active_slave", "ovs-appctl bond/set-active-member bond0"
+    shell(site.lab.node(host), f"{linux if is_linux(site, host) else ovs} {member}")
 
 
 def lose_members(site: Site, gateway: str) -> None:
@@ -53,15 +77,50 @@ def test_switches_learn_the_addresses_behind_the_new_member(breakable: Site, hos
         move_r1(site, host)
     eventually_sync(lambda: ping(site.outside, address), within_s=10)
     mac = shell(site.outside, f"ip neighbour show {address}").split()[4]
-    change = (
-        "ip link set bond0 type bond active_slave"
-        if is_linux(site, host)
-        else "ovs-appctl bond/set-active-member bond0"
-    )
     for member, port in (("eth4", "trunk"), ("eth1", f"x-{host}")) * 2:
-        shell(site.lab.node(host), f"{change} {member}")
+        change_member(site, host, member)
         eventually_sync(lambda port=port: site.fdb(mac) == port, within_s=1)
         assert ping(site.outside, address)
+
+
+@each_kind
+def test_returning_bond_announces_its_guest_but_neither_router_nor_guest_that_has_left(
+    breakable: Site, gateway: str
+) -> None:
+    """The gateway misses its successor's announcements. The guests are silent after one frame."""
+    site, node = breakable, breakable.lab.node(gateway)
+    router = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]
+    shell(site.central(), GUESTS)
+    for name, mac in (("stays", STAYS), ("leaves", LEAVES)):
+        node.run(["sh", "-ec", PLUG, name, mac]).checked()
+    try:
+        move_r1(site, gateway)
+        eventually_sync(lambda: site.fdb(router) in ("trunk", f"x-{gateway}"), within_s=10)
+        for name in ("stays", "leaves"):
+            eventually_sync(lambda name=name: ping(node.workload(name), OUTSIDE), within_s=20)
+            shell(node, f"ip -n {name} address flush dev eth0")
+            shell(site.outside, "ip neighbour flush all")
+        for member in BOND_MEMBERS:
+            LinkDown(lab=site.lab, node=gateway, interface=member).inject()
+        eventually_sync(lambda: site.active("r1") not in ("", gateway) and ping(site.outside, R1), within_s=30)
+        shell(node, "ovs-vsctl del-port leaves")
+        # The successor must be past its early announcements, which would correct the bridge.
+        announced_s = time.monotonic() + REANNOUNCE_OFFSETS_S[-1] + 1
+        eventually_sync(lambda: ping(site.outside, R1) and time.monotonic() > announced_s, within_s=30)
+        assert site.cli("pause", "--reason", "no failback").status == 0
+        with site.capture("outside", "eth0", "rarp") as seen:
+            heal(site.lab)
+            eventually_sync(lambda: not bond(site, gateway).get("down"), within_s=20)
+            for member in BOND_MEMBERS:
+                change_member(site, gateway, member)
+                eventually_sync(lambda member=member: bond(site, gateway)["active"] == member, within_s=10)
+            eventually_sync(lambda: seen.matching(STAYS), within_s=5)
+            assert site.fdb(router) == f"x-{site.active('r1')}"
+            assert seen.matching(LEAVES) == []
+    finally:
+        site.cli("resume")
+        shell(node, "for name in stays leaves; do ovs-vsctl --if-exists del-port $name; ip netns delete $name; done")
+        shell(site.central(), "ovn-nbctl ls-del provider")
 
 
 def test_address_conflict_is_found_through_an_open_vswitch_bond(breakable: Site) -> None:

@@ -19,6 +19,7 @@ from ovenbird.host.conntrack.table import Conntrack
 from ovenbird.host.drift.guests import GuestKeeper
 from ovenbird.host.drift.openflow import OpenFlowWatch
 from ovenbird.host.drift.settings import SettingsWatch
+from ovenbird.host.gateways.bonded_uplinks import BondedUplinks
 from ovenbird.host.switch.bonds import Bonds
 from ovenbird.host.switch.link import possible_uplinks, watch_links
 from ovenbird.host.switch.uplinks import in_other_bridges
@@ -67,6 +68,7 @@ def workload_section(
     }
     if host.uplinks:
         tasks["vlan-checks"] = vlans.run
+        tasks["bonded-uplinks"] = BondedUplinks(host, chassis, layout, southbound).run
     if host.uplinks and Role.GATEWAY not in host.roles:  # a gateway downloads all of SB at once
         tasks["bridged-redirects"] = lambda: restore_bridged_redirects(chassis, southbound)
 

@@ -46,6 +46,11 @@ class AdmissionFlows:
         """Whether the flows are being monitored right now."""
         return self._connection is not None
 
+    @property
+    def macs(self) -> set[str]:
+        """The MAC addresses that this host admits packets for, at any router port."""
+        return {ingress.mac for ingress in self._count}
+
     def admits(self, ingress: Ingress) -> bool:
         """Return whether this host admits packets for a MAC address at a router port."""
         return self._count[ingress] > 0

@@ -1,8 +1,8 @@
 """Watches the Linux and Open vSwitch bonds below a host's uplinks and addresses. Their settings are the operator's.
 
 When a Linux bond changes its active member, it announces only its own addresses. The switches would keep sending
-everything else to the old member, so this module does what Open vSwitch does for its own bonds: it sends a frame from
-each MAC address that the provider bridge has learned on this host.
+everything else to the old member, so this module sends a frame from each MAC address that this host serves
+(`host.gateways.bonded_uplinks`).
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import asyncio
 import logging
 import math
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import closing, suppress
 from pathlib import Path
 
@@ -54,6 +54,8 @@ class Bonds:
         self.report: Mapping[str, BondReport] = {}
         self.unlearned: Mapping[str, tuple[int, str]] = {}
         """Physical network -> the VLAN and a local MAC address that its bridge never learns."""
+        self.served_macs: Callable[[str], Awaitable[set[tuple[int, str]]]] | None = None
+        """Returns the VLANs and MAC addresses that this host serves on a physical network."""
         self._host = host
         self._news = news
         self._replica = replica
@@ -72,8 +74,9 @@ class Bonds:
         """Return the Open vSwitch interfaces of an uplink that can carry traffic, the active one first."""
         if (name := self._host.uplinks.get(physnet, "")) not in self.in_switch:
             return [name]
-        known, found = self.report.get(name, BondReport()), _with_carrier(self.in_switch[name])
-        return sorted(found.difference(known.down), key=lambda one: (one != known.active, one))
+        known = self.report.get(name, BondReport())
+        usable = _with_carrier(self.in_switch[name]).difference(known.down)
+        return sorted(usable, key=lambda member: (member != known.active, member))
 
     def link(self, physnet: str) -> Link:
         """Return an uplink for a packet socket."""
@@ -108,16 +111,17 @@ class Bonds:
                 await self._announce_due()
             is_busy = any(self._due_s.values()) or any(map(self.is_switching, self._host.uplinks))
             await asyncio.sleep(SWITCHING_POLL_S if has_bonds else POLL_S)
-            await wait_event(changed, 0 if is_busy else POLL_S if has_bonds else NO_BONDS_S)
+            if not is_busy:
+                await wait_event(changed, POLL_S if has_bonds else NO_BONDS_S)
 
     async def _update(self, linux: set[str]) -> None:
         now_s, before = time.monotonic(), self.report
         if now_s - self._addressed[0] > ADDRESSES_S:
             addresses = {self._host.address, self._host.endpoint}
-            self._addressed = now_s, [name for each in addresses for name in await interfaces_with_address(each)]
+            self._addressed = now_s, [name for address in addresses for name in await interfaces_with_address(address)]
         used = {*self._below(self._host.uplinks.values()), *self._below(self._bridged(self._addressed[1]))}
-        found = {name: await self._read_ovs(name) for name in sorted(used & self.in_switch.keys())}
-        self.report = found | {name: _read_linux(name) for name in sorted(used & linux)}
+        in_switch = {name: await self._read_ovs(name) for name in sorted(used & self.in_switch.keys())}
+        self.report = in_switch | {name: _read_linux(name) for name in sorted(used & linux)}
         for name, now in self.report.items():
             if now != (was := before.get(name, now)):
                 _log.warning(BOND_CHANGED, extra={"bond": name, "up": now.up, "down": now.down, "active": now.active})
@@ -146,7 +150,7 @@ class Bonds:
         for name in links:
             yield name
             with suppress(OSError):
-                yield from self._below([one.name.removeprefix("lower_") for one in (SYSFS / name).glob("lower_*")])
+                yield from self._below(link.name.removeprefix("lower_") for link in (SYSFS / name).glob("lower_*"))
 
     async def _read_ovs(self, name: str) -> BondReport:
         shown, members, replica = await self._ask("bond/show", name), self.in_switch.get(name, ()), self._replica()
@@ -163,7 +167,7 @@ class Bonds:
         for physnet, times_s in self._due_s.items():
             if times_s and times_s[0] <= time.monotonic():
                 del times_s[0]
-                macs = await self._local_macs(physnet)
+                macs = await self._macs_to_announce(physnet)
                 with suppress(OSError), closing(PacketSocket(self.link(physnet), lambda _: [DROP])) as uplink:
                     for vlan, mac in sorted(macs):
                         uplink.send_frame(
@@ -171,13 +175,12 @@ class Bonds:
                         )
                         await asyncio.sleep(0)
 
-    async def _local_macs(self, physnet: str) -> set[tuple[int, str]]:
-        found = {self.unlearned[physnet]} if physnet in self.unlearned else set()
-        rows = replica.table("Interface").values() if (replica := self._replica()) is not None else ()
-        number = next((row["ofport"] for row in rows if row["name"] == self._host.uplinks[physnet]), None)
-        if isinstance(number, int):  # an Open vSwitch bond has no interface of its name
-            found |= plan.local_macs(await self._ask("fdb/show", self._host.bridge(physnet)), number)
-        return found
+    async def _macs_to_announce(self, physnet: str) -> set[tuple[int, str]]:
+        macs = {self.unlearned[physnet]} if physnet in self.unlearned else set()
+        announces_itself = self._host.uplinks[physnet] in self.in_switch
+        if self.served_macs is not None and not announces_itself:
+            macs |= await self.served_macs(physnet)
+        return macs
 
 
 def _with_carrier(names: Iterable[str]) -> set[str]:
