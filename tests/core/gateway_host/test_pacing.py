@@ -102,7 +102,7 @@ def test_step_of_a_planned_move_is_announced_at_once_but_not_its_repeats():
     uplink.run(0.6)
     uplink.schedule.restart_recent(0.6)
     uplink.pacer.hurry()
-    assert uplink.run(1.05) == [(0.6, mac_alone(NEW)), (1, NEW)]
+    assert uplink.run(1.05) == [(0.6, NEW), (1, NEW)]
 
 
 def test_address_that_has_left_is_not_sent_and_starts_afresh_when_it_returns():

@@ -116,6 +116,7 @@ class Pacer:
                 self._enqueue(address, is_urgent=address in urgent)
         self._paid_from = {address: queue.share for queue in self._queues for address in self._take_from(queue, now_s)}
         macs = self._take_macs(now_s)
+        self._is_hurried = False
         self.next_s = self._earliest_s(now_s)
         return [*macs, *self._paid_from]
 
@@ -129,17 +130,21 @@ class Pacer:
         else:
             self._refreshes.waiting[address] = None
 
+    def _may_send(self, address: Announcement, now_s: float) -> bool:
+        if self._is_hurried and mac_alone(address) in self._due_macs:
+            return True
+        return self._senders[address].ready_s <= now_s
+
     def _take_from(self, queue: _Queue, now_s: float) -> list[Announcement]:
         share = queue.share
         share.bucket.fill(share.rate_per_s, share.rate_per_s * _BURST_S, now_s)
         taken: list[Announcement] = []
         for address in queue.waiting:
-            sender = self._senders[address]
-            if sender.ready_s > now_s:
+            if not self._may_send(address, now_s):
                 continue
             if not share.bucket.take():
                 break
-            sender.note_frame(now_s)
+            self._senders[address].note_frame(now_s)
             self._due_macs.pop(mac_alone(address), None)
             taken.append(address)
         for address in taken:
@@ -147,8 +152,7 @@ class Pacer:
         return taken
 
     def _take_macs(self, now_s: float) -> list[Announcement]:
-        taken = [mac for mac in self._due_macs if self._is_hurried or self._senders[mac].ready_s <= now_s]
-        self._is_hurried = False
+        taken = [mac for mac in self._due_macs if self._may_send(mac, now_s)]
         for mac in taken:
             self._senders[mac].note_frame(now_s)
             del self._due_macs[mac]
