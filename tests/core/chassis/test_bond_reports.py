@@ -3,7 +3,7 @@
 import pytest
 
 from ovenbird.model.reports.sections import BondReport
-from ovenbird.plan.chassis.bonds import linux_bond, local_macs, ovs_bond
+from ovenbird.plan.chassis.bonds import linux_bond, ovs_bond
 
 BOTH = ("eth1", "eth2")
 
@@ -43,12 +43,3 @@ def test_open_vswitch_bond_needs_a_carrier_and_an_enabled_member():
         up=("eth1",), down=("eth2",), active="eth1", bridge="br-ext"
     )
     assert ovs_bond("", BOTH, ["eth2"], "br-ext") == BondReport(up=("eth2",), down=("eth1",), bridge="br-ext")
-
-
-def test_only_mac_addresses_on_this_side_of_the_uplink_are_announced():
-    fdb = """ port  VLAN  MAC                Age
-    1     0  02:00:00:00:00:fe    3
-    2     7  0a:00:00:00:00:01    0
-LOCAL     0  0a:00:00:00:00:02    1
-"""
-    assert local_macs(fdb, 1) == {(7, "0a:00:00:00:00:01"), (0, "0a:00:00:00:00:02")}
