@@ -354,7 +354,7 @@ class Prober(Generic[Address]):
         if hop is self.sentinel:
             if misses == 2:
                 self._ask_witnesses(hop)
-            # Until the witnesses have their results, a dead next hop cannot be told from a dead path.
+            # Until the witnesses have their results, a dead next hop looks like a dead path.
             if not all(witness.missed for witness in self._witnesses):
                 needed += FAILURE_THRESHOLD
         if misses >= needed:
