@@ -13,7 +13,7 @@ from enum import Enum
 
 from ovenbird.model.versions import as_numbers, is_older
 
-NB_SCHEMAS = {"23.09": "7.1.0", "24.03": "7.3.0", "25.03": "7.11.0", "26.03": "7.18.0"}
+NB_SCHEMAS = {"23.09": "7.1.0", "24.03": "7.3.0", "24.09": "7.6.0", "25.03": "7.11.0", "26.03": "7.18.0"}
 """OVN release -> its NB schema version (ovn-nb.ovsschema)."""
 
 
@@ -42,6 +42,11 @@ class Capabilities:
     def supports_qos_mark(self) -> bool:
         """Whether a QoS rule can set the packet mark."""
         return self.is_at_least("24.03")
+
+    @property
+    def supports_zone_limits(self) -> bool:
+        """Whether a port or router can have the option `ct-zone-limit`."""
+        return self.is_at_least("24.09")
 
     @property
     def marks_dns_responses(self) -> bool:
@@ -118,6 +123,11 @@ class Internals:
     def clears_flows_early(self) -> bool:
         """Whether it needs `ovn-ofctrl-wait-before-clear`."""
         return not self._is_at_least("25.09")
+
+    @property
+    def sets_zone_limits(self) -> bool:
+        """Whether it writes `ct-zone-limit` to conf.db. Open vSwitch then refuses all limits from ovs-dpctl(8)."""
+        return self._is_at_least("24.09")
 
     @property
     def omits_bridged_redirects(self) -> bool:

@@ -11,8 +11,10 @@ from tests.lab.cluster.site import OUTSIDE, R1, Site
 from tests.lab.drift.changes import output
 from tests.lab.drift.traffic import ECHO, EVERYTHING, Traffic, udp_socket
 from tests.lab.labs import IN_GUEST
+from tests.releases import OVN
 from tests.waiting import eventually_sync
 
+from ovenbird.plan.capabilities import Internals
 from ovenbird_lab.lab.node import restart_agent
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(EVERYTHING)]
@@ -118,6 +120,39 @@ def test_connection_limit_spares_a_foreign_router_with_a_similar_name(traffic):
         output(site, "c1", "ovn-nbctl lr-del r1_x")
         site.apply(declared)
     eventually_sync(lambda: not limited(), within_s=10)
+
+
+@pytest.fixture
+def limited_by_another_program(traffic):
+    """One limit in conf.db makes Open vSwitch refuse all from ovs-dpctl. Yields the limits of the guest's host."""
+    site, datapath = traffic.site, "system" if IN_GUEST else "netdev"
+    if not Internals(OVN).sets_zone_limits:
+        pytest.skip("needs OVN 24.09")
+    declared = site.cli("get", "port", "guest", "-o", "yaml").out
+    output(site, "n1", f"ovs-vsctl set-zone-limit {datapath} 60000 7")
+    site.apply(declared.replace("spec:\n", "spec:\n  max_connections: 30\n"))
+    yield lambda: output(site, "n1", "ovs-appctl dpctl/ct-get-limits")
+    site.apply(declared)
+    output(site, "n1", f"ovs-vsctl del-zone-limit {datapath} 60000")
+
+
+def test_connection_limit_holds_beside_a_limit_of_another_program(traffic, limited_by_another_program):
+    eventually_sync(lambda: "limit=30" in limited_by_another_program(), within_s=15)
+    eventually_sync(lambda: "Port/guest" in traffic.site.facts("n1")["usage"].get("limit_percent", ()), within_s=20)
+
+
+def test_connection_limit_that_is_refused_is_reported(traffic, limited_by_another_program):
+    """NB lacks the option while the active controller is of an older version."""
+    site = traffic.site
+    eventually_sync(lambda: "limit=30" in limited_by_another_program(), within_s=15)
+    assert site.cli("pause", "--reason", "test").status == 0
+    try:
+        output(site, "c1", "ovn-nbctl remove Logical_Switch_Port guest options ct-zone-limit")
+        eventually_sync(lambda: warns(site, "max_connections of Port/guest is not in effect: .*database"), within_s=30)
+        assert site.facts("n1")["usage"]["conntrack_max"]
+    finally:
+        site.cli("resume")
+    eventually_sync(lambda: "not in effect" not in str(site.status()["warnings"]), within_s=30)
 
 
 def test_flood_of_ovn_controller_is_limited_and_named(traffic):

@@ -114,7 +114,7 @@ def drift_section(layout: Layout, chassis: Chassis, objects: ObjectWatch, southb
     }
 
     def add_facts(facts: HostFacts) -> HostFacts:
-        findings = (one for source in (guests, settings, flows) for one in source.findings[:MAX_FINDINGS])
+        findings = (one for source in (guests, settings, flows, usage) for one in source.findings[:MAX_FINDINGS])
         used = usage.report and replace(usage.report, copp_drops=flows.copp_drops)
         off = {feature.value: why for feature, why in chassis.assumptions.off.items()}
         return replace(facts, findings=tuple(findings), usage=used, features_off=off)

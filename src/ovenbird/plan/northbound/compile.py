@@ -44,6 +44,7 @@ from ovenbird.plan.northbound.reply_routes import floating_ip_pin, reroute_polic
 from ovenbird.plan.northbound.router import router_rows
 from ovenbird.plan.northbound.security_groups import security_group_rows
 from ovenbird.plan.northbound.virtual_ips import held_addresses, virtual_columns
+from ovenbird.plan.northbound.zone_limits import with_zone_limit
 from ovenbird.plan.objects import names
 from ovenbird.plan.objects.gateway_ports import floating_ip_gateway_port, gateway_ports_of
 from ovenbird.plan.objects.inventory import InventoryView
@@ -67,11 +68,13 @@ def compile_object(key: Key, inventory: InventoryView, context: CompileContext) 
         case Port() as spec:
             rows = _port_rows(declared, spec, inventory, context)
             rows = with_tracking(declared, rows) if rows and spec.max_connections else rows
+            rows = with_zone_limit(rows, "Logical_Switch_Port", spec.max_connections, context.capabilities)
         case Network() as spec:
             rows = tuple(network_rows(declared, spec, inventory, context))
             rows += tuple(responder_rows(declared, spec, inventory, context.capabilities))
         case Router() as spec:
             rows = with_copp(declared, router_rows(declared, spec, inventory, context))
+            rows = with_zone_limit(rows, "Logical_Router", spec.max_connections, context.capabilities)
         case FloatingIP() as spec:
             rows = _floating_ip_rows(declared, spec, inventory)
         case LoadBalancer() as spec:

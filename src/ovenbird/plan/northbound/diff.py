@@ -40,7 +40,7 @@ PREFIX = "ovenbird-"
 """The prefix of Ovenbird's keys in the external_ids of every row."""
 
 OWNED_KEYS: Mapping[tuple[str, str], frozenset[str]] = {
-    ("Logical_Router", "options"): frozenset({"chassis"}),
+    ("Logical_Router", "options"): frozenset({"chassis", "ct-zone-limit"}),
     ("Logical_Router_Port", "options"): frozenset({"gateway_mtu", "redirect-type"}),
     ("Logical_Router_Port", "ipv6_ra_configs"): frozenset({"address_mode", "send_periodic", "mtu", "rdnss"}),
     ("Logical_Switch_Port", "options"): frozenset(
@@ -52,6 +52,7 @@ OWNED_KEYS: Mapping[tuple[str, str], frozenset[str]] = {
             "virtual-parents",
             "requested-chassis",
             "activation-strategy",
+            "ct-zone-limit",
         }
     ),
     ("DHCP_Options", "options"): frozenset(
