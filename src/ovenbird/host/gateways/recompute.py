@@ -76,7 +76,8 @@ class Recompute:
         groups: frozenset[str] = frozenset()
         async for replica in self._rows.changes(*TABLES):
             now = groups_of(self._name, {table: replica.table(table) for table in TABLES})
-            if groups - now:
+            # A deleted router takes its group along, and ovn-controller does not miss that.
+            if (groups - now) & {row["name"] for row in replica.table("HA_Chassis_Group").values()}:
                 self._has_left.set()
             groups = now
 
