@@ -2,7 +2,8 @@
 
 There are two ways to keep BFD down. `flow-restore-wait` (ovs-vswitchd.conf.db(5), Open_vSwitch.other_config)
 stops ovs-vswitchd from processing any packet on any bridge. If the host's own traffic may pass through Open vSwitch,
-only the tunnels are blocked instead. A boot never uses `flow-restore-wait`:
+only the tunnels are blocked instead. The same holds if ovn-controller manages that key itself, as OVN 24.03.8, 25.03.3,
+25.09.3 and 26.03.1 do. A boot never uses `flow-restore-wait`:
 `packaging/open-vswitch` disables BFD before ovs-vswitchd starts, and leaves a file that requests the tunnel block.
 
 A chassis that is not a host of this cluster may be a gateway too: during an adoption it has the other SB, and would
@@ -112,6 +113,8 @@ BRIDGES_S = 3.0
 """How long a new ovs-vswitchd may take to create its bridges."""
 STABLE_POLLS = 4
 """The flows are considered complete when their count is unchanged for this many polls."""
+MANAGED_BY_OVN = "ovn-managed-flow-restore-wait"
+"""The external_ids key with which some releases of ovn-controller claim `flow-restore-wait`, and later clear it."""
 SERVING = "ovenbird-serving"
 """The external_ids key that identifies the released ovs-vswitchd, so that a restarted agent does not hold it again."""
 _FLOW_COUNT = re.compile(r"flow_count=(\d+)")
@@ -235,12 +238,14 @@ class StartupGate:
         return _is_running(running)
 
     async def _block_tunnels_only(self) -> None:
-        """Block only the tunnels: after a boot, or if `flow-restore-wait` would stop the host's own traffic."""
+        """Block only the tunnels: after a boot, or if `flow-restore-wait` is harmful or not ours to clear."""
         self._has_block |= self._is_bridged  # an earlier agent may have left one
         stops_host_traffic = self._is_waiting and (
             self._is_bridged or self._has_host_addresses or self._has_other_bridges
         )
-        if not (stops_host_traffic or self._layout.hold_tunnels.exists()):
+        # ovn-controller would release all tunnels at once, before it has been paused for the other gateways' sessions.
+        ends_early = self._is_waiting and self._is_wait_managed_by_ovn
+        if not (stops_host_traffic or ends_early or self._layout.hold_tunnels.exists()):
             return
         self._uses_block = True
         # An ovs-vswitchd that its monitor has just restarted has no bridges yet, and drops everything.
@@ -299,6 +304,11 @@ class StartupGate:
     def _is_waiting(self) -> bool:
         root = root_row(self._replica)
         return root is not None and root["other_config"].get(KEY) == "true"
+
+    @property
+    def _is_wait_managed_by_ovn(self) -> bool:
+        root = root_row(self._replica)
+        return root is not None and root["external_ids"].get(MANAGED_BY_OVN) == "true"
 
     async def _set_wait(self, wait: bool) -> None:
         root = root_row(self._replica)
