@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Iterator
 from contextlib import suppress
+from ipaddress import IPv4Address
 from pathlib import Path
+
+_ESTABLISHED = "01"
 
 
 def thread_states(pid: int) -> str:
@@ -32,6 +36,22 @@ def describe(pid: int) -> str:
     memory_mb = sum(map(int, _stat(pid, pid)[21:22])) * os.sysconf("SC_PAGE_SIZE") / 1e6
     doing = "waits for its disk" if "D" in thread_states(pid) else "is working"
     return f"{_read(f'/proc/{pid}/comm').strip()} {doing} ({cpu_s:.0f} s of CPU time, {memory_mb:.0f} MB)"
+
+
+def tcp_peers(pid: int) -> dict[str, int]:
+    """Return the peers of a process's IPv4 connections as `ADDRESS:PORT`, each with the bytes that it has not read."""
+    sockets = set()
+    with suppress(OSError):
+        for descriptor in Path(f"/proc/{pid}/fd").iterdir():
+            with suppress(OSError):  # it was closed meanwhile
+                sockets.add(str(descriptor.readlink()))
+    peers = {}
+    for line in _read(f"/proc/{pid}/net/tcp").splitlines()[1:]:
+        _, _, peer, state, queues, _, _, _, _, inode, *_ = line.split()
+        if state == _ESTABLISHED and f"socket:[{inode}]" in sockets:
+            address, port = (int(part, 16) for part in peer.split(":"))
+            peers[f"{IPv4Address(address.to_bytes(4, sys.byteorder))}:{port}"] = int(queues.partition(":")[2], 16)
+    return peers
 
 
 def _threads(pid: int) -> list[int]:

@@ -111,14 +111,10 @@ def test_compute_host_is_not_advertised_as_a_gateway():
 
 
 def test_flows_are_kept_across_an_ovn_controller_restart_only_with_conditional_monitoring():
-    def wait(host: Host, *, has_flows: bool) -> str | None:
-        return keeping_flows(wanted(host), host, has_flows=has_flows).external_ids["ovn-ofctrl-wait-before-clear"]
-
-    assert (wait(COMPUTE, has_flows=True), wait(COMPUTE, has_flows=False), wait(GATEWAY, has_flows=True)) == (
-        "500",
-        None,
-        None,
-    )
+    waits = [
+        keeping_flows(wanted(host), host).external_ids["ovn-ofctrl-wait-before-clear"] for host in (COMPUTE, GATEWAY)
+    ]
+    assert waits == ["500", None]
 
 
 def test_only_the_userspace_datapath_takes_the_underlay():

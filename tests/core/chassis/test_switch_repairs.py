@@ -76,7 +76,7 @@ def test_adopted_host_keeps_its_own_settings():
         bridge_mappings={"old": "br0"},
         wait_before_clear_ms=8000,
     )
-    assert switch.keeping_flows(wanted(host), host, has_flows=True).external_ids.items() >= {
+    assert switch.keeping_flows(wanted(host), host).external_ids.items() >= {
         ("hostname", "n1.example.org"),
         ("ovn-cms-options", "availability-zones=a:b"),
         ("ovn-monitor-all", "true"),

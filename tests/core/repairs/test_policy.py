@@ -63,6 +63,12 @@ def test_kill_is_withheld(changes, verdict):
     assert decide(HUNG, replace(HANGING, **changes)) is verdict
 
 
+def test_hang_whose_repair_would_stop_traffic_is_only_reported():
+    rule = policy.HUNG_USERSPACE_DATABASE
+    assert decide(rule, replace(HANGING, lasted_s=29)) is Verdict.NOT_DUE
+    assert decide(rule, replace(HANGING, lasted_s=3600)) is Verdict.HARMFUL
+
+
 def test_reference_lists_every_rule():
     assert set(policy.RULES) == {each for each in vars(policy).values() if isinstance(each, policy.Rule)}
     page = repair_reference.PAGE.read_text()

@@ -177,7 +177,7 @@ async def run_agent(layout: Layout, cluster: Cluster, host: Host, datapath: Data
     """Write to the switch what the agent writes."""
     async with Client(DATABASE, [layout.ovs_socket]) as client, Replica(client, TABLES) as replica:
         await replica.ready(timeout_s=10)
-        wanted, view = keeping_flows(wanted_switch(cluster, host, datapath), host, has_flows=True), view_of(replica)
+        wanted, view = keeping_flows(wanted_switch(cluster, host, datapath), host), view_of(replica)
         await client.transact(transaction_of(plan_switch(wanted, view), view))
         others = (lambda: [replace(host, name="h3", address="10.0.0.3")]) if Role.GATEWAY in host.roles else None
         gate = StartupGate(client, replica, layout, Forwarding(), endpoint_ports=dict, other_hosts=others)

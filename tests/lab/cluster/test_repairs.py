@@ -28,14 +28,20 @@ def test_hung_vswitchd_of_a_compute_host_is_restarted(breakable: Site) -> None:
 
 def test_hung_daemons_are_restarted_unless_the_other_hosts_have_the_same_symptom(breakable: Site) -> None:
     site = breakable
-    alone = [("c1", "nb"), ("n1", "ovn-controller"), ("n2", "ovsdb-server")]
+    alone = [("c1", "nb"), ("n1", "ovn-controller")]
     stops = [Stop(lab=site.lab, node=host, daemon=name) for host, name in alone]
     relays = [Stop(lab=site.lab, node=host, daemon="ovnsb_relay") for host in GATEWAYS]
-    inject(stops + relays)
+    database = Stop(lab=site.lab, node="n2", daemon="ovsdb-server")
+    inject([*stops, *relays, database])
     eventually_sync(lambda: not any(each.victim.is_alive for each in stops), within_s=20)
     for host in GATEWAYS:
         expect(site, "agent.repair_withheld", host, "same symptom")
     assert all(each.victim.is_alive for each in relays)
+    if site.vswitch("n1", "Bridge", "name", where=["datapath_type=netdev"]):  # its restart would stop n2's traffic
+        expect(site, "agent.repair_withheld", "n2", "stop the host's traffic")
+        assert database.victim.is_alive
+    else:
+        eventually_sync(lambda: not database.victim.is_alive, within_s=10)
     relays[0].heal()
     eventually_sync(lambda: not relays[1].victim.is_alive, within_s=10)
 

@@ -27,7 +27,6 @@ from ovenbird.host.tunnels.checks import TunnelProbes
 from ovenbird.host.tunnels.next_hops import correct_tunnel_neighbors
 from ovenbird.host.tunnels.source import keep_tunnel_source
 from ovenbird.host.workloads.attachments import Attachments
-from ovenbird.host.workloads.bridged_redirect import restore_bridged_redirects
 from ovenbird.host.workloads.connections import ConntrackUsage
 from ovenbird.host.workloads.declared_port import ObjectWatch
 from ovenbird.host.workloads.guests import GuestBinder
@@ -69,8 +68,6 @@ def workload_section(
     if host.uplinks:
         tasks["vlan-checks"] = vlans.run
         tasks["bonded-uplinks"] = BondedUplinks(host, chassis, layout, southbound).run
-    if host.uplinks and Role.GATEWAY not in host.roles:  # a gateway downloads all of SB at once
-        tasks["bridged-redirects"] = lambda: restore_bridged_redirects(chassis, southbound)
 
     def add_facts(facts: HostFacts) -> HostFacts:
         report = strays.report and replace(

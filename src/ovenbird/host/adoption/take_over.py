@@ -25,7 +25,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.plan.adoption.inventory import DIGEST_KEY, Subject, to_apply, to_restore, writes
 from ovenbird.plan.adoption.ovsdb_settings import FLOWS, ROOT, Setting, vsctl_commands
 from ovenbird.plan.adoption.settings import content_digest
-from ovenbird.plan.chassis.switch import FLOWS_KEPT_MS, KEEP_FLOWS
+from ovenbird.plan.chassis.controller_start import FLOWS_KEPT_MS, KEEP_FLOWS
 from ovenbird.process.atomic_file import EXECUTABLE, rename, sync, write_atomically
 from ovenbird.process.command import run
 from ovenbird.process.daemons.database_files import make_cluster_file

@@ -16,6 +16,7 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 
 from ovenbird.host.chassis.assumptions import Assumptions
+from ovenbird.host.chassis.controller_start import ControllerStart
 from ovenbird.host.chassis.flows import FlowWatch
 from ovenbird.host.chassis.forwarding import Forwarding
 from ovenbird.host.chassis.pause_exception import suspend_pause_without_switch
@@ -50,7 +51,6 @@ from ovenbird.plan.chassis.switch import (
     WantedPort,
     creates_link,
     describe_steps,
-    keeping_flows,
     localnet_patch,
     managed_bridges,
     plan_switch,
@@ -84,6 +84,11 @@ REPAIR_PAUSE_S = 1.0
 _log = logging.getLogger(__name__)
 
 
+def _other_gateways(cluster: Cluster, host: Host) -> frozenset[str]:
+    gateways = frozenset(member.name for member in cluster.hosts if Role.GATEWAY in member.roles)
+    return gateways - {host.name} if host.name in gateways else frozenset()
+
+
 class Chassis:
     """One chassis host. Create it with `await prepare()`, then start the `run_*` tasks."""
 
@@ -97,8 +102,7 @@ class Chassis:
         self._host = host
         self.name = host.chassis_name
         self.addresses = addresses
-        gateways = frozenset(each.name for each in cluster.hosts if Role.GATEWAY in each.roles)
-        self.forwarding = Forwarding(gateways - {host.name} if host.name in gateways else frozenset())
+        self.forwarding = Forwarding(_other_gateways(cluster, host))
         self._attached: dict[str, WantedPort] = {}
         self._absent: set[str] = set()
         self._uplinks: dict[str, int] = {}
@@ -123,12 +127,19 @@ class Chassis:
         self.replica: Replica | None = None
         """Live view of Open vSwitch; None before the first connection."""
         self._database = DaemonSupervisor(
-            daemons.ovs_database(layout), before_start=lambda: daemons.ensure_conf_db(layout)
+            daemons.ovs_database(layout, datapath), before_start=lambda: daemons.ensure_conf_db(layout)
         )
         self._vswitchd = DaemonSupervisor(
             daemons.vswitchd(layout, datapath), before_start=self._prepare_gate, on_up=self._bring_into_service
         )
-        self._controller = DaemonSupervisor(daemons.ovn_controller(cluster, layout, host))
+        self._start = ControllerStart(
+            host,
+            daemons.ovn_controller(cluster, layout, host),
+            cluster=lambda: self.cluster,
+            internals=lambda: self.assumptions.internals,
+            has_flows=lambda: False if self.flows.is_empty else self._has_flows,
+        )
+        self._controller = DaemonSupervisor(self._start.spec, before_start=self._start.prepare)
         self.assumptions = Assumptions(layout, self._controller, self._vswitchd)
         self.bonds = Bonds(host, self.news, lambda: self.replica, self._vswitchd.spec)
         self.ports_in_copy: frozenset[str] = frozenset()
@@ -278,6 +289,7 @@ class Chassis:
                 group.create_task(self._reconcile_settings(client, replica))
                 group.create_task(self._watch_changes(replica))
                 group.create_task(supervise_task("tunnel-block", self._gate.run))
+                group.create_task(supervise_task("kept-flows", partial(self._start.keep_setting, client, replica)))
 
     async def run_pause_exception(self) -> None:
         """Repair the switch in spite of a pause. This is not part of `run_switch`, which fails with ovsdb-server."""
@@ -304,7 +316,8 @@ class Chassis:
             await daemons.set_tls_keys(self.cluster, self._host, self._layout)
         await self._await_sb()
         verify = partial(self.assumptions.run, lambda: (self.held, self.replica and self.replica.version))
-        await first_of(self._controller.run(), supervise_task("assumptions", verify))
+        helpers = supervise_task("assumptions", verify), supervise_task("ovn-controller-start", self._start.run)
+        await first_of(self._controller.run(), *helpers)
 
     async def follow_uplinks(self) -> None:
         """Configure the uplinks again if one has appeared or was replaced."""
@@ -367,6 +380,7 @@ class Chassis:
         async for _ in replica.changes():
             self.observe_sessions()
             self._changed.set()
+            self._start.changed.set()
             self.news.set()
 
     async def _reconcile_settings(self, client: Client, replica: Replica) -> None:
@@ -376,8 +390,6 @@ class Chassis:
             began = time.monotonic()
             view = view_of(replica)
             wanted = self.addresses.wanted_switch(view, tuple(self._attached.values()), self._absent, self._southbound)
-            if self.assumptions.internals.clears_flows_early:
-                wanted = keeping_flows(wanted, self._host, has_flows=self._has_flows)
             steps = plan_switch(wanted, view)
             if steps and repair_pause.is_active and self._configured.is_set():
                 await repair_pause.wait_until_over()
@@ -448,6 +460,7 @@ class Chassis:
             self._has_flows = are_there
             niceness = cpu_priority.AGENT if are_there else cpu_priority.AGENT_STARTING
             cpu_priority.set_session_niceness(os.getpid(), niceness)
+            self._start.changed.set()
             self._request_reconcile()
 
     async def _ensure_links(self) -> None:

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import re
 import time
 from contextlib import suppress
 
+from ovenbird.host.chassis import controller_state
 from ovenbird.host.wire.openflow import Change, Connection
 from ovenbird.model.cluster import INTEGRATION_BRIDGE
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
-from ovenbird.model.reports.facts import CONNECTED, CheckResult, State
+from ovenbird.model.reports.facts import CheckResult, State
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.repairs import policy
 from ovenbird.process.daemons import daemon
@@ -46,6 +46,11 @@ class FlowWatch:
     def is_empty(self) -> bool:
         """Whether br-int is known to have none of OVN's flows."""
         return self._flows == set() and time.monotonic() - self._changed_s >= LOST_S
+
+    @property
+    def count(self) -> int:
+        """The number of OVN's flows in the first table."""
+        return len(self._flows or ())
 
     def finding(self) -> CheckResult:
         """Return the result for the host report."""
@@ -104,15 +109,8 @@ class FlowWatch:
             await asyncio.sleep(RETRY_S)
 
     async def _believes_installed(self) -> bool:
+        """Return whether ovn-controller is done with flows that br-int lacks. Large ones take seconds to arrive."""
         with suppress(OvsdbError, OSError):
-            usage = await daemon.appctl(self._controller, "memory/show")
-            return bool(re.search(r"installed_flow_usage-KB:[1-9]", usage)) and await can_reinstall(self._controller)
+            is_settled = (await controller_state.usage(self._controller)).is_settled
+            return is_settled and await controller_state.can_reinstall(self._controller)
         return False
-
-
-async def can_reinstall(controller: DaemonSpec) -> bool:
-    """Return whether a restart would bring the flows back. A silent ovn-controller may be computing them."""
-    with suppress(OvsdbError, OSError):
-        answers = [(await daemon.appctl(controller, each)).strip() for each in ("connection-status", "debug/status")]
-        return answers == [CONNECTED, "running"]
-    return False

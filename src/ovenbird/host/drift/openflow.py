@@ -8,11 +8,11 @@ import re
 import shlex
 import time
 from collections import Counter, deque
-from collections.abc import Collection
 from contextlib import suppress
 
+from ovenbird.host.chassis import controller_state
 from ovenbird.host.chassis.chassis import SWITCH_REPAIRED, Chassis
-from ovenbird.host.chassis.flows import can_reinstall
+from ovenbird.host.chassis.flows import FIRST_TABLE
 from ovenbird.host.conntrack.table import UNAVAILABLE
 from ovenbird.host.wire import bridge_state
 from ovenbird.host.wire.openflow import Connection, own_changes_s
@@ -21,6 +21,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.reports.sections import HostFinding
 from ovenbird.plan.capabilities import SHORT_SESSION_LOG
 from ovenbird.plan.chassis.assumptions import Feature
+from ovenbird.plan.chassis.flow_changes import Effect, FlowCounts, effect_of
 from ovenbird.plan.objects.names import copp_owner
 from ovenbird.plan.repairs import policy
 from ovenbird.process.agent_state import repair_pause
@@ -29,11 +30,13 @@ from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.repairs import repairs
 from ovenbird.process.system.log_files import LogFollower
 
+FOREIGN_REQUESTS = "switch.foreign_requests"
 POLL_S, LOG_POLL_S = 12.0, 2.0
-CONFIRM_S = 3.0
 DROP_POLLS = 10
 OWN_CHANGE_S = 30.0
-_SHORT_SESSION = re.compile(rf"\|connmgr\|INFO\|{INTEGRATION_BRIDGE}<->\S+ {SHORT_SESSION_LOG}")
+_SHORT_SESSION = re.compile(rf"\|connmgr\|INFO\|{INTEGRATION_BRIDGE}<->\S+ {SHORT_SESSION_LOG} \((.*)\)")
+_ONLY_DELETES = re.compile(r"\d+ deletes")
+_REINSTALL = "systemctl restart ovenbird-ovn-controller"
 _FLOW = re.compile(r"^ (?:cookie=(\w+), )?(.*?) ?actions=(.*)$", re.M)
 
 _log = logging.getLogger(__name__)
@@ -47,8 +50,12 @@ class OpenFlowWatch:
         self._controller = chassis.controller_spec
         self._socket = layout.openflow_socket
         self._foreign: dict[str, tuple[frozenset[bytes], list[HostFinding]]] = {}
-        self._unaware: daemon.Running | None = None
-        """The ovn-controller whose flows were changed."""
+        self._effect = Effect.NONE
+        """What others have done to the flows of the current ovn-controller."""
+        self._counts: FlowCounts | None = None
+        """They are not renewed after a change, so that removing an added flow does not look like a loss."""
+        self._new_counts: FlowCounts | None = None
+        self._counted_s = 0.0
         self._verified: tuple[set[int], set[int]] | None = None
         self._has_tried = False
         """What is still missing after a restart is rejected by the switch, and another would not help."""
@@ -58,11 +65,14 @@ class OpenFlowWatch:
     @property
     def findings(self) -> list[HostFinding]:
         """What is not repaired."""
-        found = [one for _, each in self._foreign.values() for one in each]
-        if self._unaware:
-            message = "another program has changed the flows of br-int; ovn-controller is restarted once that is safe"
-            found.append(HostFinding(message=message))
-        return found
+        findings = [finding for _, of_bridge in self._foreign.values() for finding in of_bridge]
+        if self._effect is Effect.LOSS:
+            message = "another program has deleted flows of br-int; ovn-controller is restarted once that is safe"
+            findings.append(HostFinding(message=message))
+        elif self._effect is Effect.POSSIBLE:
+            message = "another program may have changed the flows of br-int, which ovn-controller does not notice"
+            findings.append(HostFinding(message=message, command=_REINSTALL))
+        return findings
 
     @property
     def copp_drops(self) -> dict[str, int]:
@@ -70,25 +80,58 @@ class OpenFlowWatch:
         return dict(sum(filter(None, self._drops), Counter[str]()).most_common(10))
 
     async def run_log(self) -> None:
-        """Have ovn-controller install its flows again after another program has changed them, until cancelled."""
+        """Find out what each short OpenFlow session has done to br-int, and repair a loss, until cancelled."""
         await self._chassis.settled.wait()
-        log, before = LogFollower(self._chassis.vswitchd_spec.log), None
+        log, installation = LogFollower(self._chassis.vswitchd_spec.log), None
         while True:
-            sessions = len(_SHORT_SESSION.findall(log.appended()))
-            while sessions and own_changes_s:
-                sessions -= time.monotonic() - own_changes_s.popleft() < OWN_CHANGE_S
-            # ovn-controller's own session ends when it exits, or when the bridge is recreated.
-            now = (running := daemon.find(self._controller), self._chassis.flows.sessions)
-            if now != before:
-                self._unaware = None
+            sessions = _foreign_sessions(log.appended())
+            # ovn-controller's own session ends when it exits or the bridge is recreated. It then replaces all flows.
+            if installation != (installation := self._installation()):
+                self._effect, self._counts, self._new_counts = Effect.NONE, None, None
             elif sessions and Feature.FOREIGN_FLOWS not in self._chassis.assumptions.off:
-                self._unaware = running
-            elif self._unaware and await can_reinstall(self._controller):
-                with suppress(*UNAVAILABLE):
-                    if await repairs.make(policy.FLOWS_CHANGED, self._controller):
-                        _log.warning(SWITCH_REPAIRED, extra={"what": f"flows of {INTEGRATION_BRIDGE}"})
-            before = now
+                await self._judge(sessions)
+            elif self._effect is Effect.NONE:
+                await self._renew_counts()
+            if self._effect is Effect.LOSS:
+                await self._reinstall()
             await asyncio.sleep(LOG_POLL_S)
+
+    def _installation(self) -> tuple[daemon.Running | None, int]:
+        return daemon.find(self._controller), self._chassis.flows.sessions
+
+    async def _renew_counts(self) -> None:
+        """Count the flows. The result is used after the next look at the log, so that it has no session's effect."""
+        self._counts, self._new_counts = self._new_counts or self._counts, None
+        is_usable = self._counts is not None and self._counts.installed_kb is not None
+        if not is_usable or time.monotonic() - self._counted_s >= POLL_S:
+            with suppress(*UNAVAILABLE):
+                self._new_counts, self._counted_s = await self._count(), time.monotonic()
+
+    async def _count(self) -> FlowCounts:
+        before = await controller_state.usage(self._controller)
+        async with Connection(self._socket(INTEGRATION_BRIDGE), bridge_state.OPENFLOW15) as bridge:
+            by_table = await bridge_state.flow_counts(bridge)
+        by_table[FIRST_TABLE] = self._chassis.flows.count  # without the agent's own
+        after = await controller_state.usage(self._controller)
+        is_stable = before.is_settled and after.is_settled and before.installed_flows_kb == after.installed_flows_kb
+        return FlowCounts(by_table=by_table, installed_kb=after.installed_flows_kb if is_stable else None)
+
+    async def _judge(self, sessions: list[str]) -> None:
+        self._new_counts, effect = None, Effect.POSSIBLE
+        with suppress(*UNAVAILABLE):
+            only_deletes = all(_ONLY_DELETES.fullmatch(requests) for requests in sessions)
+            # From the neighbor tables on, Open vSwitch learns flows and lets them expire.
+            own_tables = range(self._chassis.assumptions.internals.neighbor_tables[0])
+            effect = effect_of(self._counts, await self._count(), only_deletes=only_deletes, own_tables=own_tables)
+        _log.info(FOREIGN_REQUESTS, extra={"requests": sessions, "effect": effect.value})
+        if effect is not Effect.NONE and self._effect is not Effect.LOSS:
+            self._effect = effect
+
+    async def _reinstall(self) -> None:
+        with suppress(*UNAVAILABLE):
+            can_reinstall = await controller_state.can_reinstall(self._controller)
+            if can_reinstall and await repairs.make(policy.FLOWS_CHANGED, self._controller):
+                _log.warning(SWITCH_REPAIRED, extra={"what": f"flows of {INTEGRATION_BRIDGE}"})
 
     async def run(self) -> None:
         """Poll the bridges until cancelled."""
@@ -144,23 +187,40 @@ class OpenFlowWatch:
             self._drops[-1].update({owner: new[key] for key in new if (owner := copp_owner(names.get(key, "")))})
         if self._verified == (groups, set(meters)):
             return
-        running = daemon.find(self._controller)
-        if not (missing := await self._missing(groups, meters)) or self._has_tried:
-            self._verified, self._has_tried = (groups, set(meters)), bool(missing)
+        installation, listed = self._installation(), await self._listed()
+        # ovn-controller lists a group as soon as it has sent it, and a large bundle takes seconds to commit.
+        if not (await controller_state.usage(self._controller)).is_settled:
             return
-        await asyncio.sleep(CONFIRM_S)
-        lost = missing & await self._missing(*await self._read())
-        if lost and running == daemon.find(self._controller):
-            self._unaware, self._verified, self._has_tried = running, None, True
+        groups, meters = await self._read()
+        present = {("group", key) for key in groups} | {("meter", key) for key in meters}
+        missing = (listed - present) & await self._listed()  # without those that it has deleted meanwhile
+        if installation != self._installation() or not self._chassis.flows.count:
+            return
+        if missing and not self._has_tried:
+            self._effect, self._verified, self._has_tried = Effect.LOSS, None, True
+        else:
+            self._verified, self._has_tried = (groups, set(meters)), bool(missing)
 
     async def _read(self) -> tuple[set[int], dict[int, int]]:
         async with Connection(self._socket(INTEGRATION_BRIDGE), bridge_state.OPENFLOW15) as bridge:
             return await bridge_state.group_ids(bridge), await bridge_state.meter_drops(bridge)
 
-    async def _missing(self, *present: Collection[int]) -> set[tuple[int, int]]:
-        wanted = await self._wanted("group"), await self._wanted("meter")
-        return {(kind, key) for kind, keys in enumerate(wanted) for key in keys if key not in present[kind]}
+    async def _listed(self) -> set[tuple[str, int]]:
+        return {(kind, key) for kind in ("group", "meter") for key in await self._wanted(kind)}
 
     async def _wanted(self, kind: str) -> dict[int, str]:
         listed = await daemon.appctl(self._controller, f"{kind}-table-list")
         return {int(key): name for name, key in re.findall(r"^(.*): (\d+)$", listed, re.M)}
+
+
+def _foreign_sessions(log: str) -> list[str]:
+    """Return the requests of each short session in a part of ovs-vswitchd's log, without those of the agent."""
+    sessions = []
+    for requests in _SHORT_SESSION.findall(log):
+        while own_changes_s and time.monotonic() - own_changes_s[0] >= OWN_CHANGE_S:
+            own_changes_s.popleft()
+        if own_changes_s and "adds" in requests:  # each session of the agent adds flows
+            own_changes_s.popleft()
+        else:
+            sessions.append(requests)
+    return sessions

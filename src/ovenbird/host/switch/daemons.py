@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import logging
 import shutil
 from pathlib import Path
@@ -41,7 +42,7 @@ The systemd unit omits it, because the operator's own bridges may use that datap
 _log = logging.getLogger(__name__)
 
 
-def ovs_database(layout: Layout) -> DaemonSpec:
+def ovs_database(layout: Layout, datapath: Datapath = Datapath.SYSTEM) -> DaemonSpec:
     """Return the specification of the conf.db server. Its control socket has the name that ovs-appctl expects."""
     return DaemonSpec(
         name="ovsdb-server",
@@ -50,6 +51,7 @@ def ovs_database(layout: Layout) -> DaemonSpec:
         control=str(layout.ovs_run / "ovsdb-server.{pid}.ctl"),
         log=layout.ovs_log / "ovsdb-server.log",
         env=_environment(layout),
+        if_hung=policy.HUNG_USERSPACE_DATABASE if datapath is Datapath.NETDEV else policy.HUNG,
     )
 
 
@@ -130,10 +132,13 @@ async def _set_aside_if_damaged(file: Path) -> None:
 
 async def restore_files(layout: Layout) -> None:
     """Have the running server create its file and its socket again, if they were deleted. Raises `OvsdbError`."""
-    socket = layout.ovs_run / "db.sock"
-    remote = [(f"ovsdb-server/{verb}-remote", f"punix:{socket}") for verb in ("remove", "add")]
-    for file, commands in ((layout.conf_db, [("ovsdb-server/compact",)]), (socket, remote)):
-        if not file.exists():
-            for command in commands:
-                await daemon.appctl(ovs_database(layout), *command)
-            _log.warning(CONF_DB_RESTORED, extra={"file": str(file)})
+    server, socket = ovs_database(layout), layout.ovs_run / "db.sock"
+    if not layout.conf_db.exists():
+        await daemon.appctl(server, "ovsdb-server/compact")
+        _log.warning(CONF_DB_RESTORED, extra={"file": str(layout.conf_db)})
+    if not socket.exists():
+        # Removing the old remote would disconnect ovs-vswitchd, so add one with a new spelling of the same path.
+        remotes = (await daemon.appctl(server, "ovsdb-server/list-remotes")).split()
+        spellings = (f"punix:{socket.parent}{'/' * slashes}{socket.name}" for slashes in itertools.count(1))
+        await daemon.appctl(server, "ovsdb-server/add-remote", next(name for name in spellings if name not in remotes))
+        _log.warning(CONF_DB_RESTORED, extra={"file": str(socket)})

@@ -10,7 +10,9 @@ from ovenbird.host.wire.openflow import NICIRA, NORMAL, Connection
 OPENFLOW15 = 6
 """The version that ovn-controller needs on br-int."""
 _GET_CONFIG, _STATS, _MULTIPART = 7, 16, 18
-_GROUPS, _METERS, _PORTS = 6, 9, 13
+_TABLES, _GROUPS, _METERS, _PORTS = 3, 6, 9, 13
+_TABLE = struct.Struct("!B3xI16x")
+"""ofp13_table_stats: table, number of flows."""
 _PORT = struct.Struct("!H6x16sI20x")
 _PORT_FLAGS = {4: "receive", 16: "flood", 32: "forward", 64: "packet-in"}
 """The bits that switch something off, and the words of `ovs-ofctl mod-port` that clear them."""
@@ -54,6 +56,12 @@ async def other_flows(bridge: Connection) -> tuple[bool, frozenset[bytes]]:
 def is_own_cookie(cookie: int) -> bool:
     """Return whether a flow in a provider bridge is Ovenbird's."""
     return cookie >> 16 == int.from_bytes(b"ov")
+
+
+async def flow_counts(bridge: Connection) -> dict[int, int]:
+    """Return the number of flows in each table that has any. It reads no flow, and needs `OPENFLOW15`."""
+    parts = await bridge.ask(_MULTIPART, struct.pack("!HH4x", _TABLES, 0))
+    return {table: flows for part in parts for table, flows in _TABLE.iter_unpack(part[8:]) if flows}
 
 
 async def group_ids(bridge: Connection) -> set[int]:

@@ -15,8 +15,8 @@ from functools import cached_property
 from ovenbird.model.cluster import BFD_KEYS, INTEGRATION_BRIDGE, UNDERLAY_BRIDGE, Cluster, Host, Role
 from ovenbird.model.errors import Problem
 from ovenbird.plan.adoption.ovsdb_settings import FLOWS, NAME, ROOT, Setting, Values
+from ovenbird.plan.chassis.controller_start import KEEP_FLOWS
 from ovenbird.plan.chassis.switch import (
-    KEEP_FLOWS,
     MAPPINGS,
     MARK,
     STATIC_MARKS,
@@ -60,7 +60,7 @@ class Subject:
         """The configuration that the agent will maintain."""
         is_userspace = self.datapath_of(INTEGRATION_BRIDGE) == Datapath.NETDEV.value
         wanted = wanted_switch(self.cluster, self.host, Datapath.NETDEV if is_userspace else Datapath.SYSTEM)
-        return keeping_flows(wanted, self.host, has_flows=True)
+        return keeping_flows(wanted, self.host)
 
     @cached_property
     def bridges(self) -> dict[str, WantedBridge]:

@@ -26,7 +26,8 @@ from ovenbird.model.names import NAME_PATTERN
 from ovenbird.model.objects.cluster import MAX_TIMER_MS
 from ovenbird.plan.adoption.inventory import Subject, refusals
 from ovenbird.plan.adoption.ovsdb_settings import NAME, ROOT, Setting, Values
-from ovenbird.plan.chassis.switch import KEEP_FLOWS, MAPPINGS, Datapath, parse_mappings
+from ovenbird.plan.chassis.controller_start import KEEP_FLOWS
+from ovenbird.plan.chassis.switch import MAPPINGS, Datapath, parse_mappings
 
 _REQUIRED_KEYS = ("system-id", "ovn-encap-type", "ovn-encap-ip")
 _OVS_BFD = Bfd(min_rx_ms=1000, min_tx_ms=100, mult=3)

@@ -19,11 +19,11 @@ from ovenbird.model.cluster import (
     UNDERLAY_BRIDGE,
     Cluster,
     Host,
-    Role,
     provider_bridge,
     tunnel_bridge,
 )
 from ovenbird.plan.chassis.controller_settings import controller_settings
+from ovenbird.plan.chassis.controller_start import KEEP_FLOWS, Stage, wait_before_clear_ms
 from ovenbird.plan.objects.names import vlan_physnet
 
 MARK = "ovenbird-port"
@@ -35,9 +35,6 @@ INTERNAL = "internal"
 STATIC_MARKS = frozenset({"uplink", "underlay", TO_VLANS})
 """The tags of ports that depend only on the cluster configuration."""
 MAPPINGS = "ovn-bridge-mappings"
-KEEP_FLOWS = "ovn-ofctrl-wait-before-clear"
-FLOWS_KEPT_MS = 500
-"""Without `KEEP_FLOWS`, packets were lost for 130 to 300 ms at each ovn-controller start."""
 OPENFLOW = "OpenFlow10"
 """The version that the agent speaks."""
 
@@ -314,17 +311,10 @@ def _patch(here: str, there: str, mark: str) -> WantedPort:
     return WantedPort(name=f"patch-{here}-to-{there}", mark=mark, peer=f"patch-{there}-to-{here}")
 
 
-def keeping_flows(wanted: WantedSwitch, host: Host, *, has_flows: bool | None) -> WantedSwitch:
-    """Add the setting that makes a starting ovn-controller keep the existing flows briefly, if there are any.
-
-    With conditional monitoring, ovn-controller needs several rounds to fetch its data, and would delete all flows
-    first. The setting is left unchanged while it is unknown whether there are flows.
-    """
-    if has_flows is None:
-        return wanted
-    wait_ms = max(host.wait_before_clear_ms, 0 if Role.GATEWAY in host.roles else FLOWS_KEPT_MS)
-    kept = {KEEP_FLOWS: str(wait_ms) if has_flows and wait_ms else None}
-    return replace(wanted, external_ids={**wanted.external_ids, **kept})
+def keeping_flows(wanted: WantedSwitch, host: Host) -> WantedSwitch:
+    """Add the setting of `plan.chassis.controller_start`, as a host has it while ovn-controller runs."""
+    wait_ms = wait_before_clear_ms(host, Stage.RUNNING, has_flows=True)
+    return replace(wanted, external_ids={**wanted.external_ids, KEEP_FLOWS: str(wait_ms) if wait_ms else None})
 
 
 def _external_ids(cluster: Cluster, host: Host, datapath: Datapath) -> dict[str, str | None]:

@@ -24,6 +24,8 @@ class Action(Enum):
     KILL = "Kill"
     RESTART = "Restart"
     RECOMPUTE = "Recompute"
+    REPORT = "Report"
+    """The repair would stop traffic that still flows, so the operator decides when to make it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,6 +79,14 @@ HUNG = Rule(action=Action.KILL, daemon="Any other daemon", symptom="is hung", af
 HUNG_SWITCH = replace(HUNG, daemon="ovs-vswitchd", after_s=10)
 HUNG_AND_BLOCKING = replace(HUNG, daemon="ovn-northd, or a gateway's ovn-controller", after_s=0)
 """The first holds the lock that the other instances need, and the second keeps answering for routers that move."""
+HUNG_USERSPACE_DATABASE = replace(
+    HUNG,
+    action=Action.REPORT,
+    daemon="The server of conf.db, with the userspace datapath",
+    budget=None,
+    ignores_pause=True,
+)
+"""That datapath forwards while the server hangs, but not in the second that ovs-vswitchd waits to reconnect."""
 PARTITIONED = Rule(
     action=Action.RESTART, daemon=_MEMBER, symptom="is a partitioned candidate without pre-vote", after_s=15
 )
@@ -108,7 +118,7 @@ RELAY_BACKS_OFF = Rule(action=Action.RESTART, daemon="The SB relay", symptom="wa
 FLOWS_LOST = Rule(action=Action.KILL, daemon=_CONTROLLER, symptom="has lost its flows in br-int", after_s=3)
 """It does not notice that, and a recompute installs only differences. By then, a gateway's routers have moved."""
 FLOWS_CHANGED = Rule(
-    action=Action.RESTART, daemon=_CONTROLLER, symptom="has had its flows, groups or meters changed by another program"
+    action=Action.RESTART, daemon=_CONTROLLER, symptom="has had flows, groups or meters deleted by another program"
 )
 STALE_FLOWS = Rule(
     action=Action.RECOMPUTE,
@@ -127,7 +137,7 @@ UNCLAIMED = Rule(
 )
 MISSED_CHANGES = _required(Action.RECOMPUTE, _CONTROLLER, "was paused, or must serve without the only other gateway")
 RULES = (
-    *(EXITED, HUNG_AND_BLOCKING, HUNG_SWITCH, HUNG),
+    *(EXITED, HUNG_AND_BLOCKING, HUNG_SWITCH, HUNG_USERSPACE_DATABASE, HUNG),
     *(PARTITIONED, OUTVOTED, JOIN_STUCK, LEAVING_LEADER, CANNOT_WRITE, MUST_NOT_VOTE, REWOUND, REJOINS),
     *(OTHER_SCHEMA, OTHER_REMOTES, OTHER_CLUSTER, RELAY_BACKS_OFF),
     *(FLOWS_LOST, FLOWS_CHANGED, STALE_FLOWS, UNCLAIMED, MISSED_CHANGES),
@@ -140,6 +150,7 @@ class Verdict(Enum):
     ACT = ""
     NOT_DUE = "the symptom may still pass"
     PAUSED = "the cluster is paused"
+    HARMFUL = "that would stop the host's traffic for a second or two"
     SHARED = "most other hosts show the same symptom"
     BACKING_OFF = "the last attempt was too recent"
     GIVEN_UP = "earlier attempts have not helped, so the agent has given up"
@@ -163,6 +174,8 @@ def decide(rule: Rule, case: Case) -> Verdict:
     """Return whether to make a repair now."""
     if case.lasted_s < rule.after_s or (rule.needs_hang and not (case.liveness and case.liveness.is_hung)):
         return Verdict.NOT_DUE
+    if rule.action is Action.REPORT:
+        return Verdict.HARMFUL
     if case.is_paused and not rule.ignores_pause:
         return Verdict.PAUSED
     budget = rule.budget

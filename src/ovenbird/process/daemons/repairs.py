@@ -60,7 +60,7 @@ class Repairs:
         before, _ = self._withheld.pop(key, (None, 0.0))
         if verdict is Verdict.ACT:
             self._attempts_s[key].append(now_s)
-        elif verdict in (Verdict.SHARED, Verdict.GIVEN_UP):
+        elif verdict in (Verdict.HARMFUL, Verdict.SHARED, Verdict.GIVEN_UP):
             self._withheld[key] = verdict, now_s
             if verdict is not before:
                 _log.error(REPAIR_WITHHELD, extra={"daemon": spec.name, "why": self.withheld(spec)})
