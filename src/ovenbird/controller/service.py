@@ -75,25 +75,24 @@ class ControllerService:
         self.leadership = Leadership(node, *inputs, timers=timers, is_in_place=is_in_place)
         self.realisation = Realisation(self.store, self.nb, self.sb)
         self.running = RunningView(self.store, self.nb, self.sb, away=self._unreachable)
-        self.gateway_health = GatewayHealth(cluster, self.events, self.running.foreign.managed)
         self.gateways = GatewayView(
+            node,
             self.store,
             self.sb,
             self.realisation.heartbeat_age_s,
             foreign=self.running.foreign,
-            unhealthy=lambda: self.gateway_health.unhealthy,
+            bound=self.running.bound,
         )
+        self.gateway_health = GatewayHealth(self.store, self.gateways)
         self.reconciler = Reconciler(
             self.store,
             self.nb,
             self.leadership,
             self.events,
             self.gateways,
-            self.gateway_health,
             self.realisation,
             Holders(self.store, self.nb, self.sb),
             arrivals=Arrivals(self.store, self.nb, self.running.bindings_on),
-            bound=self.running.bound,
             audit_every_s=audit_every_s,
         )
         self.gateway_estimates = GatewayEstimates(
@@ -164,13 +163,12 @@ class ControllerService:
         epoch = self.leadership.epoch
         if epoch is None:
             return read_active_report(self.store.state, time.time())
-        unfit = {where: verdict.why for where, verdict in self.gateway_health.statuses.items()}
-        return report_of(epoch, self.reconciler.problems, unfit)
+        return report_of(epoch, self.reconciler.problems, self.gateways.state.ranking.reasons)
 
     def failed_checks(self) -> dict[str, dict[str, str]]:
         """Return the reasons why assigned gateways are unsuitable, by gateway port and gateway."""
         report = None if self.leadership.is_leader else self.active_report()
-        return self.gateway_health.failed_checks(self.store.state, report.unfit if report else {})
+        return self.gateway_health.failed_checks(report.unfit if report else {})
 
     def _may_repair(self) -> bool:
         return self.leadership.is_leader and not self.store.paused

@@ -16,7 +16,6 @@ import pytest
 from pydantic import BaseModel, ValidationError
 from tests.core.admission.test_admission import applied, ask
 
-from ovenbird.controller.gateways.scheduler import router_needs
 from ovenbird.model.errors import UserError
 from ovenbird.model.manifests.documents import Document
 from ovenbird.model.objects.kinds import CLUSTER_KINDS, KINDS, Key, Router
@@ -24,6 +23,7 @@ from ovenbird.plan.admission.admit import AdmissionContext, admit
 from ovenbird.plan.admission.review.concerns import Site
 from ovenbird.plan.admission.review.rules import stored_concerns
 from ovenbird.plan.capabilities import NB_SCHEMAS, Capabilities
+from ovenbird.plan.gateways.ports import router_needs
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.dirty import dirty
 from ovenbird.plan.objects.gateway_ports import router_of

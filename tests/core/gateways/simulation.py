@@ -1,40 +1,60 @@
-"""Gateways, two compute hosts and a controller with one router, on a virtual clock.
+"""Gateways, compute hosts, routers and the active controller, on a virtual clock.
 
-Every decision is made by the real functions. The network, BFD, OVN's choice of the active gateway and the agents'
-watchers are models, so tests/lab/cluster/test_gateway_forwarding.py remains the proof with packets.
+Every decision is made by the real functions: `plan.gateways.decision` for the controller, and
+`plan.gateway_host.forwarding` for each agent. The network, BFD, ovn-controller and the sequence of a planned move are
+models, so the lab tests remain the proof with packets. The clock jumps ahead while nothing is happening.
 """
 
 import heapq
 import itertools
+import math
 import random
 from collections import defaultdict
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field, fields, replace
+from functools import partial
 
-from ovenbird.host.wire.arp_probe import Target
-from ovenbird.host.wire.next_hops import finding_of
-from ovenbird.model.reports.facts import BfdReport, CheckResult, GatewayHealthReport, HostFacts, State
-from ovenbird.model.reports.loss import LossReport
-from ovenbird.plan.chassis import southbound_path as sb
-from ovenbird.plan.gateway_host import forwarding, peers
+from tests.core.gateways.control_room import (
+    NEXT_HOP,
+    PUBLIC,
+    RUNNING,
+    cluster_of,
+    declared_router,
+    foreign_port,
+    gateway_list,
+    with_edits,
+)
+from tests.core.gateways.simulated_agent import Agent
+
+from ovenbird.controller.gateways import planned_move
+from ovenbird.model.reports.facts import CONNECTED, BfdReport, DaemonReport, HostFacts, SouthboundReport
+from ovenbird.model.reports.heartbeat import HEARTBEAT_S, HEARTBEAT_STALE_S
+from ovenbird.plan.chassis.southbound_path import Path
 from ovenbird.plan.gateway_host.announcing import Announcement
 from ovenbird.plan.gateway_host.forwarding import Tunnels
-from ovenbird.plan.gateway_host.gate import Startup
-from ovenbird.plan.gateway_host.loss import BURST, LossWindow, TunnelSampler
-from ovenbird.plan.gateway_host.probing import DOUBT_MISSES, Prober, Subject
-from ovenbird.plan.gateway_host.yielding import Duty, Uplinks
-from ovenbird.plan.gateways import failback, health, partition
-from ovenbird.plan.gateways.bfd import BfdEndpoint, dead_peers
-from ovenbird.plan.gateways.path_loss import Path
-from ovenbird.plan.gateways.ranking import Ranking
-from ovenbird.plan.gateways.readiness import GatewayFacts, ReadinessWatch
+from ovenbird.plan.gateway_host.planned_move import Requests
+from ovenbird.plan.gateways import decision, health, waiting_moves
+from ovenbird.plan.gateways.failback import Cause
+from ovenbird.plan.gateways.ports import read_ports
+from ovenbird.plan.gateways.snapshot import Report, Request, Snapshot
+from ovenbird.plan.objects.inventory import Inventory
+from ovenbird.plan.objects.rows import Placement
 
 STEP_S = 0.05
+IDLE_S = 1.0
+"""The longest jump of the clock, and the longest time between two decisions of the controller."""
 COMPUTES = ("n1", "n2")
-ADDRESSES = frozenset({Announcement("ln", "ext", 0, "0a:00:00:00:00:01", "192.0.2.1")})
-POLICY = health.HealthPolicy()
+FOREIGN = "foreign"
 
 
-@dataclass
+@dataclass(frozen=True)
+class Router:
+    workloads: tuple = COMPUTES
+    """The hosts that send through it."""
+    kind: str = "delayed"
+    """The failback policy of a declared router, or `FOREIGN`."""
+
+
+@dataclass(frozen=True)
 class Faults:
     """The conditions of the site. Losses are probabilities, by host."""
 
@@ -42,7 +62,7 @@ class Faults:
     uplink: dict = field(default_factory=dict)
     large_inbound: dict = field(default_factory=dict)
     under_load: float = 0
-    """The loss of whichever uplink carries the router."""
+    """The loss of whichever uplink carries a router."""
     no_carrier: tuple = ()
     dead_hops: tuple = ()
     """Pairs of a gateway and a next hop."""
@@ -50,11 +70,30 @@ class Faults:
     """Pairs of a sender and a receiver."""
     off: tuple = ()
     no_agent: tuple = ()
+    no_ovn_controller: tuple = ()
     no_centrals: bool = False
-    arp_per_s: float = 1000
+    not_joined: tuple = ()
+    """The hosts that have not joined again after the central hosts were restored."""
+    majority_age_s: float = 0
+    arp_per_s: float = math.inf
     arp_loss: float = 0
     arp_delay_s: float = 0
     report_delay_s: dict = field(default_factory=dict)
+
+    @property
+    def are_random(self):
+        is_arp_random = self.arp_loss or self.arp_per_s < math.inf
+        return bool(self.underlay or self.uplink or self.large_inbound or self.under_load or is_arp_random)
+
+
+@dataclass(frozen=True)
+class Southbound:
+    """The HA chassis groups, as ovn-northd derives them from NB."""
+
+    orders: dict = field(default_factory=dict)
+    is_watched: bool = False
+    """Whether a group keeps BFD running between all gateways."""
+    nb_cfg: int = 0
 
 
 @dataclass
@@ -65,316 +104,531 @@ class Session:
     send_s: float = 0
     expires_s: float = 0
 
+    def receive(self, remote, now_s):
+        if self.state == "init" and remote != "down":
+            self.state = "up"
+        else:
+            changes = {("down", "down"): "init", ("down", "init"): "up", ("up", "down"): "down"}
+            self.state = changes.get((self.state, remote), self.state)
+        self.expires_s = now_s + (0.61 if self.state == remote == "up" else 3)
+        if self.state == "up":
+            self.send_s = min(self.send_s, now_s + 0.19)
 
-class Agent:
-    def __init__(self, site, name, *, is_booting):
-        self.site, self.name, self.started_s = site, name, site.now_s
-        others = frozenset(site.gateways) - {name}
-        startup = Startup(process="new", has_links=True, is_spare=True, gateways=others) if is_booting else None
-        self.state = forwarding.State(seen=forwarding.Snapshot(gateways=others, known=ADDRESSES, startup=startup))
-        self.decision = forwarding.Decision(tunnels=Tunnels.CLOSED if is_booting else Tunnels.OPEN)
-        self.prober, self.sampler, self.inbound = Prober(10), TunnelSampler(), defaultdict(LossWindow)
-        self.prober.set_subjects({hop: Subject(target=hop) for hop in site.hops})
-        self.replies, self.heard, self.found = [], {}, {}
-        self.loss, self.uplinks, self.path = LossReport(), Uplinks(), sb.Path.MEMBERS
-        self.probe_s, self.round_s, self.told = site.now_s + site.random.random() / 2, 0, None
+
+@dataclass
+class Chassis:
+    """What a host's ovn-controller has installed. It stays in effect while ovn-controller is paused or down."""
+
+    name: str
+    sb: Southbound = field(default_factory=Southbound)
+    sessions: dict = field(default_factory=dict)
+    serving: frozenset = frozenset()
 
     @property
-    def messages(self):
-        return {peer: one for peer, (at_s, one) in self.heard.items() if self.site.now_s - at_s < peers.VALID_S}
+    def bfd(self):
+        return {peer: session.state == "up" for peer, session in self.sessions.items()}
 
-    def step(self):
-        now_s = self.site.now_s
-        if now_s >= self.round_s:
-            self.round_s, self.told = now_s + peers.ROUND_S - 0.01, None
-            self.sample()
-        if now_s >= self.probe_s:
-            self.probe()
-            self.tell()
-            self.probe_s = now_s + self.prober.pause_s - 0.01 + STEP_S * (self.site.random.random() < 0.05)
-            self.decide()
+    def recompute(self, sb, routers, gateways):
+        """Enable BFD and claim routers by ovn-controller's rules."""
+        peers = set(gateways if sb.is_watched and self.name in gateways else ())
+        for name, order in sb.orders.items():
+            if self.name in order:
+                peers.update(order, routers[name].workloads)
+            elif self.name in routers[name].workloads:
+                peers.update(order)
+        self.sb = sb
+        self.sessions = {peer: self.sessions.get(peer) or Session() for peer in sorted(peers - {self.name})}
+        up = {peer for peer, is_up in self.bfd.items() if is_up}
+        serving = set()
+        for name, order in sb.orders.items():
+            first = next((gateway for gateway in order if gateway in up or gateway == self.name), None)
+            is_connected = len(order) == 1 or not up.isdisjoint((*order, *routers[name].workloads))
+            if first == self.name and is_connected:
+                serving.add(name)
+        self.serving = frozenset(serving)
 
-    def probe(self):
-        site, prober = self.site, self.prober
-        prober.hear([one.probes["ext"] for one in self.messages.values()])
-        replies, self.replies = self.replies, []
-        for probe in prober.tick(replies, site.now_s, site.now_s):
-            site.arp_s[self.name].append(site.now_s)
-            if site.answers_arp(self.name, probe.name):
-                site.later(site.faults.arp_delay_s, lambda name=probe.name: self.replies.extend([(name, "mac")] * 2))
-        self.found = {health.UPLINK: CheckResult(State.BAD if self.name in site.faults.no_carrier else State.OK)}
-        for name, hop in prober.hops.items():
-            one = finding_of(Target(name), prober.state_of(hop), hop.missed)
-            is_doubtful = one.state is State.OK and prober.is_doubtful(hop)
-            self.found[name] = replace(one, missed_probes=DOUBT_MISSES) if is_doubtful else one
+    def gateway_for(self, router):
+        """Return the gateway to which this host sends a router's traffic."""
+        if router in self.serving:
+            return self.name
+        bfd = self.bfd
+        return next((gateway for gateway in self.sb.orders.get(router, ()) if bfd.get(gateway)), None)
 
-    def sample(self):
-        site, name, now_s = self.site, self.name, self.site.now_s
-        asked = {host for one in self.messages.values() for host in one.lossy_hosts}
-        for peer, count in self.sampler.due(list(site.sessions[name]), asked, now_s).items():
-            chance = site.tunnel(name, peer) * site.tunnel(peer, name)
-            if site.draw(chance):
-                self.sampler.add(peer, count, site.draw(chance, count), now_s)
-        for peer in self.messages:
-            chance = site.uplink(peer) * (name not in site.faults.no_carrier)
-            if site.draw(chance):
-                chance *= 1 - site.faults.large_inbound.get(name, 0)
-                self.inbound[peer].add(BURST, BURST - site.draw(chance, BURST), now_s)
-        inbound = {peer: loss for peer, window in self.inbound.items() if (loss := window.loss(now_s))}
-        self.prober.loses_frames = any(one.least for one in inbound.values())
-        tunnels, hosts = self.sampler.report(now_s)
-        uplinks = {"ext": replace(self.prober.loss(now_s), inbound=inbound)} if self.prober.sentinel else {}
-        self.loss = LossReport(tunnels=tunnels, hosts=hosts, uplinks=uplinks)
 
-    def tell(self):
-        site, seen = self.site, self.state.seen
-        can_serve = health.is_connected(self.found) and forwarding.can_take_over(seen, self.decision)
-        message = peers.Message(
-            probes={"ext": self.prober.experience},
-            lossy_hosts=self.sampler.lossy,
-            request=self.uplinks.request,
-            can_serve=("ext",) if can_serve else (),
-            unreached=tuple(peer for peer, is_up in (seen.sessions or {}).items() if not is_up),
+class Handover:
+    """The steps of `controller.gateways.planned_move`. `steps` yields whenever the controller has to wait."""
+
+    def __init__(self, site, moves):
+        self.site = site
+        self.moves = moves
+        self.number = next(site.numbers)
+        self.taking = {move.after for move in moves}
+        statuses = site.state.readiness.statuses
+        self.losing = {move.before for move in moves if statuses[move.before].healthy} - self.taking
+        self.senders = {host for move in moves for host in site.routers[move.router].workloads}
+        self.senders -= self.taking | self.losing
+        self.is_written = self.asks_for_silence = False
+        self.steps = self._run()
+
+    def requests(self, host):
+        if not self.site.reaches_centrals(host):
+            return Requests()
+        own = self.number if host in self.losing | self.senders else 0
+        lost = [self.site.addresses[move.router].mac for move in self.moves if move.before == host]
+        silence = frozenset(lost if own and self.asks_for_silence else ())
+        return Requests(own=own, silence=silence, senders=self.number if self.senders and not own else 0)
+
+    def _run(self):
+        site = self.site
+        yield from self._wait(
+            planned_move.PAUSE_TIMEOUT_S, lambda: all(map(site.is_paused, self.losing | self.senders))
         )
-        for peer, agent in site.agents.items() if message != self.told else ():
-            if peer != self.name and site.draw(site.tunnel(self.name, peer)):
-                sent = replace(message, heard_request=self.heard[peer][1].request if peer in self.heard else 0)
-                if sent != agent.heard.get(self.name, (0, None))[1]:
-                    agent.probe_s = 0
-                agent.heard[self.name] = site.now_s, sent
-        self.told = message
+        site.write_nb(raises_nb_cfg=True)
+        self.is_written = True
+        yield from self._wait(
+            planned_move.CLAIM_TIMEOUT_S, lambda: all(site.claims[move.router] == move.after for move in self.moves)
+        )
+        released, self.senders = self.senders, set()
+        site.note_change()
+        yield from self._wait(planned_move.SWITCH_TIMEOUT_S, lambda: all(map(site.confirms, released)))
+        self.asks_for_silence = True
+        yield from self._wait(planned_move.IN_FLIGHT_S, lambda: False)
 
-    def decide(self):
-        site, name, startup = self.site, self.name, self.state.seen.startup
-        dead = frozenset({"ext"} if health.is_connected(self.found) is False else ())
-        duty = Duty(port="r", physnet="ext", standbys=frozenset(site.order))
-        self.uplinks = Uplinks(
-            dead=dead,
-            request=next(site.numbers) if dead - self.uplinks.dead else self.uplinks.request,
-            duties=frozenset({duty} if name in site.serving else ()),
-            offers={peer: one.offer for peer, one in self.messages.items()},
-            heard=frozenset(peer for peer, one in site.sessions[name].items() if one.state != "down"),
-            first_for=None if site.faults.no_centrals else frozenset({"r"} if site.order[0] == name else ()),
-        )
-        if startup:
-            is_open = self.decision.tunnels is Tunnels.OPEN
-            startup = None if is_open else replace(startup, has_flows=site.now_s - self.started_s > 2)
-        steps = {sb.Step.TAKE_COPY: sb.Path.COPY, sb.Step.LEAVE_COPY: sb.Path.MEMBERS}
-        self.path = steps.get(self.decision.southbound, self.path)
-        seen = replace(
-            self.state.seen,
-            startup=startup,
-            sessions=site.bfd(name),
-            served=ADDRESSES if name in site.serving else frozenset(),
-            paused_for=self.decision.pause,
-            is_paused=bool(self.decision.pause),
-            southbound=sb.SouthboundState(path=self.path, members=not site.faults.no_centrals, relay_filled=True),
-            follows_sb=site.has_sb(name),
-            uplinks=self.uplinks,
-        )
-        self.state, self.decision = forwarding.decide(self.state, seen, site.now_s)
+    def _wait(self, timeout_s, is_done):
+        until_s = self.site.now_s + timeout_s
+        while self.site.now_s < until_s and not is_done():
+            yield True
 
 
-class Controller:
-    def __init__(self, site):
-        self.site, self.statuses, self.memory = site, {}, None
-        self.ranking, self.readiness = Ranking(POLICY.hold_down), ReadinessWatch(300)
-        self.partitions = partition.PartitionState(partitions=site.partitions)
+@dataclass(frozen=True)
+class Sample:
+    """What the workloads have experienced until a moment, by router."""
 
-    def step(self):
-        site, now_s = self.site, self.site.now_s
-        ages_s = {name: now_s - at_s for name, (at_s, _) in site.reports.items()}
-        facts = {name: one for name, (_, one) in site.reports.items()}
-        fresh = {name: one for name, one in facts.items() if ages_s[name] < 12}
-        hosts = [
-            partition.Host(
-                name=name,
-                is_gateway=name in site.gateways,
-                heartbeat_age_s=ages_s[name],
-                confirms=name not in site.faults.off,
-                bfd=one.bfd_up,
-                matters=site.order == (name,),
-            )
-            for name, one in facts.items()
-        ]
-        dead = dead_peers(
-            BfdEndpoint(host=one.name, peer=peer, up=up, has_heartbeat=one.has_heartbeat)
-            for one in hosts
-            for peer, up in one.bfd.items()
-        )
-        measured = health.corroborated(
-            [
-                health.Measurements(name=name, is_fresh=name in fresh, physnets=facts[name].fitness.physnets)
-                for name in site.gateways
-            ]
-        )
-        self.statuses = health.evaluate(measured, [site.path.need], self.statuses, now_s, POLICY)
-        self.ranking.update(lambda: {"r": site.path}, measured, fresh, dead, now_s)
-        failing = health.unhealthy_gateways(self.statuses).get(site.path.need, frozenset())
-        unhealthy = self.ranking.unhealthy({"r": failing}).get("r", frozenset())
-        unstable = self.ranking.unstable_pairs
-        self.partitions = partition.evaluate(hosts, self.partitions, now_s, POLICY.hold_down, unstable=unstable)
-        site.partitions = self.partitions.partitions
-        working = {"registered": True, "behind": False, "daemons_run": True, "connected": True}
-        ready = [
-            GatewayFacts(name=name, heartbeat_age_s=ages_s[name], held=facts[name].held, dead=name in dead, **working)
-            for name in site.gateways
-        ]
-        since_s = self.readiness.update(ready, now_s)
-        gateways = failback.Gateways(healthy_since_s=since_s, dead=dead, seen_by=partition.seen_by(hosts))
-        candidates = tuple(dict.fromkeys((*site.order, *site.gateways)))
-        order = partition.allowed_members(candidates, site.order, site.claimed, site.partitions, unhealthy)
-        router = failback.RouterState(
-            name="r", order=order, eligible=frozenset(order), preferred="g1", unhealthy=unhealthy, active=site.claimed
-        )
-        decision = failback.decide(router, self.memory, gateways, now_s)
-        if decision.order[0] != site.order[0]:
-            site.moves.append((round(now_s, 2), decision.order[0]))
-        self.memory, site.order = decision.memory, decision.order
+    at_s: float
+    lasted_s: float
+    delivered: dict
+    answering: dict
 
 
 class Site:
-    def __init__(self, seed, *, gateways=2, hops=1):
-        self.random, self.numbers, self.now_s = random.Random(seed), itertools.count(1), 0.0
-        self.order = self.gateways = tuple(f"g{number + 1}" for number in range(gateways))
-        self.hops = [f"{health.NEXT_HOP}v{number:02}" for number in range(hops)]
-        need = health.Requirements(physnets=frozenset({"ext"}), next_hops=frozenset(self.hops[-1:]))
-        self.path = Path(need=need, gateways=frozenset(self.gateways), senders=frozenset(COMPUTES))
-        hosts = (*self.gateways, *COMPUTES)
-        self.sessions = {
-            one: {other: Session() for other in hosts if one != other and {one, other} != set(COMPUTES)}
-            for one in hosts
-        }
-        self.faults, self.partitions, self.serving, self.claimed = Faults(), {}, set(), None
-        self.reports = dict.fromkeys(hosts, (0, HostFacts()))
-        self.agents, self.controller, self.booting = {}, None, set(self.gateways)
-        self.moves, self.arp_s, self._queue, self._tokens = [], defaultdict(list), [], 5.0
+    def __init__(self, seed, *, gateways=2, hops=1, routers=None):
+        self.random = random.Random(seed)
+        self.numbers = itertools.count(1)
+        self.now_s = 0.0
+        self.faults = Faults()
+        self.gateways = tuple(f"g{number + 1}" for number in range(gateways))
+        self.routers = routers or {"r": Router()}
+        self.hops = [*(f"{health.NEXT_HOP}other{number:02}" for number in range(hops - 1)), NEXT_HOP]
+        self.addresses = {name: Announcement("ln", "ext", 0, f"mac of {name}", name) for name in self.routers}
+        computes = [host for host in COMPUTES if self.has_workloads(host)]
+        self.chassis = {name: Chassis(name) for name in (*self.gateways, *computes)}
+        self.agents = {}
+        self.booting = set(self.gateways)
+
+        # The databases.
+        self.cluster = cluster_of(self.gateways, computes)
+        declared = [name for name, router in self.routers.items() if router.kind != FOREIGN]
+        self.inventory = Inventory(
+            [PUBLIC, *(declared_router(name, failback=self.routers[name].kind) for name in declared)]
+        )
+        foreign = [name for name in self.routers if name not in declared]
+        lists = {name: foreign_port(name, gateway_list(name, self.gateways)) for name in foreign}
+        self.ports = read_ports(self.inventory, lists, manages_foreign=True)
+        self.nb = Placement()
+        self.sb = Southbound()
+        self.claims = dict.fromkeys(self.routers)
+        self.reports = {}
+        """Host -> its last report, and when that arrived."""
+        self.drained = frozenset()
+        self.requests = {}
+
+        # The active controller.
+        self.state = None
+        self.handover = None
+        self.decide = decision.decide
+
+        # What tests examine.
+        self.promotions = []
+        """The time, and each change of a router's first gateway."""
+        self.arp_s = defaultdict(list)
+        self.fields_set = None
+        """If it is a set, the snapshot fields that have had a value are added to it."""
+
+        self._queue = []
+        self._sent = {}
+        self._report_due_s = {}
+        self._arp_tokens = 5.0
+        self._changed_s = self._decided_s = self._outage_ended_s = 0.0
+        self._is_stale = self._has_news = True
+        self._experience = None
         self.run(12)
-        assert (self.answering, self.moves) == ({"g1"}, [])
+        assert all(self.answering(name) == {self.sb.orders[name][0]} for name in self.routers)
+        assert self.promotions == []
+
+    # What an operator does.
+
+    def drain(self, *gateways):
+        """Drain exactly these gateways."""
+        self.drained = frozenset(gateways)
+        self._has_news = True
+
+    def move(self, router, gateway):
+        self.requests = {**self.requests, router: Request(gateway=gateway, cause=Cause.MOVE, number=next(self.numbers))}
+        self._has_news = True
+
+    def change_controller(self):
+        self.state = self.handover = None
+        self.note_change()
+
+    # The network.
 
     def draw(self, chance, count=1):
-        return count if chance == 1 else sum(self.random.random() < chance for _ in range(count))
+        if chance in (0, 1):
+            return count if chance else 0
+        return sum(self.random.random() < chance for _ in range(count))
 
     def later(self, delay_s, action):
         heapq.heappush(self._queue, (self.now_s + delay_s, next(self.numbers), action))
 
-    def tunnels_of(self, host):
-        return self.agents[host].decision.tunnels if host in self.agents else Tunnels.OPEN
-
     def wire(self, sender, receiver):
         faults = self.faults
-        if (sender, receiver) in faults.cuts or sender in faults.off or receiver in faults.off:
+        if sender in faults.off or receiver in faults.off or (sender, receiver) in faults.cuts:
             return 0
+        if sender == receiver or not faults.underlay:
+            return 1
         return (1 - faults.underlay.get(sender, 0)) * (1 - faults.underlay.get(receiver, 0))
+
+    def tunnels_of(self, host):
+        if host in self.agents:
+            return self.agents[host].decision.tunnels
+        return Tunnels.CLOSED if host in self.booting else Tunnels.OPEN
 
     def tunnel(self, sender, receiver):
         """Return the chance that a packet arrives."""
         ends = self.tunnels_of(sender), self.tunnels_of(receiver)
         is_gated = Tunnels.GATEWAYS_ONLY in ends and (sender in COMPUTES or receiver in COMPUTES)
-        return (
-            0 if is_gated or Tunnels.CLOSED in ends or ends[0] is Tunnels.RECEIVE_ONLY else self.wire(sender, receiver)
-        )
+        if is_gated or Tunnels.CLOSED in ends or ends[0] is Tunnels.RECEIVE_ONLY:
+            return 0
+        return self.wire(sender, receiver)
 
     def uplink(self, gateway):
-        loss = max(self.faults.uplink.get(gateway, 0), self.faults.under_load * (gateway in self.serving))
-        return (1 - loss) * (gateway not in self.faults.no_carrier)
+        """Return the chance that a frame passes a gateway's uplink."""
+        faults = self.faults
+        if gateway in faults.no_carrier or gateway in faults.off:
+            return 0
+        return 1 - max(faults.uplink.get(gateway, 0), faults.under_load if self.chassis[gateway].serving else 0)
+
+    def reaches(self, gateway, hop):
+        return self.uplink(gateway) > 0 and (gateway, hop) not in self.faults.dead_hops
 
     def answers_arp(self, gateway, hop):
-        chance = self.uplink(gateway) * (1 - self.faults.arp_loss) * ((gateway, hop) not in self.faults.dead_hops)
-        is_answered = self.draw(chance) and self._tokens >= 1
-        self._tokens -= bool(is_answered)
-        return is_answered
+        if not (self.reaches(gateway, hop) and self.draw(self.uplink(gateway) * (1 - self.faults.arp_loss))):
+            return False
+        if self.faults.arp_per_s == math.inf:
+            return True
+        if self._arp_tokens < 1:
+            return False
+        self._arp_tokens -= 1
+        return True
 
-    def bfd(self, host):
-        return {peer: one.state == "up" for peer, one in self.sessions[host].items()}
+    # The hosts.
 
-    def has_sb(self, gateway):
-        return not self.faults.no_centrals or gateway not in self.agents or self.agents[gateway].path is sb.Path.COPY
+    def has_workloads(self, host):
+        return any(host in router.workloads for router in self.routers.values())
 
-    def choice_of(self, host):
-        """Return the gateway that a host considers active, as ovn-controller does."""
-        up = self.bfd(host)
-        if len(self.order) == 1:
-            return self.order[0]
-        return next((one for one in self.order if up.get(one, any(up.values()))), None)
+    def reaches_centrals(self, host):
+        return not (self.faults.no_centrals or host in self.faults.off or host in self.faults.not_joined)
 
-    @property
-    def answering(self):
-        rules = {name: agent.decision.rules for name, agent in self.agents.items()}
-        return {one for one in self.serving if one not in rules or not (rules[one].muted or rules[one].is_blocked)}
+    def has_sb(self, host):
+        """Whether a host's ovn-controller runs, and is connected to SB or to a copy."""
+        uses_copy = host in self.agents and self.agents[host].path is Path.COPY
+        return host not in self.faults.no_ovn_controller and (uses_copy or self.reaches_centrals(host))
 
-    def quality(self, gateway, hosts=COMPUTES):
-        """Return the share of the router's full-size round trips that a gateway could deliver."""
+    def is_paused(self, host):
+        if host in COMPUTES:
+            return self.handover is not None and host in self.handover.senders
+        return host in self.agents and bool(self.agents[host].decision.pause)
+
+    def confirms(self, host):
+        return self.chassis[host].sb.nb_cfg >= self.sb.nb_cfg
+
+    # What the workloads experience.
+
+    def forwarding(self, router):
+        """Return the gateways whose flows and bridge rules pass a router's traffic."""
+        gateways = set()
+        for name in self.gateways:
+            rules = self.agents[name].decision.rules if name in self.agents else None
+            is_muted = rules is not None and (rules.is_blocked or self.addresses[router] in rules.muted)
+            if router in self.chassis[name].serving and not is_muted:
+                gateways.add(name)
+        return gateways
+
+    def answering(self, router):
+        """Return the gateways that answer ARP for a router on the external network."""
+        return {gateway for gateway in self.forwarding(router) if self.uplink(gateway)}
+
+    def senders(self, router):
+        return [host for host in self.routers[router].workloads if host not in self.faults.off]
+
+    def quality(self, gateway, host):
+        """Return the share of a host's full-size round trips that a gateway could deliver."""
+        if not self.reaches(gateway, NEXT_HOP):
+            return 0
         outside = self.uplink(gateway) * (1 - self.faults.large_inbound.get(gateway, 0))
-        outside *= (gateway, self.hops[-1]) not in self.faults.dead_hops
-        return outside * sum(self.wire(host, gateway) * self.wire(gateway, host) for host in hosts) / len(COMPUTES)
+        return outside * self.wire(host, gateway) * self.wire(gateway, host)
 
-    @property
-    def delivered(self):
-        return sum(self.quality(one, [host]) for host in COMPUTES if (one := self.choice_of(host)) in self.answering)
+    def could_deliver(self, router, gateway):
+        senders = self.senders(router)
+        return sum(self.quality(gateway, host) for host in senders) / len(senders) if senders else 1
+
+    def delivered(self, router):
+        """Return the share of a router's traffic that arrives."""
+        senders, forwarding = self.senders(router), self.forwarding(router)
+        total = 0
+        for host in senders:
+            gateway = self.chassis[host].gateway_for(router)
+            if gateway in forwarding and (gateway == host or self.tunnel(host, gateway) * self.tunnel(gateway, host)):
+                total += self.quality(gateway, host)
+        return total / len(senders) if senders else 1
+
+    # The clock.
+
+    def note_change(self):
+        self._changed_s = self.now_s
+        self._is_stale = True
+
+    def note_snapshot(self, snapshot):
+        if self.fields_set is None:
+            return
+        for entry in fields(snapshot):
+            value = getattr(snapshot, entry.name)
+            if isinstance(snapshot, Snapshot):
+                is_set = bool(value() if callable(value) else value)
+            else:
+                is_set = value != getattr(type(snapshot)(), entry.name)
+            if is_set:
+                self.fields_set.add((type(snapshot), entry.name))
 
     def run(self, seconds, faults=None):
-        """Return, for each step, the share of the traffic that was delivered and the gateways that answered."""
-        self.faults, found = faults or self.faults, []
-        for step in range(round(seconds / STEP_S)):
-            self.now_s += STEP_S
-            self._tokens = min(5, self._tokens + self.faults.arp_per_s * STEP_S) + 50 * (self.faults.arp_per_s > 99)
-            while self._queue and self._queue[0][0] <= self.now_s:
-                heapq.heappop(self._queue)[2]()
-            self._run_bfd()
-            for name in self.random.sample(self.gateways, len(self.gateways)):
-                self._run_gateway(name)
-            if step % 4 == 0:
-                self._run_centrals()
-            assert any(self.tunnels_of(name) is not Tunnels.RECEIVE_ONLY for name in self.gateways), "all have yielded"
-            found.append((self.delivered, self.answering))
-        return found
+        """Run under these faults, or the same as before. Return a sample for each step."""
+        self.faults = faults or self.faults
+        self._start_and_stop_hosts()
+        self.note_change()
+        until_s = self.now_s + seconds - STEP_S / 2
+        samples = []
+        while self.now_s < until_s:
+            step_s = max(STEP_S, min(self._next_step_s(), until_s - self.now_s))
+            self._step(step_s)
+            samples.append(Sample(self.now_s, step_s, *self._experience))
+        return samples
 
-    def _run_bfd(self):
-        for host, sessions in self.sessions.items():
-            for peer, own in sessions.items():
-                if self.now_s >= own.expires_s:
-                    own.state = "down"
-                if self.now_s >= own.send_s:
-                    own.send_s = self.now_s + (0.2 if own.state == "up" else 1) * self.random.uniform(0.6, 0.99)
-                    if self.draw(self.tunnel(host, peer)):
-                        self._receive(self.sessions[peer][host], own.state)
+    def _next_step_s(self):
+        quiet_s = self.now_s - self._changed_s
+        is_moving = self.handover is not None or self._has_news
+        if quiet_s < 0.2 or is_moving or self.faults.are_random or not self._has_bfd_converged():
+            return STEP_S
+        if any(agent.is_busy for agent in self.agents.values()):
+            return STEP_S
+        return min(IDLE_S, quiet_s)
 
-    def _receive(self, own, remote):
-        changes = {("down", "down"): "init", ("down", "init"): "up", ("up", "down"): "down"}
-        own.state = "up" if own.state == "init" and remote != "down" else changes.get((own.state, remote), own.state)
-        own.expires_s = self.now_s + (0.61 if own.state == remote == "up" else 3)
-        if own.state == "up":
-            own.send_s = min(own.send_s, self.now_s + 0.19)
+    def _has_bfd_converged(self):
+        for host, chassis in self.chassis.items():
+            for peer, session in chassis.sessions.items():
+                works = host in self.chassis[peer].sessions and self.tunnel(host, peer) and self.tunnel(peer, host)
+                if bool(works) != (session.state == "up"):
+                    return False
+        return True
 
-    def _run_gateway(self, name):
-        if name in (*self.faults.off, *self.faults.no_agent):
-            self.agents.pop(name, None)
-        elif name not in self.agents:
-            self.agents[name] = Agent(self, name, is_booting=name in self.booting)
-        (self.booting.add if name in self.faults.off else self.booting.discard)(name)
-        if agent := self.agents.get(name):
-            agent.step()
-        if name in self.faults.off:
-            self.serving.discard(name)
-        elif self.has_sb(name) and not (agent and agent.decision.pause):
-            (self.serving.add if self.choice_of(name) == name else self.serving.discard)(name)
-        self.claimed = name if name in self.serving else self.claimed
+    def _step(self, step_s):
+        self.now_s += step_s
+        self._arp_tokens = min(5, self._arp_tokens + self.faults.arp_per_s * step_s)
+        while self._queue and self._queue[0][0] <= self.now_s:
+            heapq.heappop(self._queue)[2]()
+        self._run_bfd(skipped_s=step_s - STEP_S)
+        for name in self.random.sample(list(self.agents), len(self.agents)):
+            self.agents[name].step()
+        assert any(self.tunnels_of(name) is not Tunnels.RECEIVE_ONLY for name in self.gateways), "all have yielded"
+        self._send_reports()
+        self._run_controller()
+        if self._is_stale:
+            self._is_stale = False
+            self._run_ovn_controllers()
+            delivered = {name: self.delivered(name) for name in self.routers}
+            self._experience = delivered, {name: self.answering(name) for name in self.routers}
 
-    def _run_centrals(self):
-        if self.faults.no_centrals:
-            self.controller = None
-            return
-        if self.controller is None:
-            self.controller = Controller(self)
-        else:
-            self.controller.step()
-        for host in (*self.agents, *(one for one in COMPUTES if one not in self.faults.off)):
-            facts = HostFacts(
-                bfd=tuple(BfdReport(chassis=to, state=one.state) for to, one in self.sessions[host].items())
+    def _start_and_stop_hosts(self):
+        for name in self.faults.off:
+            self.chassis[name] = Chassis(name, sb=Southbound(nb_cfg=self.chassis[name].sb.nb_cfg))
+        for name in self.gateways:
+            if name in self.faults.off:
+                self.booting.add(name)
+            if name in self.faults.off or name in self.faults.no_agent:
+                self.agents.pop(name, None)
+            elif name not in self.agents:
+                self.agents[name] = Agent(self, name, is_booting=name in self.booting)
+                self.booting.discard(name)
+
+    def _run_bfd(self, skipped_s):
+        now_s = self.now_s
+        for chassis in self.chassis.values():
+            for session in chassis.sessions.values():
+                session.send_s += skipped_s
+                session.expires_s += skipped_s
+        for host, chassis in self.chassis.items():
+            for peer, session in chassis.sessions.items():
+                if now_s >= session.expires_s and session.state != "down":
+                    session.state = "down"
+                    self.note_change()
+                if now_s < session.send_s:
+                    continue
+                session.send_s = now_s + (0.2 if session.state == "up" else 1) * self.random.uniform(0.6, 0.99)
+                remote = self.chassis[peer].sessions.get(host)
+                if remote is not None and self.draw(self.tunnel(host, peer)):
+                    before = remote.state
+                    remote.receive(session.state, now_s)
+                    if remote.state != before:
+                        self.note_change()
+
+    def _run_ovn_controllers(self):
+        claimants = defaultdict(list)
+        for name, chassis in self.chassis.items():
+            if not self.has_sb(name) or self.is_paused(name):
+                continue
+            agent = self.agents.get(name)
+            uses_copy = agent is not None and agent.path is Path.COPY
+            before = chassis.serving, chassis.sessions.keys()
+            chassis.recompute(self._copy_of_sb(agent) if uses_copy else self.sb, self.routers, self.gateways)
+            if (chassis.serving, chassis.sessions.keys()) != before:
+                self._changed_s = self.now_s
+            if not uses_copy:
+                for router in self.routers:
+                    if router in chassis.serving:
+                        claimants[router].append(name)
+                    elif self.claims[router] == name:
+                        self._claim(router, None)
+        for router, names in claimants.items():
+            self._claim(router, self.random.choice(names))
+
+    def _claim(self, router, gateway):
+        if self.claims[router] != gateway:
+            self.claims = {**self.claims, router: gateway}
+            self._has_news = True
+
+    def _copy_of_sb(self, agent):
+        """Return a gateway's local copy, which omits a peer that has failed."""
+        orders = {}
+        for router, order in self.sb.orders.items():
+            orders[router] = tuple(gateway for gateway in order if gateway != agent.decision.failed_peer) or order
+        return replace(self.sb, orders=orders)
+
+    def _send_reports(self):
+        for host, chassis in self.chassis.items():
+            if not self.reaches_centrals(host) or host in self.faults.no_agent:
+                continue
+            agent = self.agents.get(host)
+            content = [chassis.bfd, self.has_sb(host)]
+            if agent is not None:
+                content += [agent.checks, agent.loss, agent.state.seen.startup is None, agent.decision.failed_peer]
+            sent, sent_s = self._sent.get(host, (None, 0))
+            if content != sent or self.now_s - sent_s >= HEARTBEAT_S:
+                self._sent[host] = content, self.now_s
+                # A report never overtakes an earlier one.
+                due_s = max(
+                    self.now_s + self.faults.report_delay_s.get(host, 0), self._report_due_s.get(host, 0) + 1e-6
+                )
+                self._report_due_s[host] = due_s
+                self.later(due_s - self.now_s, partial(self._store, host, self._facts_of(host)))
+                if content != sent:
+                    self._changed_s = self.now_s
+
+    def _facts_of(self, host):
+        bfd = tuple(BfdReport(chassis=peer, state=end.state) for peer, end in self.chassis[host].sessions.items())
+        facts = HostFacts(bfd=bfd, daemons=RUNNING, controller=CONNECTED)
+        if host in self.faults.no_ovn_controller:
+            daemons = {**RUNNING, health.OVN_CONTROLLER: DaemonReport(pid=0, alive=False)}
+            facts = replace(facts, daemons=daemons, controller="unknown")
+        if agent := self.agents.get(host):
+            southbound = SouthboundReport(failed_peer=agent.decision.failed_peer)
+            facts = replace(
+                facts, fitness=agent.report, held=agent.state.seen.startup is not None, southbound=southbound
             )
-            if agent := self.agents.get(host):
-                fitness = GatewayHealthReport(physnets={"ext": agent.found}, loss=agent.loss)
-                facts = replace(facts, fitness=fitness, held=agent.state.seen.startup is not None)
-            report = {host: (self.now_s, facts)}
-            self.later(self.faults.report_delay_s.get(host, 0), lambda report=report: self.reports.update(report))
+        return facts
+
+    def _store(self, host, facts):
+        self._has_news |= host not in self.reports or self.reports[host][0] != facts
+        self.reports[host] = facts, self.now_s
+
+    # The controller's loop: it reads a snapshot, decides, and writes the result.
+
+    def _run_controller(self):
+        if self.faults.no_centrals:
+            self.state = self.handover = None
+            self._outage_ended_s = self.now_s
+            self._has_news = False
+            return
+        if self.handover is not None:
+            if not next(self.handover.steps, False):
+                self.handover = None
+                self.note_change()
+            elif not self.handover.is_written or self.state.orders.waiting:
+                return
+        if self.state is None:
+            watched = frozenset(map(frozenset, itertools.combinations(self.nb.watched.get("ext", ()), 2)))
+            self.state = decision.take_over(decision.State(), self.nb, watched, self.now_s)
+        elif not self._has_news and self.now_s - self._decided_s < min(IDLE_S, 4 * self.state.recheck_s) - 0.01:
+            return
+        self._has_news = False
+        self._decided_s = self.now_s
+        snapshot = self._snapshot()
+        self.note_snapshot(snapshot)
+        self.state, decided = self.decide(self.state, snapshot, self.now_s)
+        self.promotions += [(round(self.now_s, 2), promotion) for promotion in decided.promotions]
+        if self.handover is not None and self.state.orders.waiting:
+            return  # the next batch waits for the end of this one
+        orders, moves = waiting_moves.begin_batch(self.state.orders)
+        self.state = replace(self.state, orders=orders)
+        if moves:
+            self.handover = Handover(self, moves)
+        else:
+            self.write_nb(raises_nb_cfg=decided.needs_confirmation)
+
+    def _snapshot(self):
+        reports = {}
+        for host, (facts, at_s) in self.reports.items():
+            age_s = self.now_s - at_s
+            is_explained = at_s < self._outage_ended_s and self.now_s - self._outage_ended_s < HEARTBEAT_STALE_S
+            heartbeat_age_s = None if is_explained else age_s
+            reports[host] = Report(
+                facts=facts, boot_id="boot", physnets=frozenset({"ext"}), age_s=age_s, heartbeat_age_s=heartbeat_age_s
+            )
+        registered = frozenset(self.chassis).difference(self.faults.not_joined)
+        return Snapshot(
+            cluster=self.cluster,
+            ports=self.ports,
+            drained=self.drained,
+            requests=self.requests,
+            reports=reports,
+            majority_age_s=self.faults.majority_age_s,
+            registered=registered,
+            confirms={host: self.confirms(host) for host in registered},
+            awaited=frozenset(self.faults.not_joined),
+            active=self.claims,
+            senders=lambda: {name: frozenset(router.workloads) for name, router in self.routers.items()},
+            bound=lambda: {f"{name} on {host}": host for name in self.routers for host in self.routers[name].workloads},
+        )
+
+    def write_nb(self, *, raises_nb_cfg):
+        orders = self.state.orders
+        self.nb = orders.placement
+        if edits := list(waiting_moves.due_edits(orders)):
+            foreign = {name: with_edits(port, edits) for name, port in self.ports.foreign.items()}
+            self.ports = replace(self.ports, foreign=foreign)
+            self.state = replace(self.state, orders=waiting_moves.after_write(orders, edits, self.now_s))
+            self._has_news = True
+        groups = {name: tuple(gateway for gateway, _ in members) for name, members in self.nb.routers.items()}
+        groups |= {name: port.gateways.order for name, port in self.ports.foreign.items()}
+        sb = Southbound(orders=groups, is_watched=bool(self.nb.watched), nb_cfg=self.sb.nb_cfg + raises_nb_cfg)
+        if sb != self.sb:
+            self.sb = sb
+            self.note_change()

@@ -6,7 +6,6 @@ from dataclasses import replace
 
 from tests.core.samples import BLUE, CONTEXT, PUBLIC, R1, SAMPLE, VM2
 
-from ovenbird.controller.gateways.scheduler import health_requirements
 from ovenbird.model.cluster import GatewaySettings
 from ovenbird.model.ipv6 import derived_address6
 from ovenbird.model.objects.kinds import Declared, Route, RouterGateways
@@ -14,6 +13,7 @@ from ovenbird.plan.gateways.dead_next_hops import evaluate, installed, shared_ho
 from ovenbird.plan.gateways.health import Requirements, State
 from ovenbird.plan.gateways.hysteresis import HoldDown
 from ovenbird.plan.gateways.next_hops import hops_to_probe, shared_vias
+from ovenbird.plan.gateways.ports import read_ports
 from ovenbird.plan.northbound.compile import compile_object
 from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.objects.rows import UNREACHABLE_HOPS_KEY
@@ -98,7 +98,7 @@ def test_gateways_and_controller_use_the_same_measurement_names():
     probed = hops_to_probe(networks, [router().spec.model_dump(mode="json")])
     assert {hop.address for hop in probed.values()} == {spec.gateway, "172.16.0.50", "172.16.0.51"}
     assert set(shared_hops(inventory()).values()) <= probed.keys()
-    need = health_requirements(inventory())["r1"]
+    need = read_ports(inventory(), {}, manages_foreign=False).requirements["r1"]
     assert need.next_hops | need.routes == probed.keys()
     assert hops_to_probe({"public": {"cidr": "?"}}, [{"external": 3, "routes": [{}]}]) == {}
 
@@ -109,7 +109,8 @@ def test_gateway_ports_that_share_an_order_share_their_requirements():
         replace(each, spec=each.spec.model_copy(update={"gateways": RouterGateways(mode="shared")}))
         for each in (router(), alone)
     ]
-    needs = health_requirements(Inventory([each for each in SAMPLE if each.key != R1.key] + shared))
+    others = [declared for declared in SAMPLE if declared.key != R1.key]
+    needs = read_ports(Inventory(others + shared), {}, manages_foreign=False).requirements
     assert needs["r1"] == needs["r2"]
     assert len(needs["r1"].routes) == 2
     assert isinstance(needs["r1"], Requirements)

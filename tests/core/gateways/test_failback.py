@@ -23,7 +23,7 @@ from ovenbird.plan.gateways.failback import (
     merge_group,
 )
 from ovenbird.plan.gateways.moves import drain_moves, rebalancing, single_move, undrain_moves
-from ovenbird.plan.gateways.readiness import BEHIND_S, GatewayFacts, ReadinessWatch, evaluate_readiness
+from ovenbird.plan.gateways.readiness import BEHIND_S, GatewayFacts, ReadinessState, advance, evaluate_readiness
 from ovenbird.plan.gateways.rebalance import Assignment, Move, rebalance
 
 NAMES = ("g1", "g2", "g3")
@@ -233,8 +233,16 @@ def test_healthy_requires_all_evidence(fields, good):
     assert bool(found.why) is (good is not True)
 
 
+class Watch:
+    state = ReadinessState()
+
+    def update(self, gateways, now_s):
+        self.state = advance(self.state, gateways, now_s, LOST_S)
+        return self.state.healthy_since_s
+
+
 def test_healthy_since_resets_on_restart_but_not_on_a_short_lag():
-    watch = ReadinessWatch(LOST_S)
+    watch = Watch()
     assert watch.update([HEALTHY], 1.0) == {"g1": 1.0}
     behind = replace(HEALTHY, behind=True)
     assert watch.update([behind], 2.0) == {"g1": 1.0}
@@ -245,28 +253,32 @@ def test_healthy_since_resets_on_restart_but_not_on_a_short_lag():
 
 
 def test_gateway_counts_as_lost_only_after_being_unhealthy_for_long():
-    watch = ReadinessWatch(LOST_S)
+    watch = Watch()
     off = replace(HEALTHY, name="g2", daemons_run=False)
     watch.update([HEALTHY, off], 0.0)
-    assert watch.lost(LOST_S - 1) == frozenset()
+    watch.update([HEALTHY, off], LOST_S - 1)
+    assert watch.state.lost == frozenset()
     watch.update([HEALTHY, off], LOST_S)
-    assert watch.lost(LOST_S) == {"g2"}
+    assert watch.state.lost == {"g2"}
     watch.update([HEALTHY, replace(off, daemons_run=True)], LOST_S + 1)
-    assert watch.lost(LOST_S + 1) == frozenset()
-    watch.update([replace(HEALTHY, registered=None), replace(off, registered=None)], LOST_S + 2)
-    assert watch.lost(LOST_S * 3) == frozenset(), "no gateway is known to be healthy, so the fault is in our own view"
+    assert watch.state.lost == frozenset()
+    for now_s in (LOST_S + 2, LOST_S * 2 + 2):
+        watch.update([HEALTHY, off], now_s)
+    watch.update([replace(HEALTHY, registered=None), replace(off, registered=None)], LOST_S * 3)
+    assert watch.state.lost == frozenset(), "no gateway is known to be healthy, so the fault is in our own view"
 
 
 def test_first_gateway_to_report_after_a_long_outage_does_not_make_the_others_lost():
-    watch = ReadinessWatch(LOST_S)
+    watch = Watch()
     g1, g2, g3 = (replace(HEALTHY, name=name, heartbeat_age_s=None) for name in ("g1", "g2", "g3"))
     for now_s in (0.0, LOST_S):
         watch.update([HEALTHY, replace(HEALTHY, name="g2"), g3], now_s)
     for now_s in (LOST_S + 1, LOST_S * 3):
         watch.update([g1, g2, g3], now_s)
     watch.update([HEALTHY, g2, g3], LOST_S * 3 + 1)
-    assert watch.lost(LOST_S * 3 + 1) == {"g3"}
-    assert watch.lost(LOST_S * 4 + 1) == {"g2", "g3"}
+    assert watch.state.lost == {"g3"}
+    watch.update([HEALTHY, g2, g3], LOST_S * 4 + 1)
+    assert watch.state.lost == {"g2", "g3"}
 
 
 def test_lost_gateway_goes_last_without_moving_traffic():

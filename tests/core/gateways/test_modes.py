@@ -14,7 +14,7 @@ from ovenbird.model.manifests.documents import parse_documents
 from ovenbird.model.objects.kinds import Declared, Route, Router, RouterGateways
 from ovenbird.plan.admission.admit import AdmissionContext, admit
 from ovenbird.plan.gateways.bfd import BfdEndpoint, dead_peers
-from ovenbird.plan.gateways.failback import Cause, FailbackState, Gateways, RouterState, as_groups, decide, merge_group
+from ovenbird.plan.gateways.failback import Cause, FailbackState, Gateways, RouterState, decide, merge_group
 from ovenbird.plan.gateways.moves import rebalancing, single_move
 from ovenbird.plan.gateways.placement import RouterNeed, schedule
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
@@ -130,8 +130,6 @@ def test_gateway_router_order_never_follows_sb():
 
 def test_routers_that_share_an_order_are_merged():
     one, other = router_state("a", together="ext"), router_state("b", together="ext", active="g2", requested="g3")
-    alone = router_state("c")
-    assert [[each.name for each in group] for group in as_groups([one, alone, other])] == [["a", "b"], ["c"]]
     merged = merge_group([one, other])
     assert (merged.active, merged.requested) == (None, "g3"), "not all of them have moved yet"
     assert merge_group([replace(one, active="g2"), other]).active == "g2"

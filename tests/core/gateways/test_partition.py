@@ -12,6 +12,7 @@ from ovenbird.model.reports.heartbeat import HEARTBEAT_DUE_S, MISSED_HEARTBEAT_S
 from ovenbird.plan.gateways.hysteresis import HoldDown
 from ovenbird.plan.gateways.partition import (
     DEMOTED_S,
+    FAILOVER_S,
     SETTLE_NEW_S,
     SETTLE_S,
     STEADY_S,
@@ -94,8 +95,16 @@ def test_stale_partition_report_of_a_dead_gateway_is_ignored() -> None:
 
 
 def test_gateway_that_sees_no_peer_is_isolated_not_partitioned() -> None:
+    others = (host("g1", g2=False, n1=True), host("n1", g1=True, g2=False))
+    replaced = host("g2", matters=False, g1=False, n1=False)
+    assert not run(STEADY, (*others, replaced), 10.0, 20.0, 30.0).partitions
+
+
+def test_isolated_gateway_is_taken_out_if_ovn_does_not_replace_it() -> None:
     hosts = (host("g1", g2=False, n1=True), host("g2", g1=False, n1=False), host("n1", g1=True, g2=False))
-    assert not run(STEADY, hosts, 10.0, 20.0, 30.0).partitions
+    watch = run(STEADY, hosts, 10.0, 9.9 + FAILOVER_S)
+    assert not watch.partitions
+    assert keep(("g2", "g1"), run(watch, hosts, 10.0 + FAILOVER_S)) == ("g1",)
 
 
 def test_report_from_only_one_end_is_not_enough() -> None:

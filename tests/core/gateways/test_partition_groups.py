@@ -5,37 +5,34 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from tests.core.gateways.control_room import ControlRoom, declared_router
 from tests.core.nb_memory import NbMemory
 from tests.core.samples import CONTEXT, PUBLIC, R1, SAMPLE
 
-from ovenbird.controller.events import Events
-from ovenbird.controller.gateways.partition import barred_gateways, watched_networks, with_partitions
-from ovenbird.controller.gateways.scheduler import GatewayScheduler, Observation
-from ovenbird.controller.store.state import DeclaredState
-from ovenbird.model.cluster import Cluster, Host, Role
+from ovenbird.controller.gateways.partition import watched_networks, watched_pairs_in_nb
+from ovenbird.controller.gateways.scheduler import placement_in_nb
 from ovenbird.model.errors import Refused
-from ovenbird.model.objects.kinds import Router, RouterGateways
 from ovenbird.plan.gateways.failback import Cause, FailbackState, Gateways, RouterState, decide
+from ovenbird.plan.gateways.members import choose_members, conditions_of
 from ovenbird.plan.gateways.moves import single_move
 from ovenbird.plan.gateways.partition import PairFault, Partition
-from ovenbird.plan.gateways.placement import RouterNeed, schedule
+from ovenbird.plan.gateways.ranking import Ranking
 from ovenbird.plan.gateways.rebalance import Move
 from ovenbird.plan.northbound.bfd_watch import BFD_WATCH
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.diff import audit
 from ovenbird.plan.objects.inventory import Inventory
-from ovenbird.plan.objects.rows import PARTITIONED_KEY, VACANT, Gateway, Placement
+from ovenbird.plan.objects.rows import PARTITIONED_KEY, VACANT, Placement
 
-HOSTS = tuple(Gateway(name=name, physnets=frozenset({"ext"})) for name in ("g1", "g2"))
-NEEDS = (RouterNeed(name="a", physnet="ext"), RouterNeed(name="b", physnet="ext"))
 PLACED = Placement(routers={"a": (("g1", 100), ("g2", 90)), "b": (("g2", 100), ("g1", 90))})
 CUT = {frozenset(("g1", "g2")): Partition(why=PairFault.PARTITION)}
 DEAD = {frozenset(("g1", "g2")): Partition(why=PairFault.UNPAIRED, lost="g1")}
 
 
-def placed(partitions, active_gateways):
-    barred = barred_gateways(NEEDS, HOSTS, PLACED, partitions, active_gateways)
-    return with_partitions(schedule(NEEDS, HOSTS, PLACED, barred=barred).placement, HOSTS, barred, partitions)
+def placed(partitions, active_gateways, placement=PLACED, senders=None, **gateways):
+    room = ControlRoom(declared_router("a", **gateways), declared_router("b", **gateways))
+    snapshot = replace(room.snapshot(), active=active_gateways, senders=lambda: senders or {})
+    return choose_members(placement, conditions_of(snapshot, Gateways(), Ranking(), partitions), ()).placement
 
 
 def members(placement):
@@ -57,16 +54,20 @@ def test_dead_gateway_is_removed_only_where_ovn_did_not_fail_over():
 
 
 def test_gateway_router_is_not_affected():
-    pinned = (RouterNeed(name="a", physnet="ext", pinned=True),)
-    assert barred_gateways(pinned, HOSTS, PLACED, CUT, {"a": "g1"}) == {}
+    assert placed(CUT, {"a": "g1", "b": "g2"}, mode="gateway-router").routers == PLACED.routers
+
+
+def test_router_goes_to_the_side_that_has_its_workloads():
+    senders = {"a": {"g2", "n1"}, "b": {"g1", "g2"}}
+    assert members(placed(CUT, {"a": "g1", "b": "g2"}, senders=senders)) == {"a": ["g2"], "b": ["g2"]}
+    assert members(placed(CUT, {}, senders={"b": {"g2"}}, mode="shared")) == {"a": ["g2"], "b": ["g2"]}
 
 
 def test_removed_gateway_rejoins_with_the_lowest_priority():
     separated = placed(CUT, {"a": "g1", "b": "g2"})
-    back = schedule(NEEDS, HOSTS, separated).placement
+    back = placed({}, {"a": "g1", "b": "g2"}, separated)
     assert members(back) == {"a": ["g1", "g2"], "b": ["g2", "g1"]}
-    assert members(with_partitions(back, HOSTS, {}, {})) == members(back)
-    assert not with_partitions(back, HOSTS, {}, {}).watched
+    assert not (back.watched or back.vacant or back.partitioned)
 
 
 def test_single_member_group_gets_a_placeholder_and_bfd_keeps_running():
@@ -98,25 +99,21 @@ def test_single_member_group_gets_a_placeholder_and_bfd_keeps_running():
 
 def test_new_controller_keeps_bfd_running_for_a_failback_that_was_waiting():
     """The previous controller had ended the partition, but had not yet returned g1 to the router's group."""
-    preempting = replace(R1, spec=Router(external=R1.spec.external, gateways=RouterGateways(failback="preempt")))
-    gateway = {"roles": frozenset({Role.GATEWAY}), "uplinks": {"ext": "eth1"}}
-    cluster = Cluster(name="test", hosts=tuple(Host(name=f"g{n}", address=f"10.0.0.{n}", **gateway) for n in (1, 2)))
-    state, nb = DeclaredState(), NbMemory()
-    state.inventory = Inventory((PUBLIC, preempting))
+    room = ControlRoom(declared_router("r1", failback="preempt"))
     left = Placement(
         routers={"r1": (("g2", 90),)}, preferred={"r1": "g1"}, vacant=frozenset({"r1"}), watched={"ext": ("g1", "g2")}
     )
-    nb.execute(audit(state.inventory, CompileContext(placement=left), nb.index))
-    scheduler = GatewayScheduler(cluster, Events("c1"))
-    observed = Observation(Gateways(healthy_since_s={"g1": 0.0, "g2": 0.0}), {"r1": "g2"}, now_s=100.0)
-    scheduler.take_over(state, nb.index, observed)
-    assert list(scheduler.waiting_moves.moves) == [Move("r1", "g2", "g1")]
-    assert scheduler.placement.watched == left.watched
-    scheduler.reevaluate(state, replace(observed, has_waiting_moves=True))
-    assert scheduler.placement.watched == left.watched
-    scheduler.take_waiting_moves()
-    assert PUBLIC.key in scheduler.reevaluate(state, observed)
-    assert not scheduler.placement.watched
+    inventory, names, nb = Inventory((PUBLIC, R1)), room.cluster.chassis_names, NbMemory()
+    nb.execute(audit(inventory, CompileContext(placement=left), nb.index))
+    room.nb = placement_in_nb(inventory, nb.index, names)
+    room.change_controller(watched_pairs_in_nb(inventory, nb.index, names))
+    for _ in range(2):
+        room.decide()
+        assert list(room.state.orders.waiting.values()) == [Move("r1", "g2", "g1")]
+        assert room.state.orders.placement.watched == left.watched
+    room.write()
+    room.decide()
+    assert not room.state.orders.placement.watched
 
 
 def test_no_reordering_while_a_third_host_sees_the_first_gateway():

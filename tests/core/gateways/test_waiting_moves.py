@@ -2,50 +2,53 @@
 
 from __future__ import annotations
 
-from ovenbird.controller.gateways.waiting_moves import BATCH_SIZE, WaitingMoves
-from ovenbird.model.objects.kinds import Key
+from dataclasses import replace
+
+from ovenbird.plan.gateways.orders import Orders
 from ovenbird.plan.gateways.rebalance import Move
+from ovenbird.plan.gateways.waiting_moves import BATCH_SIZE, begin_batch, waiting_routers
+from ovenbird.plan.objects.rows import Placement
 
 
-def filled(*ports: str) -> WaitingMoves:
-    waiting_moves = WaitingMoves()
-    for port in ports:
-        waiting_moves.add(Move(port, "g1", "g2"))
-    return waiting_moves
+def waiting(*ports):
+    """Return orders in which these ports wait for their move from g1 to g2."""
+    placement = Placement(routers=dict.fromkeys(ports, (("g2", 100), ("g1", 90))))
+    return Orders(placement=placement, waiting={port: Move(port, "g1", "g2") for port in ports})
 
 
-def names(moves: tuple[Move, ...]) -> list[str]:
-    return [move.router for move in moves]
+def batches(orders):
+    ports = []
+    while orders.waiting:
+        orders, moves = begin_batch(orders)
+        ports.append([move.router for move in moves])
+    return ports
 
 
-def test_each_move_is_taken_once_in_bounded_batches() -> None:
+def test_each_move_is_taken_once_in_bounded_batches():
     ports = [f"r{number:03}" for number in range(2 * BATCH_SIZE + 3)]
-    waiting_moves = filled(*reversed(ports))
-    batches = [names(waiting_moves.take(lambda _: "g2")) for _ in range(4)]
-    assert batches == [ports[:BATCH_SIZE], ports[BATCH_SIZE : 2 * BATCH_SIZE], ports[2 * BATCH_SIZE :], []]
-    assert not waiting_moves.routers
+    expected = [ports[:BATCH_SIZE], ports[BATCH_SIZE : 2 * BATCH_SIZE], ports[2 * BATCH_SIZE :]]
+    assert batches(waiting(*reversed(ports))) == expected
 
 
-def test_gateway_ports_of_one_router_stay_in_one_batch() -> None:
-    ports = [*(f"r{number:03}" for number in range(BATCH_SIZE - 1)), "x", "x_b", "x_c"]
-    waiting_moves = filled(*ports)
-    assert names(waiting_moves.take(lambda _: "g2")) == ports[: BATCH_SIZE - 1]
-    assert waiting_moves.routers == {Key("Router", "x")}
-    assert names(waiting_moves.take(lambda _: "g2")) == ["x", "x_b", "x_c"]
+def test_gateway_ports_of_one_router_stay_in_one_batch():
+    singles = [f"r{number:03}" for number in range(BATCH_SIZE - 1)]
+    orders = waiting(*singles, "x", "x_b", "x_c", "y")
+    assert batches(orders) == [singles, ["x", "x_b", "x_c", "y"]]
+    assert waiting_routers(begin_batch(orders)[0]) == {"x", "y"}
 
 
-def test_router_with_more_ports_than_the_batch_size_still_moves() -> None:
+def test_router_with_more_ports_than_the_batch_size_still_moves():
     ports = [f"x_{number:03}" for number in range(BATCH_SIZE + 2)]
-    assert names(filled(*ports).take(lambda _: "g2")) == ports
+    assert batches(waiting(*ports)) == [ports]
 
 
-def test_obsolete_move_is_dropped() -> None:
-    waiting_moves = filled("r1", "r2")
-    assert names(waiting_moves.take(lambda port: "g3" if port == "r1" else "g2")) == ["r2"]
-    assert not waiting_moves.routers
+def test_obsolete_move_is_dropped():
+    orders = waiting("r1", "r2")
+    overruled = Placement(routers={**orders.placement.routers, "r1": (("g3", 100),)})
+    assert batches(replace(orders, placement=overruled)) == [["r2"]]
 
 
-def test_latest_move_of_a_port_replaces_the_earlier_one() -> None:
-    waiting_moves = filled("r1")
-    waiting_moves.add(Move("r1", "g2", "g1"))
-    assert waiting_moves.take(lambda _: "g1") == (Move("r1", "g2", "g1"),)
+def test_router_waits_with_all_its_ports_while_one_is_being_copied():
+    orders, moves = begin_batch(waiting("r1", "r1_other", "r2"), held={"r1_other"})
+    assert [move.router for move in moves] == ["r2"]
+    assert batches(orders) == [["r1", "r1_other"]]

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from tests.core.admission.test_admission import BASE, document
 
-from ovenbird.controller.gateways.scheduler import gateways, router_needs
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import UserError
 from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.manifests.documents import parse_documents
 from ovenbird.plan.admission.admit import AdmissionContext, admit
 from ovenbird.plan.gateways.placement import RouterNeed, schedule
+from ovenbird.plan.gateways.ports import router_needs
+from ovenbird.plan.gateways.snapshot import gateway_hosts
 from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.objects.rows import Gateway, Placement
 
@@ -70,4 +71,4 @@ def test_zones_come_from_the_cluster_configuration():
     cluster = Cluster(name="t", hosts=hosts)
     assert parse_cluster(render_cluster(cluster)).cluster == cluster
     assert cluster.gateway_zones == {"a"}
-    assert [gateway.zone for gateway in gateways(cluster, {})] == ["a"]
+    assert [gateway.zone for gateway in gateway_hosts(cluster, {})] == ["a"]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -14,7 +15,6 @@ from tests.core.odd_facts import FACTS, MAC, NOW_S, ODD_TEXTS, TOO_DEEP, USUAL_O
 from ovenbird.controller.events import Events
 from ovenbird.controller.gateways.foreign_ports import ForeignPorts
 from ovenbird.controller.gateways.health import GatewayHealth, gateway_measurements
-from ovenbird.controller.gateways.next_hops import observed_workload_state
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.controller.ovn.nb_watch import NbWatch
 from ovenbird.controller.ovn.sb_watch import SbWatch
@@ -25,7 +25,9 @@ from ovenbird.model import untrusted_json
 from ovenbird.model.cluster import Database
 from ovenbird.model.reports.facts import NO_FACTS, CheckResult, ClaimReport, HostFacts, State, read_facts
 from ovenbird.model.reports.sections import Flap
+from ovenbird.plan.gateways import decision
 from ovenbird.plan.gateways.bfd import bfd_timers, warnings
+from ovenbird.plan.gateways.snapshot import chassis_states, workload_hop_state
 from ovenbird.plan.status.outage_estimate import FailoverEvidence, estimate
 
 ROW: Mapping[str, Any] = {
@@ -55,7 +57,7 @@ EVENTS = Events("c1")
 STORE = Synced(CLUSTER, EVENTS)
 STORE.state.feed(("Node", None, row(name, json.dumps(FACTS))) for name in ("c1", "g1", "g2", "h1"))
 FOREIGN = ForeignPorts(STORE, NbWatch(CLUSTER, EVENTS), dict)
-SIGHT = GatewayView(STORE, SbWatch(CLUSTER, EVENTS), lambda _name: 0.0, foreign=FOREIGN)
+SIGHT = GatewayView("c1", STORE, SbWatch(CLUSTER, EVENTS), lambda _name: 0.0, foreign=FOREIGN, bound=lambda: None)
 """A controller's view of healthy hosts. The tests change the report of g1."""
 
 
@@ -82,16 +84,16 @@ def run_all_readers(facts: str) -> None:
     }
     assert "BFD between g2 and h1 flapped" in "\n".join(warnings(CLUSTER, seen.cpu_pressure(), NOW_S))
     assert bfd_timers(CLUSTER, seen.cpu_pressure(), NOW_S).detect_ms <= 4 * CLUSTER.bfd.detect_ms
-    gateways, _ = seen.observe()
-    assert {host.name: host.bfd for host in seen.hosts()}["h1"] == {"g2": True, "h1": False}
-    fitness = GatewayHealth(CLUSTER, EVENTS)
-    fitness.evaluate(STORE.state, seen, gateways, 0.0, requirements_changed=True)
-    fitness.evaluate(STORE.state, seen, gateways, 10.0, requirements_changed=True)
+    snapshot = seen.snapshot()
+    assert {host.name: host.bfd for host in chassis_states(snapshot)}["h1"] == {"g2": True, "h1": False}
+    state, _ = decision.decide(decision.State(), snapshot, 0.0)
+    seen.state, _ = decision.decide(state, snapshot, 10.0)
     assert gateway_measurements(CLUSTER, nodes, NOW_S)[1].physnets["ext"]["uplink"].evidence == "eth1: no carrier"
     acting = nodes["g1"].facts.acting
     problems_in(acting)
-    fitness.failed_checks(STORE.state, acting.unfit if acting else {})
-    assert observed_workload_state(STORE.state, (), lambda: None, NOW_S, "vm1") is State.OK
+    GatewayHealth(STORE, seen).failed_checks(acting.unfit if acting else {})
+    fresh = {name: replace(report, age_s=0.0) for name, report in snapshot.reports.items()}
+    assert workload_hop_state(replace(snapshot, reports=fresh), (), "vm1") is State.OK
     report = nodes["g1"].facts
     assert read_facts(report.to_text()) == report
     claim, released_ms = report.outside.claims.get(MAC), report.outside.released.get(MAC)

@@ -9,11 +9,11 @@ import yaml
 from tests.core.admission.test_admission import applied, ask, document, refused, the
 from tests.core.model.test_documents import VALIDATOR
 
-from ovenbird.controller.gateways.scheduler import router_needs
 from ovenbird.model.errors import UserError
 from ovenbird.model.manifests.documents import parse_documents
 from ovenbird.model.objects.kinds import Key
 from ovenbird.plan.admission.admit import AdmissionContext, admit
+from ovenbird.plan.gateways.ports import router_needs
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.objects.gateway_ports import gateway_ports_of
 from ovenbird.plan.objects.inventory import Inventory

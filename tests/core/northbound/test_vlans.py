@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 from tests.core.samples import declared
 
-from ovenbird.controller.gateways.scheduler import router_needs
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.manifests.documents import parse_documents
@@ -21,6 +20,7 @@ from ovenbird.model.objects.kinds import (
 )
 from ovenbird.plan.admission.admit import admit
 from ovenbird.plan.gateways.placement import schedule
+from ovenbird.plan.gateways.ports import router_needs
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.dirty import dirty
 from ovenbird.plan.objects.inventory import Inventory

@@ -6,12 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ovenbird.controller.gateways.waiting_moves import WaitingMoves
 from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
 from ovenbird.plan.conntrack.entries import Phase, parse_entries
 from ovenbird.plan.diagnosis.replication import replication_findings
 from ovenbird.plan.gateway_host.announcing import Ingress
-from ovenbird.plan.gateways.rebalance import Move
 from ovenbird.plan.replication.entries import NOTHING, RouterPort, Selection, parse_line
 from ovenbird.plan.replication.replicas import Audit, Replicas, ShardedDict
 
@@ -116,14 +114,6 @@ def test_iteration_yields_every_lasting_key_once_while_others_change(changes, la
 def test_invalid_lines_are_rejected(line):
     with pytest.raises(ValueError):
         parse_line(line, {1: 7, 2: 9})
-
-
-def test_router_waits_with_all_its_ports_while_one_is_being_copied():
-    waiting = WaitingMoves()
-    for name in ("r1", "r1_other", "r2"):
-        waiting.add(Move(name, "g1", "g2"))
-    assert [move.router for move in waiting.take(lambda _: "g2", held={"r1_other"})] == ["r2"]
-    assert [move.router for move in waiting.take(lambda _: "g2")] == ["r1", "r1_other"]
 
 
 @pytest.mark.parametrize(("written", "mode"), [("off", "off"), ("Continuous", "continuous"), ("planned", "planned")])

@@ -11,7 +11,7 @@ from tests.controller_bench import Databases, documents
 from tests.gateway_bench import Chassis
 from tests.waiting import eventually
 
-from ovenbird.controller.gateways import planned_move, waiting_moves
+from ovenbird.controller.gateways import planned_move
 from ovenbird.controller.gateways.operations import GatewayOperations
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.records import handover_uuid
@@ -19,6 +19,7 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.objects.kinds import Key
 from ovenbird.ovsdb import Transaction
+from ovenbird.plan.gateways import waiting_moves
 from ovenbird.plan.gateways.rebalance import Move
 
 pytestmark = [pytest.mark.daemons, pytest.mark.databases(size=1, only=tuple(Database))]

@@ -125,7 +125,7 @@ async def test_gateway_without_upstream_connectivity_loses_its_routers_and_fails
             healed_s = time.monotonic()
             fault.heal()
         await eventually(lambda: watch.chassis == active, within_s=4 * HOLD_DOWN_S + FAILBACK_S + 20)
-        assert time.monotonic() - healed_s >= HOLD_DOWN_S
+        assert time.monotonic() - healed_s >= FAILBACK_S, "the delay starts when the fault has ended"
         # Each change is a release and a claim; only the order of the claims matters.
         claims = [claim.chassis for claim in watch.history if claim.at_ns > fault_ns and claim.chassis]
     print("outages_ms", outages, change)  # noqa: T201 - `pytest -rP` shows it
@@ -134,6 +134,27 @@ async def test_gateway_without_upstream_connectivity_loses_its_routers_and_fails
     )
     assert all(0 < outage < MOVED_WITHIN_MS for outage in outages.values()), outages
     assert [one for at, one in enumerate(claims) if at == 0 or one != claims[at - 1]] == [standby, active]
+
+
+def test_drained_gateway_takes_the_router_back_when_the_other_loses_its_uplink(breakable: Site) -> None:
+    site = breakable
+    drained, other = site.active("r1"), site.standby("r1")
+    # A gateway with a workload cannot yield, so only the controller can move the router.
+    site.apply("kind: Port\nname: resident\nspec: {network: blue}\n")
+    site.api.post("/v1/attachments", {"port": "resident", "node": other, "spec": {"type": "namespace"}})
+    try:
+        site.cli("gateway", "drain", drained, "--wait")
+        assert site.bound_to(PORTS["r1"]) == other
+        fault = LinkDown(lab=site.lab, node=other, interface="eth1")
+        fault.inject()
+        eventually_sync(lambda: site.bound_to(PORTS["r1"]) == drained, within_s=10)
+        eventually_sync(lambda: ping(site.workload("vm1"), OUTSIDE), within_s=10)
+        fault.heal()
+        eventually_sync(lambda: site.bound_to(PORTS["r1"]) == other, within_s=4 * HOLD_DOWN_S + 20)
+    finally:
+        site.cli("gateway", "undrain", drained)
+        site.api.delete("/v1/attachments/resident")
+        site.delete(("Port", "resident"))
 
 
 def test_dead_uplink_is_detected_on_a_gateway_whose_clock_is_behind(breakable: Site) -> None:

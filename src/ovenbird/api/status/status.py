@@ -453,7 +453,7 @@ class StatusReporter:
         """Yield the gateway ports of the foreign routers that Ovenbird moves."""
         ports = self._service.gateways.foreign.managed() if seen is not None else {}
         lacking = self._service.failed_checks() if ports else {}
-        needs = self._service.gateway_health.requirements(self._service.store.state) if ports else {}
+        needs = self._service.gateways.ports.requirements
         for name, port in ports.items():
             binding = seen.bindings.get(port.binding, NO_BINDING) if seen is not None else NO_BINDING
             yield RouterView(
@@ -473,7 +473,7 @@ class StatusReporter:
         spec, external = inventory.spec(Router, port.router), inventory.spec(ExternalNetwork, port.network)
         bindings = seen.bindings if seen is not None else {}
         binding, group = bindings.get(port.binding, NO_BINDING), bindings.get(port.group_binding, NO_BINDING)
-        need = self._service.gateway_health.requirements(self._service.store.state).get(port.name)
+        need = self._service.gateways.ports.requirements.get(port.name)
         return RouterView(
             name=port.name,
             mode=spec.gateways.mode if spec is not None else "",

@@ -217,7 +217,7 @@ class GatewayOperations:
         unverified = {
             name: why for name, node in self._store.state.nodes.items() if (why := _unverified_reason(node.facts))
         }
-        reports, routers = view.reports(), tuple(view.routers(placement))
+        reports, routers = view.reports(), tuple(view.routers(placement, seen))
         loss = {name: loss_rates(name, reports) for name in view.names}
         return GatewayOverview(view.names, seen, readiness, routers, failed, latest, unverified, loss)
 

@@ -15,13 +15,9 @@ from collections.abc import Collection, Sequence
 
 from ovenbird.controller.election.leadership import Leadership, LeadershipLost
 from ovenbird.controller.events import DRIFT_REPAIRED, NB_COMMITTED, NB_UNREACHABLE, Events
-from ovenbird.controller.gateways.foreign_scheduler import ForeignScheduler, add_edits
-from ovenbird.controller.gateways.health import GatewayHealth
-from ovenbird.controller.gateways.next_hops import BoundPorts
-from ovenbird.controller.gateways.partition import PartitionWatch, partitions_in_nb
 from ovenbird.controller.gateways.planned_move import PlannedMove
 from ovenbird.controller.gateways.replication import ConnectionCopy
-from ovenbird.controller.gateways.scheduler import GatewayScheduler, Observation
+from ovenbird.controller.gateways.scheduler import GatewayScheduler, add_edits
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.controller.ovn.nb_watch import NbChange, NbWatch
 from ovenbird.controller.reconcile.audit import differing, drift, whole_plan
@@ -40,8 +36,7 @@ from ovenbird.model.records.clients import NEUTRON, read_clients
 from ovenbird.ovsdb import NotConnected, OvsdbError, SchemaError, Transaction, TransactionError
 from ovenbird.plan.gateways.bfd import STEP_S, bfd_timers, step_towards
 from ovenbird.plan.gateways.failback import Cause
-from ovenbird.plan.gateways.hysteresis import HoldDown
-from ovenbird.plan.gateways.partition import PairFault, parse_partitions
+from ovenbird.plan.gateways.partition import PairFault
 from ovenbird.plan.northbound.bfd_watch import BFD_WATCH
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.diff import NEUTRON_RESETS, diff
@@ -65,12 +60,10 @@ class Reconciler:
         leadership: Leadership,
         events: Events,
         gateways: GatewayView,
-        fitness: GatewayHealth,
         realisation: Realisation,
         holders: Holders,
         *,
         arrivals: Arrivals,
-        bound: BoundPorts,
         audit_every_s: float = AUDIT_EVERY_S,
     ) -> None:
         self.problems = Problems(events)
@@ -84,18 +77,13 @@ class Reconciler:
         self._gateways = gateways
         self._holders = holders
         self._arrivals = arrivals
-        self._bound = bound
         self._names = store.cluster.chassis_names
         self._capabilities = nb.capabilities
         self._planned_move = PlannedMove(store, leadership, gateways, events, realisation.raised)
         self._connection_copy = ConnectionCopy(store, leadership, gateways, events)
-        self.gateway_health = fitness
-        self.partition_watch = PartitionWatch(events, realisation.prompt, HoldDown.of(store.cluster.gateways))
+        self._scheduler = GatewayScheduler(store, gateways, events, realisation.prompt)
         self._checked_s = self._bfd_written_s = -math.inf
-        self._placing = GatewayScheduler(store.cluster, events)
-        self._foreign = ForeignScheduler(store.cluster, gateways.foreign)
         self._work = Worklist()
-        self._place_again = False
         self._recheck = False
         self._epoch: int | None = None
         """The epoch for which the takeover of NB has been done."""
@@ -118,7 +106,7 @@ class Reconciler:
     def _on_store(self, change: StateChange) -> None:
         if self._epoch is not None:
             self._work.change(change.objects)
-            self._place_again = self._place_again or bool(change.nodes) or change.gateways
+            self._recheck = self._recheck or bool(change.nodes) or change.gateways
         self._woken.set()
 
     def _on_nb(self, change: NbChange) -> None:
@@ -147,16 +135,15 @@ class Reconciler:
 
     def moved_to(self, router: str, gateway: str) -> Cause | None:
         """Return why the controller moved a router to a gateway, or None if it did not. Each cause is returned once."""
-        now_s = time.monotonic()
-        return self._placing.cause(router, gateway, now_s) or self._foreign.cause(router, gateway, now_s)
+        return self._scheduler.cause(router, gateway)
 
     def between(self, one: str, other: str) -> PairFault | None:
         """Return the known or suspected connectivity problem between two gateways."""
-        return self.partition_watch.between(one, other)
+        return self._gateways.state.pairs.fault_between(one, other)
 
     def first_gateway(self, router: str) -> str:
         """Return the gateway on which a router should be active, or "" if it has none."""
-        return self._placing.placement.first(router) or self._foreign.first(router)
+        return self._scheduler.orders.first(router)
 
     # The main loop.
 
@@ -182,12 +169,12 @@ class Reconciler:
     async def _sleep(self) -> None:
         retry_s = self.problems.next_retry_s() if self._epoch is not None else None  # no retries while paused
         timeout_s = math.inf if retry_s is None else max(0.0, retry_s - time.monotonic())
-        timeout_s = min(timeout_s, IDLE_S, self._next_check_s)
+        timeout_s = min(timeout_s, IDLE_S, self._gateways.state.recheck_s)
         await wait_event(self._woken, timeout_s)
         self._woken.clear()
 
     async def _turn(self) -> None:
-        if self._has_waiting_moves:
+        if self._scheduler.orders.waiting:
             await self._planned_move.wait_finished()
         if not self._leadership.is_leader:
             self._step_down()
@@ -204,38 +191,38 @@ class Reconciler:
         self._work.again(self._holders.follow() | self._arrivals.follow())
         if self._capabilities != self._nb.capabilities:  # the schema was converted, which changes the rules for DNS
             self._capabilities = self._nb.capabilities
-            self._work.again(each.key for each in self._store.inventory.of_kind("Network").values())
+            self._work.again(network.key for network in self._store.inventory.of_kind("Network").values())
         self._work.again(self.problems.due(time.monotonic()))
         await self._process_worklist()
 
     def _place(self) -> None:
         """Recompute the placement of routers on gateways if it may have changed."""
-        state, has_news = self._store.state, self._foreign.has_news
-        if self._place_again or self._work.may_move_routers(state.inventory):
-            observed = self._observe(requirements_changed=True)
-            self._work.again(self._placing.update(state, observed))
-        elif self._recheck or has_news or time.monotonic() - self._checked_s >= min(IDLE_S, self._next_check_s):
-            observed = self._observe(requirements_changed=has_news)
-            self._work.again(self._placing.reevaluate(state, observed))
-        else:
-            return
-        self._place_again = self._recheck = False
-        self._work.again(self._foreign.update(state.homes, observed))
+        if not self._store.synced:
+            return  # the replica is empty until it has been read again, which must not delete the placement
+        is_due = time.monotonic() - self._checked_s >= min(IDLE_S, self._gateways.state.recheck_s)
+        if is_due or self._recheck or self._scheduler.has_new_ports:
+            self._work.again(self._decide_placement())
+
+    def _decide_placement(self) -> frozenset[Key]:
+        self._recheck = False
+        self._checked_s = time.monotonic()
+        return self._scheduler.decide()
 
     async def _process_worklist(self) -> None:
         """Process the worklist. Planned moves are done a few at a time, and the other routers wait for their turn."""
-        own, foreign = self._placing.waiting_moves, self._foreign.waiting_moves
-        held = await self._connection_copy.held_ports((*own.moves, *foreign.moves))
-        moves, later = self._placing.take_waiting_moves(held), own.routers
-        moves += foreign.take(self._foreign.first, held, begun=len(moves))
+        scheduler = self._scheduler
+        held = await self._connection_copy.held_ports(scheduler.orders.waiting.values())
+        moves = scheduler.begin_moves(held)
+        later = scheduler.waiting_routers()
         taken = self._work.take(self._store.inventory)
-        batch, new = taken.without(later), self._held_back | taken.changed
-        self._held_back = new & later
+        batch = taken.without(later)
+        changed = self._held_back | taken.changed
+        self._held_back = changed & later
         revision = None if self._held_back else self._store.revision
         self._work.again(later)
-        if moves and (later or foreign.ports):
+        if moves and scheduler.orders.waiting:
             self._woken.set()
-        is_due = batch.owners or self._foreign.pending_edits() or missing_options(self._nb.replica, self._bfd())
+        is_due = batch.owners or scheduler.pending_edits() or missing_options(self._nb.replica, self._bfd())
         if not is_due and revision == self._leadership.committed_revision:
             return
         try:
@@ -244,56 +231,37 @@ class Reconciler:
         except OvsdbError:
             self._work.again(batch.declared)
             self._work.suspect(batch.suspects)
-            self._held_back = new
+            self._held_back = changed
             raise
-
-    @property
-    def _has_waiting_moves(self) -> bool:
-        return bool(self._placing.waiting_moves.ports or self._foreign.waiting_moves.ports)
-
-    @property
-    def _next_check_s(self) -> float:
-        return min(self.gateway_health.next_check_s, self.partition_watch.next_check_s)
-
-    def _observe(self, *, requirements_changed: bool = False) -> Observation:
-        self._checked_s = time.monotonic()
-        hosts = self._gateways.hosts(self._placing.placement)
-        gateways, now_s = self._gateways.observe()
-        health, majority_age_s = self.gateway_health, self._gateways.majority_age_s(self._leadership.name)
-        health.evaluate(self._store.state, self._gateways, gateways, now_s, requirements_changed=requirements_changed)
-        self.partition_watch.update(hosts, now_s, majority_age_s, health.ranking.unstable_pairs)
-        unfit, measured = self.gateway_health.unhealthy, self.gateway_health.measurements
-        active, partitions = self._gateways.active_gateways(), self.partition_watch.partitions
-        return Observation(gateways, active, now_s, unfit, partitions, measured, self._bound, self._has_waiting_moves)
 
     def _step_down(self) -> None:
         self._epoch = None
         self._held_back = frozenset()
-        self.gateway_health.reset()
+        self._scheduler.step_down()
 
     async def _take_over(self) -> None:
         """Find the work that the previous leader left undone. Nothing is written to NB before that."""
         epoch = self._leadership.epoch
         self._work.clear()
-        self._place_again = False
         self._epoch = epoch
-        self.partition_watch.restore(parse_partitions(partitions_in_nb(self._store.inventory, self._nb.index)))
-        observed = self._observe(requirements_changed=True)
-        self._placing.take_over(self._store.state, self._nb.index, observed)
-        self._foreign.take_over(self._store.state.homes, observed)
+        self._scheduler.take_over(self._nb.index)
+        self._decide_placement()  # the audit below finds what this changes
         self._holders.take_over()
         self._arrivals.take_over()
         self._capabilities = self._nb.capabilities
         complete = self._nb.last_control.revision == self._store.revision
-        found = await self._audit()
+        differences = await self._audit()
         # Differences count as drift only if NB claims to contain exactly this revision.
-        (self._work.suspect if complete else self._work.again)(found)
+        if complete:
+            self._work.suspect(differences)
+        else:
+            self._work.again(differences)
 
     # Writing to NB.
 
     def _context(self) -> CompileContext:
         return CompileContext(
-            placement=self._placing.placement,
+            placement=self._scheduler.orders.placement,
             underlay_mtu=self._store.cluster.underlay_mtu,
             announced=self._holders.announced,
             arrived=self._arrivals.ports,
@@ -305,7 +273,7 @@ class Reconciler:
     def _plan(self, owners: Collection[Key]) -> Plan:
         self._leadership.watchdog.mark()
         context, inventory = self._context(), self._store.inventory
-        has_neutron = any(each.system == NEUTRON for each in read_clients(self._store.state.marks))
+        has_neutron = any(client.system == NEUTRON for client in read_clients(self._store.state.marks))
         desired = {key: compile_object(key, inventory, context) for key in owners}
         return diff(owners, desired, self._nb.index, NEUTRON_RESETS if has_neutron else ())
 
@@ -345,12 +313,13 @@ class Reconciler:
             # A replica lost sync during this iteration. Unknown objects must not be treated as deleted.
             raise NotConnected("the replica of the desired state or of NB is not in sync")
         due = missing_options(self._nb.replica, self._bfd())
-        if plan or due or self._foreign.pending_edits() or revision not in (None, self._leadership.committed_revision):
+        is_new_revision = revision not in (None, self._leadership.committed_revision)
+        if plan or due or is_new_revision or self._scheduler.pending_edits():
             await self._write(plan, due, revision)
         self._record_problems(owners, plan)
 
     async def _write(self, plan: Plan, options: dict[str, dict[str, str]], revision: int | None) -> None:
-        edits = self._foreign.pending_edits()
+        edits = self._scheduler.pending_edits()
 
         def fill(txn: Transaction) -> None:
             add_steps(txn, plan.steps)
@@ -360,7 +329,7 @@ class Reconciler:
         started_s = time.monotonic()
         comment = f"{self._leadership.name} epoch {self._leadership.epoch} revision {revision}"
         await self._leadership.commit(comment, fill, rows=len(plan.steps) + len(edits), revision=revision)
-        self._foreign.note_written(edits, time.monotonic())
+        self._scheduler.note_written(edits)
         if options:
             self._bfd_written_s = time.monotonic()
         self._leadership.watchdog.mark()
@@ -368,14 +337,14 @@ class Reconciler:
         self._events.emit(NB_COMMITTED, revision=revision, steps=len(plan.steps) + len(edits), took_ms=took_ms)
 
     def _record_problems(self, owners: Collection[Key], plan: Plan) -> None:
-        found: dict[Key, tuple[ObjectProblem, ...]] = {}
+        by_owner: dict[Key, tuple[ObjectProblem, ...]] = {}
         for conflict in plan.conflicts:
             problem = ObjectProblem(conflict.kind.value, conflict.detail)
-            found[conflict.owner] = (*found.get(conflict.owner, ()), problem)
-        for key, problems in (*self._placing.troubles.items(), *self._foreign.troubles.items()):
+            by_owner[conflict.owner] = (*by_owner.get(conflict.owner, ()), problem)
+        for key, problems in self._scheduler.troubles.items():
             if key in owners:
-                found[key] = (*found.get(key, ()), *problems)
-        self.problems.record(owners, found, time.monotonic())
+                by_owner[key] = (*by_owner.get(key, ()), *problems)
+        self.problems.record(owners, by_owner, time.monotonic())
 
     def _report(self, repairs: Plan, repaired: Sequence[Key]) -> None:
         self.drift_repaired += len(repaired)

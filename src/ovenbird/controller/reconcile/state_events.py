@@ -203,10 +203,9 @@ class StateEvents:
                 yield ("host.lost", host.name), "no heartbeat from its agent"  # it is not known to be back
             elif (node := self._store.state.nodes.get(host.name)) is not None and node.facts.disks:
                 yield ("disk.bad", host.name), "; ".join(f"{where}: {why}" for where, why in node.facts.disks.items())
-        for (gateway, physnet), verdict in self._reconciler.gateway_health.statuses.items():
-            if not verdict.is_healthy:
-                yield (GATEWAY_UNFIT, f"{gateway} ({physnet})"), verdict.why
-        for pair, partition in self._reconciler.partition_watch.partitions.items():
+        for (gateway, physnet), why in self._gateways.state.ranking.reasons.items():
+            yield (GATEWAY_UNFIT, f"{gateway} ({physnet})"), why
+        for pair, partition in self._gateways.state.pairs.partitions.items():
             why = f"{partition.lost} is down" if partition.lost else "both are up but cannot reach each other"
             yield (GATEWAYS_APART, " and ".join(sorted(pair))), why
         for key, problems in self._reconciler.problems.items():

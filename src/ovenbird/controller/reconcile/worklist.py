@@ -5,12 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 
-from ovenbird.model.objects.kinds import KINDS, Declared, Key, Network
+from ovenbird.model.objects.kinds import KINDS, Declared, Key
 from ovenbird.plan.northbound.dirty import dirty
 from ovenbird.plan.objects.inventory import Draft, Inventory
 
 _ORDER = {kind: at for at, kind in enumerate(KINDS)}
-_PLACED_KINDS = frozenset({"Router", "ExternalNetwork"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,11 +33,6 @@ class Batch:
         if not owners:
             return self
         return Batch(*(keys.difference(owners) for keys in (self.declared, self.suspects, self.changed)))
-
-
-def _is_provider_network(declared: Declared | None) -> bool:
-    """Whether the object is a provider (VLAN) Network, for which its router's gateways need an uplink."""
-    return declared is not None and isinstance(declared.spec, Network) and declared.spec.physnet is not None
 
 
 class Worklist:
@@ -70,13 +64,6 @@ class Worklist:
     def suspect(self, owners: Iterable[Key]) -> None:
         """Queue objects because their NB rows may have drifted."""
         self._suspects.update(owners)
-
-    def may_move_routers(self, inventory: Inventory) -> bool:
-        """Whether the changed objects may affect the placement of routers."""
-        return any(
-            key.kind in _PLACED_KINDS or _is_provider_network(old) or _is_provider_network(inventory.get(key))
-            for key, old in self._before.items()
-        )
 
     def take(self, inventory: Inventory) -> Batch:
         """Return the queued objects and their dependents, and clear the worklist."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
-from ovenbird.model.reports.sections import TunnelFault, TunnelsReport
+from ovenbird.model.reports.sections import TunnelFault
 
 ROUND_S = 1.0
 PEERS_PER_ROUND = 20
@@ -123,9 +123,3 @@ def silent_hosts(tunnels: Mapping[str, Tunnel], hosts: Collection[str]) -> tuple
     return tuple(
         sorted(host for host in {*hosts, *tunnels} if host not in tunnels or tunnels[host].silences >= SUSPECT_LOSSES)
     )
-
-
-def answers_probes(host: str, reports: Mapping[str, TunnelsReport | None]) -> bool | None:
-    """Return whether any other host gets replies from a host's switch; None if none can tell."""
-    lists = [one.silent for name, one in reports.items() if name != host and one and one.silent is not None]
-    return any(host not in silent for silent in lists) if lists else None

@@ -13,8 +13,10 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from enum import Enum
+from enum import Enum, IntEnum
 
+DEFAULT_DELAY_S = 60.0
+"""The default of `failback_delay_s`."""
 PENDING_S = 10.0
 """How long a newly prioritized gateway may take to become active before another active gateway counts as a failover."""
 NEW_ORDER_S = 3.0
@@ -49,6 +51,24 @@ class Cause(Enum):
     """OVN moved the router automatically."""
 
 
+PLANNED_CAUSES = frozenset({Cause.MOVE, Cause.REBALANCE, Cause.DRAIN, Cause.FAILBACK})
+"""Causes of a move away from a working gateway. An unhealthy or dead gateway cannot keep forwarding during a move."""
+
+
+class Fault(IntEnum):
+    """The worst thing that is wrong with a gateway's forwarding for one router. A greater value is more severe."""
+
+    NONE = 0
+    SLIGHT_LOSS = 1
+    DEAD_ROUTE = 2
+    """The next hop of a static route does not answer."""
+    HEAVY_LOSS = 3
+    DEAD_NEXT_HOP = 4
+    CUT_OFF = 5
+    """It has no carrier, bridge, flows or ovs-vswitchd."""
+    DEAD = 6
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Gateways:
     """The observed and desired state of all gateways."""
@@ -56,7 +76,7 @@ class Gateways:
     drained: frozenset[str] = frozenset()
     """Gateways that an operator has drained."""
     unhealthy: frozenset[str] = frozenset()
-    """Gateways that failed health checks; they are treated like drained ones. Each router adds its own."""
+    """Gateways that failed health checks. Each router adds its own."""
     healthy_since_s: Mapping[str, float] = field(default_factory=dict)
     """Gateways that are known to be healthy, and since when."""
     weights: Mapping[str, int] = field(default_factory=dict)
@@ -111,6 +131,8 @@ class RouterState:
     preferred: str
     unhealthy: frozenset[str] = frozenset()
     """Gateways that fail more of its health requirements than others do (`ovenbird.plan.gateways.health`)."""
+    faults: Mapping[str, Fault] = field(default_factory=dict)
+    """What is wrong with each gateway now. One in hold-down has no fault, and a fault of all makes none unhealthy."""
     barred: frozenset[str] = frozenset()
     """Eligible gateways that are partitioned from a member of its group (`ovenbird.plan.gateways.partition`)."""
     requested: str = ""
@@ -119,7 +141,7 @@ class RouterState:
     active: str | None = None
     """The active gateway according to SB; None if it is unknown or there is none."""
     failback: Failback = Failback.DELAYED
-    delay_s: float = 60.0
+    delay_s: float = DEFAULT_DELAY_S
     count: int = 5
     """The desired number of gateways."""
     mode: str = "active-standby"
@@ -143,6 +165,12 @@ class FailbackState:
     """Whether the first gateway has been seen active since then."""
     adopted_s: float = -math.inf
     """When the order was last changed to follow a failover."""
+    preferred_failed_s: float = -math.inf
+    """When the preferred gateway last had a worse fault than the first one."""
+    barred: frozenset[str] = frozenset()
+    """The gateways that were barred at the last decision."""
+    rejoined_s: float = -math.inf
+    """When a barred gateway last returned to the group."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -163,64 +191,80 @@ def decide(router: RouterState, memory: FailbackState | None, gateways: Gateways
     """
     memory = memory or FailbackState(changed_s=now_s)
     gateways = gateways.for_router(router)
-    preferred = _preferred(router)
-    if not router.order:
-        return OrderDecision(order=(), preferred=preferred, memory=memory)
+    if router.requested in router.eligible:
+        router = replace(router, preferred=router.requested)
     leader = router.order[0]
-    if router.active == leader:
+    if router.active == leader and not memory.settled:
         memory = replace(memory, settled=True)
-    first, cause = _choose_first(replace(router, preferred=preferred), memory, gateways, now_s)
+    if router.faults.get(router.preferred, Fault.NONE) > router.faults.get(leader, Fault.NONE):
+        memory = replace(memory, preferred_failed_s=now_s)
+    if memory.barred != router.barred:
+        rejoined_s = now_s if memory.barred - router.barred else memory.rejoined_s
+        memory = replace(memory, barred=router.barred, rejoined_s=rejoined_s)
+
+    first, cause = _choose_first(router, memory, gateways, now_s)
+    # The senders have had no BFD session with a barred gateway, and do not use it until those are up.
+    if cause in PLANNED_CAUSES and leader not in gateways.unhealthy and now_s - memory.rejoined_s < NEW_ORDER_S:
+        first = leader
+    # An operator's request restarts the wait, even if the requested gateway is already first.
     if first != leader or first == router.requested:
-        # An operator's request restarts the wait, even if the requested gateway is already first.
         adopted_s = now_s if cause is Cause.FAILOVER else memory.adopted_s
-        memory = FailbackState(changed_s=now_s, settled=router.active == first, adopted_s=adopted_s)
+        memory = replace(memory, changed_s=now_s, settled=router.active == first, adopted_s=adopted_s)
     if first == leader:
         cause = None
-    return OrderDecision(order=_reorder(router, first, gateways), preferred=preferred, memory=memory, cause=cause)
-
-
-def as_groups(routers: Iterable[RouterState]) -> list[list[RouterState]]:
-    """Group the routers that share an order. Every other router forms its own group."""
-    groups: dict[tuple[str, str], list[RouterState]] = {}
-    for router in routers:
-        groups.setdefault((router.together, "" if router.together else router.name), []).append(router)
-    return list(groups.values())
+    order = _reorder(router, first, gateways)
+    return OrderDecision(order=order, preferred=router.preferred, memory=memory, cause=cause)
 
 
 def merge_group(group: Sequence[RouterState]) -> RouterState:
     """Merge routers that share an order. The result has an active gateway only if all agree, and any one's request."""
-    actives = {router.active for router in group}
-    requested = next((router for router in group if router.requested), group[0])
-    active = group[0].active if len(actives) == 1 else None
+    if len(group) == 1:
+        return group[0]
+    active_gateways = {router.active for router in group}
+    requesting = next((router for router in group if router.requested), group[0])
     return replace(
         group[0],
         merged=tuple(router.name for router in group),
-        active=active,
-        requested=requested.requested,
-        requested_cause=requested.requested_cause,
+        active=group[0].active if len(active_gateways) == 1 else None,
+        requested=requesting.requested,
+        requested_cause=requesting.requested_cause,
     )
 
 
-def _preferred(router: RouterState) -> str:
-    if router.requested and router.requested in router.eligible:
-        return router.requested
-    return router.preferred or next(iter(router.order), "")
+def ranked_standbys(router: RouterState, standbys: Iterable[str], gateways: Gateways) -> list[str]:
+    """Return the standbys in the order in which OVN should try them. Those in service keep their order.
+
+    OVN knows nothing of uplinks, so a drained gateway that works must come before one that does not.
+    """
+    last = gateways.last | router.unhealthy
+
+    def rank(gateway: str) -> tuple[bool, Fault]:
+        if gateway not in last:
+            return False, Fault.NONE
+        return True, router.faults.get(gateway, Fault.NONE)
+
+    return sorted(standbys, key=rank)
 
 
 def _choose_first(
     router: RouterState, memory: FailbackState, gateways: Gateways, now_s: float
 ) -> tuple[str, Cause | None]:
     """Return the gateway that should have the highest priority, and the cause."""
-    leader, preferred = router.order[0], router.preferred
+    leader = router.order[0]
     if _waits_for_senders(router, gateways):
         return leader, None
-    if router.requested == preferred and _is_healthy(router, preferred, gateways):
-        return preferred, router.requested_cause
+    if router.requested == router.preferred and _may_take_over(router, router.preferred, gateways):
+        return router.preferred, router.requested_cause
+    if last_resort := _last_resort(router, gateways):
+        return last_resort
+    # OVN never moves a gateway router, even if its gateway is dead.
     if leader in gateways.excluded or (router.pinned and leader in gateways.dead):
         return _replacement(router, gateways)
-    if router.failback is Failback.PREEMPT:
-        return (preferred, Cause.FAILBACK) if _is_healthy(router, preferred, gateways) else (leader, None)
-    return _follow_or_fail_back(router, memory, gateways, now_s)
+    if _is_failback_due(router, memory, gateways, now_s):
+        return router.preferred, Cause.FAILBACK
+    if router.active is not None and _has_failed_over(router, memory, gateways, now_s):
+        return router.active, Cause.FAILOVER
+    return leader, None
 
 
 def _waits_for_senders(router: RouterState, gateways: Gateways) -> bool:
@@ -231,9 +275,51 @@ def _waits_for_senders(router: RouterState, gateways: Gateways) -> bool:
     return is_stalled and router.active == leader and not is_broken
 
 
-def _is_healthy(router: RouterState, gateway: str | None, gateways: Gateways) -> bool:
-    usable = gateway in router.eligible and gateway not in gateways.excluded and gateway not in gateways.dead
-    return usable and gateway in gateways.healthy_since_s
+def _fault(router: RouterState, gateway: str, gateways: Gateways) -> Fault:
+    """Return a gateway's fault, unless it is too slight to override a drain or a request."""
+    if gateway in gateways.dead:
+        return Fault.DEAD
+    fault = router.faults.get(gateway, Fault.NONE)
+    return Fault.NONE if fault is Fault.SLIGHT_LOSS else fault
+
+
+def _is_ready(router: RouterState, gateway: str, gateways: Gateways) -> bool:
+    return gateway in router.eligible and gateway in gateways.healthy_since_s and gateway not in gateways.dead
+
+
+def _may_take_over(router: RouterState, gateway: str, gateways: Gateways) -> bool:
+    """Whether a gateway is healthy and in service.
+
+    A failed check makes it unhealthy only beside a better report. The first gateway's agent may be down, though, and
+    the router must not leave that gateway for one that is known to be broken.
+    """
+    if not _is_ready(router, gateway, gateways) or gateway in gateways.excluded:
+        return False
+    return _fault(router, gateway, gateways) <= _fault(router, router.order[0], gateways)
+
+
+def _has_healthy_gateway(router: RouterState, gateways: Gateways) -> bool:
+    return any(_may_take_over(router, gateway, gateways) for gateway in router.eligible)
+
+
+def _last_resort(router: RouterState, gateways: Gateways) -> tuple[str, Cause] | None:
+    """Return a drained or unhealthy gateway that forwards better than the router's own, if no healthy one is left."""
+    serving = router.order[0]
+    if serving in gateways.dead and not router.pinned:
+        # OVN fails over by BFD alone, so it may have chosen a gateway that cannot forward.
+        serving = router.active or serving
+    needs_controller = serving in gateways.unhealthy or (router.pinned and serving in gateways.dead)
+    if not needs_controller or _has_healthy_gateway(router, gateways):
+        return None
+
+    fault = _fault(router, serving, gateways)
+    candidates = (*router.order, *sorted(router.eligible))
+    ready = [gateway for gateway in candidates if _is_ready(router, gateway, gateways)]
+    better = [gateway for gateway in ready if _fault(router, gateway, gateways) < fault]
+    if not better:
+        return None
+    best = min(better, key=lambda gateway: (_fault(router, gateway, gateways), gateway in gateways.drained))
+    return best, Cause.FAILOVER if fault is Fault.DEAD else Cause.UNFIT
 
 
 def _replacement(router: RouterState, gateways: Gateways) -> tuple[str, Cause | None]:
@@ -241,9 +327,9 @@ def _replacement(router: RouterState, gateways: Gateways) -> tuple[str, Cause | 
     leader = router.order[0]
     # Prefer the active gateway, so that traffic that has already moved does not move again, unless it would anyway.
     preempting = router.preferred if router.failback is Failback.PREEMPT else None
-    for other in (preempting, router.active, router.preferred, *router.order, *sorted(router.eligible)):
-        if other is not None and _is_healthy(router, other, gateways):
-            return other, _leave_cause(leader, gateways)
+    for candidate in (preempting, router.active, router.preferred, *router.order, *sorted(router.eligible)):
+        if candidate is not None and _may_take_over(router, candidate, gateways):
+            return candidate, _leave_cause(leader, gateways)
     return leader, None
 
 
@@ -253,28 +339,41 @@ def _leave_cause(leader: str, gateways: Gateways) -> Cause:
     return Cause.DRAIN if leader in gateways.drained else Cause.UNFIT
 
 
-def _follow_or_fail_back(
-    router: RouterState, memory: FailbackState, gateways: Gateways, now_s: float
-) -> tuple[str, Cause | None]:
-    """Return the gateway that OVN failed over to, so that the router stays there, or the preferred one when due."""
-    leader, preferred, active = router.order[0], router.preferred, router.active
+def _is_failback_due(router: RouterState, memory: FailbackState, gateways: Gateways, now_s: float) -> bool:
+    leader = router.order[0]
+    if router.failback is Failback.MANUAL or router.preferred == leader:
+        return False
+    if not _may_take_over(router, router.preferred, gateways):
+        return False
+    if router.failback is Failback.PREEMPT:
+        return True
+    # An awaited host forwards by its old flows, so it would not follow the move.
+    if router.active != leader or gateways.awaited:
+        return False
+    # Every fault and every move restarts the delay, so that a flapping gateway causes only one failover.
+    began_s = max(gateways.healthy_since_s[router.preferred], memory.preferred_failed_s, memory.changed_s)
+    return now_s - began_s >= router.delay_s
+
+
+def _has_failed_over(router: RouterState, memory: FailbackState, gateways: Gateways, now_s: float) -> bool:
+    """Whether OVN has moved the router for good. Its gateway must then come first, or the old one would preempt."""
+    leader, active = router.order[0], router.active
+    if active == leader or router.pinned or router.failback is Failback.PREEMPT:
+        return False
+    if active not in router.order or active not in router.eligible:
+        return False
+    # A drained or unhealthy gateway comes first only if it is all that is left.
+    if active in gateways.excluded and (leader not in gateways.dead or _has_healthy_gateway(router, gateways)):
+        return False
     # An awaited gateway continues to serve with its old flows, whatever the new SB says.
-    if active is None or (router.pinned and active != leader) or leader in gateways.awaited:
-        return leader, None
-    if active != leader:
-        if memory.settled and gateways.seen_by.get(leader, frozenset()) - {leader, active}:
-            return leader, None  # it is alive: the two are partitioned, and both serve the router
-        expected = not memory.settled and leader not in gateways.dead
-        pending = now_s - memory.changed_s < (PENDING_S if expected else NEW_ORDER_S)
-        known = active in router.order and active in router.eligible and active not in gateways.excluded
-        if known and not pending and now_s - memory.adopted_s >= ADOPT_EVERY_S:
-            return active, Cause.FAILOVER
-        return leader, None
-    if router.failback is Failback.DELAYED and preferred != leader and _is_healthy(router, preferred, gateways):
-        waited_s = now_s - max(gateways.healthy_since_s[preferred], memory.changed_s)
-        if waited_s >= router.delay_s and not gateways.awaited:
-            return preferred, Cause.FAILBACK
-    return leader, None
+    if leader in gateways.awaited:
+        return False
+    # If a third host sees the first gateway, the two are partitioned, and both serve the router.
+    if memory.settled and gateways.seen_by.get(leader, frozenset()) - {leader, active}:
+        return False
+    is_expected = not memory.settled and leader not in gateways.dead
+    wait_s = PENDING_S if is_expected else NEW_ORDER_S
+    return now_s - memory.changed_s >= wait_s and now_s - memory.adopted_s >= ADOPT_EVERY_S
 
 
 def _reorder(router: RouterState, first: str, gateways: Gateways) -> tuple[str, ...]:
@@ -282,16 +381,24 @@ def _reorder(router: RouterState, first: str, gateways: Gateways) -> tuple[str, 
 
     The active gateway stays a member until another takes over. If the active gateway is unknown, all members stay.
     """
-    last = gateways.last
-    others = sorted((gateway for gateway in router.order if gateway != first), key=lambda gateway: gateway in last)
-    zone = gateways.zones.get(first)
-    # The first standby has the replicated connections, so it must survive the zone. During a failover, it stays.
-    if zone and others and gateways.zones.get(others[0]) == zone and router.active == first:
-        candidates = (first, *others, *sorted(router.eligible - router.barred))
-        healthy = [each for each in candidates if _is_healthy(router, each, gateways) and each not in last]
-        if first in healthy:
-            others[:0] = [each for each in healthy if gateways.zones.get(each) != zone][:1]
-    order = (first, *dict.fromkeys(others))
+    standbys = ranked_standbys(router, (gateway for gateway in router.order if gateway != first), gateways)
+    if standby := _standby_in_other_zone(router, first, standbys, gateways):
+        standbys.insert(0, standby)
+    order = (first, *dict.fromkeys(standbys))
     if router.active is None:
         return order
     return tuple(gateway for at, gateway in enumerate(order) if at < router.count or gateway == router.active)
+
+
+def _standby_in_other_zone(router: RouterState, first: str, standbys: Sequence[str], gateways: Gateways) -> str:
+    """Return a better first standby, or "". It has the replicated connections, so it must survive the zone."""
+    zone = gateways.zones.get(first)
+    if not zone or not standbys or gateways.zones.get(standbys[0]) != zone:
+        return ""
+    # During a failover the first standby stays, because it is the one that has the connections now.
+    if router.active != first or not _may_take_over(router, first, gateways):
+        return ""
+    for gateway in (*standbys, *sorted(router.eligible)):
+        if gateways.zones.get(gateway) != zone and _may_take_over(router, gateway, gateways):
+            return gateway
+    return ""

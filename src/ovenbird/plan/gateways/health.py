@@ -123,6 +123,11 @@ class HealthStatus:
         """Whether routers may be active on it."""
         return not self.cause
 
+    @property
+    def is_unverified(self) -> bool:
+        """Whether the check that it has failed has no result now, as after a restart of its agent."""
+        return bool(self.cause) and self.recovered_since_s is None and not self.failing_since_s
+
 
 HealthKey = tuple[str, Requirements]
 """(gateway, requirements)"""
@@ -151,12 +156,13 @@ def corroborated(gateways: Sequence[Measurements]) -> tuple[Measurements, ...]:
             return finding
         return replace(finding, state=State.BAD, evidence=f"{finding.evidence}, but answers {answered[physnet, what]}")
 
-    def of(gateway: Measurements) -> dict[str, dict[str, CheckResult]]:
-        return {
-            net: {what: judged(net, what, one) for what, one in all_.items()} for net, all_ in gateway.physnets.items()
-        }
-
-    return tuple(replace(gateway, physnets=of(gateway)) for gateway in gateways)
+    corrected = []
+    for gateway in gateways:
+        physnets = {}
+        for physnet, findings in gateway.physnets.items():
+            physnets[physnet] = {what: judged(physnet, what, finding) for what, finding in findings.items()}
+        corrected.append(replace(gateway, physnets=physnets))
+    return tuple(corrected)
 
 
 def evaluate(
@@ -173,7 +179,7 @@ def evaluate(
     policy = policy or HealthPolicy()
     bad = {what for gateway in gateways for findings in gateway.physnets.values() for what in _failing(findings)}
     remembered = {need for _, need in before}
-    found: dict[HealthKey, HealthStatus] = {}
+    statuses: dict[HealthKey, HealthStatus] = {}
     for need in needs:
         if need not in remembered and need.measured.isdisjoint(bad):
             continue
@@ -185,17 +191,17 @@ def evaluate(
         evaluated = _evaluate_all(
             reported, {name: before.get((name, need), _HEALTHY) for name in reported}, need, now_s, policy
         )
-        found |= {(name, need): status for name, status in evaluated.items() if status != _HEALTHY}
-    return found
+        statuses |= {(name, need): status for name, status in evaluated.items() if status != _HEALTHY}
+    return statuses
 
 
 def unhealthy_gateways(statuses: HealthStatuses) -> dict[Requirements, frozenset[str]]:
     """Return, for each set of requirements, the gateways to avoid while another one is available."""
-    found: dict[Requirements, set[str]] = {}
+    by_need: dict[Requirements, set[str]] = {}
     for (name, need), status in statuses.items():
         if not status.is_healthy:
-            found.setdefault(need, set()).add(name)
-    return {need: frozenset(names) for need, names in found.items()}
+            by_need.setdefault(need, set()).add(name)
+    return {need: frozenset(names) for need, names in by_need.items()}
 
 
 def failed_checks(gateway: Measurements, need: Requirements) -> tuple[str, ...]:
@@ -213,20 +219,22 @@ def severity(gateway: Measurements, need: Requirements) -> Score:
 
 def is_impaired(report: GatewayHealthReport) -> bool:
     """Return whether a gateway has any evidence that it does not forward."""
-    findings = (
-        each for found in report.by_physnet().values() for what, each in found.items() if what != OVN_CONTROLLER
-    )
-    return any(each.state is State.BAD or each.unanswered_probes is not None for each in findings)
+    for findings in report.by_physnet().values():
+        for what, finding in findings.items():
+            if what != OVN_CONTROLLER and (finding.state is State.BAD or finding.unanswered_probes is not None):
+                return True
+    return False
 
 
 def is_connected(findings: Mapping[str, CheckResult]) -> bool | None:
     """Return whether a physical network has a carrier, and not only dead next hops; None if that is in doubt."""
     link = findings.get(UPLINK, CheckResult()).state
-    hops = [each for what, each in findings.items() if what.startswith((NEXT_HOP, ROUTE))]
-    known = [each for each in hops if each.state is not State.UNKNOWN]
-    if link is State.BAD or (known and all(each.state is State.BAD for each in known)):
+    hops = [finding for what, finding in findings.items() if what.startswith((NEXT_HOP, ROUTE))]
+    known = [hop for hop in hops if hop.state is not State.UNKNOWN]
+    if link is State.BAD or (known and all(hop.state is State.BAD for hop in known)):
         return False
-    return (link is State.OK and (not known or any(_state(each) is State.OK for each in known))) or None
+    reaches_a_hop = not known or any(_state(hop) is State.OK for hop in known)
+    return True if link is State.OK and reaches_a_hop else None
 
 
 def _state(finding: CheckResult) -> State:
@@ -247,13 +255,15 @@ def is_waiting(statuses: HealthStatuses, now_s: float, policy: HealthPolicy) -> 
 
 def _relevant_findings(gateway: Measurements, need: Requirements) -> dict[str, CheckResult]:
     """Return the relevant results. If a measurement exists on several physical networks, return the worst."""
-    found: dict[str, CheckResult] = {}
-    for physnet in sorted(need.physnets) if gateway.is_fresh else ():
+    if not gateway.is_fresh:
+        return {}
+    worst: dict[str, CheckResult] = {}
+    for physnet in sorted(need.physnets):
         findings = gateway.physnets.get(physnet, {})
         for what in need.measured & findings.keys():
-            if what not in found or found[what].state is not State.BAD:
-                found[what] = findings[what]
-    return found
+            if what not in worst or worst[what].state is not State.BAD:
+                worst[what] = findings[what]
+    return worst
 
 
 def _failing(findings: Mapping[str, CheckResult]) -> list[str]:
@@ -277,7 +287,10 @@ def _evaluate_all(
     reported: Findings, before: Mapping[str, HealthStatus], need: Requirements, now_s: float, policy: HealthPolicy
 ) -> dict[str, HealthStatus]:
     scores = {name: _score(need, _failing(findings)) for name, findings in reported.items()}
-    least = min((scores[name] for name, status in before.items() if status.is_healthy), default=(9, 0, 0, 0))
+    healthy = [name for name, status in before.items() if status.is_healthy]
+    # A gateway without a report may be dead. It must not keep one in hold-down that is better than all that report.
+    compared = [name for name in healthy if reported[name]] or healthy
+    least = min((scores[name] for name in compared), default=(9, 0, 0, 0))
     evaluated = {}
     for name, status in before.items():
         # A failure that all other gateways share does not keep a gateway in hold-down.
@@ -293,36 +306,43 @@ def _update_timestamps(
     """Record since when each check has failed, and since when an unhealthy gateway has been as good as the others."""
     seen = {what: status.failing_since_s.get(what, now_s) for what in _failing(findings)}
     failures_s = tuple(at_s for at_s in status.failures_s if at_s > now_s - policy.hold_down.memory_s)
-    # A measurement that no longer exists (its network was deleted) counts as recovered; an unknown one does not.
-    cause = findings.get(status.cause, CheckResult(State.OK))
-    recovering = not status.is_healthy and bool(findings) and is_no_worse and cause.state is not State.UNKNOWN
-    since_s = (now_s if status.recovered_since_s is None else status.recovered_since_s) if recovering else None
+    recovering = not status.is_healthy and is_no_worse and _has_result(findings, status.cause)
+    since_s = None
+    if recovering:
+        since_s = now_s if status.recovered_since_s is None else status.recovered_since_s
     return replace(status, failing_since_s=seen, failures_s=failures_s, recovered_since_s=since_s)
+
+
+def _has_result(findings: Mapping[str, CheckResult], what: str) -> bool:
+    """Return whether a gateway's report tells how a check stands now."""
+    if what in findings:
+        return findings[what].state is not State.UNKNOWN
+    # A next hop is omitted when its network was deleted. An agent that omits the uplink has only just started.
+    return bool(findings) and what != UPLINK
 
 
 def _shared_until_s(status: HealthStatus, reported: Findings, need: Requirements, now_s: float) -> dict[str, float]:
     """Return the new value of `HealthStatus.shared_until_s`."""
-    found = {}
+    until_s = {}
     connected = [findings for findings in reported.values() if _CUT_OFF.isdisjoint(_failing(findings))]
     for what in status.failing_since_s.keys() & (need.next_hops | need.routes):
         states = [_state(findings[what]) for findings in connected if what in findings]
         if State.OK not in states and states.count(State.BAD) > 1:
-            found[what] = math.inf
+            until_s[what] = math.inf
         elif what in status.shared_until_s:
-            found[what] = min(status.shared_until_s[what], now_s if State.OK in states else math.inf)
-    return found
+            until_s[what] = min(status.shared_until_s[what], now_s if State.OK in states else math.inf)
+    return until_s
 
 
 def _recover(
     status: HealthStatus, findings: Mapping[str, CheckResult], now_s: float, policy: HealthPolicy, *, is_best: bool
 ) -> HealthStatus:
     """Mark a gateway healthy after its hold-down, or immediately if all others are worse."""
-    if status.is_healthy or not findings:
+    if status.is_healthy or not _has_result(findings, status.cause):
         return status
-    known = findings.get(status.cause, CheckResult(State.OK)).state is not State.UNKNOWN
     hold_down_s = policy.hold_down.duration_s(status.failures_s, now_s)
     persistent = status.recovered_since_s is not None and now_s - status.recovered_since_s >= hold_down_s
-    if persistent or (is_best and known and OVN_CONTROLLER not in _failing(findings)):
+    if persistent or (is_best and OVN_CONTROLLER not in _failing(findings)):
         return replace(status, cause="", why="", recovered_since_s=None)
     return status
 
@@ -331,7 +351,7 @@ def _mark_unhealthy(
     reported: Findings, evaluated: Mapping[str, HealthStatus], need: Requirements, now_s: float, policy: HealthPolicy
 ) -> dict[str, HealthStatus]:
     """Mark gateways with persistent failures unhealthy, provided that a better gateway remains."""
-    found = dict(evaluated)
+    statuses = dict(evaluated)
     for name in sorted(evaluated, key=lambda name: min(evaluated[name].failing_since_s.values(), default=now_s)):
         status = evaluated[name]
         if not status.is_healthy:
@@ -339,14 +359,12 @@ def _mark_unhealthy(
         persistent = [
             what for what in status.failing_since_s if _has_persisted(what, need, status, reported, now_s, policy)
         ]
-        others = [
-            reported[other] for other, its in found.items() if other != name and its.is_healthy and reported[other]
-        ]
-        if cause := next(filter(None, (_reason(need, persistent, other) for other in others)), ""):
+        others = [reported[other] for other in statuses if other != name and statuses[other].is_healthy]
+        if cause := next(filter(None, (_reason(need, persistent, other) for other in others if other)), ""):
             why = f"{cause}: {reported[name][cause].evidence}"
             failures_s = policy.hold_down.add_failure(status.failures_s, now_s)
-            found[name] = replace(status, cause=cause, why=why, failures_s=failures_s, recovered_since_s=None)
-    return found
+            statuses[name] = replace(status, cause=cause, why=why, failures_s=failures_s, recovered_since_s=None)
+    return statuses
 
 
 def _reason(need: Requirements, persistent: Sequence[str], other: Mapping[str, CheckResult]) -> str:
@@ -366,7 +384,7 @@ def _has_persisted(
     what: str, need: Requirements, status: HealthStatus, reported: Findings, now_s: float, policy: HealthPolicy
 ) -> bool:
     """Return whether a failure has lasted long enough for a move. The wait is longer if most gateways report it."""
-    findings = [found[what] for found in reported.values() if what in found]
+    findings = [results[what] for results in reported.values() if what in results]
     states = [finding.state for finding in findings]
     wait_s = policy.next_hop_s if what in need.next_hops else policy.grace_s.get(what, 0.0)
     is_slow = (

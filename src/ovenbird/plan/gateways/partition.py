@@ -24,6 +24,8 @@ SETTLE_NEW_S = 3.0
 """The same if one of them came into service recently, because sessions come up one at a time."""
 STEADY_S = 3.0
 """A gateway counts as established after it has had sessions up for this long."""
+FAILOVER_S = 3.0
+"""How long OVN may take to move the routers of an isolated gateway by itself."""
 DEMOTED_S = 10.0
 """Active-backup databases that are cut off from the majority accept writes for less than this (ADR 0025)."""
 
@@ -36,7 +38,7 @@ class PairFault(Enum):
     PARTITION = "partition"
     """Both are working and reachable, but not from each other."""
     UNPAIRED = "unpaired"
-    """One is dead, and the other does not take over its routers, or has released its own."""
+    """One is dead or isolated, and the other does not take over its routers, or has released its own."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,6 +55,8 @@ class Host:
     """Peer -> whether the BFD session is up, according to the last report."""
     matters: bool = False
     """Whether SB shows it as a router's active gateway, or as a group member of a router that has none."""
+    is_held: bool = False
+    """Whether the startup gate still blocks its tunnels."""
     failed_peer: str = ""
     """The gateway that it has found dead on both networks (`ovenbird.plan.gateway_host.pair`)."""
 
@@ -86,7 +90,7 @@ class PartitionState:
     seen_since_s: Mapping[str, float] = field(default_factory=dict)
     """Gateway -> since when it has continuously had a session up."""
     failures_s: Mapping[Pair, tuple[float, ...]] = field(default_factory=dict)
-    """The recent separation times of pairs that have recovered."""
+    """The recent separation times of each pair, which outlast its recovery."""
     cut_since_s: Mapping[Pair, float] = field(default_factory=dict)
     """Since when one of the two may have been cut off."""
 
@@ -94,6 +98,13 @@ class PartitionState:
     def is_waiting(self) -> bool:
         """Whether a suspected fault may need a decision soon."""
         return bool(self.suspect_since_s)
+
+    def fault_between(self, gateway: str, other: str) -> PairFault | None:
+        """Return the confirmed or suspected fault between two gateways."""
+        pair = frozenset((gateway, other))
+        if pair in self.partitions:
+            return self.partitions[pair].why
+        return next((why for suspect, why in self.suspect_since_s if suspect == pair), None)
 
 
 def time_since_majority_s(standby_ages_s: Sequence[float | None]) -> float:
@@ -110,44 +121,53 @@ def evaluate(
     *,
     majority_age_s: float = 0.0,
     unstable: Collection[Pair] = (),
+    failing: Collection[str] = (),
 ) -> PartitionState:
     """Return the updated state of all pairs. `now_s` is from any monotonic clock.
 
-    A silent gateway counts as dead only if the databases have had the majority since contact was lost. Otherwise
-    this side may be the one that is cut off, and its gateway would keep routers that the other side takes too.
-    An `unstable` pair loses so many packets that it counts as partitioned even while its session is up.
+    An `unstable` pair loses so many packets that it counts as partitioned even while its session is up. The `failing`
+    gateways do not forward for some router.
     """
     gateways = sorted((host for host in hosts if host.is_gateway), key=lambda host: host.name)
-    seen = {host.name: before.seen_since_s.get(host.name, now_s) for host in gateways if _sees_others(host, partner="")}
+    connected = (host.name for host in gateways if _sees_others(host, partner=""))
+    seen_since_s = {name: before.seen_since_s.get(name, now_s) for name in connected}
     partitions: dict[Pair, Partition] = {}
-    suspects: dict[tuple[Pair, PairFault], float] = {}
-    failures, cut = dict(before.failures_s), {}
-    for one, other in combinations(gateways, 2):
-        pair = frozenset((one.name, other.name))
-        if _has_lost_contact(one, other):
-            cut[pair] = before.cut_since_s.get(pair, now_s)
-        why, lost = _suspected_fault(one, other, hosts, is_unstable=pair in unstable)
-        is_alone = bool(lost) and (_outlives(one, other) or _outlives(other, one))
-        if lost and not is_alone and now_s - cut[pair] < majority_age_s:
-            why = None
-        known = before.partitions.get(pair)
-        now = _update_partition(known, one, other, hosts, now_s) if known is not None else None
-        now = replace(now, recovered_since_s=None) if now and pair in unstable else now
-        if now is not None and _has_recovered(now, hold_down, now_s):
-            now = None
-        if why is not None and (now is None or (lost and now.lost != lost)):
-            since_s = before.suspect_since_s.get((pair, why), now_s)
-            if now_s - since_s >= _settle_s(why, pair, seen, now_s):
-                failures_s = hold_down.add_failure(failures.pop(pair, ()), now_s)
-                now = Partition(why=why, lost=lost, is_alone=is_alone, failures_s=failures_s)
+    suspect_since_s: dict[tuple[Pair, PairFault], float] = {}
+    cut_since_s: dict[Pair, float] = {}
+    failures_s = dict(before.failures_s)
+    for first, second in combinations(gateways, 2):
+        pair = frozenset((first.name, second.name))
+        if _has_lost_contact(first, second):
+            cut_since_s[pair] = before.cut_since_s.get(pair, now_s)
+
+        current = before.partitions.get(pair)
+        if current is not None:
+            failures_s[pair] = current.failures_s
+            current = _with_recovery(current, first, second, now_s, is_unstable=pair in unstable)
+            current = _remaining(current, first, second, hosts, failing)
+        if current is not None and _has_recovered(current, hold_down, now_s):
+            current = None
+
+        suspect = _suspected_fault(first, second, hosts, is_unstable=pair in unstable)
+        # A silent gateway counts as dead only if the databases have had the majority since contact was lost. Otherwise
+        # this side may be the one that is cut off, and its gateway would keep routers that the other side takes too.
+        is_unproven = pair in cut_since_s and now_s - cut_since_s[pair] < majority_age_s
+        if suspect and suspect.lost and not suspect.is_alone and is_unproven:
+            suspect = None
+        if suspect and (current is None or suspect.lost not in ("", current.lost)):
+            since_s = before.suspect_since_s.get((pair, suspect.why), now_s)
+            if now_s - since_s >= _settle_s(suspect, first, second, seen_since_s, now_s):
+                current = replace(suspect, failures_s=hold_down.add_failure(failures_s.get(pair, ()), now_s))
             else:
-                suspects[pair, why] = since_s
-        if now is not None:
-            partitions[pair] = now
-        elif known is not None:
-            failures[pair] = known.failures_s
+                suspect_since_s[pair, suspect.why] = since_s
+        if current is not None:
+            partitions[pair] = current
     return PartitionState(
-        partitions=partitions, suspect_since_s=suspects, seen_since_s=seen, failures_s=failures, cut_since_s=cut
+        partitions=partitions,
+        suspect_since_s=suspect_since_s,
+        seen_since_s=seen_since_s,
+        failures_s=failures_s,
+        cut_since_s=cut_since_s,
     )
 
 
@@ -157,24 +177,24 @@ def allowed_members(
     active: str | None,
     partitions: Mapping[Pair, Partition],
     unhealthy: Collection[str] = (),
+    senders: Collection[str] = (),
 ) -> tuple[str, ...]:
     """Return the candidates that may be in a router's group, in order. At least one is always kept.
 
     A dead gateway is removed if OVN did not replace it or the router has no active gateway (`active` is None). It is
     also not added to a group that it is not already in (`members`). Of two partitioned gateways, the first stays
-    unless only the other is healthy.
+    unless only the other is healthy, or only the other has workloads of the router, which the first cannot reach.
     """
-    lost = {
-        one.lost
-        for pair, one in partitions.items()
-        if one.lost
-        and pair.issubset(candidates)
-        and (one.is_alone or active in (one.lost, None) or one.lost not in members)
-    }
+    lost = set()
+    for pair, partition in partitions.items():
+        is_in_the_way = partition.is_alone or active in (partition.lost, None) or partition.lost not in members
+        if partition.lost and pair.issubset(candidates) and is_in_the_way:
+            lost.add(partition.lost)
     alive = [name for name in candidates if name not in lost] or list(candidates)
-    cut = {pair for pair, one in partitions.items() if not one.lost}
+
+    cut = {pair for pair, partition in partitions.items() if not partition.lost}
     chosen: list[str] = []
-    for name in sorted(alive, key=lambda name: name in unhealthy):
+    for name in sorted(alive, key=lambda name: (name in unhealthy, name not in senders)):
         if all(frozenset((name, other)) not in cut for other in chosen):
             chosen.append(name)
     return tuple(name for name in alive if name in chosen)
@@ -182,22 +202,23 @@ def allowed_members(
 
 def format_partitions(partitions: Mapping[Pair, Partition]) -> frozenset[str]:
     """Format pairs as "partition g1 g2", or as "unpaired g1 g2" with the dead gateway first."""
-    return frozenset(
-        " ".join((one.why.value, *sorted(pair, key=lambda name: (name != one.lost, name))))
-        for pair, one in partitions.items()
-    )
+    texts = set()
+    for pair, partition in partitions.items():
+        names = [partition.lost, *pair - {partition.lost}] if partition.lost else sorted(pair)
+        texts.add(" ".join((partition.why.value, *names)))
+    return frozenset(texts)
 
 
 def parse_partitions(texts: Iterable[str]) -> dict[Pair, Partition]:
     """Parse the output of `format_partitions`, ignoring invalid entries."""
-    found: dict[Pair, Partition] = {}
+    partitions: dict[Pair, Partition] = {}
     for text in texts:
         word, _, rest = text.partition(" ")
         names = rest.split()
         why = next((why for why in PairFault if why.value == word), None)
         if why is not None and len(names) == len(set(names)) == 2:
-            found[frozenset(names)] = Partition(why=why, lost=names[0] if why is PairFault.UNPAIRED else "")
-    return found
+            partitions[frozenset(names)] = Partition(why=why, lost=names[0] if why is PairFault.UNPAIRED else "")
+    return partitions
 
 
 def needs_confirmation(hosts: Sequence[Host]) -> bool:
@@ -215,37 +236,39 @@ def needs_confirmation(hosts: Sequence[Host]) -> bool:
 
 def seen_by(hosts: Sequence[Host]) -> dict[str, frozenset[str]]:
     """Return, for each chassis, the hosts with a current report whose BFD session with it is up."""
-    found: dict[str, set[str]] = {}
+    witnesses: dict[str, set[str]] = {}
     for host in hosts:
-        for peer, up in host.bfd.items() if host.has_heartbeat else ():
-            if up:
-                found.setdefault(peer, set()).add(host.name)
-    return {peer: frozenset(names) for peer, names in found.items()}
+        if not host.has_heartbeat:
+            continue
+        for peer, is_up in host.bfd.items():
+            if is_up:
+                witnesses.setdefault(peer, set()).add(host.name)
+    return {peer: frozenset(names) for peer, names in witnesses.items()}
 
 
-def _has_lost_contact(one: Host, other: Host) -> bool:
+def _has_lost_contact(first: Host, second: Host) -> bool:
     """Return whether their session is down, unless both have reported that and still send heartbeats."""
-    ends = one.bfd.get(other.name), other.bfd.get(one.name)
-    both_report = all(is_reporting(host.heartbeat_age_s, HEARTBEAT_DUE_S) for host in (one, other))
+    ends = first.bfd.get(second.name), second.bfd.get(first.name)
+    both_report = all(is_reporting(host.heartbeat_age_s, HEARTBEAT_DUE_S) for host in (first, second))
     return False in ends and not (ends == (False, False) and both_report)
 
 
-def _suspected_fault(
-    one: Host, other: Host, hosts: Sequence[Host], *, is_unstable: bool
-) -> tuple[PairFault | None, str]:
-    """Return the suspected fault of a pair, and the dead gateway if there is one."""
-    for alive, dead in ((one, other), (other, one)):
-        if _outlives(alive, dead) or (_misses(alive, dead) and _is_dead(dead, alive, hosts)):
-            return PairFault.UNPAIRED, dead.name
-    is_down = one.bfd.get(other.name) is False and other.bfd.get(one.name) is False
-    if one.has_heartbeat and other.has_heartbeat and (is_down or is_unstable):
-        sees = _sees_others(one, other.name), _sees_others(other, one.name)
-        nobody = _has_others(one, other.name), _has_others(other, one.name)
-        # A gateway that sees none of its other peers, or that none of them sees, is isolated or dead, and OVN handles
-        # that. Its last report may be stale.
-        gone = _is_gone(one, other, hosts) or _is_gone(other, one, hosts)
-        return (PairFault.PARTITION, "") if not gone and (all(sees) or not any(nobody)) else (None, "")
-    return None, ""
+def _suspected_fault(first: Host, second: Host, hosts: Sequence[Host], *, is_unstable: bool) -> Partition | None:
+    """Return what the current evidence says about a pair, however briefly it has lasted."""
+    for alive, dead in ((first, second), (second, first)):
+        has_failed = _is_dead(dead, alive, hosts) or _is_isolated(dead, alive, hosts)
+        if _outlives(alive, dead) or (_misses(alive, dead) and has_failed):
+            return Partition(why=PairFault.UNPAIRED, lost=dead.name, is_alone=_outlives(alive, dead))
+
+    is_down = first.bfd.get(second.name) is False and second.bfd.get(first.name) is False
+    if not (first.has_heartbeat and second.has_heartbeat and (is_down or is_unstable)):
+        return None
+    # A gateway that none of its other peers sees, or that sees none of them, is isolated or dead, and OVN handles that.
+    if _is_gone(first, second, hosts) or _is_gone(second, first, hosts):
+        return None
+    both_see_others = _sees_others(first, second.name) and _sees_others(second, first.name)
+    has_witnesses = _has_others(first, second.name) or _has_others(second, first.name)
+    return Partition(why=PairFault.PARTITION) if both_see_others or not has_witnesses else None
 
 
 def _outlives(alive: Host, dead: Host) -> bool:
@@ -271,40 +294,64 @@ def _is_dead(dead: Host, alive: Host, hosts: Sequence[Host]) -> bool:
     return dead.matters and unresponsive and not seen
 
 
-def _settle_s(why: PairFault, pair: Pair, seen: Mapping[str, float], now_s: float) -> float:
-    if why is PairFault.UNPAIRED:
-        return 0.0  # the evidence for this fault already takes long enough to collect
-    return SETTLE_S if all(now_s - seen.get(name, now_s) >= STEADY_S for name in pair) else SETTLE_NEW_S
+def _is_isolated(isolated: Host, alive: Host, hosts: Sequence[Host]) -> bool:
+    """Return whether a router depends on a gateway that still reports, but has lost all its tunnels."""
+    is_alone = isolated.has_heartbeat and not any(isolated.bfd.values()) and _is_gone(isolated, alive, hosts)
+    return isolated.matters and is_alone and _sees_others(alive, isolated.name)
 
 
-def _update_partition(
-    known: Partition, one: Host, other: Host, hosts: Sequence[Host], now_s: float
-) -> Partition | None:
-    """Return the updated state of a separated pair, or None if the separation must end without a hold-down."""
-    ends = one.bfd.get(other.name), other.bfd.get(one.name)
+def _settle_s(suspect: Partition, first: Host, second: Host, seen_since_s: Mapping[str, float], now_s: float) -> float:
+    """Return how long a suspected fault must last."""
+    if not suspect.lost:
+        are_steady = all(now_s - seen_since_s.get(host.name, now_s) >= STEADY_S for host in (first, second))
+        return SETTLE_S if are_steady else SETTLE_NEW_S
+    lost = first if first.name == suspect.lost else second
+    if suspect.is_alone or not is_reporting(lost.heartbeat_age_s, HEARTBEAT_DUE_S):
+        return 0.0  # this evidence already takes long enough to collect
+    return FAILOVER_S
+
+
+def _with_recovery(known: Partition, first: Host, second: Host, now_s: float, *, is_unstable: bool) -> Partition:
+    """Return a separated pair with the time since which its session has been up."""
+    is_up = first.bfd.get(second.name) and second.bfd.get(first.name) and not is_unstable
+    if not (is_up and first.has_heartbeat and second.has_heartbeat):
+        return replace(known, recovered_since_s=None)
     # Every change leaves a chassis unconfirmed for a moment, which must not restart the hold-down.
-    follow_sb = known.recovered_since_s is not None or (one.confirms and other.confirms)
-    if one.has_heartbeat and other.has_heartbeat and ends == (True, True) and follow_sb:
-        since_s = now_s if known.recovered_since_s is None else known.recovered_since_s
-        return replace(known, recovered_since_s=since_s)
-    if known.why is PairFault.PARTITION and (_is_gone(one, other, hosts) or _is_gone(other, one, hosts)):
-        return None  # the other one must be able to take over
-    return replace(known, recovered_since_s=None)
+    if known.recovered_since_s is None and first.confirms and second.confirms:
+        return replace(known, recovered_since_s=now_s)
+    return known
 
 
-def _has_recovered(one: Partition, hold_down: HoldDown, now_s: float) -> bool:
+def _remaining(
+    known: Partition, first: Host, second: Host, hosts: Sequence[Host], failing: Collection[str]
+) -> Partition | None:
+    """Return what is left of a separation if one of the two must be able to take over from the other now."""
+    is_recovering = known.recovered_since_s is not None
+    if not known.lost:
+        is_one_gone = _is_gone(first, second, hosts) or _is_gone(second, first, hosts)
+        return None if is_one_gone and not is_recovering else known
+
+    lost, survivor = (first, second) if known.lost == first.name else (second, first)
+    has_returned = is_reporting(lost.heartbeat_age_s, HEARTBEAT_DUE_S) and lost.confirms and not lost.is_held
+    # The last report of a gateway that has only just died looks the same, so the others must agree.
+    if not has_returned or survivor.failed_peer or survivor.name not in failing or _is_gone(lost, survivor, hosts):
+        return known
+    # Without a working session they still cannot share a group, but each router can then have the healthy one.
+    return None if is_recovering else Partition(why=PairFault.PARTITION, failures_s=known.failures_s)
+
+
+def _has_recovered(partition: Partition, hold_down: HoldDown, now_s: float) -> bool:
     """Return whether the pair's session has been up for the whole hold-down."""
-    return one.recovered_since_s is not None and now_s - one.recovered_since_s >= hold_down.duration_s(
-        one.failures_s, now_s
-    )
+    if partition.recovered_since_s is None:
+        return False
+    return now_s - partition.recovered_since_s >= hold_down.duration_s(partition.failures_s, now_s)
 
 
-def _is_gone(name: Host, partner: Host, hosts: Sequence[Host]) -> bool:
-    """Return whether a host has BFD peers besides its partner, and all of them see it down."""
-    reported = [
-        host.bfd[name.name] for host in hosts if host.has_heartbeat and host is not partner and name.name in host.bfd
-    ]
-    return bool(reported) and not any(reported) and None not in reported
+def _is_gone(gateway: Host, partner: Host, hosts: Sequence[Host]) -> bool:
+    """Return whether a gateway has BFD peers besides its partner, and all of them see it down."""
+    witnesses = (host for host in hosts if host.has_heartbeat and host is not partner)
+    sessions = [host.bfd[gateway.name] for host in witnesses if gateway.name in host.bfd]
+    return bool(sessions) and all(is_up is False for is_up in sessions)
 
 
 def _sees_others(host: Host, partner: str) -> bool:

@@ -11,10 +11,19 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
+from ovenbird.model.cluster import Role
+from ovenbird.model.reports.facts import NO_FACTS, DaemonReport
 from ovenbird.model.reports.heartbeat import is_reporting
+from ovenbird.plan.gateways.bfd import dead_peers
+from ovenbird.plan.gateways.failback import Gateways
+from ovenbird.plan.gateways.health import OVN_CONTROLLER, OVS_VSWITCHD, is_impaired
+from ovenbird.plan.gateways.partition import seen_by
+from ovenbird.plan.gateways.snapshot import Snapshot, bfd_endpoints, chassis_states, stalled_senders, without_management
 
 BEHIND_S = 5.0
 """How long a chassis may take to confirm nb_cfg. Every change is briefly unconfirmed."""
+REQUIRED_DAEMONS = (OVS_VSWITCHD, OVN_CONTROLLER)
+NO_HEARTBEAT = "no heartbeat from its agent"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,31 +61,34 @@ class Readiness:
 
 def evaluate_readiness(facts: GatewayFacts, *, behind_for_s: float = 0.0) -> Readiness:
     """Return whether a gateway is healthy. `behind_for_s` is how long its nb_cfg has lagged."""
-    has_heartbeat = is_reporting(facts.heartbeat_age_s)
-    # The agent's report counts only while its heartbeat is recent.
-    evidence: tuple[tuple[bool | None, str], ...] = (
+    keeps_up = None if facts.behind is None else behind_for_s < BEHIND_S
+    evidence: list[tuple[bool | None, str]] = [
         (facts.registered, "not registered in SB"),
-        (None if facts.behind is None else behind_for_s < BEHIND_S, "has not confirmed the latest NB changes (nb_cfg)"),
+        (keeps_up, "has not confirmed the latest NB changes (nb_cfg)"),
         (not facts.dead, "its peers report its BFD sessions down"),
-        (has_heartbeat or None, "no heartbeat from its agent"),
-        (facts.daemons_run if has_heartbeat else None, "ovs-vswitchd or ovn-controller is not running"),
-        (
-            _negated(facts.held) if has_heartbeat else None,
-            "its tunnels are blocked until it has its flows and sees the other gateways",
-        ),
-        (facts.connected if has_heartbeat else None, "ovn-controller is not connected to SB"),
-        (_sees_a_peer(facts.bfd) if has_heartbeat else None, "no BFD session is up"),
-    )
-    for answer in (False, None):
-        for value, why in evidence:
-            if value is answer:
-                unsure = answer is None and why != "no heartbeat from its agent"
-                return Readiness(healthy=answer, why=f"cannot be ruled out: {why}" if unsure else why)
+    ]
+    # The agent's report counts only while its heartbeat is recent.
+    if is_reporting(facts.heartbeat_age_s):
+        evidence += [
+            (facts.daemons_run, "ovs-vswitchd or ovn-controller is not running"),
+            (_negated(facts.held), "its tunnels are blocked until it has its flows and sees the other gateways"),
+            (facts.connected, "ovn-controller is not connected to SB"),
+            (_sees_a_peer(facts.bfd), "no BFD session is up"),
+        ]
+    else:
+        evidence.append((None, NO_HEARTBEAT))
+
+    for holds, why in evidence:
+        if holds is False:
+            return Readiness(healthy=False, why=why)
+    for holds, why in evidence:
+        if holds is None:
+            return Readiness(healthy=None, why=why if why == NO_HEARTBEAT else f"cannot be ruled out: {why}")
     return Readiness(healthy=True)
 
 
-def _negated(held: bool | None) -> bool | None:
-    return None if held is None else not held
+def _negated(answer: bool | None) -> bool | None:
+    return None if answer is None else not answer
 
 
 def _sees_a_peer(bfd: tuple[bool | None, ...]) -> bool | None:
@@ -85,50 +97,102 @@ def _sees_a_peer(bfd: tuple[bool | None, ...]) -> bool | None:
     return None if None in bfd else False
 
 
-@dataclass(slots=True)
-class ReadinessWatch:
-    """Tracks since when each gateway has been healthy. Feed it observations in time order."""
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ReadinessState:
+    """The readiness of all gateways, and since when it has lasted. Times are monotonic."""
 
-    lost_after_s: float
-    """A gateway that has not been known healthy for this long counts as lost."""
-    since_s: dict[str, float] = field(default_factory=dict)
-    """The healthy gateways, and since when."""
-    statuses: dict[str, Readiness] = field(default_factory=dict)
-    _missed_since_s: dict[str, float] = field(default_factory=dict)
+    statuses: Mapping[str, Readiness] = field(default_factory=dict)
+    healthy_since_s: Mapping[str, float] = field(default_factory=dict)
+    missed_since_s: Mapping[str, float] = field(default_factory=dict)
     """The gateways that are not known to be healthy, and since when."""
-    _lost: frozenset[str] = frozenset()
-    _incarnations: dict[str, str] = field(default_factory=dict)
-    _behind_since_s: dict[str, float] = field(default_factory=dict)
+    behind_since_s: Mapping[str, float] = field(default_factory=dict)
+    incarnations: Mapping[str, str] = field(default_factory=dict)
+    long_missed: frozenset[str] = frozenset()
 
-    def update(self, gateways: Iterable[GatewayFacts], now_s: float) -> Mapping[str, float]:
-        """Process the current evidence, and return the healthy gateways with the time each became healthy."""
-        for facts in gateways:
-            name = facts.name
-            if facts.behind:
-                self._behind_since_s.setdefault(name, now_s)
-            else:
-                self._behind_since_s.pop(name, None)
-            behind_for_s = now_s - self._behind_since_s.get(name, now_s)
-            status = self.statuses[name] = evaluate_readiness(facts, behind_for_s=behind_for_s)
-            if not status.healthy or self._incarnations.get(name, facts.incarnation) != facts.incarnation:
-                self.since_s.pop(name, None)
-            if status.healthy:
-                self.since_s.setdefault(name, now_s)
-                self._missed_since_s.pop(name, None)
-            else:
-                self._missed_since_s.setdefault(name, now_s)
-            self._incarnations[name] = facts.incarnation
-        if self.since_s:
-            self._lost = self.lost(now_s)
-        else:  # after an outage, the first gateway to report must not make the others lost
-            self._missed_since_s |= dict.fromkeys(self._missed_since_s.keys() - self._lost, now_s)
-        return dict(self.since_s)
+    @property
+    def lost(self) -> frozenset[str]:
+        """The gateways that have long been unhealthy or unknown.
 
-    def lost(self, now_s: float) -> frozenset[str]:
-        """Return the gateways that have long been unhealthy or unknown; none if no gateway is healthy.
-
-        In that case, the fault is more likely in this host's own view.
+        There are none while no gateway is healthy, because the fault is then more likely in this host's own view.
         """
-        if not self.since_s:
-            return frozenset()
-        return frozenset(name for name, since_s in self._missed_since_s.items() if now_s - since_s >= self.lost_after_s)
+        return self.long_missed if self.healthy_since_s else frozenset()
+
+
+def advance(
+    before: ReadinessState, gateways: Iterable[GatewayFacts], now_s: float, lost_after_s: float
+) -> ReadinessState:
+    """Return the state after this evidence."""
+    statuses, incarnations = {}, {}
+    healthy_since_s, missed_since_s, behind_since_s = {}, {}, {}
+    for facts in gateways:
+        name = facts.name
+        if facts.behind:
+            behind_since_s[name] = before.behind_since_s.get(name, now_s)
+        statuses[name] = evaluate_readiness(facts, behind_for_s=now_s - behind_since_s.get(name, now_s))
+        incarnations[name] = facts.incarnation
+        if not statuses[name].healthy:
+            missed_since_s[name] = before.missed_since_s.get(name, now_s)
+        elif facts.incarnation == before.incarnations.get(name):
+            healthy_since_s[name] = before.healthy_since_s.get(name, now_s)
+        else:
+            healthy_since_s[name] = now_s
+
+    if healthy_since_s:
+        long_missed = frozenset(name for name, since_s in missed_since_s.items() if now_s - since_s >= lost_after_s)
+    else:
+        # After an outage, the first gateway to report must not make the others lost.
+        long_missed = before.long_missed
+        missed_since_s |= dict.fromkeys(missed_since_s.keys() - long_missed, now_s)
+    return ReadinessState(
+        statuses=statuses,
+        healthy_since_s=healthy_since_s,
+        missed_since_s=missed_since_s,
+        behind_since_s=behind_since_s,
+        incarnations=incarnations,
+        long_missed=long_missed,
+    )
+
+
+def observe(before: ReadinessState, snapshot: Snapshot, now_s: float) -> tuple[ReadinessState, Gateways]:
+    """Return the next state, and what is known about the gateways apart from the needs of any one router."""
+    hosts = [host for host in snapshot.cluster.hosts if Role.GATEWAY in host.roles]
+    dead = dead_peers(bfd_endpoints(snapshot.reports))
+    evidence = (_evidence(snapshot, host.name, is_dead=host.name in dead) for host in hosts)
+    state = advance(before, evidence, now_s, snapshot.cluster.gateways.lost_after_s)
+
+    reported = {host.name: snapshot.reports[host.name].facts for host in hosts if host.name in snapshot.reports}
+    shutting_down = {name for name, facts in reported.items() if facts.leaving}
+    return state, Gateways(
+        drained=snapshot.drained | shutting_down,
+        healthy_since_s=state.healthy_since_s,
+        dead=dead,
+        seen_by=seen_by(chassis_states(snapshot)),
+        weights={host.name: host.weight for host in hosts},
+        zones={host.name: host.zone for host in hosts if host.zone},
+        lost=state.lost - without_management(snapshot),
+        awaited=snapshot.awaited,
+        stalled=stalled_senders(snapshot),
+        impaired=frozenset(name for name, facts in reported.items() if is_impaired(facts.fitness)),
+    )
+
+
+def _evidence(snapshot: Snapshot, name: str, *, is_dead: bool) -> GatewayFacts:
+    report = snapshot.reports.get(name)
+    facts = report.facts if report is not None else NO_FACTS
+    running = facts.running
+    daemons_run = None
+    if all(daemon in running for daemon in REQUIRED_DAEMONS):
+        daemons_run = all(running[daemon] for daemon in REQUIRED_DAEMONS)
+    pids = [facts.daemons.get(daemon, DaemonReport()).pid for daemon in REQUIRED_DAEMONS]
+    return GatewayFacts(
+        name=name,
+        registered=None if snapshot.registered is None else name in snapshot.registered,
+        behind=_negated(snapshot.confirms.get(name)),
+        heartbeat_age_s=report.heartbeat_age_s if report is not None else None,
+        daemons_run=daemons_run,
+        held=facts.held,
+        connected=facts.is_connected,
+        dead=is_dead,
+        bfd=tuple(facts.bfd_up.values()),
+        incarnation=f"{report.boot_id} {pids}" if report is not None else "",
+    )

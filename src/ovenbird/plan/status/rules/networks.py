@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from ovenbird.model.reports.heartbeat import MISSED_HEARTBEAT_S, is_reporting
-from ovenbird.plan.chassis.tunnels import answers_probes
+from ovenbird.plan.gateways.snapshot import answers_probes
 from ovenbird.plan.status.bfd_sessions import down_by_bfd, reports_without_tunnels
 from ovenbird.plan.status.observation import Reach, Snapshot
 from ovenbird.plan.status.reason import Reason, Remedy, degraded

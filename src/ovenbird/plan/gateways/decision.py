@@ -1,0 +1,201 @@
+"""Decides which gateway serves each router, declared or foreign (ADR 0053). Pure.
+
+The controller reads a `Snapshot`, calls `decide`, and writes the resulting orders to NB. All timers are in the `State`.
+The neighboring modules are the steps of the decision.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, replace
+
+from ovenbird.model.reports import facts
+from ovenbird.plan.gateways import dead_next_hops, orders, partition, readiness
+from ovenbird.plan.gateways.dead_next_hops import HopKey, HopStatus
+from ovenbird.plan.gateways.health import Measurements
+from ovenbird.plan.gateways.hysteresis import HoldDown
+from ovenbird.plan.gateways.members import conditions_of
+from ovenbird.plan.gateways.orders import Orders, Promotion
+from ovenbird.plan.gateways.partition import Pair, Partition, PartitionState
+from ovenbird.plan.gateways.ranking import RECHECK_S, Ranking, rank
+from ovenbird.plan.gateways.readiness import ReadinessState
+from ovenbird.plan.gateways.snapshot import Snapshot, chassis_states, workload_hop_state
+from ovenbird.plan.objects.rows import Placement
+
+CONFIRM_EVERY_S = 1.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class State:
+    """The desired orders, and what is kept between decisions. Times are monotonic."""
+
+    orders: Orders = field(default_factory=Orders)
+    readiness: ReadinessState = field(default_factory=ReadinessState)
+    ranking: Ranking = field(default_factory=Ranking)
+    pairs: PartitionState = field(default_factory=PartitionState)
+    next_hops: Mapping[HopKey, HopStatus] = field(default_factory=dict)
+    confirmation_s: float = -math.inf
+    """When all chassis were last asked to confirm nb_cfg."""
+
+    @property
+    def recheck_s(self) -> float:
+        """How soon a suspected fault may have lasted long enough to count; infinite if there is none."""
+        return RECHECK_S if self.pairs.is_waiting else self.ranking.recheck_s
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HealthChanged:
+    """A gateway has become unhealthy on a physical network, or healthy again."""
+
+    gateway: str
+    physnet: str
+    is_healthy: bool
+    why: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PairChanged:
+    """Two gateways must no longer share a group, or may again."""
+
+    pair: Pair
+    is_apart: bool
+    why: Partition
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RouteChanged:
+    """A next hop has been withdrawn because it does not answer, or restored."""
+
+    port: str
+    via: str
+    is_withdrawn: bool
+
+
+Event = HealthChanged | PairChanged | RouteChanged
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Decision:
+    """What one decision has changed. The priorities and the planned moves themselves are in `State.orders`."""
+
+    promotions: tuple[Promotion, ...]
+    events: tuple[Event, ...]
+    needs_confirmation: bool
+    """Whether nb_cfg must be incremented, to find out if a silent gateway is dead."""
+
+
+def take_over(before: State, in_nb: Placement, watched: frozenset[Pair], now_s: float) -> State:
+    """Return the state of a controller that has just become active. `watched` are the pairs that NB keeps BFD for.
+
+    Traffic follows the priorities in NB, so the controller starts from those, and from what is stored with them.
+    """
+    withdrawn = {(port, via): HopStatus() for port, hops in in_nb.unreachable_hops.items() for via in hops}
+    return State(
+        orders=Orders(placement=in_nb, recovered=watched, began_s=now_s),
+        readiness=before.readiness,
+        pairs=PartitionState(partitions=partition.parse_partitions(in_nb.partitioned)),
+        next_hops=withdrawn,
+    )
+
+
+def decide(before: State, snapshot: Snapshot, now_s: float) -> tuple[State, Decision]:
+    """Return the next state and the decision. It may be called at any rate."""
+    hold_down = HoldDown.of(snapshot.cluster.gateways)
+    ready, gateways = readiness.observe(before.readiness, snapshot, now_s)
+    ranking = rank(before.ranking, snapshot, gateways, now_s)
+
+    chassis = chassis_states(snapshot, _needed_gateways(before.orders, snapshot))
+    pairs = partition.evaluate(
+        chassis,
+        before.pairs,
+        now_s,
+        hold_down,
+        majority_age_s=snapshot.majority_age_s,
+        unstable=ranking.losses.unstable_pairs,
+        failing=ranking.failing,
+    )
+    needs_confirmation = now_s - before.confirmation_s >= CONFIRM_EVERY_S and partition.needs_confirmation(chassis)
+
+    conditions = conditions_of(snapshot, gateways, ranking, pairs.partitions)
+    ordered, promotions = orders.advance(before.orders, conditions, now_s)
+
+    reported = _next_hop_states(snapshot, ranking, gateways.dead)
+    next_hops = dead_next_hops.evaluate(reported, before.next_hops, now_s, hold_down)
+    placement = replace(ordered.placement, unreachable_hops=_withdrawn_by_port(next_hops))
+
+    state = State(
+        orders=replace(ordered, placement=placement),
+        readiness=ready,
+        ranking=ranking,
+        pairs=pairs,
+        next_hops=next_hops,
+        confirmation_s=now_s if needs_confirmation else before.confirmation_s,
+    )
+    events = (
+        *_health_events(before.ranking.reasons, ranking.reasons),
+        *_pair_events(before.pairs.partitions, pairs.partitions),
+        *_route_events(before.orders.placement.unreachable_hops, placement.unreachable_hops),
+    )
+    return state, Decision(promotions=promotions, events=events, needs_confirmation=needs_confirmation)
+
+
+def _needed_gateways(ordered: Orders, snapshot: Snapshot) -> set[str]:
+    """Return the gateways that a router is active on, and the members of the routers that are active nowhere."""
+    needed = set()
+    for port, active in snapshot.active.items():
+        if active:
+            needed.add(active)
+        else:
+            needed.update(ordered.order_of(port))
+    return needed
+
+
+def _next_hop_states(snapshot: Snapshot, ranking: Ranking, dead: frozenset[str]) -> dict[HopKey, facts.State | None]:
+    """Return the state of each next hop of an ECMP route, as the host that would send to it sees it."""
+    measured = {gateway.name: gateway for gateway in ranking.measured}
+    states: dict[HopKey, facts.State | None] = {}
+    for (port, via), check in snapshot.ports.external_hops.items():
+        states[port, via] = _check_state(measured.get(snapshot.active.get(port) or ""), check)
+    for hop, workload in snapshot.ports.workload_hops.items():
+        states[hop] = workload_hop_state(snapshot, dead, workload)
+    return states
+
+
+def _check_state(gateway: Measurements | None, check: str) -> facts.State:
+    if gateway is not None and gateway.is_fresh:
+        for results in gateway.physnets.values():
+            if check in results:
+                return results[check].state
+    return facts.State.UNKNOWN
+
+
+def _withdrawn_by_port(next_hops: Mapping[HopKey, HopStatus]) -> dict[str, frozenset[str]]:
+    withdrawn: dict[str, frozenset[str]] = {}
+    for (port, via), status in next_hops.items():
+        if status.is_withdrawn:
+            withdrawn[port] = withdrawn.get(port, frozenset()) | {via}
+    return withdrawn
+
+
+def _health_events(before: Mapping[tuple[str, str], str], after: Mapping[tuple[str, str], str]) -> Iterator[Event]:
+    for place in sorted(before.keys() ^ after.keys()):
+        gateway, physnet = place
+        is_healthy = place in before
+        why = before[place] if is_healthy else after[place]
+        yield HealthChanged(gateway=gateway, physnet=physnet, is_healthy=is_healthy, why=why)
+
+
+def _pair_events(before: Mapping[Pair, Partition], after: Mapping[Pair, Partition]) -> Iterator[Event]:
+    for pair in sorted(before.keys() | after.keys(), key=sorted):
+        if pair not in after:
+            yield PairChanged(pair=pair, is_apart=False, why=before[pair])
+        elif pair not in before or before[pair].lost != after[pair].lost:
+            yield PairChanged(pair=pair, is_apart=True, why=after[pair])
+
+
+def _route_events(before: Mapping[str, frozenset[str]], after: Mapping[str, frozenset[str]]) -> Iterator[Event]:
+    for port in sorted(before.keys() | after.keys()):
+        withdrawn = after.get(port, frozenset())
+        for via in sorted(withdrawn.symmetric_difference(before.get(port, ()))):
+            yield RouteChanged(port=port, via=via, is_withdrawn=via in withdrawn)

@@ -1,0 +1,245 @@
+"""Everything that the placement decision reads, and what follows from it without any earlier state. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping
+from dataclasses import dataclass
+
+from ovenbird.model.cluster import Cluster, Role
+from ovenbird.model.reports.facts import CONNECTED, NO_FACTS, HostFacts, State
+from ovenbird.model.reports.heartbeat import REPORT_VALID_S, is_reporting
+from ovenbird.model.reports.sections import TunnelsReport
+from ovenbird.plan.gateways import partition
+from ovenbird.plan.gateways.bfd import BfdEndpoint
+from ovenbird.plan.gateways.dead_next_hops import workload_state
+from ovenbird.plan.gateways.failback import Cause
+from ovenbird.plan.gateways.health import Measurements, corroborated
+from ovenbird.plan.gateways.path_loss import Path
+from ovenbird.plan.gateways.placement import is_eligible
+from ovenbird.plan.gateways.ports import Ports
+from ovenbird.plan.objects.rows import Gateway
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Report:
+    """What a host's agent has last written."""
+
+    facts: HostFacts
+    boot_id: str
+    physnets: frozenset[str]
+    age_s: float
+    heartbeat_age_s: float | None
+    """Like `age_s`, but None if an outage of the database may explain the silence."""
+
+    @property
+    def has_heartbeat(self) -> bool:
+        """Whether the agent is known to be running."""
+        return is_reporting(self.heartbeat_age_s)
+
+    @property
+    def is_fresh(self) -> bool:
+        """Whether the results of its health checks still count."""
+        return is_reporting(self.age_s, REPORT_VALID_S)
+
+
+Reports = Mapping[str, Report]
+"""By host. A host that has never reported is omitted."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Request:
+    """The preferred gateway that an operator has requested for a gateway port."""
+
+    gateway: str
+    cause: Cause
+    number: int
+    """Increases with each request, so that each is carried out once."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Snapshot:
+    """The desired and the observed state at one moment. No field has a default, so that no caller can forget one."""
+
+    cluster: Cluster
+    ports: Ports
+    drained: frozenset[str]
+    requests: Mapping[str, Request]
+    reports: Reports
+    majority_age_s: float
+    """How long ago the databases certainly had the majority."""
+    registered: frozenset[str] | None
+    """The hosts that have registered in SB; None while SB cannot be read."""
+    confirms: Mapping[str, bool]
+    """Host -> whether it has confirmed the current nb_cfg. A host is omitted if that is unknown."""
+    awaited: frozenset[str]
+    """The hosts that have not joined again since SB was restored."""
+    active: Mapping[str, str | None]
+    """Gateway port -> its active gateway; None if it is unknown or there is none."""
+    senders: Callable[[], Mapping[str, frozenset[str]]]
+    """Returns the hosts with workloads behind each gateway port. That is large, and needed only during a fault."""
+    bound: Callable[[], Mapping[str, str] | None]
+    """Returns the host of each bound workload port, or None while SB cannot be read."""
+
+
+def gateway_hosts(cluster: Cluster, reports: Reports) -> tuple[Gateway, ...]:
+    """Return the hosts that have the gateway role.
+
+    A report can narrow down a host's physical networks. An empty one removes nothing: the agent may still be starting.
+    """
+    gateways = []
+    for host in cluster.hosts:
+        if Role.GATEWAY in host.roles:
+            report = reports.get(host.name)
+            physnets = report.physnets if report is not None and report.physnets else host.physnets
+            gateways.append(Gateway(name=host.name, physnets=physnets, zone=host.zone, weight=host.weight))
+    return tuple(gateways)
+
+
+def measurements(cluster: Cluster, reports: Reports) -> tuple[Measurements, ...]:
+    """Return the results of each gateway's health checks."""
+    gateways = []
+    for host in cluster.hosts:
+        if Role.GATEWAY in host.roles:
+            report = reports.get(host.name)
+            reported = report.facts.fitness.by_physnet() if report is not None else {}
+            physnets = {physnet: reported.get(physnet, {}) for physnet in sorted(host.physnets)}
+            is_fresh = report is not None and report.is_fresh
+            gateways.append(Measurements(name=host.name, is_fresh=is_fresh, physnets=physnets))
+    return corroborated(gateways)
+
+
+def current_facts(reports: Reports) -> dict[str, HostFacts]:
+    """Return the reports that are recent enough to move a router."""
+    return {
+        name: report.facts for name, report in reports.items() if is_reporting(report.heartbeat_age_s, REPORT_VALID_S)
+    }
+
+
+def bfd_endpoints(reports: Reports) -> Iterator[BfdEndpoint]:
+    """Yield both ends of every reported BFD session."""
+    for name, report in reports.items():
+        has_heartbeat = report.has_heartbeat
+        for peer, is_up in report.facts.bfd_up.items():
+            yield BfdEndpoint(host=name, peer=peer, up=is_up, has_heartbeat=has_heartbeat)
+
+
+def chassis_states(snapshot: Snapshot, needed: Collection[str] = ()) -> tuple[partition.Host, ...]:
+    """Return the state of every chassis, including its BFD view of the others. Routers depend on the `needed` ones."""
+    states = []
+    for host in snapshot.cluster.hosts:
+        if not host.is_chassis:
+            continue
+        report = snapshot.reports.get(host.name)
+        facts = report.facts if report is not None else NO_FACTS
+        states.append(
+            partition.Host(
+                name=host.name,
+                is_gateway=Role.GATEWAY in host.roles,
+                heartbeat_age_s=report.heartbeat_age_s if report is not None else None,
+                confirms=snapshot.confirms.get(host.name),
+                matters=host.name in needed,
+                bfd=facts.bfd_up,
+                is_held=facts.held is not False,
+                failed_peer=facts.southbound.failed_peer if facts.southbound else "",
+            )
+        )
+    return tuple(states)
+
+
+def answers_probes(host: str, reports: Mapping[str, TunnelsReport | None]) -> bool | None:
+    """Return whether any other host gets replies from a host's switch; None if none can tell."""
+    answers = [
+        host not in report.silent
+        for name, report in reports.items()
+        if name != host and report and report.silent is not None
+    ]
+    return any(answers) if answers else None
+
+
+def silent_with_tunnel_network(cluster: Cluster, reports: Reports) -> dict[str, bool | None]:
+    """Return the chassis that may have lost only the management network, and whether each answers tunnel probes."""
+    silent = []
+    for host in cluster.hosts:
+        has_heartbeat = host.name in reports and reports[host.name].has_heartbeat
+        if host.has_tunnel_network and host.is_chassis and not has_heartbeat:
+            silent.append(host.name)
+    if not silent:
+        return {}
+    tunnels = {name: facts.tunnels for name, facts in current_facts(reports).items()}
+    return {name: answers_probes(name, tunnels) for name in silent}
+
+
+def without_management(snapshot: Snapshot) -> frozenset[str]:
+    """Return the chassis that keep forwarding by the gateway priorities that they last saw."""
+    silent = silent_with_tunnel_network(snapshot.cluster, snapshot.reports)
+    return frozenset(name for name, answers in silent.items() if answers)
+
+
+def stalled_senders(snapshot: Snapshot) -> dict[str, frozenset[str]]:
+    """Return, by gateway port, the hosts that would keep sending to the old gateway after a move."""
+    cut_off = without_management(snapshot)
+    stalled_hosts = set(cut_off)
+    for name, report in snapshot.reports.items():
+        has_no_controller = report.facts.controller not in (None, CONNECTED)
+        # A switch that is held has no flows yet, so it sends nothing.
+        if has_no_controller and report.has_heartbeat and report.facts.held is False:
+            stalled_hosts.add(name)
+    if not stalled_hosts:
+        return {}
+
+    senders = snapshot.senders()
+    stalled = {}
+    for port, active in snapshot.active.items():
+        hosts = senders.get(port, frozenset()) & stalled_hosts
+        # An active gateway that does not learn of the move would keep answering beside the new one.
+        if active is not None and active in cut_off:
+            hosts |= {active}
+        if hosts:
+            stalled[port] = hosts
+    return stalled
+
+
+def senders_by_list(snapshot: Snapshot) -> dict[str, frozenset[str]]:
+    """Return, by gateway port, the hosts with workloads behind it or behind a port that shares its order."""
+    groups = snapshot.ports.groups
+    senders = snapshot.senders()
+    by_first_port: dict[str, set[str]] = {}
+    for port, group in groups.items():
+        by_first_port.setdefault(group[0], set()).update(senders.get(port, ()))
+    return {port: frozenset(by_first_port[group[0]]) for port, group in groups.items()}
+
+
+def paths(snapshot: Snapshot) -> dict[str, Path]:
+    """Return the path of each managed gateway port. Ports that move together share one."""
+    ports = snapshot.ports
+    hosts = gateway_hosts(snapshot.cluster, snapshot.reports)
+    senders = snapshot.senders()
+    by_first_port: dict[str, Path] = {}
+    for name, requirements in ports.requirements.items():
+        if name in ports.declared:
+            port = ports.declared[name]
+            eligible = frozenset(host.name for host in hosts if is_eligible(host, port.need))
+            vlans = port.vlans
+        else:
+            eligible = frozenset(ports.foreign[name].gateways.owner_order)
+            vlans = frozenset()
+        path = Path(
+            need=requirements,
+            gateways=eligible,
+            senders=senders.get(name, frozenset()),
+            vlans=vlans,
+            macs=frozenset({ports.rows[name].mac}),
+        )
+        first_port = ports.groups[name][0]
+        by_first_port[first_port] = by_first_port.get(first_port, path) | path
+    return {name: by_first_port[ports.groups[name][0]] for name in ports.requirements}
+
+
+def workload_hop_state(snapshot: Snapshot, dead: Collection[str], port: str) -> State | None:
+    """Return the `workload_state` of a port that is a next hop."""
+    reported = {}
+    for name, report in snapshot.reports.items():
+        if port in report.facts.workload_hops:
+            reported[name] = report.facts.workload_hops[port].state if report.is_fresh else State.UNKNOWN
+    hosts = snapshot.bound()
+    return workload_state(reported, dead, None if hosts is None else hosts.get(port, ""))

@@ -1,0 +1,223 @@
+"""A gateway's agent in the simulation. Its watchers are models; its probers and its decision are the real ones."""
+
+from collections import defaultdict
+from dataclasses import replace
+
+from ovenbird.host.wire.arp_probe import Target
+from ovenbird.host.wire.next_hops import finding_of
+from ovenbird.model.reports.facts import CheckResult, GatewayHealthReport, State
+from ovenbird.model.reports.loss import LossReport
+from ovenbird.plan.chassis import southbound_path as sb
+from ovenbird.plan.gateway_host import forwarding, pair, peers
+from ovenbird.plan.gateway_host.forwarding import Tunnels
+from ovenbird.plan.gateway_host.gate import Startup
+from ovenbird.plan.gateway_host.loss import BURST, LossWindow, TunnelSampler
+from ovenbird.plan.gateway_host.planned_move import Requests
+from ovenbird.plan.gateway_host.probing import DOUBT_MISSES, Prober, Subject
+from ovenbird.plan.gateway_host.yielding import Duty, Uplinks
+from ovenbird.plan.gateways import health
+
+FLOWS_S = 2.0
+"""How long ovn-controller needs to install its flows after a boot."""
+PATH_AFTER = {sb.Step.TAKE_COPY: sb.Path.COPY, sb.Step.LEAVE_COPY: sb.Path.MEMBERS}
+OK, BAD = CheckResult(State.OK), CheckResult(State.BAD)
+
+
+class Agent:
+    def __init__(self, site, name, *, is_booting):
+        self.site = site
+        self.name = name
+        self.started_s = site.now_s
+        self.others = frozenset(site.gateways) - {name}
+        startup = None
+        if is_booting:
+            startup = Startup(
+                process="new", has_links=True, is_spare=not site.has_workloads(name), gateways=self.others
+            )
+        known = frozenset(site.addresses.values())
+        self.state = forwarding.State(seen=forwarding.Snapshot(gateways=self.others, known=known, startup=startup))
+        self.decision = forwarding.Decision(tunnels=Tunnels.CLOSED if is_booting else Tunnels.OPEN)
+        self.path = sb.Path.MEMBERS
+        self.prober = Prober(10)
+        self.prober.set_subjects({hop: Subject(target=hop) for hop in site.hops})
+        self.sampler = TunnelSampler()
+        self.inbound = defaultdict(LossWindow)
+        self.replies = []
+        self.heard = {}
+        """Gateway -> its last message, and when that arrived."""
+        self.told = None
+        self.checks = {}
+        self.loss = LossReport()
+        self.probe_s = site.now_s + site.random.random() / 2
+        self.sample_s = self.peer_probe_s = 0
+
+    @property
+    def messages(self):
+        return {peer: message for peer, (message, at_s) in self.heard.items() if self.site.now_s - at_s < peers.VALID_S}
+
+    @property
+    def report(self):
+        controller = BAD if self.name in self.site.faults.no_ovn_controller else OK
+        return GatewayHealthReport(
+            host={health.OVN_CONTROLLER: controller}, physnets={"ext": self.checks}, loss=self.loss
+        )
+
+    @property
+    def is_busy(self):
+        """Whether it counts probes or has a short timer running, so that the clock must not jump."""
+        is_probing = self.prober.has_suspect or any(hop.checks for hop in self.prober.hops.values())
+        is_waiting = self.state.pair.phase is pair.Phase.SUSPECT or self.decision.has_timers
+        is_dead = {hop: not self.site.reaches(self.name, hop) for hop in self.prober.hops}
+        has_noticed = all(is_dead[hop] != (self.checks.get(hop, BAD).state is State.OK) for hop in is_dead)
+        return is_probing or is_waiting or not has_noticed
+
+    def step(self):
+        now_s = self.site.now_s
+        if now_s >= self.sample_s:
+            self.sample_s = now_s + peers.ROUND_S - 0.01
+            self.told = None
+            self._sample_loss()
+        if now_s >= self.probe_s:
+            self._probe_next_hops()
+            self._tell_peers()
+            jitter_s = 0.05 if self.site.random.random() < 0.05 else 0
+            self.probe_s = now_s + self.prober.pause_s - 0.01 + jitter_s
+            self.decide()
+
+    def _probe_next_hops(self):
+        site, prober = self.site, self.prober
+        prober.hear([message.probes["ext"] for message in self.messages.values()])
+        replies, self.replies = self.replies, []
+        for probe in prober.tick(replies, site.now_s, site.now_s):
+            site.arp_s[self.name].append(site.now_s)
+            if site.answers_arp(self.name, probe.name):
+                site.later(site.faults.arp_delay_s, lambda hop=probe.name: self.replies.extend([(hop, "mac")] * 2))
+        self.checks = {health.UPLINK: BAD if self.name in site.faults.no_carrier else OK}
+        for name, hop in prober.hops.items():
+            result = finding_of(Target(name), prober.state_of(hop), hop.missed)
+            if result.state is State.OK and prober.is_doubtful(hop):
+                result = replace(result, missed_probes=DOUBT_MISSES)
+            self.checks[name] = result
+
+    def _sample_loss(self):
+        site, name, now_s = self.site, self.name, self.site.now_s
+        asked = {host for message in self.messages.values() for host in message.lossy_hosts}
+        for peer, count in self.sampler.due([host for host in site.chassis if host != name], asked, now_s).items():
+            chance = site.tunnel(name, peer) * site.tunnel(peer, name)
+            if site.draw(chance):
+                self.sampler.add(peer, count, site.draw(chance, count), now_s)
+        for peer in self.messages:
+            chance = site.uplink(peer) * site.uplink(name)
+            if site.draw(chance):
+                chance *= 1 - site.faults.large_inbound.get(name, 0)
+                self.inbound[peer].add(BURST, BURST - site.draw(chance, BURST), now_s)
+        inbound = {peer: loss for peer, window in self.inbound.items() if (loss := window.loss(now_s))}
+        self.prober.loses_frames = any(loss.least for loss in inbound.values())
+        tunnels, hosts = self.sampler.report(now_s)
+        uplinks = {"ext": replace(self.prober.loss(now_s), inbound=inbound)} if self.prober.sentinel else {}
+        self.loss = LossReport(tunnels=tunnels, hosts=hosts, uplinks=uplinks)
+
+    def _tell_peers(self):
+        site, seen = self.site, self.state.seen
+        can_serve = health.is_connected(self.checks) and forwarding.can_take_over(seen, self.decision)
+        message = peers.Message(
+            probes={"ext": self.prober.experience},
+            lossy_hosts=self.sampler.lossy,
+            request=seen.uplinks.request,
+            can_serve=("ext",) if can_serve else (),
+            unreached=tuple(peer for peer, is_up in (seen.sessions or {}).items() if not is_up),
+        )
+        if message == self.told:
+            return
+        self.told = message
+        for peer, agent in site.agents.items():
+            if peer != self.name and site.draw(site.tunnel(self.name, peer)):
+                sent = replace(message, heard_request=self.heard[peer][0].request if peer in self.heard else 0)
+                if self.name not in agent.heard or agent.heard[self.name][0] != sent:
+                    agent.probe_s = 0
+                agent.heard[self.name] = sent, site.now_s
+
+    def decide(self):
+        site, name = self.site, self.name
+        served = site.chassis[name].serving
+        has_failed = name in site.faults.no_ovn_controller
+        is_paused = bool(self.decision.pause) and not has_failed
+        self.path = PATH_AFTER.get(self.decision.southbound, self.path)
+        claimed_elsewhere = (router for router in served if has_failed and site.claims[router] not in (name, None))
+        seen = forwarding.Snapshot(
+            gateways=self.others,
+            sessions=site.chassis[name].bfd,
+            startup=self._startup(),
+            paused_for=self.decision.pause,
+            is_paused=is_paused,
+            requests=site.handover.requests(name) if site.handover else Requests(),
+            southbound=sb.SouthboundState(path=self.path, members=site.reaches_centrals(name), relay_filled=True),
+            known=self.state.seen.known,
+            served=frozenset(site.addresses[router] for router in served),
+            is_controller_bad=has_failed,
+            claimed_elsewhere=frozenset(site.addresses[router] for router in claimed_elsewhere),
+            follows_sb=site.has_sb(name) if self.decision.is_isolated else None,
+            isolated_peers_s=self._beacons(),
+            peer_round=self._peer_round(),
+            shares_routers=len(self.others) == 1 and any(len(order) == 2 for order in site.sb.orders.values()),
+            uplinks=self._uplinks(),
+        )
+        if seen != self.state.seen or self._has_timers(seen):
+            site.note_snapshot(seen)
+            before = self.decision
+            self.state, self.decision = forwarding.decide(self.state, seen, site.now_s)
+            if self.decision != before:
+                site.note_change()
+
+    def _has_timers(self, seen):
+        """Whether a watcher would decide again although nothing has changed."""
+        has_new_round = seen.peer_round is not self.state.seen.peer_round
+        is_restricted = self.decision.reason or self.decision.is_isolated or self.decision.has_timers
+        has_sb_trouble = not seen.southbound.members or self.path is sb.Path.COPY
+        return has_new_round or is_restricted or has_sb_trouble or seen.uplinks.dead or seen.is_controller_bad
+
+    def _startup(self):
+        startup = self.state.seen.startup
+        if startup is None or self.decision.tunnels is Tunnels.OPEN:
+            return None
+        return replace(startup, has_flows=self.site.now_s - self.started_s > FLOWS_S and self.site.has_sb(self.name))
+
+    def _beacons(self):
+        site = self.site
+        heard_s = self.state.seen.isolated_peers_s
+        if not (self.decision.is_isolated and site.uplink(self.name)):
+            return heard_s
+        isolated = (peer for peer, agent in site.agents.items() if agent.decision.is_isolated and site.uplink(peer))
+        return {**heard_s, **{peer: site.now_s for peer in isolated if peer != self.name}}
+
+    def _peer_round(self):
+        site, last = self.site, self.state.seen.peer_round
+        if len(self.others) != 1 or site.now_s < self.peer_probe_s:
+            return last
+        if last and not self.decision.probes_peer and len(site.chassis[self.name].sessions) > 1:
+            return last
+        self.peer_probe_s = site.now_s + pair.PROBE_INTERVAL_MS / 1000 - 0.01
+        (peer,) = self.others
+        has_answer = self.decision.probes_peer and site.draw(site.uplink(self.name) * site.uplink(peer))
+        has_uplinks = bool(health.is_connected(self.checks))
+        return pair.Round(peer=peer, answered={"ext": bool(has_answer)}, has_uplinks=has_uplinks, detect_ms=600)
+
+    def _uplinks(self):
+        site, before = self.site, self.state.seen.uplinks
+        chassis = site.chassis[self.name]
+        dead = frozenset({"ext"} if health.is_connected(self.checks) is False else ())
+        uplinks = Uplinks(dead=dead, request=next(site.numbers) if dead - before.dead else before.request)
+        if not (dead and chassis.serving) and self.decision.tunnels is not Tunnels.RECEIVE_ONLY:
+            return uplinks
+        orders = site.sb.orders
+        first_for = frozenset(router for router, order in orders.items() if order[0] == self.name)
+        return replace(
+            uplinks,
+            duties=frozenset(
+                Duty(port=port, physnet="ext", standbys=frozenset(orders[port])) for port in chassis.serving
+            ),
+            is_needed=site.has_workloads(self.name),
+            offers={peer: message.offer for peer, message in self.messages.items()},
+            heard=frozenset(peer for peer, session in chassis.sessions.items() if session.state != "down"),
+            first_for=first_for if site.reaches_centrals(self.name) else None,
+        )
