@@ -402,3 +402,13 @@ def test_planned_move_waits_until_a_gateway_that_has_rejoined_has_its_bfd_sessio
     room.run(11)
     assert room.order("r") == TWO
     assert room.seconds_until_on("r", "g2") == 3
+
+
+@both_kinds
+def test_drained_standby_comes_before_one_that_cannot_claim_the_router(kind):
+    room = room_with(kind, THREE)
+    room.failing["g2"] = {OVN_CONTROLLER}
+    room.facts["g2"] = {"controller": "unknown"}
+    room.drained = {"g3"}
+    room.run(5)
+    assert room.order("r") == ("g1", "g3", "g2")

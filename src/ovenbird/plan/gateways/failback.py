@@ -238,10 +238,10 @@ def ranked_standbys(router: RouterState, standbys: Iterable[str], gateways: Gate
     """
     last = gateways.last | router.unhealthy
 
-    def rank(gateway: str) -> tuple[bool, Fault]:
+    def rank(gateway: str) -> tuple[bool, Fault, bool]:
         if gateway not in last:
-            return False, Fault.NONE
-        return True, router.faults.get(gateway, Fault.NONE)
+            return False, Fault.NONE, False
+        return True, router.faults.get(gateway, Fault.NONE), gateway not in gateways.healthy_since_s
 
     return sorted(standbys, key=rank)
 
@@ -313,6 +313,9 @@ def _last_resort(router: RouterState, gateways: Gateways) -> tuple[str, Cause] |
         return None
 
     fault = _fault(router, serving, gateways)
+    # A gateway without ovn-controller keeps forwarding for the routers that it has, but cannot take another.
+    if router.active != serving and serving not in gateways.healthy_since_s:
+        fault = max(fault, Fault.CUT_OFF)
     candidates = (*router.order, *sorted(router.eligible))
     ready = [gateway for gateway in candidates if _is_ready(router, gateway, gateways)]
     better = [gateway for gateway in ready if _fault(router, gateway, gateways) < fault]

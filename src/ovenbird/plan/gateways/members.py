@@ -91,7 +91,11 @@ def _barred(need: RouterNeed, placement: Placement, conditions: Conditions) -> f
 def _allowed(port: str, candidates: Sequence[str], members: Sequence[str], conditions: Conditions) -> tuple[str, ...]:
     unhealthy = conditions.unhealthy.get(port, ())
     senders = conditions.senders.get(port, ())
-    return allowed_members(candidates, members, conditions.active.get(port), conditions.partitions, unhealthy, senders)
+    active = conditions.active.get(port)
+    # A gateway that has returned may get a router before the hold-down of its pair has ended. Its claim is not stale.
+    if active in conditions.gateways.seen_by:
+        active = ""
+    return allowed_members(candidates, members, active, conditions.partitions, unhealthy, senders)
 
 
 def _with_partitions(

@@ -115,9 +115,19 @@ def _member_inputs(conditions: Conditions) -> object:
         conditions.hosts,
         conditions.gateways.last,
         conditions.unhealthy,
+        _partition_inputs(conditions),
+    )
+
+
+def _partition_inputs(conditions: Conditions) -> object:
+    """Return what decides which gateways are taken out of a list."""
+    if not conditions.partitions:
+        return None
+    return (
         format_partitions(conditions.partitions),
         conditions.senders,
-        conditions.active if conditions.partitions else None,  # a dead gateway is taken out only where it is active
+        conditions.active,
+        set(conditions.gateways.seen_by),
     )
 
 
@@ -129,8 +139,7 @@ def _order_inputs(conditions: Conditions) -> object:
         conditions.unhealthy,
         conditions.faults,
         conditions.requests,
-        format_partitions(conditions.partitions),
-        conditions.senders,
+        _partition_inputs(conditions),
     )
 
 

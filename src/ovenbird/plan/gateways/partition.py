@@ -25,7 +25,7 @@ SETTLE_NEW_S = 3.0
 STEADY_S = 3.0
 """A gateway counts as established after it has had sessions up for this long."""
 FAILOVER_S = 3.0
-"""How long OVN may take to move the routers of an isolated gateway by itself."""
+"""How long OVN may take to move the routers of an isolated gateway without the controller."""
 DEMOTED_S = 10.0
 """Active-backup databases that are cut off from the majority accept writes for less than this (ADR 0025)."""
 
@@ -334,7 +334,11 @@ def _remaining(
     lost, survivor = (first, second) if known.lost == first.name else (second, first)
     has_returned = is_reporting(lost.heartbeat_age_s, HEARTBEAT_DUE_S) and lost.confirms and not lost.is_held
     # The last report of a gateway that has only just died looks the same, so the others must agree.
-    if not has_returned or survivor.failed_peer or survivor.name not in failing or _is_gone(lost, survivor, hosts):
+    if not has_returned or survivor.failed_peer or _is_gone(lost, survivor, hosts):
+        return known
+    if _is_gone(survivor, lost, hosts):
+        return None  # the survivor has lost its tunnels, so their session would never recover
+    if survivor.name not in failing:
         return known
     # Without a working session they still cannot share a group, but each router can then have the healthy one.
     return None if is_recovering else Partition(why=PairFault.PARTITION, failures_s=known.failures_s)
