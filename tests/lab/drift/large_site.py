@@ -15,7 +15,8 @@ from ovenbird_lab.drill.load.load import Stream
 
 PORTS, ROUTERS = int(os.environ.get("OVENBIRD_PORTS", "6000")), int(os.environ.get("OVENBIRD_ROUTERS", "200"))
 PATIENCE_S = 20 + PORTS / 75
-"""OVN 23.03 computes the first flows for 6,000 ports of one network in about 40 s of CPU time."""
+NETWORKS = ("large", "large2", "large3", "large4")
+"""n1 has the flows of all. In OVN 23.03, the time for the first flows grows with the square of a network's size."""
 CHASSIS = ("g1", "g2", "n1")
 GATEWAY_PORT, FLOATING = "cr-main_public", "172.16.0.101"
 LAB_FILE = """
@@ -71,7 +72,10 @@ def _prepare(lab):
     site = LargeSite(lab)
     objects = [*DECLARED.strip().splitlines(), router("main", "172.16.0.1"), balancer("web", "172.16.0.102")]
     objects += [router(f"r{number}", f"172.16.1.{number}") for number in range(1, ROUTERS)]
-    objects += [f"{{kind: Port, name: x{number}, spec: {{network: large}}}}" for number in range(PORTS - 3)]
+    for number, name in enumerate(NETWORKS[1:], 22):
+        objects.append(f"{{kind: Network, name: {name}, spec: {{cidr: 10.{number}.0.0/16, router: main}}}}")
+    for number in range(PORTS - 3):
+        objects.append(f"{{kind: Port, name: x{number}, spec: {{network: {NETWORKS[number % len(NETWORKS)]}}}}}")
     done = site.cli("apply", "-f", "-", given="\n---\n".join(objects), timeout_s=300)
     assert done.status == 0, done
     site.shell("n1", _PLUG_GUEST)
