@@ -28,6 +28,7 @@ from tests.core.gateways.simulated_agent import Agent
 from ovenbird.controller.gateways import planned_move
 from ovenbird.model.reports.facts import CONNECTED, BfdReport, DaemonReport, HostFacts, SouthboundReport
 from ovenbird.model.reports.heartbeat import HEARTBEAT_S, HEARTBEAT_STALE_S
+from ovenbird.model.reports.sections import TunnelFault, TunnelsReport
 from ovenbird.plan.chassis.southbound_path import Path
 from ovenbird.plan.gateway_host.announcing import Announcement
 from ovenbird.plan.gateway_host.forwarding import Tunnels
@@ -544,7 +545,10 @@ class Site:
 
     def _facts_of(self, host):
         bfd = tuple(BfdReport(chassis=peer, state=end.state) for peer, end in self.chassis[host].sessions.items())
-        facts = HostFacts(bfd=bfd, daemons=RUNNING, controller=CONNECTED)
+        # Tunnel probes also cover the hosts with which there is no BFD session.
+        unreached = (peer for peer in self.chassis if not self.wire(host, peer) * self.wire(peer, host))
+        tunnels = TunnelsReport(answers=True, faults=tuple(TunnelFault(peer=peer) for peer in unreached))
+        facts = HostFacts(bfd=bfd, tunnels=tunnels, daemons=RUNNING, controller=CONNECTED)
         if host in self.faults.no_ovn_controller:
             daemons = {**RUNNING, health.OVN_CONTROLLER: DaemonReport(pid=0, alive=False)}
             facts = replace(facts, daemons=daemons, controller="unknown")

@@ -202,7 +202,8 @@ def test_simulation_sets_every_field_of_both_snapshots():
 
 # Generated histories.
 
-SETTLE_S = 20
+SETTLE_S = 25
+"""A gateway may have to boot and sit out its hold-down before it can show that another has lost a tunnel."""
 SETTLE_LOSS_S = 50
 """The manual allows 30 s of loss before a move, and a second fault may have to be measured after the first."""
 FAILBACK_S = 60

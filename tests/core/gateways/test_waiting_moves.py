@@ -52,3 +52,10 @@ def test_router_waits_with_all_its_ports_while_one_is_being_copied():
     orders, moves = begin_batch(waiting("r1", "r1_other", "r2"), held={"r1_other"})
     assert [move.router for move in moves] == ["r2"]
     assert batches(orders) == [["r1", "r1_other"]]
+
+
+def test_no_gateway_both_takes_and_loses_a_port_in_one_batch():
+    moves = [Move("a", "g1", "g2"), Move("b", "g2", "g3"), Move("c", "g3", "g1"), Move("d", "g1", "g3")]
+    placement = Placement(routers={move.router: ((move.after, 100),) for move in moves})
+    orders = Orders(placement=placement, waiting={move.router: move for move in moves})
+    assert batches(orders) == [["a", "d"], ["b"], ["c"]]

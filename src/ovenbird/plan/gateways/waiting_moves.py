@@ -38,7 +38,7 @@ def begin_batch(orders: Orders, held: Collection[str] = ()) -> tuple[Orders, tup
 
     batch: list[Move] = []
     for moves in by_owner.values():
-        if any(move.router in held for move in moves):
+        if any(move.router in held or _is_opposed(move, batch) for move in moves):
             continue
         if batch and len(batch) + len(moves) > BATCH_SIZE:
             break
@@ -46,6 +46,11 @@ def begin_batch(orders: Orders, held: Collection[str] = ()) -> tuple[Orders, tup
     for move in batch:
         del waiting[move.router]
     return replace(orders, waiting=waiting), tuple(batch)
+
+
+def _is_opposed(move: Move, batch: Collection[Move]) -> bool:
+    """Whether a gateway would both take and lose a port. It could not be paused, so it would drop packets."""
+    return any(move.before == other.after or move.after == other.before for other in batch)
 
 
 def waiting_routers(orders: Orders) -> frozenset[str]:
