@@ -149,3 +149,9 @@ def test_vlan_networks_of_one_uplink_move_although_those_of_another_must_wait():
     steps = plan_vlan_move(view, {"rack": "b_vlans"})
     assert steps[0].set == {MAPPINGS: "a:br-a,a_vlans:br-a,b:br-b,b_vlans:br-b_vlans"}
     assert describe_steps(steps[1:], view) == "port patch-rack-to-br-int of br-b_vlans"
+
+
+def test_removed_bridge_does_not_hold_up_the_repairs_of_others():
+    view = with_port(CORRECT, "br-ext", "eth9", replace(foreign_port("p"), mark="uplink"))
+    view = replace(view, bridges={"old": replace(CORRECT.bridges["br-ext_vlans"], uuid="old"), **view.bridges})
+    assert describe_steps(plan_switch(WANTED, view), view) == "bridge old, port eth9 of br-ext"

@@ -158,7 +158,11 @@ def test_only_a_routers_sole_address_is_also_probed_from_its_subnet() -> None:
     assert probes_of(owned(ADDRESS, "2001:db8::1")) == plain | {(ADDRESS, "172.16.0.0"), ("2001:db8::1", UNSPECIFIED)}
     assert probes_of(owned(ADDRESS, "172.16.0.2")) == plain | {("172.16.0.2", UNSPECIFIED)}
     assert probes_of(owned(ADDRESS, mac=FLOATING_MAC)) == plain
-    for networks, senders in (((f"{ADDRESS}/31",), ()), ((f"{ADDRESS}/32", "10.0.0.1/8"), ("172.16.0.0",))):
+    for networks, senders in (
+        ((f"{ADDRESS}/31",), ()),
+        ((f"{ADDRESS}/30",), ("172.16.0.0",)),
+        ((f"{ADDRESS}/32", "10.0.0.1/8"), ("172.16.0.0",)),
+    ):
         owners = {address: replace(owner, networks=networks) for address, owner in owned(ADDRESS).items()}
         assert probes_of(owners) == plain | {(ADDRESS, sender) for sender in senders}
 

@@ -138,6 +138,20 @@ def test_old_gateway_of_a_planned_move_pauses_hands_over_and_withdraws_its_route
     assert gateway.after(0.25, served=OTHERS) == Decision(answering=OTHERS)
 
 
+def test_next_step_of_a_planned_move_keeps_the_routers_of_the_last_one_suppressed():
+    gateway = Gateway(served=KNOWN, requests=Requests(own=7, silence=frozenset({ROUTER.mac})))
+    assert gateway.after(0.5, requests=Requests(own=8, silence=frozenset({OTHER_ROUTER.mac}))).rules.suppressed == KNOWN
+
+
+def test_second_isolation_needs_a_whole_recovery_again():
+    gateway = Gateway(sessions=DOWN, follows_sb=True)
+    gateway.after(1)
+    gateway.after(1, sessions=UP)
+    gateway.after(0.25, sessions=DOWN)
+    gateway.after(10, sessions=UP)
+    assert gateway.after(0.375).rules.muted == OTHERS
+
+
 def test_planned_move_ends_without_the_controller():
     gateway = Gateway(requests=Requests(own=7))
     gateway.after(0.5, requests=Requests(own=7, silence=frozenset({ROUTER.mac})))

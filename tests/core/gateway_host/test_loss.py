@@ -127,3 +127,9 @@ def test_other_tunnels_are_not_unknown_just_because_the_only_one_is_a_suspect():
     tunnels = Tunnels(1)
     tunnels.run(20, {"n00": 2})
     assert tunnels.sampler.report(tunnels.now_s)[0] == NO_LOSS
+
+
+def test_rate_is_rewritten_only_if_it_differs_by_a_fifth_or_begins_to_count():
+    reported = rates([10] * 30 + [11] * 30, sent=50)
+    assert (reported[29].percent, reported[-1].percent) == (20, 20)
+    assert [bool(loss.least) for loss in rates([30] * 5, sent=1000)] == [False] * 4 + [True]
