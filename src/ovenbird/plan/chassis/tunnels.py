@@ -6,6 +6,7 @@ Sizes are those of the outer IP packet.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
@@ -52,26 +53,31 @@ def due(tunnels: Mapping[str, Tunnel], this_round: int) -> list[str]:
 
     def urgency(peer: str) -> tuple[bool, bool, int]:
         # Finish the nearest decisions first, so that many broken tunnels do not delay all of them.
-        one = tunnels[peer]
-        is_decided = one.losses >= FAILED_LOSSES
-        return is_decided, not (is_decided or one.has_worked), one.probed_round if is_decided else -one.losses
+        tunnel = tunnels[peer]
+        if tunnel.losses >= FAILED_LOSSES:
+            return True, False, tunnel.probed_round
+        # A peer that has never replied may be an older version, so it must not delay one that has stopped.
+        return False, not tunnel.has_worked, -tunnel.losses
 
-    lossy = [peer for peer, one in tunnels.items() if one.losses and one.is_used is not False]
+    lossy = [peer for peer, tunnel in tunnels.items() if tunnel.losses and tunnel.is_used is not False]
     retries = sorted(lossy, key=urgency)[:RETRIES_PER_ROUND]
     waiting = [
-        peer for peer, one in tunnels.items() if this_round - one.probed_round >= PERIOD_ROUNDS and peer not in retries
+        peer
+        for peer, tunnel in tunnels.items()
+        if this_round - tunnel.probed_round >= PERIOD_ROUNDS and peer not in retries
     ]
     return retries + sorted(waiting, key=lambda peer: tunnels[peer].probed_round)[:PEERS_PER_ROUND]
 
 
 def sizes(tunnel: Tunnel, mtu: int) -> list[int]:
     """Return the probe sizes: small and full, plus intermediate ones to find the path MTU if only small ones pass."""
-    found = {SMALL_BYTES, mtu}
+    sizes_bytes = {SMALL_BYTES, mtu}
     if low := tunnel.passes_bytes:
         high = tunnel.drops_bytes
-        quarters = (low + (high - low) * part // 4 for part in range(5))
-        found |= {min(high, -(-size // STEP_BYTES) * STEP_BYTES) for size in quarters}
-    return sorted(found)
+        for quarter in range(5):
+            size = low + (high - low) * quarter // 4
+            sizes_bytes.add(min(high, math.ceil(size / STEP_BYTES) * STEP_BYTES))
+    return sorted(sizes_bytes)
 
 
 def probed(tunnel: Tunnel, mtu: int, returned: Collection[int], this_round: int) -> Tunnel:
@@ -96,9 +102,9 @@ def probed(tunnel: Tunnel, mtu: int, returned: Collection[int], this_round: int)
 def to_look_up(tunnels: Mapping[str, Tunnel], this_round: int) -> str | None:
     """Return the peer whose tunnel usage to look up now. Only one per round: Open vSwitch scans all flows for it."""
     stale = [
-        (one.looked_up_round, not one.has_worked, peer)
-        for peer, one in tunnels.items()
-        if one.losses >= SUSPECT_LOSSES and this_round - one.looked_up_round >= USE_VALID_ROUNDS
+        (tunnel.looked_up_round, not tunnel.has_worked, peer)
+        for peer, tunnel in tunnels.items()
+        if tunnel.losses >= SUSPECT_LOSSES and this_round - tunnel.looked_up_round >= USE_VALID_ROUNDS
     ]
     return min(stale)[2] if stale else None
 
@@ -109,17 +115,18 @@ def faults(tunnels: Mapping[str, Tunnel]) -> tuple[TunnelFault, ...]:
     Those that never replied come last: the peer may be an older version.
     """
     failed = sorted(
-        (not (one.has_worked or one.path_mtu), peer, one.path_mtu)
-        for peer, one in tunnels.items()
-        if one.losses >= FAILED_LOSSES and one.is_used
+        (not (tunnel.has_worked or tunnel.path_mtu), peer, tunnel.path_mtu)
+        for peer, tunnel in tunnels.items()
+        if tunnel.losses >= FAILED_LOSSES and tunnel.is_used
     )
     return tuple(TunnelFault(peer=peer, path_mtu=path_mtu) for _, peer, path_mtu in failed[:MAX_FAULTS])
 
 
 def silent_hosts(tunnels: Mapping[str, Tunnel], hosts: Collection[str]) -> tuple[str, ...] | None:
     """Return the hosts that return no probes or have no tunnel; None until every tunnel has a result."""
-    if any(not (one.has_worked or one.passes_bytes or one.silences >= SUSPECT_LOSSES) for one in tunnels.values()):
-        return None
+    for tunnel in tunnels.values():
+        if not (tunnel.has_worked or tunnel.passes_bytes or tunnel.silences >= SUSPECT_LOSSES):
+            return None
     return tuple(
         sorted(host for host in {*hosts, *tunnels} if host not in tunnels or tunnels[host].silences >= SUSPECT_LOSSES)
     )

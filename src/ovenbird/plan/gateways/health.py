@@ -96,7 +96,7 @@ class HealthPolicy:
     settle_s: float = 1.5
     """If most gateways report the same failure, the cause is probably external, so wait to see whether all do.
 
-    It is also longer than `probing.SLOW_INTERVAL_S`, by which gateways differ in noticing that a next hop is back.
+    It is also longer than the second by which gateways differ in noticing that a next hop is back.
     """
     hold_down: HoldDown = field(default_factory=lambda: HoldDown.of(GatewaySettings()))
 
