@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from ovenbird.host.wire.tunnel_probe import reply_in, request
 from ovenbird.model.reports.sections import TunnelFault, TunnelsReport
 from ovenbird.plan.chassis import tunnels
+from ovenbird.plan.gateways.snapshot import answers_probes
 
 
 class Prober:
@@ -126,4 +127,4 @@ def test_silent_hosts_are_listed_once_every_tunnel_has_a_result() -> None:
 def test_host_answers_if_any_other_host_gets_its_replies(silent_for_h2, silent_for_h3, answers) -> None:
     silent = {"h1": (), "h2": silent_for_h2, "h3": silent_for_h3}
     reports = {host: TunnelsReport(silent=hosts) for host, hosts in silent.items()}
-    assert tunnels.answers_probes("h1", {**reports, "older version": None}) is answers
+    assert answers_probes("h1", {**reports, "older version": None}) is answers
