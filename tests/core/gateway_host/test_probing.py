@@ -271,7 +271,7 @@ def test_silence_at_another_gateway_is_verified_at_once_and_so_is_its_end():
     assert link.state("25") is State.OK
 
 
-def test_loss_is_measured_and_told_to_the_other_gateways():
+def test_loss_is_measured_and_reported_to_the_other_gateways():
     link = Link(Prober(10), mtu=0)
     link.prober.hear([Experience()])
     link.run(40, losing("+++-"))
@@ -353,3 +353,72 @@ def test_slow_router_that_dies_is_found_after_five_long_timeouts():
     link.delay_s = 0.22
     link.run(10)
     assert link.until(State.BAD, nothing) == 2.5
+
+
+def test_path_that_is_down_stays_down_when_the_desired_state_changes_unless_its_sentinel_is_deleted():
+    link = gateway("abcd")
+    link.until(State.BAD, nothing, "a")
+    link.prober.set_subjects({name: Subject(target=name) for name in "abcde"})
+    assert link.state("d") is State.BAD
+    link.prober.set_subjects({name: Subject(target=name) for name in "bcd"})
+    assert (link.prober.sentinel.name, link.state("d")) == ("b", State.OK)
+    assert link.until(State.BAD, nothing, "d") < 2
+
+
+def test_late_reply_of_a_dead_next_hop_counts_towards_its_recovery():
+    link = gateway()
+    link.until(State.BAD, nothing)
+    link.run(5, nothing)
+    link.delay_s = 0.22
+    assert link.until(State.OK, everything) < 3
+    assert link.follow("+" * 100) == {State.OK}
+
+
+def test_all_next_hops_are_doubtful_while_the_whole_path_is_in_question():
+    link = gateway("abcde")
+    link.prober.hear([Experience(silent=(key("a"),))])
+    doubts = []
+    for answers in (nothing, everything):
+        link.run(1.5, answers)
+        doubts.append((link.state("e"), link.prober.is_doubtful(link.prober.hops["e"])))
+    assert doubts == [(State.OK, True), (State.OK, False)]
+
+
+@pytest.mark.parametrize(("frames_per_s", "peak"), [(2, 5), (10, 13), (20, 26)])
+def test_retries_never_exceed_the_peak_of_the_budget(frames_per_s, peak):
+    link = gateway([f"{number:02}" for number in range(40)], frames_per_s=frames_per_s)
+    link.run(80 / frames_per_s)
+    link.prober.hear([Experience(silent=tuple(map(key, link.prober.hops)))])
+    link.sent.clear()
+    link.run(8, nothing)
+    link.run(4)
+    times_s = [at_s for at_s, _ in link.sent]
+    busiest = max(sum(start_s <= at_s < start_s + 0.999 for at_s in times_s) for start_s in times_s)
+    assert frames_per_s < busiest <= peak
+
+
+def test_other_gateways_hear_of_undecided_next_hops_first():
+    names = [f"{number:02}" for number in range(40)]
+    link = Link(Prober(1000), names)
+    link.run(1, lambda probe: probe.name == "39")
+    link.run(0.3, nothing)
+    silent = link.prober.experience.silent
+    assert (len(silent), silent[0]) == (32, key("39"))
+
+
+def test_gateway_behind_a_policer_that_all_share_needs_sixty_misses_and_slows_down_while_it_starves():
+    link = Link(Prober(10), mtu=0)
+    link.prober.hear([Experience(missed_percent=15)])
+    link.follow("+" + "++-+" * 10)
+    link.run(3, losing("+++-"))
+    link.prober.hear([Experience(missed_percent=15, is_lossy=True)])
+    link.until(State.BAD, nothing)
+    assert (link.prober.hops["router"].missed, link.prober.slowdown) == (60, 8)
+
+
+def test_single_miss_is_reported_to_the_other_gateways_only_briefly():
+    link = Link(Prober(10), mtu=0)
+    link.follow("++++-++")
+    assert link.prober.experience == Experience(missed_percent=25)
+    link.follow("+++")
+    assert link.prober.experience == Experience()

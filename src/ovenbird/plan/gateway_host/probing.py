@@ -341,7 +341,6 @@ class Prober(Generic[Address]):
     def _miss(self, hop: NextHop[Address], probe: Probe) -> None:
         if self._is_path_down and hop.state is State.OK:
             return
-        hop.answered = 0
         hop.checks = 0
         if probe.size_bytes:
             hop.lost_full_size = True
@@ -359,6 +358,7 @@ class Prober(Generic[Address]):
                 needed += FAILURE_THRESHOLD
         if misses >= needed:
             hop.state = State.BAD
+            hop.answered = 0
             hop.checks = 1
             self._is_path_down = hop is self.sentinel and self._is_path_silent
         elif misses % FAILURE_THRESHOLD == 0 and self._miss_rate >= POLICED_RATE:
@@ -474,6 +474,9 @@ class Prober(Generic[Address]):
         return loses_alone and waited_s >= FOCUS_INTERVAL_S
 
     def _send(self, hop: NextHop[Address], size_bytes: int) -> Probe:
+        # Only now does a miss interrupt the replies. Otherwise a next hop that returns with late ones would stay down.
+        if hop.missed:
+            hop.answered = 0
         # After a miss it is a broadcast, because the MAC address may have changed in an upstream failover.
         hop.pending = Probe(hop.name, "" if hop.missed else hop.mac, size_bytes)
         hop.sent_s = self._now_s
