@@ -337,7 +337,10 @@ def check_recovery(site):
     """Without faults, routers leave drained gateways and return to their preferred ones, and lose no packet."""
 
     def is_in_place(router):
-        (active,) = site.answering(router)
+        answering = site.answering(router)
+        if len(answering) != 1:
+            return False  # the old gateway of a planned move is just being resumed
+        (active,) = answering
         request = site.requests.get(router)
         preferred = request.gateway if request else site.nb.preferred.get(router, "g1")
         may_stay = site.routers[router].kind == "manual" or preferred in site.drained
