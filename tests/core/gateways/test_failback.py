@@ -180,11 +180,15 @@ def test_no_group_is_emptied_and_the_decision_is_idempotent(router, memory, gate
 
 
 @given(router_states, memories, known, st.floats(100, 300))
+@example(replace(R1, active=None), None, Gateways(unhealthy=frozenset(NAMES), healthy_since_s={"g2": 0.0}), 100.0)
 def test_only_a_healthy_or_active_gateway_is_put_first(router, memory, gateways, now_s):
     decision = decide(router, memory, gateways, now_s)
     if decision.order[0] != router.order[0]:
         first = decision.order[0]
-        assert first not in gateways.excluded
+        if first in gateways.excluded:  # the last resort, for an unhealthy first gateway that cannot take the router
+            leader = router.order[0]
+            assert leader in gateways.unhealthy and leader != router.active and leader not in gateways.healthy_since_s
+            assert gateways.excluded.issuperset(gateways.healthy_since_s)
         assert first in gateways.healthy_since_s or first == router.active
 
 
