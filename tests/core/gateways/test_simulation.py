@@ -207,6 +207,8 @@ SETTLE_S = 25
 SETTLE_LOSS_S = 50
 """The manual allows 30 s of loss before a move, and a second fault may have to be measured after the first."""
 FAILBACK_S = 60
+ONCE_FAILED = (357, 445)
+"""A new BFD session made its gateway look dead, and a recovering gateway waited for one that was off."""
 
 
 def generated_site(seed, chance):
@@ -298,7 +300,7 @@ def check_traffic(site, samples):
         assert longest_duplicate_s(samples, router) < 6, f"two gateways answer for {router}"
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", sorted({*range(SEEDS), *ONCE_FAILED}))
 def test_generated_history(seed):
     chance = random.Random(seed)
     site = generated_site(seed, chance)

@@ -19,7 +19,7 @@ claimed in the meantime are muted.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import TypeVar
 
 ALONE_S = 1.0
@@ -32,6 +32,10 @@ SETTLED_S = 0.5
 """How long all gateways must be visible. ovn-controller recomputes after it sees the last one."""
 MAX_RECOVERY_S = 3.0
 """The maximum wait after the first tunnel recovers."""
+ABSENT_S = 3.0
+"""A gateway whose session was down for this long before the others failed is not part of the same fault."""
+BRIEF_S = 10.0
+"""Within this time, an absent gateway cannot return and get routers, so a recovery does not wait for it."""
 RELAPSE_S = ALONE_S + WORKS_S
 """If the tunnels fail again during a recovery, how long ovn-controller may take to release what it has claimed."""
 HEARD_S = 2.5
@@ -60,6 +64,10 @@ class Isolation:
     """Since when a tunnel has been up again."""
     settled_since_s: float | None = None
     """Since when it has seen all other gateways and used the SB members."""
+    down_since_s: Mapping[str, float] = field(default_factory=dict)
+    """The gateways whose session is down, and since when."""
+    absent: frozenset[str] = frozenset()
+    """The gateways that the recovery from the last isolation does not wait for."""
 
     @property
     def is_active(self) -> bool:
@@ -113,8 +121,12 @@ def evaluate(
         blocked = True
     # A flapping link must not legitimize the routers that were claimed while it was up for a moment.
     is_recent = alone_since_s is not None and not _has_lasted(RELAPSE_S, alone_since_s, now_s)
+    down = (peer for peer in gateways if sessions.get(peer) is False)
+    down_since_s = {peer: before.down_since_s.get(peer, now_s) for peer in down}
     state = replace(
         before,
+        down_since_s=down_since_s,
+        absent=_absent(before, down_since_s, alone_since_s, now_s),
         blocked=blocked,
         relapsed=is_recent and (before.recovering or before.relapsed),
         alone_since_s=alone_since_s,
@@ -131,12 +143,24 @@ def evaluate(
     return state
 
 
+def _absent(
+    before: Isolation, down_since_s: Mapping[str, float], alone_since_s: float | None, now_s: float
+) -> frozenset[str]:
+    if alone_since_s is None:
+        return before.absent
+    if _has_lasted(BRIEF_S, alone_since_s, now_s):
+        return frozenset()
+    absent = frozenset(peer for peer, since_s in down_since_s.items() if alone_since_s - since_s >= ABSENT_S)
+    # If the tunnels fail again during a recovery, the gateways that it was still waiting for may have the routers.
+    return absent & before.absent if before.restricted else absent
+
+
 def _evaluate_recovery(
     state: Isolation, sessions: Mapping[str, bool | None], gateways: Collection[str], fresh: bool, now_s: float
 ) -> Isolation:
     """Decide whether a recovering gateway can trust its view of the other gateways again."""
     back_since_s = _since(state.back_since_s, True, now_s)
-    sees_all_gateways = all(is_up for peer, is_up in sessions.items() if peer in gateways)
+    sees_all_gateways = all(is_up for peer, is_up in sessions.items() if peer in gateways and peer not in state.absent)
     settled_since_s = _since(state.settled_since_s, fresh and sees_all_gateways, now_s)
     # Another gateway may really be dead, and then its routers must not stay muted here.
     is_overdue = _has_lasted(MAX_RECOVERY_S, back_since_s, now_s)

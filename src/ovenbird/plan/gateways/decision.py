@@ -11,11 +11,12 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from ovenbird.model.reports import facts
-from ovenbird.plan.gateways import dead_next_hops, orders, partition, readiness
+from ovenbird.plan.gateways import dead_next_hops, new_sessions, orders, partition, readiness
 from ovenbird.plan.gateways.dead_next_hops import HopKey, HopStatus
 from ovenbird.plan.gateways.health import Measurements
 from ovenbird.plan.gateways.hysteresis import HoldDown
 from ovenbird.plan.gateways.members import conditions_of
+from ovenbird.plan.gateways.new_sessions import NewSessions
 from ovenbird.plan.gateways.orders import Orders, Promotion
 from ovenbird.plan.gateways.partition import Pair, Partition, PartitionState
 from ovenbird.plan.gateways.ranking import RECHECK_S, Ranking, rank
@@ -31,6 +32,7 @@ class State:
     """The desired orders, and what is kept between decisions. Times are monotonic."""
 
     orders: Orders = field(default_factory=Orders)
+    sessions: NewSessions = field(default_factory=NewSessions)
     readiness: ReadinessState = field(default_factory=ReadinessState)
     ranking: Ranking = field(default_factory=Ranking)
     pairs: PartitionState = field(default_factory=PartitionState)
@@ -102,6 +104,8 @@ def take_over(before: State, in_nb: Placement, watched: frozenset[Pair], now_s: 
 def decide(before: State, snapshot: Snapshot, now_s: float) -> tuple[State, Decision]:
     """Return the next state and the decision. It may be called at any rate."""
     hold_down = HoldDown.of(snapshot.cluster.gateways)
+    sessions, reports = new_sessions.observe(before.sessions, snapshot.reports, now_s)
+    snapshot = replace(snapshot, reports=reports)
     ready, gateways = readiness.observe(before.readiness, snapshot, now_s)
     ranking = rank(before.ranking, snapshot, gateways, now_s)
 
@@ -126,6 +130,7 @@ def decide(before: State, snapshot: Snapshot, now_s: float) -> tuple[State, Deci
 
     state = State(
         orders=replace(ordered, placement=placement),
+        sessions=sessions,
         readiness=ready,
         ranking=ranking,
         pairs=pairs,

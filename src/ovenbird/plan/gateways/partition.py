@@ -193,8 +193,14 @@ def allowed_members(
     alive = [name for name in candidates if name not in lost] or list(candidates)
 
     cut = {pair for pair, partition in partitions.items() if not partition.lost}
+
+    def rank(name: str) -> tuple[bool, bool, bool]:
+        # If all workloads are on one gateway, the other cannot reach any, however healthy it is.
+        has_all_workloads = set(senders) == {name}
+        return not has_all_workloads, name in unhealthy, name not in senders
+
     chosen: list[str] = []
-    for name in sorted(alive, key=lambda name: (name in unhealthy, name not in senders)):
+    for name in sorted(alive, key=rank):
         if all(frozenset((name, other)) not in cut for other in chosen):
             chosen.append(name)
     return tuple(name for name in alive if name in chosen)

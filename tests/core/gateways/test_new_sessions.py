@@ -1,0 +1,42 @@
+"""A BFD session that is still coming up is no evidence against its peer. One that has failed is."""
+
+import pytest
+
+from ovenbird.model.reports.facts import BfdReport, HostFacts
+from ovenbird.plan.gateways.new_sessions import NewSessions, observe
+from ovenbird.plan.gateways.partition import PairFault, Partition, allowed_members
+from ovenbird.plan.gateways.snapshot import Report
+
+
+def is_up_after(*history):
+    """Return what counts about n1's session with g2, after reports with these times and states of it."""
+    state = NewSessions()
+    for now_s, reported in history:
+        sessions = (
+            BfdReport(chassis="g1", state="down"),
+            *([BfdReport(chassis="g2", state=reported)] * bool(reported)),
+        )
+        report = Report(facts=HostFacts(bfd=sessions), boot_id="", physnets=frozenset(), age_s=0, heartbeat_age_s=0)
+        state, reports = observe(state, {"n1": report}, now_s)
+        assert reports["n1"].facts.bfd_up["g1"] is False
+    return reports["n1"].facts.bfd_up["g2"]
+
+
+@pytest.mark.parametrize(
+    ("history", "is_up"),
+    [
+        pytest.param([(0, ""), (10, "down"), (12.9, "init")], None, id="coming up"),
+        pytest.param([(0, ""), (10, "down"), (11, "up")], True, id="up"),
+        pytest.param([(0, ""), (10, "down"), (12, "down"), (13, "down")], False, id="never up"),
+        pytest.param([(0, ""), (10, "down"), (11, "up"), (12, "down")], False, id="failed at once"),
+        pytest.param([(10, "down")], False, id="down before this controller took over"),
+    ],
+)
+def test_session_counts_as_down_only_after_it_could_have_come_up(history, is_up):
+    assert is_up_after(*history) is is_up
+
+
+@pytest.mark.parametrize(("senders", "kept"), [({"g1"}, "g1"), ({"g1", "n1"}, "g2")])
+def test_partition_leaves_a_router_with_its_only_workloads_even_on_an_unhealthy_gateway(senders, kept):
+    cut = {frozenset({"g1", "g2"}): Partition(why=PairFault.PARTITION)}
+    assert allowed_members(("g2", "g1"), ("g2", "g1"), "g2", cut, unhealthy={"g1"}, senders=senders) == (kept,)
