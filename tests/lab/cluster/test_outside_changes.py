@@ -43,10 +43,12 @@ def changing(whole: Site) -> Iterator[Site]:
         _outside(site, f"ip link set {name} netns {name}; ip -n {name} link set lo up; ip -n {name} link set {name} up")
         _outside(site, f"ip -n {name} addr add {address}/24 dev {name}; ip -n {name} route add local {FAR} dev lo")
     _add_return_route(site)
+    original_mac = site.outside.run(["cat", HARDWARE_ADDRESS], timeout_s=10).stdout
     try:
         yield site
     finally:
-        replace_upstream(site, "remove bridge br-trunk other-config hwaddr")
+        if site.outside.run(["cat", HARDWARE_ADDRESS], timeout_s=10).stdout != original_mac:
+            replace_upstream(site, "remove bridge br-trunk other-config hwaddr")
         for name in MACHINES:
             _outside(site, f"ovs-vsctl del-port br-trunk {name}; ip netns del {name}")
         site.api.delete("/v1/attachments/vm71")

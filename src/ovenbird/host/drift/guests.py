@@ -1,7 +1,7 @@
 """Remembers the guests in br-int, because their hypervisor adds them only once.
 
 A guest that disappears with the bridge is added again. One that was removed on its own may have been unplugged on
-purpose, so it is named for as long as its interface stays up.
+purpose, so it is reported for as long as its interface stays up.
 """
 
 from __future__ import annotations
@@ -112,7 +112,7 @@ class GuestKeeper:
     async def _restore(self, bridge: str) -> None:
         for name in self._missing_s:
             if (guest := self._guests[name]).bridge not in ("", bridge) and not repair_pause.is_active:
-                with suppress(OvenbirdError):  # it is retried, and named
+                with suppress(OvenbirdError):  # it is retried, and reported
                     await run("ovs-vsctl", f"--db={self._layout.ovs_socket}", "--no-wait", *guest.add_port(name))
                     _log.warning(SWITCH_REPAIRED, extra={"what": f"port {name} of {INTEGRATION_BRIDGE}"})
 
