@@ -135,6 +135,8 @@ class Agent:
                 sent = replace(message, heard_request=self.heard[peer][0].request if peer in self.heard else 0)
                 if self.name not in agent.heard or agent.heard[self.name][0] != sent:
                     agent.probe_s = 0
+                if self.name in agent.heard and agent.heard[self.name][0].request != sent.request:
+                    agent.told = None  # it confirms a new request at once
                 agent.heard[self.name] = sent, site.now_s
 
     def decide(self):
