@@ -19,8 +19,15 @@ NETWORKS = ("large", "large2", "large3", "large4")
 """n1 has the flows of all. In OVN 23.03, the time for the first flows grows with the square of a network's size."""
 CHASSIS = ("g1", "g2", "n1")
 GATEWAY_PORT, FLOATING = "cr-main_public", "172.16.0.101"
+VLANS = (101, 102, 103)
+"""Further external networks. On a single one, a multicast to 200 routers would exceed Open vSwitch's resubmit limit."""
 LAB_FILE = """
 gateways: {hold_down_s: 3}
+outside:
+  - {address: 172.16.0.254/22}
+  - {address: 10.101.0.254/24, vlan: 101}
+  - {address: 10.102.0.254/24, vlan: 102}
+  - {address: 10.103.0.254/24, vlan: 103}
 nodes:
   - {name: c1, roles: [central]}
   - {name: g1, roles: [gateway]}
@@ -58,8 +65,8 @@ _ACTIONS = {
 }
 
 
-def router(name, address):
-    spec = f"external: {{network: public, address: {address}}}, gateways: {{failback_delay_s: 5}}"
+def router(name, address, network="public"):
+    spec = f"external: {{network: {network}, address: {address}}}, gateways: {{failback_delay_s: 5}}"
     return f"{{kind: Router, name: {name}, spec: {{{spec}}}}}"
 
 
@@ -71,7 +78,13 @@ def balancer(name, address):
 def _prepare(lab):
     site = LargeSite(lab)
     objects = [*DECLARED.strip().splitlines(), router("main", "172.16.0.1"), balancer("web", "172.16.0.102")]
-    objects += [router(f"r{number}", f"172.16.1.{number}") for number in range(1, ROUTERS)]
+    per_network = ROUTERS // (1 + len(VLANS))
+    objects += [router(f"r{number}", f"172.16.1.{number}") for number in range(1, per_network)]
+    for vlan in VLANS:
+        spec = f"physnet: ext, vlan: {vlan}, cidr: 10.{vlan}.0.0/24, gateway: 10.{vlan}.0.254"
+        objects.append(f"{{kind: ExternalNetwork, name: vlan{vlan}, spec: {{{spec}}}}}")
+        for number in range(1, 1 + per_network):
+            objects.append(router(f"r{vlan}-{number}", f"10.{vlan}.0.{number}", f"vlan{vlan}"))
     for number, name in enumerate(NETWORKS[1:], 22):
         objects.append(f"{{kind: Network, name: {name}, spec: {{cidr: 10.{number}.0.0/16, router: main}}}}")
     for number in range(PORTS - 3):
