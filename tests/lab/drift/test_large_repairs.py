@@ -174,15 +174,19 @@ def start_relay_with_former_address(scene):
 
 
 def lose_southbound(scene):
-    """Return when the relays have just tried in vain to reconnect, and will wait for 8 s."""
+    """Let SB return while a relay waits to reconnect. It is stopped, so that its wait cannot end by chance."""
 
-    def attempts():
-        return scene.site.log(scene.active, "ovn/ovnsb_relay.log").count("continuing to reconnect in the background")
+    def returns():
+        return scene.site.log(scene.active, "ovenbird/agent.log").count("southbound.copy_left")
 
-    before = attempts()
-    scene.kill(("c1", "agent"))
+    before, agent = returns(), Kill(lab=scene.lab, node="c1", daemon="agent")
+    agent.inject()
     scene.kill(("c1", "sb"))
-    eventually_sync(lambda: attempts() > before, within_s=30)
+    scene.await_actions("active: start ovnsb_copy", "active: use copy")
+    scene.stop((scene.active, "ovnsb_relay"))
+    agent.heal()
+    eventually_sync(lambda: returns() > before, within_s=PATIENCE_S, every_s=0.2)
+    stays_true(lambda: returns() == before + 1, for_s=1.5)
     heal(scene.lab)
 
 
@@ -249,9 +253,9 @@ CASES = (
     Case(
         name="server of conf.db exits",
         lookalike=None,
-        damage=lambda scene: scene.kill((scene.active, "ovsdb-server")),
-        actions=("active: start ovsdb-server",),
-        stopped=EXTERNAL,
+        damage=lambda scene: scene.kill(("n1", "ovsdb-server")),  # on a gateway, see known-defects.md
+        actions=("n1: start ovsdb-server",),
+        stopped=ALL,
     ),
     Case(
         name="ovn-controller crashes",

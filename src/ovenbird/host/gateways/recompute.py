@@ -27,6 +27,8 @@ from ovenbird.host.chassis.southbound_rows import SouthboundRows
 from ovenbird.host.gateways.announcer import Announcer
 from ovenbird.ovsdb import OvsdbError, Row
 from ovenbird.plan.repairs import policy
+from ovenbird.plan.repairs.activity import Activity
+from ovenbird.process.daemons.hang_detector import liveness_of
 from ovenbird.process.daemons.repairs import repairs
 
 LEFT = "recompute.left_group"
@@ -95,7 +97,9 @@ class Recompute:
         """Unclaimed port that is active on this host -> since when."""
         while True:
             now_s = time.monotonic()
-            unclaimed = self._rows.unclaimed()
+            # A busy ovn-controller has not seen the release yet, and a recompute would only delay it further.
+            is_busy = liveness_of(self._chassis.controller_spec).activity is Activity.COMPUTES
+            unclaimed = frozenset() if is_busy else self._rows.unclaimed()
             served = (
                 set(map(self._announcer.gateway_port, self._chassis.forwarding.seen.served)) if unclaimed else set()
             )
