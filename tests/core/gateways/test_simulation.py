@@ -207,8 +207,8 @@ SETTLE_S = 25
 SETTLE_LOSS_S = 50
 """The manual allows 30 s of loss before a move, and a second fault may have to be measured after the first."""
 FAILBACK_S = 60
-ONCE_FAILED = (357, 445)
-"""A new BFD session made its gateway look dead, and a recovering gateway waited for one that was off."""
+ONCE_FAILED = (357, 400, 445)
+"""A new BFD session counted as a failure, a gateway returned into a partition, and one waited for a dead peer."""
 
 
 def generated_site(seed, chance):

@@ -154,7 +154,7 @@ def evaluate(
         is_unproven = pair in cut_since_s and now_s - cut_since_s[pair] < majority_age_s
         if suspect and suspect.lost and not suspect.is_alone and is_unproven:
             suspect = None
-        if suspect and (current is None or suspect.lost not in ("", current.lost)):
+        if suspect and _is_news(suspect, current, first, second):
             since_s = before.suspect_since_s.get((pair, suspect.why), now_s)
             if now_s - since_s >= _settle_s(suspect, first, second, seen_since_s, now_s):
                 current = replace(suspect, failures_s=hold_down.add_failure(failures_s.get(pair, ()), now_s))
@@ -250,6 +250,15 @@ def seen_by(hosts: Sequence[Host]) -> dict[str, frozenset[str]]:
             if is_up:
                 witnesses.setdefault(peer, set()).add(host.name)
     return {peer: frozenset(names) for peer, names in witnesses.items()}
+
+
+def _is_news(suspect: Partition, known: Partition | None, first: Host, second: Host) -> bool:
+    """Return whether a suspected fault would replace what is known about a pair."""
+    if known is None or suspect.lost not in ("", known.lost):
+        return True
+    # If a dead gateway returns without a session to the other, both would serve the routers that still list both.
+    are_in_service = all(host.confirms and not host.is_held for host in (first, second))
+    return bool(known.lost) and not suspect.lost and are_in_service
 
 
 def _has_lost_contact(first: Host, second: Host) -> bool:
