@@ -359,7 +359,7 @@ def _is_failback_due(router: RouterState, memory: FailbackState, gateways: Gatew
 
 
 def _has_failed_over(router: RouterState, memory: FailbackState, gateways: Gateways, now_s: float) -> bool:
-    """Whether OVN has moved the router for good. Its gateway must then come first, or the old one would preempt."""
+    """Whether OVN has completed a failover. The new gateway must then come first, or the old one would preempt."""
     leader, active = router.order[0], router.active
     if active == leader or router.pinned or router.failback is Failback.PREEMPT:
         return False
