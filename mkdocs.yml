@@ -131,6 +131,7 @@ nav:
       - reference/host-and-cluster.md
       - reference/cluster-file.md
       - reference/health.md
+      - reference/warnings.md
       - reference/repairs.md
       - Changes by other programs: reference/drift.md
       - reference/metrics.md

@@ -38,7 +38,8 @@ def test_explicit_timers_are_not_changed() -> None:
 
 
 def test_warning_about_slowed_timers_names_the_busy_host() -> None:
-    (text,) = warnings(FAST, busy(g1=25, g2=300), NOW_S)
+    ((host, text),) = warnings(FAST, busy(g1=25, g2=300), NOW_S)
+    assert host == "g2"
     assert "300 ms instead of 150 ms" in text
     assert "g2" in text
 
@@ -49,7 +50,7 @@ def test_flap_is_attributed_to_the_host_only_if_it_was_busy() -> None:
     old = Flap(peer="n3", at_s=NOW_S - 3600, waited_ms=750)
     pressure = CpuPressureReport(flaps=(flap, calm, old))
     assert bfd_timers(FAST, {"g1": pressure}, NOW_S).detect_ms == 300
-    _, text = warnings(FAST, {"g1": pressure}, NOW_S)
+    _, (_, text) = warnings(FAST, {"g1": pressure}, NOW_S)
     assert "between g1 and n1 flapped 1 times" in text
     assert "ovs-vswitchd on g1 waited up to 150 ms" in text
 
@@ -58,7 +59,7 @@ def test_flap_during_cpu_steal_is_attributed_to_the_hypervisor() -> None:
     flap = Flap(peer="n1", at_s=NOW_S - 60, waited_ms=75, stolen_ms=150)
     pressure = CpuPressureReport(flaps=(flap,))
     assert bfd_timers(FAST, {"g1": pressure}, NOW_S).detect_ms == 300
-    slowed, text = warnings(FAST, {"g1": pressure}, NOW_S)
+    (_, slowed), (_, text) = warnings(FAST, {"g1": pressure}, NOW_S)
     assert "hypervisor of g1" in slowed
     assert "between g1 and n1 flapped 1 times" in text
     assert "hypervisor of g1 withheld a CPU for up to 150 ms" in text

@@ -218,6 +218,6 @@ def test_warnings_about_bfd_name_the_host_the_peers_and_the_worst_delay(late, sl
     flaps = Flap(peer="n1", at_s=400, waited_ms=75), Flap(peer="n2", at_s=999, **late)
     pressures = {"g1": CpuPressureReport(), "g2": CpuPressureReport(flaps=flaps)}
     assert list(bfd.warnings(Cluster(name="c", hosts=(), timers=Timers.FAST), pressures, 1000)) == [
-        SLOWED + slowed_because,
-        f"BFD between g2 and n1, n2 flapped 2 times while {flapped_because}",
+        ("g2", SLOWED + slowed_because),
+        ("g2", f"BFD between g2 and n1, n2 flapped 2 times while {flapped_because}"),
     ]

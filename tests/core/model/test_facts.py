@@ -82,7 +82,7 @@ def run_all_readers(facts: str) -> None:
         "g2": 75,
         "h1": 75,
     }
-    assert "BFD between g2 and h1 flapped" in "\n".join(warnings(CLUSTER, seen.cpu_pressure(), NOW_S))
+    assert "BFD between g2 and h1 flapped" in dict(warnings(CLUSTER, seen.cpu_pressure(), NOW_S))["g2"]
     assert bfd_timers(CLUSTER, seen.cpu_pressure(), NOW_S).detect_ms <= 4 * CLUSTER.bfd.detect_ms
     snapshot = seen.snapshot()
     assert {host.name: host.bfd for host in chassis_states(snapshot)}["h1"] == {"g2": True, "h1": False}

@@ -110,7 +110,7 @@ def test_half_state_is_reported_unless_its_operation_is_open(
 ) -> None:
     certificates = {"c1": trusting("new"), "c2": trusting("new", "old")}
     (warning,) = unfinished_warnings(cluster, marks, certificates)
-    assert f"`ovenbird {command}`" in warning
+    assert f"`ovenbird {command}`" in warning.hint
     assert not list(unfinished_warnings(cluster, marks | record(kind), certificates))
 
 

@@ -13,12 +13,12 @@ def lately(name: str, times: int, ago_s: float = 60.0) -> list[tuple[int, str]]:
 
 def test_five_elections_within_an_hour_are_flapping() -> None:
     (warning,) = flapping_warnings([*lately("nb", 5), *lately("sb", 4), *lately("ovenbird", 9, ago_s=3700)], [], NOW_S)
-    assert warning.startswith("the leader of nb has changed 5 times in the last hour")
+    assert warning.text.startswith("the leader of nb has changed 5 times in the last hour")
 
 
 def test_many_flapping_routers_are_one_warning() -> None:
     losses = [each for number in range(30) for each in lately(f"r{number}", 5 + number)]
     (warning,) = flapping_warnings([], losses, NOW_S)
-    assert "r0 (5 times)" in warning
-    assert len(warning) < 300
+    assert "r0 (5 times)" in warning.text
+    assert len(warning.text) < 300
     assert not list(flapping_warnings([], lately("r1", 4), NOW_S))

@@ -417,12 +417,25 @@ def test_rule_does_not_trigger_on_a_near_miss(rule):
     assert rule not in {reason.rule for reason in evaluate_health(NEAR_MISSES[rule]).reasons}
 
 
+WARNING = re.compile(r'\bwarning\(\s*"([a-z_]+\.[a-z_]+)"')
+
+
+def test_every_warning_is_documented():
+    root = Path(__file__).parents[3]
+    manual = (root / "docs/reference/warnings.md").read_text()
+    plan = root / "src/ovenbird/plan"
+    sources = (*plan.glob("status/**/*.py"), plan / "diagnosis/replication.py")
+    rules = {rule for path in sources for rule in WARNING.findall(path.read_text())}
+    documented = set(re.findall(r"^\| `([a-z_.]+)` \|", manual, re.MULTILINE))
+    assert rules == documented - {"client.certificate", "client.addresses"}
+
+
 def test_every_rule_is_documented_and_has_an_example_and_a_near_miss():
     root = Path(__file__).parents[3]
     documented = set(re.findall(r"^\| `([a-z_.]+)` \|", (root / "docs/reference/health.md").read_text(), re.MULTILINE))
     package = root / "src/ovenbird/plan/status"
     sources = {path.stem: path.read_text() for path in (package / "assessment.py", *package.glob("rules/*.py"))}
-    rules = {name: set(re.findall(r'"([a-z_]+\.[a-z_]+)"', text)) for name, text in sources.items()}
+    rules = {name: set(re.findall(r'"([a-z_]+\.[a-z_]+)"', WARNING.sub("", text))) for name, text in sources.items()}
     assert set().union(*rules.values(), TRIGGERS) - documented == set()
     here = rules["assessment"] | rules["databases"] | rules["hosts"] | rules["gateways"]
     assert here - {"gateway.not_learnt"} <= set(TRIGGERS) == set(NEAR_MISSES)

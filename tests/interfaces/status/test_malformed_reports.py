@@ -102,10 +102,11 @@ def test_long_raft_log_is_reported_with_the_command_that_compacts_it(api, report
     def warnings():
         status = parse_raft_status(run("ovs-appctl -t /run/ovenbird/db.ctl cluster/status Ovenbird"))
         report("c1", HostFacts(databases={"ovenbird": peer_reports.member_report(status, {})}).to_text())
-        return [each for each in api.get("/v1/status")["warnings"] if "the ovenbird log on c1" in each]
+        return [each for each in api.get("/v1/status")["warning_details"] if each["rule"] == "database.long_log"]
 
     for _ in range(60):
         report("n1", "{}")
     (warning,) = eventually_sync(warnings, within_s=10)
-    run(warning.split("`")[1])
+    assert (warning["subject"], warning["repair"]["host"]) == ("ovenbird", "c1")
+    run(warning["repair"]["command"])
     eventually_sync(lambda: not warnings(), within_s=10)

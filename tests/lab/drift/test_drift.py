@@ -33,9 +33,7 @@ def findings(site):
     status = site.status()
     repairs = {one["message"]: one.get("repair") for one in status["reasons"]}
     found = {one["title"]: repairs.get(one["title"]) for one in status["matters"]}
-    for warning in status["warnings"]:
-        undo = re.search(r"not intended, run `(?P<command>.*)`( on (?P<host>\S+))?$", warning)
-        found[warning] = undo and undo.groupdict()
+    found |= {warning["message"]: warning["repair"] for warning in status["warning_details"]}
     return {re.sub(r"\d+ s\b", "N s", text): repair for text, repair in found.items() if not UNRELATED.search(text)}
 
 

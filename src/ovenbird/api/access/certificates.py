@@ -165,7 +165,7 @@ def _rotation_json(service: ControllerService, reported: Mapping[str, Certificat
         if each.is_open and each.kind is Kind.ROTATE_CA:
             return {"operation": each.id, "detail": records.stuck_reason(each) or each.waiting}
     warning = rotation_warning(service.cluster, service.store.state.marks, reported)
-    return {"operation": "", "detail": warning} if warning else None
+    return {"operation": "", "detail": warning.text} if warning else None
 
 
 def _certificate_json(

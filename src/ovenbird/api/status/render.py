@@ -13,6 +13,7 @@ from ovenbird.api.status.schemas import (
     ChassisStatus,
     ControllerStatus,
     DatabaseStatus,
+    FiredRule,
     MemberStatus,
     NorthdStatus,
     RouterStatus,
@@ -27,6 +28,7 @@ from ovenbird.plan.capabilities import FeatureSupport
 from ovenbird.plan.status.advice import advise
 from ovenbird.plan.status.assessment import Health, gateway_liveness, why_unhealthy
 from ovenbird.plan.status.observation import Bfd, Chassis, DatabaseView, Member, MemberState, RouterView, Snapshot
+from ovenbird.plan.status.reason import StatusFinding
 from ovenbird.plan.status.rules.gateways import is_gateway_healthy
 
 Latest = Mapping[str, GatewayChangeRecord]
@@ -44,7 +46,7 @@ def render_summary(
         "at_s": round(snapshot.at_s, 3),
         "cut_off": any(reason.rule == "database.cut_off" for reason in health.reasons),
         "matters": list(advise(snapshot, health, addresses)),
-        "warnings": list(snapshot.warnings),
+        "warnings": [warning.text for warning in health.warnings],
         **activity,
     }
 
@@ -62,19 +64,9 @@ def render_status(
         "cluster_uuid": snapshot.cluster_uuid,
         "installations": dict(snapshot.installations),
         "reasons": [
-            {
-                "verdict": reason.verdict,
-                "rule": reason.rule,
-                "subject": reason.subject,
-                "message": reason.message,
-                "hint": reason.hint,
-                "repair": {"host": one.host, "command": one.command}
-                if (one := reason.remedy) and one.command
-                else None,
-                "unknown": reason.is_unknown,
-            }
-            for reason in health.reasons
+            {"verdict": reason.verdict, **_finding(reason), "unknown": reason.is_unknown} for reason in health.reasons
         ],
+        "warning_details": [_finding(warning) for warning in health.warnings],
         "databases": {view.name: _database(view, health) for view in snapshot.databases},
         "northd": _northd(snapshot),
         "controller": _controller(snapshot),
@@ -95,6 +87,17 @@ def render_status(
         "problems": None if snapshot.problems is None else list(snapshot.problems),
         "drift": None if snapshot.drift is None else list(snapshot.drift),
         "tasks": list(features),
+    }
+
+
+def _finding(finding: StatusFinding) -> FiredRule:
+    remedy = finding.remedy
+    return {
+        "rule": finding.rule,
+        "subject": finding.subject,
+        "message": finding.message,
+        "hint": finding.hint,
+        "repair": {"host": remedy.host, "command": remedy.command} if remedy and remedy.command else None,
     }
 
 

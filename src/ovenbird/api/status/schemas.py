@@ -22,15 +22,20 @@ class Repair(Reply):
     command: str
 
 
-class Reason(Reply):
-    """A health rule that has fired."""
+class FiredRule(Reply):
+    """A finding of the status."""
 
-    verdict: HealthStatus
     rule: str
     subject: str
     message: str
     hint: str
     repair: Repair | None
+
+
+class Reason(FiredRule):
+    """A health rule that has fired."""
+
+    verdict: HealthStatus
     unknown: bool
 
 
@@ -199,6 +204,8 @@ class Status(StatusSummary):
     installations: dict[str, str]
     """Host -> the UUID of its installation."""
     reasons: list[Reason]
+    warning_details: list[FiredRule]
+    """The `warnings`, in the same order."""
     databases: dict[str, DatabaseStatus]
     northd: NorthdStatus
     controller: ControllerStatus

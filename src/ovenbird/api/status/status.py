@@ -55,14 +55,12 @@ from ovenbird.ovsdb import DeadlineExceeded, OvsdbError, unixctl
 from ovenbird.pacemaker.status import StatusCache
 from ovenbird.plan.capabilities import feature_support
 from ovenbird.plan.diagnosis.replication import replication_warnings
-from ovenbird.plan.gateways.bfd import bfd_timers, warnings
+from ovenbird.plan.gateways.bfd import bfd_timers
 from ovenbird.plan.gateways.foreign_states import MODE as FOREIGN
-from ovenbird.plan.northbound.settings import setting_warnings
 from ovenbird.plan.objects.gateway_ports import GatewayPort, gateway_ports_of
 from ovenbird.plan.pacemaker.site import site_of
-from ovenbird.plan.raft.peer_reports import log_warnings
 from ovenbird.plan.status.assessment import Health, evaluate_health
-from ovenbird.plan.status.clients import client_warnings
+from ovenbird.plan.status.causes import causes_first
 from ovenbird.plan.status.events import LEADER_CHANGED
 from ovenbird.plan.status.observation import (
     Autonomy,
@@ -82,20 +80,13 @@ from ovenbird.plan.status.observation import (
     Snapshot,
     UnlearnedAddress,
 )
+from ovenbird.plan.status.reason import StatusFinding
 from ovenbird.plan.status.rules.address_conflicts import address_owners
-from ovenbird.plan.status.rules.exhaustion import exhaustion_warnings
+from ovenbird.plan.status.rules.databases import log_warnings, lost_change_warnings, setting_warnings
 from ovenbird.plan.status.rules.floating_ips import cut_off_floating_ips
-from ovenbird.plan.status.rules.gateways import FAILURE_CAUSES, flapping_warnings, loss_warnings
-from ovenbird.plan.status.rules.hosts import (
-    clock_warnings,
-    cluster_file_warnings,
-    finding_warnings,
-    priority_warnings,
-    sender_warnings,
-)
-from ovenbird.plan.status.rules.load_balancers import target_warnings
+from ovenbird.plan.status.rules.gateways import FAILURE_CAUSES, bfd_warnings, flapping_warnings
+from ovenbird.plan.status.rules.hosts import sender_warnings
 from ovenbird.plan.status.rules.operations import unfinished_warnings
-from ovenbird.plan.status.rules.workloads import workload_warnings
 from ovenbird.process.agent_state import stalled_disks, withheld
 from ovenbird.process.system.cpu_time import Lateness
 
@@ -251,29 +242,17 @@ class StatusReporter:
             stuck_operations=Records(service).stuck(),
             losses=len(losses) if service.store.state.cluster else None,
             warnings=(
-                *(loss.text for loss in losses),
-                *finding_warnings(reports),
+                *lost_change_warnings(losses),
                 *(self._settings(service.nb.index, service.nb.index.version) if service.nb.synced else ()),
-                *warnings(service.cluster, service.gateways.cpu_pressure(), now_s),
+                *bfd_warnings(service.cluster, service.gateways.cpu_pressure(), now_s),
                 *unfinished_warnings(service.cluster, service.store.state.marks, reported_certificates(service)),
-                *cluster_file_warnings(reports),
-                *priority_warnings(reports),
-                *loss_warnings(reports),
                 *sender_warnings(service.gateways.stalled_senders()),
-                *workload_warnings(running),
                 *replication_warnings(service.cluster, reports),
                 *log_warnings({name: node.facts.databases for name, node in nodes.items()}),
-                *clock_warnings(service.realisation.clock_ahead_s, service.node),
             ),
             drift=self._drift() if service.leadership.is_leader else None,
         )
-        more = (
-            *exhaustion_warnings(snapshot),
-            *self._flapping(snapshot),
-            *target_warnings(snapshot),
-            *client_warnings(snapshot.client_needs),
-        )
-        return replace(snapshot, warnings=(*snapshot.warnings, *more))
+        return replace(snapshot, warnings=(*snapshot.warnings, *self._flapping(snapshot)))
 
     def _joining(self) -> frozenset[str]:
         cluster = self._service.cluster
@@ -293,7 +272,7 @@ class StatusReporter:
         found = self._service.problems
         return tuple(Problem(str(key), trouble.detail) for key, troubles in found.items() for trouble in troubles)
 
-    def _flapping(self, snapshot: Snapshot) -> Iterable[str]:
+    def _flapping(self, snapshot: Snapshot) -> Iterable[StatusFinding]:
         state = self._service.store.state
         elections = ((each.at_ms, each.subject) for each in state.events if each.kind == LEADER_CHANGED)
         losses = ((each.at_ms, each.router) for each in state.gateway_changes.values() if each.cause in FAILURE_CAUSES)
@@ -416,7 +395,8 @@ class StatusReporter:
     ) -> Iterable[GatewayHealthView]:
         for sight in gateway_measurements(self._service.cluster, nodes, now_s):
             for physnet, findings in sight.physnets.items():
-                bad = [f"{what}: {each.evidence}" for what, each in findings.items() if each.state is State.BAD]
+                checks = causes_first(what for what, result in findings.items() if result.state is State.BAD)
+                bad = [f"{what}: {findings[what].evidence}" for what in checks]
                 unfit = active_report.unfit.get(sight.name, {}).get(physnet, "") if active_report else None
                 if (sight.is_fresh and bad) or unfit:
                     failed = tuple(bad) if sight.is_fresh else ()

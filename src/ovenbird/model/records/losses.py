@@ -33,9 +33,14 @@ class Loss:
         return LOSS_MARK + self.id
 
     @property
+    def hint(self) -> str:
+        """The next step."""
+        return f"run `ovenbird db lost {self.id}` on {self.host}"
+
+    @property
     def text(self) -> str:
-        """The loss and the next step, for the status and the event log."""
-        return f"{self.summary}; run `ovenbird db lost {self.id}` on {self.host}"
+        """The loss and the next step, for the event log."""
+        return f"{self.summary}; {self.hint}"
 
     def to_text(self) -> str:
         """Return the value of its mark."""

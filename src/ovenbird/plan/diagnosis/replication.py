@@ -10,28 +10,31 @@ from ovenbird.model.problems import first_few
 from ovenbird.model.reports.replication import PortReplication
 from ovenbird.plan.diagnosis.topology import Severity, Weakness
 from ovenbird.plan.status.observation import Report
+from ovenbird.plan.status.reason import Note, StatusFinding, warning
 
 _DOCS = "see `ovenbird docs connection-replication`"
 
 
-def replication_warnings(cluster: Cluster, reports: Mapping[str, Report]) -> Iterator[str]:
+def replication_warnings(cluster: Cluster, reports: Mapping[str, Report]) -> Iterator[StatusFinding]:
     """Yield one warning for each host and cause."""
     if cluster.connection_replication == "continuous" and not cluster.replicates_connections:
-        yield "connections are not replicated, because the cluster does not use TLS; see `ovenbird docs enable-tls`"
+        message = "connections are not replicated, because the cluster does not use TLS"
+        yield warning("replication.no_tls", cluster.name, message, Note("see `ovenbird docs enable-tls`"))
     for host, report in sorted(reports.items()):
         for port, why in report.facts.workloads.not_copied.items() if report.facts.workloads else ():
-            yield (
-                f"a migration of {port} to {host} can break its connections, which were not copied {why}; see "
-                "`ovenbird docs workloads#live-migration`"
-            )
+            message = f"a migration of {port} to {host} can break its connections, which were not copied {why}"
+            yield warning("replication.migration", port, message, Note("see `ovenbird docs workloads#live-migration`"))
         if (found := report.facts.replication) is None:
             continue
         if found.problem:
-            yield f"{host} does not replicate its connections: {found.problem}; {_DOCS}"
+            message = f"{host} does not replicate its connections: {found.problem}"
+            yield warning("replication.off", host, message, Note(_DOCS))
         for (standby, why), ports in _by_problem({} if found.problem else found.ports).items():
-            yield f"a failover from {host} to {standby} would break connections of {first_few(ports)}: {why}; {_DOCS}"
+            message = f"a failover from {host} to {standby} would break connections of {first_few(ports)}: {why}"
+            yield warning("replication.behind", host, message, Note(_DOCS))
         for (target, why), ports in _by_problem(found.incomplete_moves).items():
-            yield f"{first_few(ports)} moved from {host} to {target} without all connections: {why}; {_DOCS}"
+            message = f"{first_few(ports)} moved from {host} to {target} without all connections: {why}"
+            yield warning("replication.incomplete_move", host, message, Note(_DOCS))
 
 
 def replication_findings(cluster: Cluster, kernel_hosts: Collection[str]) -> Iterator[Weakness]:

@@ -69,20 +69,18 @@ def _recent_flaps(pressure: CpuPressureReport, now_s: float) -> list[Flap]:
     return [flap for flap in pressure.flaps if abs(now_s - flap.at_s) <= RECENT_S]
 
 
-def warnings(cluster: Cluster, pressures: Mapping[str, CpuPressureReport], now_s: float) -> Iterator[str]:
-    """Yield warnings about slowed timers, and about sessions that flapped because a host was busy."""
+def warnings(cluster: Cluster, pressures: Mapping[str, CpuPressureReport], now_s: float) -> Iterator[tuple[str, str]]:
+    """Yield the host and the message for slowed timers, and for sessions that flapped because a host was busy."""
     timers = bfd_timers(cluster, pressures, now_s)
     if timers != cluster.bfd:
         busy = max(sorted(pressures), key=lambda host: _needed_ms(pressures[host], now_s))
-        yield (
-            f"BFD detects a gateway failure after {timers.detect_ms} ms instead of {cluster.bfd.detect_ms} ms: "
-            + _why_slow(busy, pressures[busy], now_s)
-        )
+        slowed = f"BFD detects a gateway failure after {timers.detect_ms} ms instead of {cluster.bfd.detect_ms} ms"
+        yield busy, f"{slowed}: {_why_slow(busy, pressures[busy], now_s)}"
     for host, pressure in sorted(pressures.items()):
         late = [flap for flap in _recent_flaps(pressure, now_s) if 2 * flap.late_ms >= cluster.bfd.detect_ms]
         if late:
             peers = ", ".join(sorted({flap.peer for flap in late}))
-            yield f"BFD between {host} and {peers} flapped {len(late)} times while {_why_late(host, late)}"
+            yield host, f"BFD between {host} and {peers} flapped {len(late)} times while {_why_late(host, late)}"
 
 
 def _why_slow(host: str, busy: CpuPressureReport, now_s: float) -> str:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
 from itertools import islice
 
 from ovenbird.plan.northbound.diff import DEFAULTS, IDS, OWNED_KEYS
@@ -25,8 +26,19 @@ def is_logging(table: str, column: str) -> bool:
     return table == "ACL" and column in _ACL_LOGGING
 
 
-def setting_warnings(index: NbIndex) -> list[str]:
-    """Return a warning for each setting that was kept. Within a table, the latest changes come first."""
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KeptSetting:
+    """A setting in one of Ovenbird's rows that Ovenbird has not written."""
+
+    owner: str
+    """Kind/name of the declared object."""
+    text: str
+    command: str
+    """The shell command that removes it."""
+
+
+def kept_settings(index: NbIndex) -> tuple[list[KeptSetting], int]:
+    """Return the first kept settings, and the number of others. Within a table, the latest changes come first."""
     found = (
         (row, column, item)
         for table in TABLES
@@ -34,9 +46,8 @@ def setting_warnings(index: NbIndex) -> list[str]:
         if row.owner
         for column, item in _foreign(row, index)
     )
-    named = [_warning(*each) for each in islice(found, MAX_NAMED)]
-    more = sum(1 for _ in found)
-    return [*named, f"declared objects have {more} more settings in NB that are not Ovenbird's"] if more else named
+    named = [_kept(*each) for each in islice(found, MAX_NAMED)]
+    return named, sum(1 for _ in found)
 
 
 def _foreign(row: ActualRow, index: NbIndex) -> Iterator[tuple[str, str]]:
@@ -61,11 +72,8 @@ def _foreign(row: ActualRow, index: NbIndex) -> Iterator[tuple[str, str]]:
 _SETS = {table: CHILD_SETS.get(table, {}) | MEMBER_SETS.get(table, {}) | LISTS.get(table, {}) for table in TABLES}
 
 
-def _warning(row: ActualRow, column: str, item: str) -> str:
+def _kept(row: ActualRow, column: str, item: str) -> KeptSetting:
     value = row.columns[column]
     what = f"{column}:{item}={value[item]}" if isinstance(value, Mapping) else f"{item} in {column}"
     command = shlex.join(["ovenbird", "db", "exec", "ovn-nbctl", "remove", row.table, row.uuid, column, item])
-    return (
-        f"{row.owner} has a setting in NB that is not Ovenbird's: {row.table} {what}; if it is not intended, "
-        f"run `{command}`"
-    )
+    return KeptSetting(owner=str(row.owner), text=f"{row.table} {what}", command=command)

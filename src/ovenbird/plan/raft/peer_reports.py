@@ -6,10 +6,9 @@ know which hosts should be central. These reports fill the gaps. A missing or st
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from ovenbird.model.cluster import Database
-from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import MEMBER, MemberReport, read_facts
 from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S
 from ovenbird.model.reports.raft_status import RaftStatus
@@ -20,18 +19,6 @@ LONG_LOG = 500_000
 
 A server compacts a file above 10 MB once it has doubled (ovsdb-server(1)).
 """
-
-
-def log_warnings(reports: Mapping[str, Mapping[str, MemberReport]]) -> Iterator[str]:
-    """Yield a warning for each log that is too long. `reports` is keyed by host and database."""
-    for host, members in sorted(reports.items()):
-        for database in Database:
-            if members.get(database.short, MemberReport()).has_long_log:
-                command = f"ovs-appctl -t {Layout().database_run(database)}.ctl ovsdb-server/compact"
-                yield (
-                    f"the {database.short} log on {host} has more than {LONG_LOG:,} entries: run `{command}` on that "
-                    "host to compact it, or to see why compaction fails"
-                )
 
 
 NO_FILE = "without a file"

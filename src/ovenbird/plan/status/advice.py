@@ -5,7 +5,6 @@ A host that is down produces a dozen reasons, which become one diagnosis. No rea
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -75,11 +74,8 @@ def advise(snapshot: Snapshot, health: Health, addresses: Mapping[str, str]) -> 
     causes, left = explain(left, hosts)
     stalled = {cause.subject for cause in causes if cause.rule == "database.disk_stalled"}
     for host, is_down in (each for each in hosts.items() if each[0] not in stalled):
-        about, others = list[Reason](), list[Reason]()
-        names = re.compile(rf"(?<![\w.-]){re.escape(host)}(?![\w-])")
-        for reason in left:
-            (about if names.search(f"{reason.subject} {reason.message}") else others).append(reason)
-        left = others
+        about = [reason for reason in left if reason.involves(host)]
+        left = [reason for reason in left if not reason.involves(host)]
         margin = _failure_tolerance(snapshot) if host in centrals else ""
         if cause := next((one for one in about if one.subject == host and one.rule in (_REJECTED, MANAGEMENT)), None):
             found.append(_host_diagnosis(about, cause.message, (cause.hint,), margin))

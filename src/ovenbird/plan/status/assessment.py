@@ -7,7 +7,7 @@ package. A failed query alone never makes the status DOWN; `tests/core/status/te
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from ovenbird.model.reports.facts import NorthdState
@@ -15,7 +15,7 @@ from ovenbird.model.reports.heartbeat import is_reporting, is_silent
 from ovenbird.plan.gateways.foreign_states import FOREIGN_KIND
 from ovenbird.plan.status.bfd_sessions import down_by_bfd, reports_without_tunnels, sessions_needed
 from ovenbird.plan.status.certificates import certificate_problems
-from ovenbird.plan.status.clients import client_reasons
+from ovenbird.plan.status.clients import client_reasons, client_warnings
 from ovenbird.plan.status.observation import Chassis, Controller, Northd, RouterView, Snapshot
 from ovenbird.plan.status.reason import (
     TRAFFIC_CONTINUES,
@@ -23,6 +23,7 @@ from ovenbird.plan.status.reason import (
     Note,
     Reason,
     Remedy,
+    StatusFinding,
     because,
     degraded,
     down,
@@ -31,15 +32,15 @@ from ovenbird.plan.status.reason import (
 from ovenbird.plan.status.rules.active_backup import pacemaker_rules
 from ovenbird.plan.status.rules.address_conflicts import address_rules
 from ovenbird.plan.status.rules.databases import database_rules
-from ovenbird.plan.status.rules.exhaustion import exhaustion_rules
-from ovenbird.plan.status.rules.gateways import gateway_findings, unanswered_next_hops
-from ovenbird.plan.status.rules.hosts import host_rules
-from ovenbird.plan.status.rules.load_balancers import load_balancer_rules
+from ovenbird.plan.status.rules.exhaustion import exhaustion_rules, exhaustion_warnings
+from ovenbird.plan.status.rules.gateways import gateway_findings, loss_warnings, unanswered_next_hops
+from ovenbird.plan.status.rules.hosts import host_rules, host_warnings
+from ovenbird.plan.status.rules.load_balancers import load_balancer_rules, target_warnings
 from ovenbird.plan.status.rules.networks import network_rules
 from ovenbird.plan.status.rules.operations import operation_rules
 from ovenbird.plan.status.rules.tunnels import tunnel_rules
 from ovenbird.plan.status.rules.vlans import vlan_rules
-from ovenbird.plan.status.rules.workloads import workload_rules
+from ovenbird.plan.status.rules.workloads import workload_rules, workload_warnings
 
 CONFIRM_STALE_S = 10.0
 """Twice the time after which a controller resigns if its writes are not confirmed."""
@@ -53,6 +54,7 @@ class Health:
 
     verdict: HealthStatus
     reasons: tuple[Reason, ...] = ()
+    warnings: tuple[StatusFinding, ...] = ()
 
     def about(self, section: str, subject: str) -> HealthStatus:
         """Return the status of one subject in a section."""
@@ -71,7 +73,8 @@ def evaluate_health(snapshot: Snapshot) -> Health:
     """Apply all rules to a snapshot."""
     reasons = [reason for rule in RULES for reason in rule(snapshot)]
     ordered = sorted(reasons, key=lambda reason: SEVERITY.index(reason.verdict), reverse=True)
-    return Health(worst(ordered), tuple(ordered))
+    warnings = [finding for rule in WARNING_RULES for finding in rule(snapshot)]
+    return Health(worst(ordered), tuple(ordered), (*snapshot.warnings, *warnings))
 
 
 def northd_rules(snapshot: Snapshot) -> Iterator[Reason]:
@@ -120,14 +123,14 @@ def progress_rules(snapshot: Snapshot) -> Iterator[Reason]:
     silent_s = snapshot.northd_silent_s
     if silent_s is None or silent_s <= snapshot.northd_timeout_s:
         return
-    active = ", ".join(one.host for one in snapshot.northds if one.state is NorthdState.ACTIVE)
+    active = [northd.host for northd in snapshot.northds if northd.state is NorthdState.ACTIVE]
     message = (
         f"ovn-northd has not updated SB for {silent_s:.0f} s: nb_cfg is {snapshot.nb_cfg} in NB and "
         f"{snapshot.sb_has} in SB"
     )
-    log = f"ovn-northd.log on {active}" if active else "ovn-northd.log"
+    log = f"ovn-northd.log on {', '.join(active)}" if active else "ovn-northd.log"
     hint = f"changes do not reach the hosts; {TRAFFIC_CONTINUES}. See {log}"
-    yield degraded("northd.behind", "northd", message, Note(hint))
+    yield degraded("northd.behind", "northd", message, Note(hint)).explained_by(*active)
 
 
 def _age_suffix(age_s: float | None) -> str:
@@ -156,13 +159,14 @@ def controller_rules(snapshot: Snapshot) -> Iterator[Reason]:
         return
     if seen.nb_epoch is not None and seen.nb_epoch != seen.epoch:
         message = f"NB is at epoch {seen.nb_epoch}, but the controller on {seen.holder} has epoch {seen.epoch}"
-        yield degraded("controller.fence", "controller", f"{message}: a controller takeover is in progress")
+        message += ": a controller takeover is in progress"
+        yield degraded("controller.fence", "controller", message).explained_by(seen.holder)
     if seen.nb_epoch is None:
         yield unknown("controller.unknown", "controller", f"the controller's state in NB is unknown{because(seen.why)}")
     if seen.confirmed_age_s is not None and seen.confirmed_age_s > CONFIRM_STALE_S:
         age = f"{seen.confirmed_age_s:.0f} s"
         message = f"the controller on {seen.holder} has had no NB write confirmed for {age}{because(seen.why)}"
-        yield degraded("controller.silent", "controller", message)
+        yield degraded("controller.silent", "controller", message).explained_by(seen.holder)
     declared, held = seen.declared_revision, seen.nb_revision
     if declared is not None and held is not None and held < declared:
         yield degraded(
@@ -338,14 +342,15 @@ def _no_gateway_reason(router: RouterView, verdict: HealthStatus) -> Reason:
         else Remedy("SB lists no gateway for this router: run `ovenbird gateway list`")
     )
     message = f"{router.name} has no active gateway: {cause}"
-    return (down if verdict is HealthStatus.DOWN else degraded)("router.no_gateway", router.name, message, hint)
+    reason = (down if verdict is HealthStatus.DOWN else degraded)("router.no_gateway", router.name, message, hint)
+    return reason.explained_by(*_candidates(router))
 
 
 def _moved(router: RouterView) -> Iterator[Reason]:
     preferred = router.gateways[0][0] if router.gateways else router.active
-    if router.active != preferred:
+    if preferred and router.active != preferred:
         message = f"{router.name} is active on {router.active} instead of its preferred gateway {preferred}"
-        yield degraded("router.moved", router.name, message)
+        yield degraded("router.moved", router.name, message).explained_by(preferred)
 
 
 def _standby_reasons(router: RouterView, live: dict[str, bool | None], drained: frozenset[str]) -> Iterator[Reason]:
@@ -354,13 +359,14 @@ def _standby_reasons(router: RouterView, live: dict[str, bool | None], drained: 
         message = f"{router.name} has no standby gateway (down: {', '.join(dead)})"
         yield degraded(
             "router.last_gateway", router.name, message, Note("one more gateway failure stops its north-south traffic")
-        )
+        ).explained_by(*dead)
         return
     others = standbys(router, live)
     if others and drained.issuperset(others):
         message = f"{router.name} has no standby gateway (drained: {', '.join(others)})"
-        hint = f"Run `ovenbird gateway undrain {others[0]}` when the maintenance is finished"
-        yield degraded("router.drained_standby", router.name, message, Remedy(hint))
+        command = f"ovenbird gateway undrain {others[0]}"
+        remedy = Remedy(f"Run `{command}` when the maintenance is finished", command)
+        yield degraded("router.drained_standby", router.name, message, remedy).explained_by(*others)
 
 
 def standbys(router: RouterView, live: Mapping[str, bool | None]) -> list[str]:
@@ -417,4 +423,12 @@ RULES: tuple[Callable[[Snapshot], Iterator[Reason]], ...] = (
     client_rules,
     operation_rules,
     problem_rules,
+)
+WARNING_RULES: tuple[Callable[[Snapshot], Iterable[StatusFinding]], ...] = (
+    host_warnings,
+    loss_warnings,
+    workload_warnings,
+    exhaustion_warnings,
+    target_warnings,
+    lambda snapshot: client_warnings(snapshot.client_needs),
 )

@@ -52,8 +52,8 @@ _DESPITE_SILENCE = ("database.", "tunnel.", "agent.withholds")
 
 
 def causes_first(checks: Iterable[str]) -> list[str]:
-    """Sort a gateway's failed checks, each given as "name: evidence"."""
-    return sorted(checks, key=lambda text: [not text.startswith(f"{name}:") for name in _CHECKS])
+    """Sort the names of a gateway's failed checks."""
+    return sorted(checks, key=lambda name: _CHECKS.index(name) if name in _CHECKS else len(_CHECKS))
 
 
 def explain(reasons: Sequence[Reason], silent: Collection[str]) -> tuple[dict[Reason, list[Reason]], list[Reason]]:

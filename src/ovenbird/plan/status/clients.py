@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from ovenbird.model.records.clients import DatabaseClient, Servers
 from ovenbird.model.reports.facts import CertificateReport
 from ovenbird.plan.status.certificates import describe_expiry, is_renewal_overdue
-from ovenbird.plan.status.reason import Finding, Reason, Remedy, degraded
+from ovenbird.plan.status.reason import Finding, Reason, Remedy, StatusFinding, degraded, warning
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,9 +62,9 @@ def client_reasons(found: Iterable[Need]) -> Iterator[Reason]:
     return (degraded(each.rule, each.client, each.message, Remedy(each.hint)) for each in found if each.is_urgent)
 
 
-def client_warnings(found: Iterable[Need]) -> Iterator[str]:
+def client_warnings(found: Iterable[Need]) -> Iterator[StatusFinding]:
     """Yield the other needs."""
-    return (f"{each.message}: {each.hint}" for each in found if not each.is_urgent)
+    return (warning(need.rule, need.client, need.message, Remedy(need.hint)) for need in found if not need.is_urgent)
 
 
 def _certificate(client: DatabaseClient, site: ClientSite) -> Iterator[tuple[str, str, str, bool]]:

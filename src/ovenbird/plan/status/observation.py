@@ -17,6 +17,7 @@ from ovenbird.model.reports.load_balancers import Listener, TargetView
 from ovenbird.plan.pacemaker.report import PacemakerReport
 from ovenbird.plan.raft.quorum import majority
 from ovenbird.plan.status.clients import Need
+from ovenbird.plan.status.reason import StatusFinding
 from ovenbird.plan.workloads.inventory import WorkloadInventory
 
 
@@ -208,7 +209,7 @@ class GatewayHealthView:
     name: str
     physnet: str
     bad: tuple[str, ...] = ()
-    """The failed checks, each with its evidence."""
+    """The failed checks, each with its evidence. A cause comes before its consequences."""
     unfit: str | None = ""
     """Why it has the lowest priority on that network; "" if it does not, None if the controller is elsewhere."""
 
@@ -399,8 +400,8 @@ class Snapshot:
     """By host: how far its clock is ahead of the observer's."""
     losses: int | None = None
     """The number of losses of changes that no operator has acknowledged."""
-    warnings: tuple[str, ...] = ()
-    """Noteworthy conditions that do not change the health status."""
+    warnings: tuple[StatusFinding, ...] = ()
+    """The warnings whose evidence is not part of the snapshot. `Health.warnings` has all."""
     drift: tuple[Drift, ...] | None = ()
     """The latest repairs, oldest first; None if the active controller is on another host. Informational only."""
 

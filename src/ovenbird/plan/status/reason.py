@@ -37,7 +37,7 @@ class Remedy:
 
     text: str
     command: str = ""
-    """A shell command that repairs the fault without further steps."""
+    """The shell command in `text` that repairs the fault. A command that only shows something is no repair."""
     host: str = ""
     """Where to run it; "" for any central host."""
 
@@ -45,6 +45,12 @@ class Remedy:
     def run(cls, host: str, command: str, purpose: str = "") -> Remedy:
         """Return the remedy that is one command."""
         return cls(f"On {host or 'a central host'}, run `{command}` {purpose}".rstrip(), command, host)
+
+    @classmethod
+    def ending_in(cls, lead: str, command: str, host: str = "") -> Remedy:
+        """Return the remedy whose sentence starts with `lead` and ends with a command."""
+        place = f" on {host}" if host else ""
+        return cls(f"{lead} `{command}`{place}", command, host)
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,33 +64,67 @@ _NOTHING = Note()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Reason(Finding):
-    """One reason why the cluster is not healthy. Its rule is named `section.rule`."""
+class StatusFinding(Finding):
+    """A finding of `status`, whose rule is named `section.rule`. Unless it is a `Reason`, it is a warning."""
 
-    verdict: HealthStatus
     subject: str
     """The affected object: a database, a host or a router."""
     remedy: Remedy | None = None
     """Set if the hint says what to do."""
-    is_unknown: bool = False
-    """Whether evidence is missing, as opposed to evidence of a fault."""
-    hosts: frozenset[str] = frozenset()
-    """The hosts that it concerns, if the subject is a service or a pair of hosts."""
-
-    def on(self, *hosts: str) -> Reason:
-        """Return the reason with these `hosts`."""
-        return replace(self, hosts=frozenset(hosts))
 
     @property
     def section(self) -> str:
         """Section of the status that shows it."""
         return self.rule.partition(".")[0]
 
+    @property
+    def text(self) -> str:
+        """The message and the hint as one sentence."""
+        return f"{self.message}; {self.hint}" if self.hint else self.message
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Reason(StatusFinding):
+    """One reason why the cluster is not healthy."""
+
+    verdict: HealthStatus
+    is_unknown: bool = False
+    """Whether evidence is missing, as opposed to evidence of a fault."""
+    hosts: frozenset[str] = frozenset()
+    """The hosts that it concerns, if the subject is a service or a pair of hosts."""
+    suspects: frozenset[str] = frozenset()
+    """Other hosts whose failure would explain it. It says nothing about their condition."""
+
+    def on(self, *hosts: str) -> Reason:
+        """Return the reason with these `hosts`."""
+        return replace(self, hosts=frozenset(hosts))
+
+    def explained_by(self, *hosts: str) -> Reason:
+        """Return the reason with these `suspects`."""
+        return replace(self, suspects=frozenset(hosts))
+
+    def involves(self, host: str) -> bool:
+        """Whether a failure of this host would explain the reason."""
+        is_subject = host == self.subject and self.section in _HOST_SECTIONS
+        return is_subject or host in self.hosts or host in self.suspects
+
+
+_HOST_SECTIONS = ("address", "agent", "certificate", "chassis", "gateway", "host", "pacemaker", "tunnel")
+"""Sections whose subject may be a host. A router, a port or a client may have the name of a host too."""
+
+
+def _remedy(advice: Remedy | Note) -> Remedy | None:
+    return advice if isinstance(advice, Remedy) and advice.text else None
+
+
+def warning(rule: str, subject: str, message: str, advice: Remedy | Note = _NOTHING) -> StatusFinding:
+    """Return a finding that does not change the status. docs/reference/warnings.md lists their rules."""
+    return StatusFinding(rule, message, advice.text, subject=subject, remedy=_remedy(advice))
+
 
 def degraded(rule: str, subject: str, message: str, advice: Remedy | Note = _NOTHING) -> Reason:
     """Return a reason that makes the status DEGRADED."""
-    remedy = advice if isinstance(advice, Remedy) and advice.text else None
-    return Reason(rule, message, advice.text, verdict=HealthStatus.DEGRADED, subject=subject, remedy=remedy)
+    return Reason(rule, message, advice.text, verdict=HealthStatus.DEGRADED, subject=subject, remedy=_remedy(advice))
 
 
 def unknown(rule: str, subject: str, message: str, advice: Remedy | Note = _NOTHING) -> Reason:

@@ -27,9 +27,8 @@ def pacemaker_rules(snapshot: Snapshot) -> Iterator[Reason]:
         return
     if report.in_maintenance:
         message = "Pacemaker is in maintenance mode: database failover is disabled"
-        yield degraded(
-            "pacemaker.maintenance", observer, message, Remedy("Run `crm_attribute --name maintenance-mode --delete`")
-        )
+        remedy = Remedy.ending_in("Run", "crm_attribute --name maintenance-mode --delete")
+        yield degraded("pacemaker.maintenance", observer, message, remedy)
     yield from _witness_rules(snapshot, report)
     serving = (MemberState.LEADER, MemberState.FOLLOWER)
     running = {one.host for database in snapshot.databases for one in database.members_in(*serving)}
@@ -39,10 +38,9 @@ def pacemaker_rules(snapshot: Snapshot) -> Iterator[Reason]:
             "pacemaker.offline", host, message, Remedy(f"On {host}, run `systemctl status pacemaker corosync`")
         )
     for host in report.standby:
-        hint = f"Run `crm_standby --node {host} --delete` to leave standby mode"
-        yield degraded(
-            "pacemaker.standby", host, f"{host} is in Pacemaker standby mode, so it cannot take over", Remedy(hint)
-        )
+        command = f"crm_standby --node {host} --delete"
+        message = f"{host} is in Pacemaker standby mode, so it cannot take over"
+        yield degraded("pacemaker.standby", host, message, Remedy(f"Run `{command}` to leave standby mode", command))
     host, _, why = report.failed_fencing.partition(" at ")
     if host in report.offline:
         message = f"fencing {host} failed ({why}): no host can take over from it"

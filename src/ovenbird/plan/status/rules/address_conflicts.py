@@ -51,6 +51,7 @@ def _duplicate(snapshot: Snapshot, by_host: Mapping[str, AddressConflict]) -> Re
     if len(by_host) > 1:
         message = f"gateways {' and '.join(by_host)} are active at the same time for {what}"
         hint = "check the tunnels between these gateways and their connections to SB"
+        silent = []
     else:
         gateways = (each for each in snapshot.hosts if Role.GATEWAY in each.roles and conflict.physnet in each.uplinks)
         silent = [each.name for each in gateways if each.name not in snapshot.reports]
@@ -62,7 +63,9 @@ def _duplicate(snapshot: Snapshot, by_host: Mapping[str, AddressConflict]) -> Re
             f"it may be {suspects}; find the switch port other than {host}'s that learns {conflict.mac}, "
             "and disconnect that machine or stop its Open vSwitch"
         )
-    return degraded("address.duplicate_gateway", router or conflict.port, message, Remedy(hint))
+    return degraded("address.duplicate_gateway", router or conflict.port, message, Remedy(hint)).explained_by(
+        *by_host, *silent
+    )
 
 
 def _unchecked(host: str, report: Report) -> Iterator[Reason]:

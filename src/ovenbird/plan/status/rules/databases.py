@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 
 from ovenbird.model.cluster import Database
-from ovenbird.model.reports.facts import DISK_STALLED, DIVERGED
+from ovenbird.model.layout import Layout
+from ovenbird.model.records.losses import Loss
+from ovenbird.model.reports.facts import DISK_STALLED, DIVERGED, MemberReport
+from ovenbird.plan.northbound.settings import kept_settings
+from ovenbird.plan.northbound.view import NbIndex
+from ovenbird.plan.raft.peer_reports import LONG_LOG
 from ovenbird.plan.raft.quorum import majority
 from ovenbird.plan.status.observation import DatabaseView, Member, MemberState, Snapshot
-from ovenbird.plan.status.reason import Note, Reason, Remedy, because, degraded, down, unknown
+from ovenbird.plan.status.reason import Note, Reason, Remedy, StatusFinding, because, degraded, down, unknown, warning
 from ovenbird.plan.status.rules.active_backup import replica_rules
 
 RUNNING_STATES = (MemberState.LEADER, MemberState.FOLLOWER, MemberState.DISCONNECTED)
@@ -42,13 +47,44 @@ def database_rules(snapshot: Snapshot) -> Iterator[Reason]:
             hint = (
                 f"On {disk.host}, run `dmesg`, and repair or thaw its storage; a restart of the servers does not help"
             )
-            yield degraded("database.disk_stalled", disk.host, message, Remedy(hint))
+            yield degraded("database.disk_stalled", disk.host, message, Remedy(hint)).on(disk.host)
             continue
         hint = (
             "the databases stop before the disk is full and restart when space is freed; a slow disk delays "
             "every change"
         )
-        yield degraded("database.disk", disk.host, message, Note(hint))
+        yield degraded("database.disk", disk.host, message, Note(hint)).on(disk.host)
+
+
+def lost_change_warnings(losses: Iterable[Loss]) -> Iterator[StatusFinding]:
+    """Yield the losses of changes that no operator has acknowledged."""
+    for loss in losses:
+        yield warning("database.changes_lost", loss.database, loss.summary, Remedy(loss.hint))
+
+
+def log_warnings(reports: Mapping[str, Mapping[str, MemberReport]]) -> Iterator[StatusFinding]:
+    """Yield a warning for each log that is too long. `reports` is keyed by host and database."""
+    for host, members in sorted(reports.items()):
+        for database in Database:
+            if members.get(database.short, MemberReport()).has_long_log:
+                message = f"the {database.short} log on {host} has more than {LONG_LOG:,} entries"
+                command = f"ovs-appctl -t {Layout().database_run(database)}.ctl ovsdb-server/compact"
+                hint = f"run `{command}` on that host to compact it, or to see why compaction fails"
+                yield warning("database.long_log", database.short, message, Remedy(hint, command, host))
+
+
+def setting_warnings(index: NbIndex) -> list[StatusFinding]:
+    """Return a warning for each setting in NB that was kept although it is not Ovenbird's."""
+    settings, more = kept_settings(index)
+    warnings = []
+    for setting in settings:
+        message = f"{setting.owner} has a setting in NB that is not Ovenbird's: {setting.text}"
+        undo = Remedy.ending_in("if it is not intended, run", setting.command)
+        warnings.append(warning("database.foreign_setting", setting.owner, message, undo))
+    if more:
+        message = f"declared objects have {more} more settings in NB that are not Ovenbird's"
+        warnings.append(warning("database.foreign_setting", Database.NB.short, message))
+    return warnings
 
 
 def _two_members(snapshot: Snapshot) -> Iterator[Reason]:
@@ -85,10 +121,10 @@ def _quorum(database: DatabaseView, observer: str) -> Iterator[Reason]:
         yield degraded("database.no_leader", name, f"{name} has no leader: an election is in progress")
     if len(leaders) > 1:
         former = min(leaders, key=lambda one: one.term or 0).host
-        hint = f"The old leader cannot commit and steps down automatically; if not, run `ovenbird db restart {former}`"
-        yield degraded(
-            "database.two_leaders", name, f"{name}: {_hosts(leaders)} each claim to be the leader", Remedy(hint)
-        ).on(*_names(leaders))
+        lead = "The old leader cannot commit and steps down automatically; if not, run"
+        remedy = Remedy.ending_in(lead, f"ovenbird db restart {former}")
+        message = f"{name}: {_hosts(leaders)} each claim to be the leader"
+        yield degraded("database.two_leaders", name, message, remedy).on(*_names(leaders))
     if _is_split(database):
         ids = ", ".join(f"{member.host} {member.cid[:8]}" for member in database.members if member.cid)
         yield degraded(
@@ -136,38 +172,36 @@ def _members(database: DatabaseView, *, is_overloaded: bool) -> Iterator[Reason]
         # The network is not why a member of another cluster is disconnected.
         if member.host in database.withdrawn or member.cid in others:
             continue
-        yield degraded(
-            "database.member_missing", name, f"{name}: {_states([member])}", Remedy(_member_hint(member))
-        ).on(member.host)
+        yield degraded("database.member_missing", name, f"{name}: {_states([member])}", _member_remedy(member)).on(
+            member.host
+        )
     for member in database.members_in(MemberState.UNKNOWN):
         yield unknown(
             "database.member_unknown",
             name,
             f"{name}: no response from {member.host}{because(member.why)}",
-            Remedy("" if is_overloaded else _member_hint(member)),
+            Note() if is_overloaded else _member_remedy(member),
         ).on(member.host)
 
 
-def _member_hint(member: Member) -> str:
-    """Return the hint for a failed member. It names no database, so that all three merge into one diagnosis."""
+def _member_remedy(member: Member) -> Remedy:
+    """Return the remedy for a failed member. It names no database, so that all three merge into one diagnosis."""
     host = member.host
     if member.state is MemberState.ABSENT:
-        return (
-            f"On {host}, run `systemctl start ovenbird` to start the member; if that fails, see `journalctl -u "
-            "ovenbird`"
-        )
-    ports = ", ".join(str(database.raft_port) for database in Database)
+        purpose = "to start the member; if that fails, see `journalctl -u ovenbird`"
+        return Remedy.run(host, "systemctl start ovenbird", purpose)
     if member.state is MemberState.DISCONNECTED:
-        return (
+        ports = ", ".join(str(database.raft_port) for database in Database)
+        return Remedy(
             f"Allow TCP ports {ports} between {host} and the other central hosts, then verify with `ovenbird db "
             "members`"
         )
     if member.term_age_s is not None and member.term_age_s <= ANSWERED_S:
-        return f"The server on {host} still answers its own agent: check the network, and the load there with `top`"
-    return (
-        f"If {host} is reachable and not overloaded, its database server is hung: run "
-        "`systemctl restart 'ovenbird-*_db'` on it"
-    )
+        return Remedy(
+            f"The server on {host} still answers its own agent: check the network, and the load there with `top`"
+        )
+    lead = f"If {host} is reachable and not overloaded, its database server is hung: run"
+    return Remedy.ending_in(lead, "systemctl restart 'ovenbird-*_db'", host)
 
 
 def _stale_members(database: DatabaseView) -> Iterator[Reason]:
@@ -178,16 +212,16 @@ def _stale_members(database: DatabaseView) -> Iterator[Reason]:
         if one.state is MemberState.GONE:
             message = f"{counts}: the former member {one.sid} on {one.host} is permanently lost"
             # Use the server ID: after the automatic removal, the host name would refer to the live member.
-            hint = (
-                f"With quorum it is removed automatically within seconds; if not, run `ovenbird host remove {one.sid}`"
-            )
-            yield degraded("database.member_gone", name, message, Remedy(hint)).on(one.host)
+            lead = "With quorum it is removed automatically within seconds; if not, run"
+            remedy = Remedy.ending_in(lead, f"ovenbird host remove {one.sid}")
+            yield degraded("database.member_gone", name, message, remedy).on(one.host)
         else:
             message = f"{counts}: the member at {one.remote} is not a central host of this cluster ({one.state.value})"
-            hint = f"Run `ovenbird host remove {one.host}` to remove that member"
+            command = f"ovenbird host remove {one.host}"
+            hint = f"Run `{command}` to remove that member"
             if one.state in (MemberState.LEADER, MemberState.FOLLOWER):
                 hint += ", unless another central host lists its host as central: this one may have missed the change"
-            yield degraded("database.member_undeclared", name, message, Remedy(hint)).on(one.host)
+            yield degraded("database.member_undeclared", name, message, Remedy(hint, command)).on(one.host)
 
 
 def _consistency(database: DatabaseView) -> Iterator[Reason]:

@@ -8,11 +8,11 @@ from ovenbird.model.reports.facts import HostFacts
 from ovenbird.model.reports.sections import UsageReport
 from ovenbird.plan.chassis.switch import Datapath
 from ovenbird.plan.status.observation import Snapshot
-from ovenbird.plan.status.reason import Reason, Remedy, degraded
+from ovenbird.plan.status.reason import Note, Reason, Remedy, StatusFinding, degraded, warning
 
 WARNING_PERCENT, FULL_PERCENT = 70, 90
 MANY_ADDRESSES = 10_000
-_DOCS = "see `ovenbird docs shared-resources`"
+_DOCS = Note("see `ovenbird docs shared-resources`")
 
 
 def exhaustion_rules(snapshot: Snapshot) -> Iterator[Reason]:
@@ -20,19 +20,24 @@ def exhaustion_rules(snapshot: Snapshot) -> Iterator[Reason]:
     return (reason for percent, reason in _shortages(snapshot) if percent >= FULL_PERCENT)
 
 
-def exhaustion_warnings(snapshot: Snapshot) -> Iterator[str]:
+def exhaustion_warnings(snapshot: Snapshot) -> Iterator[StatusFinding]:
     """Yield what is filling up, and the limits that protect the other workloads now."""
-    yield from (f"{one.message}; {_DOCS}" for percent, one in _shortages(snapshot) if percent < FULL_PERCENT)
+    for percent, shortage in _shortages(snapshot):
+        if percent < FULL_PERCENT:
+            yield warning("host.filling_up", shortage.subject, shortage.message, _DOCS)
     for host, _, usage in _usages(snapshot):
         for owner, percent in usage.limit_percent.items():
             if percent >= FULL_PERCENT:
-                yield f"{owner} uses {percent} % of its max_connections on {host}; connections beyond that fail"
+                message = f"{owner} uses {percent} % of its max_connections on {host}"
+                yield warning("workload.max_connections", owner, message, Note("connections beyond that fail"))
         for owner, count in usage.copp_drops.items():
-            yield f"{owner} floods ovn-controller on {host}: control plane protection dropped {count} packets; {_DOCS}"
+            message = f"{owner} floods ovn-controller on {host}: control plane protection dropped {count} packets"
+            yield warning("workload.floods_controller", owner, message, _DOCS)
     for table, counts in snapshot.learned.items():
         for port, count in counts.items():
             if count >= MANY_ADDRESSES:
-                yield f"port {port} has added {count:,} addresses to {table} in SB, which slows every host; {_DOCS}"
+                message = f"port {port} has added {count:,} addresses to {table} in SB, which slows every host"
+                yield warning("workload.many_addresses", port, message, _DOCS)
 
 
 def _usages(snapshot: Snapshot) -> Iterator[tuple[str, HostFacts, UsageReport]]:

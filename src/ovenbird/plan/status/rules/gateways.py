@@ -8,16 +8,18 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
+from ovenbird.model.cluster import Cluster
 from ovenbird.model.problems import first_few
 from ovenbird.model.reports.facts import NO_FACTS, HostFacts, State
 from ovenbird.model.reports.loss import NO_LOSS, UplinkLoss
+from ovenbird.model.reports.sections import CpuPressureReport
 from ovenbird.plan.chassis.evidence import OPENFLOW_VERSION
+from ovenbird.plan.gateways import bfd
 from ovenbird.plan.gateways.failback import Cause
 from ovenbird.plan.gateways.partition import PairFault, parse_partitions
 from ovenbird.plan.gateways.path_loss import MTU_PERCENT, has_loss, is_loss, tunnel_loss, uplink_loss
-from ovenbird.plan.status.causes import causes_first
 from ovenbird.plan.status.observation import Report, Snapshot
-from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Note, Reason, Remedy, degraded, unknown
+from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Note, Reason, Remedy, StatusFinding, degraded, unknown, warning
 
 
 def gateway_findings(snapshot: Snapshot) -> Iterator[Reason]:
@@ -93,29 +95,37 @@ def _own_tunnels(name: str, gateways: Mapping[str, HostFacts]) -> set[str]:
     return {host for host in (*facts.bfd_up, *facts.fitness.loss.hosts) if counts.get(host, 0) <= counts[name]} - narrow
 
 
-def loss_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
+def bfd_warnings(cluster: Cluster, pressures: Mapping[str, CpuPressureReport], now_s: float) -> Iterator[StatusFinding]:
+    """Yield the hosts that are too busy for the BFD timers."""
+    for host, message in bfd.warnings(cluster, pressures, now_s):
+        yield warning("bfd.busy_host", host, message)
+
+
+def loss_warnings(snapshot: Snapshot) -> Iterator[StatusFinding]:
     """Yield the losses on physical networks that cannot be attributed to a gateway."""
+    reports = snapshot.reports
     gateways = {name: one.facts for name, one in sorted(reports.items()) if one.facts.fitness.loss.uplinks}
     for physnet in sorted({physnet for facts in gateways.values() for physnet in facts.fitness.loss.uplinks}):
         uplinks = {name: one for name, facts in gateways.items() if (one := facts.fitness.loss.uplinks.get(physnet))}
         if slowed := [name for name, one in uplinks.items() if one.slowdown > 1]:
-            yield (
-                f"the next hops on {physnet} police or lose ARP requests, so {first_few(slowed)} probe them less "
-                "often; see `ovenbird docs physical-network`"
+            message = (
+                f"the next hops on {physnet} police or lose ARP requests, so {first_few(slowed)} probe them less often"
             )
+            yield warning("physnet.arp_policed", physnet, message, Note("see `ovenbird docs physical-network`"))
         lossy = [
             (loss.percent, by, to) for to, one in uplinks.items() for by, loss in one.inbound.items() if loss.least
         ]
         if lossy and len({bool(uplink_loss(name, physnet, gateways)[0].least) for name in uplinks}) == 1:
             percent, sender, receiver = max(lossy)
-            yield f"{physnet} loses {percent:.0f} % of the full-size frames from {sender} to {receiver}"
+            message = f"{physnet} loses {percent:.0f} % of the full-size frames from {sender} to {receiver}"
+            yield warning("physnet.loss", physnet, message)
 
 
 def _failed_checks(snapshot: Snapshot, lossy: Collection[str]) -> Iterator[Reason]:
     for gateway in snapshot.fitness:
         place = f"{gateway.name} on physical network {gateway.physnet}"
         hint = "declared routers fail over to a healthier gateway, if there is one" if gateway.unfit else ""
-        for what in causes_first(gateway.bad):
+        for what in gateway.bad:
             yield degraded("gateway.bad", gateway.name, f"gateway {place}: {what}", Note(hint))
         if not gateway.unfit or gateway.bad or gateway.name in lossy:
             continue
@@ -144,7 +154,7 @@ def _autonomy(snapshot: Snapshot) -> Iterator[Reason]:
                 f"{one.name} is serving the routers from its local replica of SB, because {one.failed_peer} failed"
             )
             hint = "it receives changes again once a controller is active and not in maintenance mode"
-            yield degraded("gateway.on_copy", one.name, message, Note(hint))
+            yield degraded("gateway.on_copy", one.name, message, Note(hint)).explained_by(one.failed_peer)
         elif one.path == "copy":
             message = f"ovn-controller on {one.name} cannot reach any SB member and is using its local replica"
             yield degraded(
@@ -199,18 +209,22 @@ Occurrence = tuple[int, str]
 """Unix milliseconds, and the database or router."""
 
 
-def flapping_warnings(elections: Iterable[Occurrence], losses: Iterable[Occurrence], now_s: float) -> Iterator[str]:
+def flapping_warnings(
+    elections: Iterable[Occurrence], losses: Iterable[Occurrence], now_s: float
+) -> Iterator[StatusFinding]:
     """Yield a warning for each database and for the routers that changed at least five times in the last hour."""
     for database, times in _frequent(elections, now_s):
-        yield (
-            f"the leader of {database} has changed {times} times in the last hour: check the load and disks of "
-            "the central hosts and the network between them; run `ovenbird events --since 1h` to see the causes"
+        message = f"the leader of {database} has changed {times} times in the last hour"
+        remedy = Remedy(
+            "check the load and disks of the central hosts and the network between them; run `ovenbird events "
+            "--since 1h` to see the causes"
         )
-    if routers := [f"{name} ({times} times)" for name, times in _frequent(losses, now_s)]:
-        yield (
-            f"routers have failed over repeatedly in the last hour: {first_few(routers)}; run `ovenbird gateway "
-            "history` to see the causes"
-        )
+        yield warning("database.flapping", database, message, remedy)
+    if routers := _frequent(losses, now_s):
+        counts = first_few([f"{name} ({times} times)" for name, times in routers])
+        message = f"routers have failed over repeatedly in the last hour: {counts}"
+        remedy = Remedy("run `ovenbird gateway history` to see the causes")
+        yield warning("router.flapping", routers[0][0], message, remedy)
 
 
 def _frequent(happened: Iterable[Occurrence], now_s: float) -> list[tuple[str, int]]:

@@ -11,13 +11,8 @@ from ovenbird.plan.chassis.evidence import DROPS, MOVE, OPENFLOW_VERSION, TLS_KE
 from ovenbird.plan.gateways.health import FLOWS
 from ovenbird.plan.status.certificates import replace_ca_hint
 from ovenbird.plan.status.observation import MemberState, Reach, Report, Snapshot
-from ovenbird.plan.status.reason import Reason, Remedy, because, degraded, unknown
+from ovenbird.plan.status.reason import Note, Reason, Remedy, StatusFinding, because, degraded, unknown, warning
 from ovenbird.plan.status.rules.databases import is_overloaded
-
-_SETTING_HINTS = {
-    OPENFLOW_VERSION: "run `ovs-vsctl add Bridge BRIDGE protocols OpenFlow10`, and stop whatever removes it",
-    TLS_KEYS: "run `ovs-vsctl del-ssl`, and stop whatever sets these keys",
-}
 
 
 def host_rules(snapshot: Snapshot) -> Iterator[Reason]:
@@ -109,8 +104,9 @@ def _tasks(host: str, facts: HostFacts) -> Iterator[Reason]:
 def _not_repaired(host: str, facts: HostFacts) -> Iterator[Reason]:
     for name, daemon in facts.daemons.items():
         if daemon.not_repaired:
-            hint = f"On {host}, find the cause in the daemon's log, then run `systemctl restart ovenbird-{name}`"
-            yield degraded("agent.repair_withheld", host, f"{name} on {host} {daemon.not_repaired}", Remedy(hint))
+            command = f"systemctl restart ovenbird-{name}"
+            remedy = Remedy(f"On {host}, find the cause in the daemon's log, then run `{command}`", command, host)
+            yield degraded("agent.repair_withheld", host, f"{name} on {host} {daemon.not_repaired}", remedy)
 
 
 def _switch(host: str, facts: HostFacts) -> Iterator[Reason]:
@@ -121,13 +117,16 @@ def _switch(host: str, facts: HostFacts) -> Iterator[Reason]:
         elif finding.state is State.BAD and what == DROPS:
             hint = "Run `ovenbird check` to find the cause; see `ovenbird docs networks#size-limits`"
             yield degraded("host.switch_limit", host, f"{host}: {finding.evidence}", Remedy(hint))
-        elif finding.state is State.BAD and what in _SETTING_HINTS:
-            yield degraded(
-                "host.switch_setting", host, f"{host}: {finding.evidence}", Remedy(f"On {host}, {_SETTING_HINTS[what]}")
-            )
+        elif finding.state is State.BAD and what == TLS_KEYS:
+            remedy = Remedy.run(host, "ovs-vsctl del-ssl", "and stop whatever sets these keys")
+            yield degraded("host.switch_setting", host, f"{host}: {finding.evidence}", remedy)
+        elif finding.state is State.BAD and what == OPENFLOW_VERSION:
+            hint = f"On {host}, run `ovs-vsctl add Bridge BRIDGE protocols OpenFlow10`, and stop whatever removes it"
+            yield degraded("host.switch_setting", host, f"{host}: {finding.evidence}", Remedy(hint))
         elif finding.state is State.BAD and what.startswith(MOVE):
-            hint = f"On {host}, correct the cause, then run `rm /var/lib/ovenbird/*-given-up.json` to retry"
-            yield degraded("host.move_given_up", host, f"{host}: {finding.evidence}", Remedy(hint))
+            command = "rm /var/lib/ovenbird/*-given-up.json"
+            remedy = Remedy(f"On {host}, correct the cause, then run `{command}` to retry", command, host)
+            yield degraded("host.move_given_up", host, f"{host}: {finding.evidence}", remedy)
         elif finding.state is State.BAD:
             message = (
                 f"{host}: {what}: {finding.evidence}; its VLAN networks and distributed floating IPs are disconnected"
@@ -136,47 +135,53 @@ def _switch(host: str, facts: HostFacts) -> Iterator[Reason]:
             yield degraded("host.uplink", host, message, Remedy(hint))
 
 
-def finding_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
-    """Yield what the agents have found, but leave to the operator."""
+def host_warnings(snapshot: Snapshot) -> Iterator[StatusFinding]:
+    """Yield the warnings about the hosts themselves."""
+    yield from _left_to_the_operator(snapshot.reports)
+    yield from _ignored_cluster_files(snapshot.reports)
+    yield from _without_priority(snapshot.reports)
+    yield from clock_warnings(snapshot.clock_ahead_s, snapshot.observer)
+
+
+def _left_to_the_operator(reports: Mapping[str, Report]) -> Iterator[StatusFinding]:
     for host, report in sorted(reports.items()):
-        for one in report.facts.findings:
-            undo = f"; if it is not intended, run `{one.command}` on {host}" if one.command else ""
-            yield f"{host}: {one.message}{undo}"
+        for finding in report.facts.findings:
+            undo = Remedy.ending_in("if it is not intended, run", finding.command, host) if finding.command else Note()
+            yield warning("host.finding", host, f"{host}: {finding.message}", undo)
 
 
-def priority_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
+def _without_priority(reports: Mapping[str, Report]) -> Iterator[StatusFinding]:
     """Yield a warning if busy guests could starve the daemons of some hosts."""
     if hosts := sorted(name for name, report in reports.items() if report.facts.no_priority):
-        yield (
-            f"the daemons on {first_few(hosts)} have no CPU priority: {reports[hosts[0]].facts.no_priority}; "
-            "see `ovenbird docs boot#cpu-and-memory`"
+        message = f"the daemons on {first_few(hosts)} have no CPU priority: {reports[hosts[0]].facts.no_priority}"
+        yield warning("host.no_priority", hosts[0], message, Note("see `ovenbird docs boot#cpu-and-memory`"))
+
+
+def _ignored_cluster_files(reports: Mapping[str, Report]) -> Iterator[StatusFinding]:
+    if hosts := sorted(name for name, report in reports.items() if report.facts.ignores_cluster_file):
+        message = (
+            f"/etc/ovenbird/cluster.yaml on {first_few(hosts)} is ignored, because this cluster's hosts and settings "
+            "are declared objects"
         )
+        remedy = Remedy("remove the file, and see `ovenbird docs change-configuration`")
+        yield warning("host.cluster_file", hosts[0], message, remedy)
 
 
-def sender_warnings(stalled: Mapping[str, frozenset[str]]) -> Iterator[str]:
+def sender_warnings(stalled: Mapping[str, frozenset[str]]) -> Iterator[StatusFinding]:
     """Yield a warning if routers must not move. `stalled` has the senders that cannot follow, by gateway port."""
-    if stalled:
-        hosts = first_few(sorted(frozenset[str]().union(*stalled.values())))
-        yield (
-            f"ovn-controller on {hosts} cannot follow changes now, so drains, moves and failbacks of "
+    if hosts := sorted(frozenset[str]().union(*stalled.values())):
+        message = (
+            f"ovn-controller on {first_few(hosts)} cannot follow changes now, so drains, moves and failbacks of "
             f"{first_few(sorted(stalled))} wait for it"
         )
-
-
-def cluster_file_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
-    """Yield a warning if hosts have a static cluster file that has no effect."""
-    if hosts := sorted(name for name, report in reports.items() if report.facts.ignores_cluster_file):
-        yield (
-            f"/etc/ovenbird/cluster.yaml on {first_few(hosts)} is ignored, because this cluster's hosts and settings "
-            "are declared objects; remove the file, and see `ovenbird docs change-configuration`"
-        )
+        yield warning("host.delays_moves", hosts[0], message)
 
 
 MAX_SKEW_S = 5.0
 """The tolerance covers the second or two that a busy host's heartbeat can be delayed."""
 
 
-def clock_warnings(ahead_s: Mapping[str, float], observer: str) -> Iterator[str]:
+def clock_warnings(ahead_s: Mapping[str, float], observer: str) -> Iterator[StatusFinding]:
     """Yield a warning for each wrong clock. `ahead_s` has each host's offset from the observer's clock."""
     far = {name: by_s for name, by_s in sorted(ahead_s.items()) if abs(by_s) > MAX_SKEW_S and name != observer}
     others = [by_s for name, by_s in ahead_s.items() if name != observer]
@@ -185,5 +190,5 @@ def clock_warnings(ahead_s: Mapping[str, float], observer: str) -> Iterator[str]
         far = {observer: -by_s}
     for name, by_s in far.items():
         way = "ahead" if by_s > 0 else "behind"
-        wrong = f"the clock on {name} is {abs(by_s):.0f} s {way}"
-        yield f"{wrong}: run `timedatectl` on that host to check NTP synchronization"
+        remedy = Remedy("run `timedatectl` on that host to check NTP synchronization")
+        yield warning("host.clock", name, f"the clock on {name} is {abs(by_s):.0f} s {way}", remedy)

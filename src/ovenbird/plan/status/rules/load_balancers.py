@@ -13,14 +13,14 @@ service fails the check, is a warning and does not change the health status.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 
 from ovenbird.model.problems import first_few
 from ovenbird.model.reports.load_balancers import Listener, TargetView
 from ovenbird.plan.status.bfd_sessions import down_by_bfd
 from ovenbird.plan.status.observation import LoadBalancerView, Snapshot
-from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Reason, Remedy, degraded, unknown
+from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Reason, Remedy, StatusFinding, degraded, unknown, warning
 from ovenbird.plan.status.rules.networks import without_management
 
 MAX_WARNINGS = 20
@@ -150,12 +150,14 @@ def load_balancer_rules(snapshot: Snapshot) -> Iterator[Reason]:
         lost = _describe_targets(
             {one: health for one, health in each.targets.items() if health.state is TargetState.LOST}
         )
+        hosts = _hosts_of_lost_targets(snapshot, each)
         if dead := each.dead_listeners(by_cluster=True):
             message = f"{subject} has no live target for {first_few([one.socket for one in dead])} after losing {lost}"
-            yield degraded("load_balancer.no_target", subject, message, Remedy(hint))
+            yield degraded("load_balancer.no_target", subject, message, Remedy(hint)).explained_by(*hosts)
         elif lost:
             effect = "" if each.view.is_checked else "; it has no health check, so it still sends connections there"
-            yield degraded("load_balancer.target_lost", subject, f"{subject} lost {lost}{effect}", Remedy(hint))
+            message = f"{subject} lost {lost}{effect}"
+            yield degraded("load_balancer.target_lost", subject, message, Remedy(hint)).explained_by(*hosts)
         if overdue := _describe_targets({one: health for one, health in each.targets.items() if health.is_overdue}):
             message = f"{subject} sends connections to targets of unknown health: {overdue}"
             yield unknown(
@@ -163,28 +165,41 @@ def load_balancer_rules(snapshot: Snapshot) -> Iterator[Reason]:
             )
 
 
+def _hosts_of_lost_targets(snapshot: Snapshot, balancer: LoadBalancerHealth) -> set[str]:
+    ports = {target.served_by for target, health in balancer.targets.items() if health.state is TargetState.LOST}
+    if not ports:
+        return set()
+    running = snapshot.running
+    bound = {running.bound[port] for port in ports if port in running.bound}
+    return bound | {workload.host for workload in running.workloads() if workload.port in ports}
+
+
 def _describe_targets(targets: Mapping[TargetView, TargetHealth]) -> str:
     return first_few(list(dict.fromkeys(f"Port/{one.port} ({health.why})" for one, health in targets.items())))
 
 
-def target_warnings(snapshot: Snapshot) -> list[str]:
+def target_warnings(snapshot: Snapshot) -> list[StatusFinding]:
     """Return warnings about failed guests behind load balancers, those without a live target first."""
     balancers = load_balancer_health(snapshot)
-    found = [
-        f"{each.subject} has no live target for {first_few([one.socket for one in dead])}"
-        for each in balancers
-        if (dead := each.dead_listeners(by_cluster=False))
-    ]
-    found += dict.fromkeys(line for each in balancers for line in _excluded_targets(each))
-    more = len(found) - MAX_WARNINGS
-    return found if more <= 1 else [*found[:MAX_WARNINGS], f"and {more} more warnings about load balancers"]
+    warnings = []
+    for balancer in balancers:
+        if dead := balancer.dead_listeners(by_cluster=False):
+            message = f"{balancer.subject} has no live target for {first_few([listener.socket for listener in dead])}"
+            warnings.append(warning("load_balancer.guests_down", balancer.subject, message))
+    warnings += dict.fromkeys(finding for balancer in balancers for finding in _excluded_targets(balancer))
+    if (more := len(warnings) - MAX_WARNINGS) <= 1:
+        return warnings
+    summary = replace(warnings[MAX_WARNINGS], message=f"and {more} more warnings about load balancers")
+    return [*warnings[:MAX_WARNINGS], summary]
 
 
-def _excluded_targets(each: LoadBalancerHealth) -> Iterator[str]:
+def _excluded_targets(each: LoadBalancerHealth) -> Iterator[StatusFinding]:
     for target, health in each.targets.items():
         if health.state not in _DEAD:
             continue
         if target.monitor is not None and target.monitor.is_online is False:
-            yield f"{each.subject} sends no connections to Port/{target.port}: {health.why}"
+            message = f"{each.subject} sends no connections to Port/{target.port}: {health.why}"
+            yield warning("load_balancer.target_excluded", each.subject, message)
         elif health.state is TargetState.STOPPED and not each.view.is_checked:
-            yield f"{each.subject} has no health check and still sends connections to Port/{target.port}: {health.why}"
+            message = f"{each.subject} has no health check and still sends connections to Port/{target.port}"
+            yield warning("load_balancer.target_stopped", each.subject, f"{message}: {health.why}")

@@ -19,7 +19,7 @@ from collections.abc import Iterator, Sequence
 
 from ovenbird.model.problems import first_few
 from ovenbird.plan.status.observation import Snapshot
-from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Reason, Remedy, degraded, unknown
+from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Reason, Remedy, StatusFinding, degraded, unknown, warning
 from ovenbird.plan.workloads.inventory import Fault, GatewayPort, Workload, WorkloadInventory
 
 LIST_HINT = "run `ovenbird port list` to see the state of each workload"
@@ -44,13 +44,16 @@ def workload_rules(snapshot: Snapshot) -> Iterator[Reason]:
     yield from _on_bad_gateways(snapshot)
 
 
-def workload_warnings(running: WorkloadInventory) -> Iterator[str]:
+def workload_warnings(snapshot: Snapshot) -> Iterator[StatusFinding]:
     """Yield the faults in the guests' own configuration."""
-    for each in running.workloads():
-        if each.fault is Fault.NO_PORT:
-            yield (f"a guest on {each.host} has no network: it is plugged in as {each.port}, but no Port has that name")
-        elif each.fault is Fault.WRONG_MAC:
-            yield f"the guest of Port/{each.port} on {each.host} {each.detail.removeprefix('the guest ')} ({each.hint})"
+    for workload in snapshot.running.workloads():
+        port, host = workload.port, workload.host
+        if workload.fault is Fault.NO_PORT:
+            message = f"a guest on {host} has no network: it is plugged in as {port}, but no Port has that name"
+            yield warning("workload.no_port", port, message)
+        elif workload.fault is Fault.WRONG_MAC:
+            message = f"the guest of Port/{port} on {host} {workload.detail.removeprefix('the guest ')}"
+            yield warning("workload.wrong_mac", port, message, Remedy(workload.hint))
 
 
 def _down_hosts(running: WorkloadInventory) -> Iterator[Reason]:
@@ -60,9 +63,8 @@ def _down_hosts(running: WorkloadInventory) -> Iterator[Reason]:
         there += [f"foreign routers {routers}"] if routers else []
         if there:
             message = f"{' and '.join(there)} on {host} may have no network: {why}"
-            yield degraded(
-                "workload.host_down", host, message, Remedy(f"bring {host} back, or start them on another host")
-            )
+            remedy = Remedy(f"bring {host} back, or start them on another host")
+            yield degraded("workload.host_down", host, message, remedy).on(host)
 
 
 def _faults(running: WorkloadInventory) -> Iterator[Reason]:
@@ -85,7 +87,8 @@ def _contested(running: WorkloadInventory, contested: Sequence[Workload]) -> Ite
     for port, there in sorted(hosts.items()):
         places = " and ".join(sorted(there) if len(there) > 1 else [*there, "another host"])
         message = f"guests on {places} claim Port/{port}, so its binding flaps between them"
-        yield degraded("workload.contested", port, message, Remedy(f"stop all but one of the guests; {LIST_HINT}"))
+        remedy = Remedy(f"stop all but one of the guests; {LIST_HINT}")
+        yield degraded("workload.contested", port, message, remedy).explained_by(*there)
 
 
 def _unclaimed(running: WorkloadInventory) -> Iterator[Reason]:
@@ -106,7 +109,7 @@ def _on_bad_gateways(snapshot: Snapshot) -> Iterator[Reason]:
         if why := bad.get((host, physnet)) or ("" if ports[0].is_mapped else "it has no uplink to that network"):
             message = f"foreign routers {_routers(ports)} are active on {host}, which cannot reach {physnet}: {why}"
             hint = STUCK_HINT if ports[0].managed_as else MOVE_HINT
-            yield degraded("foreign_router.bad_gateway", host, message, Remedy(hint))
+            yield degraded("foreign_router.bad_gateway", host, message, Remedy(hint)).on(host)
 
 
 def _routers(ports: Sequence[GatewayPort]) -> str:
