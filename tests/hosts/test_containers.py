@@ -81,7 +81,7 @@ def host(packages: Packages, disks: Path, wires: Wires) -> Iterator[Machine]:
         made.boot()
         made.do("sh", "-c", "ip link add vmbr0 type bridge; ip link set eth1 master vmbr0 up; ip link set vmbr0 up")
         refused = made.run("ovenbird", "init", "--uplink", "ext=eth1", timeout_s=120)
-        assert "eth1 belongs to vmbr0" in refused.stderr, refused
+        assert "eth1 is part of the bridge vmbr0" in refused.stderr, refused
         for command in re.findall(
             r"^ {8}(?:pre-)?up (.*)", (CHECKOUT / "docs/how-to/host-network.md").read_text(), re.MULTILINE
         ):

@@ -20,14 +20,14 @@ from typing import Any
 from ovenbird.install import programs
 from ovenbird.model.cluster import JOIN_PORT, Database, Host, Role, provider_bridge
 from ovenbird.model.errors import Problem, UserError
-from ovenbird.model.input.explain import did_you_mean, name_hint
+from ovenbird.model.input.explain import name_hint
 from ovenbird.model.layout import Layout
 from ovenbird.model.names import NAME_PATTERN
+from ovenbird.plan.admission.uplinks import HostLinks, uplink_problem
 from ovenbird.plan.chassis.switch import MARK
 from ovenbird.plan.objects.names import vlan_physnet
 
 _COMMAND_S = 10
-_BRIDGE_DOCS = "`ovenbird docs host-network#use-an-existing-bridge-as-the-uplink`"
 _OWN_MASTER = "ovs-system"
 """The master device of an interface that Open vSwitch already uses."""
 _ROWS = (
@@ -68,7 +68,7 @@ def detect_host(
     own = name or socket.gethostname().partition(".")[0]
     if not _HOST_NAME.fullmatch(own):
         problems.append(Problem(message=f"{own!r} is not a valid host name", hint=f"--name: {name_hint(own)}"))
-    links = {link["ifname"]: link for link in _json_output("ip", "-json", "address", "show")}
+    links = {link["ifname"]: link for link in _json_output("ip", "-json", "-details", "address", "show")}
     found = address or _address(links, option, problems, tunnel_address)
     interfaces = {one: link for link, info in reversed(links.items()) for one in _addresses(info)}
     for missing in sorted({found, tunnel_address} - {"", *interfaces}):
@@ -80,13 +80,8 @@ def detect_host(
     for physnet, link in uplinks.items():
         if bridge := _bridge_of_bond(link, Layout()):
             bridges |= {physnet: bridge} if bridge != provider_bridge(physnet) else {}
-        elif link not in links:
-            message = f"the uplink {link} for {physnet} does not exist"
-            problems.append(Problem(message=message, hint=did_you_mean(link, links.keys() - {"lo"})))
-        elif (bridge := links[link].get("master", _OWN_MASTER)) != _OWN_MASTER:
-            message = f"{link} belongs to {bridge}, so it cannot be the uplink of {physnet}"
-            hint = f"use another interface, or a veth pair to {bridge}; see {_BRIDGE_DOCS}"
-            problems.append(Problem(message=message, hint=hint))
+        elif problem := uplink_problem(own, physnet, link, _host_links(links, link, Layout())):
+            problems.append(problem)
     if problems:
         return None, problems
     fields: dict[str, Any] = {"tunnel_address": tunnel_address} if tunnel_address not in ("", found) else {}
@@ -96,11 +91,30 @@ def detect_host(
     return ThisHost(name=own, address=found, interface=interface, mtu=mtu, uplinks=dict(uplinks), fields=fields), []
 
 
+def _host_links(links: Mapping[str, Mapping[str, Any]], uplink: str, layout: Layout) -> HostLinks:
+    """Return the Linux interfaces, and the Open vSwitch bond that an uplink is a member of."""
+    bond_of, bridge_of = {}, {}
+    for name, link in links.items():
+        if link.get("linkinfo", {}).get("info_slave_kind") == "bond":
+            bond_of[name] = link["master"]
+        elif link.get("master", _OWN_MASTER) != _OWN_MASTER:
+            bridge_of[name] = link["master"]
+    if uuid := _vsctl(layout, "--", "get", "Interface", uplink, "_uuid"):
+        port = _vsctl(layout, "--bare", "--columns=name", "find", "Port", f"interfaces{{>=}}{uuid}")
+        if port not in ("", uplink):
+            bond_of[uplink] = port
+    return HostLinks(usable=links.keys() - {"lo", *bond_of, *bridge_of}, bond_of=bond_of, bridge_of=bridge_of)
+
+
+def _vsctl(layout: Layout, *words: str) -> str:
+    """Return the output of a command of ovs-vsctl; "" if it fails."""
+    return programs.output_of("ovs-vsctl", "--timeout=5", f"--db={layout.ovs_socket}", *words).strip()
+
+
 def _bridge_of_bond(port: str, layout: Layout) -> str:
     """Return the bridge of an Open vSwitch bond, or "" if there is no such bond."""
-    vsctl = ("ovs-vsctl", "--timeout=5", f"--db={layout.ovs_socket}", "--")
-    is_bond = "," in programs.output_of(*vsctl, "get", "Port", port, "interfaces")
-    return programs.output_of(*vsctl, "port-to-br", port).strip() if is_bond else ""
+    is_bond = "," in _vsctl(layout, "--", "get", "Port", port, "interfaces")
+    return _vsctl(layout, "--", "port-to-br", port) if is_bond else ""
 
 
 def host_problems(host: ThisHost, layout: Layout, coming: Collection[str] = ()) -> Iterator[Problem]:
@@ -110,7 +124,7 @@ def host_problems(host: ThisHost, layout: Layout, coming: Collection[str] = ()) 
     yield from programs.problems_with([program for program in programs.HOST if program.package not in coming])
     if not (host.is_adopted or programs.absent(["openvswitch-switch"])):  # its tools are needed to read databases
         yield from _foreign_databases(layout)
-        yield from _uplinks_in_use(host.uplinks, layout)
+        yield from _uplinks_in_use(host, layout)
     ports = sorted({JOIN_PORT, *(port for database in Database for port in database.ports)})
     ports = [port for port in ports if not (host.is_adopted and port in _OVN_PORTS)]
     taken = [port for port in ports if _is_taken(host.address, port)]
@@ -138,21 +152,24 @@ def _foreign_databases(layout: Layout) -> Iterator[Problem]:
             yield Problem(message=f"{file} contains the networks of another OVN deployment", hint=hint)
 
 
-def _uplinks_in_use(uplinks: Mapping[str, str], layout: Layout) -> Iterator[Problem]:
-    """Yield a problem for each uplink in an OVS bridge that Ovenbird does not own: a port has only one bridge."""
-    vsctl = ("ovs-vsctl", "--timeout=5", f"--db={layout.ovs_socket}")
-    for physnet, link in uplinks.items():
-        bridge = (
-            link if _succeeds(*vsctl, "br-exists", link) else programs.output_of(*vsctl, "iface-to-br", link).strip()
-        )
-        is_ours = _succeeds(*vsctl, "get", "Port", link, f"external_ids:{MARK}")
-        # An adoption leaves the uplink's own port untagged, but adds this patch port to its bridge.
-        patch = f"patch-{physnet}-to-{vlan_physnet(physnet)}"
-        is_ours |= programs.output_of(*vsctl, "port-to-br", patch).strip() == bridge
-        if bridge not in ("", provider_bridge(physnet)) and not is_ours:
-            message = f"{link} is part of the OVS bridge {bridge}, so it cannot be the uplink of {physnet}"
-            hint = f"use another interface, or a veth pair to {bridge}; see {_BRIDGE_DOCS}"
-            yield Problem(message=message, hint=hint)
+def _uplinks_in_use(host: ThisHost, layout: Layout) -> Iterator[Problem]:
+    """Yield a problem for each uplink that an OVS bridge cannot give up: a port has only one bridge."""
+    for physnet, link in host.uplinks.items():
+        bridge = _vsctl(layout, "--", "iface-to-br", link)
+        if _vsctl(layout, "--", "get", "Interface", link, "type") == "internal":
+            bridge = bridge or link  # the command leaves out the bridge's own port
+        elif bridge == provider_bridge(physnet) or _was_uplink(link, physnet, bridge, layout):
+            continue
+        if problem := uplink_problem(host.name, physnet, link, HostLinks(usable=None, bridge_of={link: bridge})):
+            yield problem
+
+
+def _was_uplink(link: str, physnet: str, bridge: str, layout: Layout) -> bool:
+    """Return whether an earlier cluster has put an interface into its bridge, or has adopted it there."""
+    # An adoption leaves the uplink's own port untagged, but adds this patch port to its bridge.
+    patch = f"patch-{physnet}-to-{vlan_physnet(physnet)}"
+    is_marked = bool(_vsctl(layout, "--", "get", "Port", link, f"external_ids:{MARK}"))
+    return is_marked or _vsctl(layout, "--", "port-to-br", patch) == bridge
 
 
 def _address(links: Mapping[str, Mapping[str, Any]], option: str, problems: list[Problem], taken: str) -> str:

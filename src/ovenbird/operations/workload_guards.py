@@ -11,6 +11,7 @@ from ovenbird.controller.store.proposals import Guard, is_machine
 from ovenbird.model.errors import Problem, Refused
 from ovenbird.model.objects.kinds import Port
 from ovenbird.model.reports.heartbeat import is_reporting
+from ovenbird.plan.admission.uplinks import HostLinks
 from ovenbird.plan.objects.change import Admission
 from ovenbird.plan.workloads.disruptions import disruptions_of
 from ovenbird.plan.workloads.guard import OVERRIDE, Disruptions, attach_refusal, change_refusal
@@ -119,7 +120,11 @@ async def require_no_guest(service: ControllerService, port: str, node: str) -> 
         await require_safe(service, lambda now: attach_refusal(port, node, now, service.cluster, is_migration=moves))
 
 
-def reported_interfaces(service: ControllerService) -> dict[str, tuple[str, ...] | None]:
-    """Return the interfaces that could be uplinks, for each host that has reported recently."""
-    now_s, nodes = time.time(), service.store.state.nodes
-    return {name: node.facts.interfaces for name, node in nodes.items() if is_reporting(node.age_s(now_s))}
+def reported_interfaces(service: ControllerService) -> dict[str, HostLinks]:
+    """Return the interfaces of each host that has reported recently."""
+    now_s = time.time()
+    return {
+        name: HostLinks(usable=node.facts.interfaces, bond_of=node.facts.bond_members)
+        for name, node in service.store.state.nodes.items()
+        if is_reporting(node.age_s(now_s))
+    }

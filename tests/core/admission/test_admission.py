@@ -299,13 +299,13 @@ BROKEN = [
 MORE = """
 {kind: Network, name: alone, spec: {cidr: 192.168.3.0/24}}
 ---
-{kind: Port, name: alone1, spec: {network: alone}}
+{kind: Port, name: alone1, spec: {network: alone, address: 192.168.3.2}}
 ---
 {kind: Port, name: vm2, spec: {network: blue}}
 ---
 {kind: ExternalNetwork, name: dmz, spec: {physnet: dmz, cidr: 10.66.0.0/24}}
 ---
-{kind: Router, name: d, spec: {external: {network: dmz}}}
+{kind: Router, name: d, spec: {external: {network: dmz, address: 10.66.0.1}}}
 ---
 {kind: Router, name: inner, spec: {}}
 ---

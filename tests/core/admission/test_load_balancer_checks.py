@@ -38,8 +38,8 @@ def test_load_balancers_share_one_source_address_per_network() -> None:
     inventory = applied(SITE, WEB, WEB.replace("name: web", "name: other").replace("::80", "::81"))
     assert the(inventory, *WEB_KEY).assigned.others == ("blue 192.168.1.3", "green 192.168.2.3")
     assert the(inventory, "LoadBalancer", "other").assigned.others == the(inventory, *WEB_KEY).assigned.others
-    problem, *_ = refused(inventory, "{kind: Port, name: vm9, spec: {network: blue, address: 192.168.1.3}}")
-    assert "192.168.1.3 is already used by LoadBalancer/" in problem.message
+    _, *balancers = ask(inventory, "{kind: Port, name: vm9, spec: {network: blue, address: 192.168.1.3}}").changes
+    assert [change.new.assigned.others for change in balancers] == [("blue 192.168.1.4", "green 192.168.2.3")] * 2
 
 
 def test_targets_are_probed_over_ipv4_and_ipv6() -> None:

@@ -149,7 +149,7 @@ def test_a_token_is_for_one_host_and_one_use(bare: Lab) -> None:
     assert why_not(gateway, "join", superseded)["code"] == "token_unknown"
     assert why_not(gateway, "join", good[:-9])["code"] == "bad_token"
     assert why_not(gateway, "join", token(bare, "g2"))["code"] == "another_host"
-    assert "the uplink nic9 for ext does not exist" in str(
+    assert "has no interface nic9 that could be the uplink of ext" in str(
         why_not(gateway, "join", good, "--uplink", "ext=nic9")["problems"]
     )
 

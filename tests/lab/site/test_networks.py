@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import json
+import re
+
 import pytest
 from tests.lab.cluster.site import DECLARED, OUTSIDE, SMALL, Site, ping
 from tests.lab.guest_events import shell
@@ -11,6 +14,7 @@ from tests.lab.site.layout import LAB_FILE, await_headline, host_with, outage_be
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.faults import LinkDown, PowerOff
+from ovenbird_lab.lab.topology import BOND_MEMBERS
 
 THREE_CENTRALS = LAB_FILE.replace("[gateway]", "[central, gateway]")
 pytestmark = [pytest.mark.lab, pytest.mark.topology(Topology.of(THREE_CENTRALS, prepare=SMALL.prepare))]
@@ -129,3 +133,41 @@ def test_host_that_boots_without_its_tunnel_address_is_named_and_recovers(breaka
     site.lab.up()
     await_headline(site, "n1 does not have its tunnel address")
     shell(node, f"ip address add {site.lab.spec.tunnel_address('n1')}/24 dev eth3")
+
+
+def test_plan_knows_the_addresses_vlans_and_bonds_of_the_hosts(whole: Site) -> None:
+    site, g2 = whole, whole.lab.node("g2")
+    refused = site.cli("plan", "-f", "-", given=host_with(site, "g2", uplinks={"ext": BOND_MEMBERS[0]}))
+    assert (refused.status, "use bond0 as the uplink" in refused.err) == (2, True), refused
+
+    taken = json.loads(host_with(site, "g2"))["spec"]["tunnel_address"]
+    second = f"{{physnet: ext, vlan: 10, cidr: 10.97.0.0/24, pool: [{taken}-10.97.0.250]}}"
+    router = "{kind: Router, name: r9, spec: {external: {network: second}}}"
+    manifest = f"{{kind: ExternalNetwork, name: second, spec: {second}}}\n---\n{router}"
+    changes = site.cli("plan", "-f", "-", "-o", "json", given=manifest).json["changes"]
+    endpoints = {host["spec"].get("tunnel_address") for host in site.cli("get", "hosts", "-o", "json").json["objects"]}
+    assert taken in endpoints
+    assert changes[1]["fields"]["assigned.address"][1] not in endpoints
+
+    shell(g2, "ovs-vsctl add-port br-ext storage tag=20 -- set Interface storage type=internal")
+    try:
+        shell(g2, "ip address add 10.20.0.2/24 dev storage")
+        network = "{kind: Network, name: rack, spec: {physnet: ext, vlan: 20, cidr: 192.168.20.0/24}}"
+        eventually_sync(lambda: "storage on g2" in site.cli("plan", "-f", "-", given=network).err, within_s=30)
+        assert site.cli("plan", "-f", "-", given=host_with(site, "g2", uplinks={"ext": "storage"})).status == 2
+    finally:
+        shell(g2, "ovs-vsctl del-port storage")
+
+
+def test_external_network_is_renumbered_by_editing_its_manifest(whole: Site) -> None:
+    site, (device,) = whole, re.findall(r"dev (\S+)", shell(whole.outside, "ip route show 10.101.0.0/24"))
+    shell(site.outside, f"ip address add 10.102.0.1/24 dev {device}")
+    try:
+        renumbered = DECLARED.replace("10.101.0", "10.102.0")
+        assert "10.101.0.10 -> 10.102.0.10 (assigned)" in site.cli("plan", "-f", "-", given=renumbered).out
+        site.apply(renumbered)
+        eventually_sync(lambda: ping(site.workload("vm4"), "10.102.0.1"), within_s=30)
+    finally:
+        site.apply(DECLARED)
+        shell(site.outside, f"ip address delete 10.102.0.1/24 dev {device}")
+    site.settled(within_s=60)

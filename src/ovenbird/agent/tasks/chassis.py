@@ -21,8 +21,8 @@ from ovenbird.host.drift.openflow import OpenFlowWatch
 from ovenbird.host.drift.settings import SettingsWatch
 from ovenbird.host.gateways.bonded_uplinks import BondedUplinks
 from ovenbird.host.switch.bonds import Bonds
-from ovenbird.host.switch.link import possible_uplinks, watch_links
-from ovenbird.host.switch.uplinks import in_other_bridges
+from ovenbird.host.switch.link import linux_bond_members, possible_uplinks, watch_links
+from ovenbird.host.switch.uplinks import in_other_bridges, own_vlans
 from ovenbird.host.tunnels.checks import TunnelProbes
 from ovenbird.host.tunnels.next_hops import correct_tunnel_neighbors
 from ovenbird.host.tunnels.source import keep_tunnel_source
@@ -151,12 +151,15 @@ def health_section(
 
     def add_facts(facts: HostFacts) -> HostFacts:
         taken = {*chassis.workloads().values(), *in_other_bridges(chassis.replica)} if chassis is not None else ()
-        interfaces = possible_uplinks({*taken, *(name for members in bonds.in_switch.values() for name in members)})
+        bond_members = {member: bond for bond, members in bonds.in_switch.items() for member in members}
+        interfaces = possible_uplinks({*taken, *bond_members})
         facts = replace(
             facts,
             switch=checks.report() if checks is not None else {},
             upstream=upstream.report if upstream is not None else {},
             interfaces=interfaces and (*interfaces, *sorted(bonds.in_switch)),
+            bond_members=bond_members | linux_bond_members(),
+            own_vlans=own_vlans(chassis.replica, host) if chassis is not None else {},
             bonds=bonds.report,
             findings=(*facts.findings, *(export_findings(layout) if host.is_central else ())),
             ignores_cluster_file=stray_file.exists(),

@@ -15,6 +15,7 @@ from ovenbird.api.diagnosis.schemas import Findings
 from ovenbird.central.databases.probes import local_raft_statuses, probe_members, with_raft_membership
 from ovenbird.central.diagnosis.check_rows import read_chassis, read_ports_and_switches
 from ovenbird.controller.service import ControllerService
+from ovenbird.controller.store.proposals import host_vlans
 from ovenbird.model.cluster import Role
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import AccessReport
@@ -22,6 +23,7 @@ from ovenbird.model.reports.heartbeat import is_reporting
 from ovenbird.model.versions import as_numbers
 from ovenbird.operations.access.certificates import reported_certificates
 from ovenbird.ovsdb import OvsdbError
+from ovenbird.plan.admission.host_addresses import host_addresses
 from ovenbird.plan.admission.review.concerns import Site
 from ovenbird.plan.admission.review.rules import stored_concerns
 from ovenbird.plan.capabilities import untested_releases
@@ -88,6 +90,8 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
         capabilities=service.nb.capabilities,
         underlay_mtu=service.cluster.underlay_mtu,
         has_tls=bool(service.cluster.tls),
+        host_addresses=host_addresses(service.cluster),
+        host_vlans=host_vlans(service.store.state),
     )
     userspace = [node.name for node in service.store.nodes() if node.facts.datapath == Datapath.NETDEV.value]
     gateways = [host.name for host in service.cluster.hosts if Role.GATEWAY in host.roles and host.name in userspace]

@@ -34,7 +34,9 @@ from ovenbird.ovsdb import Transaction
 from ovenbird.plan.admission.address_conflicts import ProbeResults
 from ovenbird.plan.admission.admit import AdmissionContext, admit, admit_delete
 from ovenbird.plan.admission.bgp import routed_physnets
+from ovenbird.plan.admission.host_addresses import host_addresses
 from ovenbird.plan.admission.hosts import HOST_KINDS, check_hosts
+from ovenbird.plan.admission.uplinks import HostLinks
 from ovenbird.plan.admission.workloads import PortLocation, manual_change_warnings, misplaced_ports, unknown_hosts
 from ovenbird.plan.capabilities import BASELINE, Capabilities
 from ovenbird.plan.chassis.attaching import why_not_interface
@@ -82,8 +84,8 @@ class Observed:
     """Observed state that an apply is checked against. A field that is None skips its check."""
 
     probed: ProbeResults | None = None
-    interfaces: Mapping[str, Collection[str] | None] | None = None
-    """By host, the interfaces that could be uplinks."""
+    interfaces: Mapping[str, HostLinks] | None = None
+    """By host."""
     guard: Guard | None = None
 
 
@@ -149,6 +151,8 @@ def admitted(
             has_tls=bool(cluster.tls),
             capabilities=capabilities,
             probed=observed.probed,
+            host_addresses=host_addresses(cluster, documents),
+            host_vlans=host_vlans(state),
         ),
     )
     if admission.view is not None:
@@ -161,6 +165,15 @@ def admitted(
     if observed.guard is not None:
         observed.guard(admission)
     return admission
+
+
+def host_vlans(state: DeclaredState) -> dict[str, str]:
+    """Return each `PHYSNET:VLAN` in which hosts have interfaces of their own, with one of these."""
+    return {
+        segment: f"{interface} on {name}"
+        for name in sorted(state.nodes, reverse=True)
+        for segment, interface in state.nodes[name].facts.own_vlans.items()
+    }
 
 
 def _require_readers(state: DeclaredState, documents: Sequence[Document], joining: Collection[str]) -> None:

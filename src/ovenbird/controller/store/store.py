@@ -39,6 +39,7 @@ from ovenbird.model.records.marks import ACCESS_MARK, UUID_MARK
 from ovenbird.model.records.pause import current_pause
 from ovenbird.ovsdb import Backoff, Client, OvsdbError, Replica, Transaction
 from ovenbird.plan.admission.address_conflicts import ProbeResults
+from ovenbird.plan.admission.uplinks import HostLinks
 from ovenbird.plan.capabilities import Capabilities
 from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.objects.rbac import RBAC_TABLES, rbac_rows, spoofed_nodes
@@ -283,7 +284,7 @@ class Store:
         *,
         dry_run: bool = False,
         joining: Collection[str] = (),
-        interfaces: Mapping[str, Collection[str] | None] | None = None,
+        interfaces: Mapping[str, HostLinks] | None = None,
         probed: ProbeResults | None = None,
         guard: Guard | None = None,
         timeout_s: float = WRITE_TIMEOUT_S,

@@ -109,6 +109,25 @@ def possible_uplinks(of_workloads: Collection[str]) -> tuple[str, ...] | None:
     return found if len(found) <= MAX_INTERFACES else None
 
 
+def linux_bond_members() -> dict[str, str]:
+    """Return the bond of each interface that is a member of a Linux bond."""
+    members: dict[str, str] = {}
+    with suppress(OSError):  # the bonding module is not loaded, or a bond was deleted meanwhile
+        for bond in (SYSFS / "bonding_masters").read_text("utf-8").split():
+            members |= dict.fromkeys((SYSFS / bond / "bonding/slaves").read_text("utf-8").split(), bond)
+    return members
+
+
+def linux_vlans() -> list[tuple[str, int, str]]:
+    """Return the name, the VLAN and the parent of each Linux VLAN interface."""
+    try:
+        lines = Path("/proc/net/vlan/config").read_text("utf-8").splitlines()[2:]
+    except OSError:  # the 8021q module is not loaded
+        return []
+    rows = ([cell.strip() for cell in line.split("|")] for line in lines)
+    return [(row[0], int(row[1]), row[2]) for row in rows if len(row) == 3]
+
+
 async def watch_links(changed: asyncio.Event) -> None:
     """Set an event whenever an interface is added, removed or changed (rtnetlink(7)), until cancelled."""
     await _watch(_RTMGRP_LINK, changed)

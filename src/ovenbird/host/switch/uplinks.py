@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import cache
 
 from ovenbird.host.switch.database import bond_members, per_version, view_of
-from ovenbird.host.switch.link import SYSFS
+from ovenbird.host.switch.link import SYSFS, first_address, linux_vlans
 from ovenbird.model.cluster import Host, provider_bridge
 from ovenbird.model.reports.facts import CheckResult, State
 from ovenbird.ovsdb import Replica
@@ -45,7 +45,7 @@ def _bridge(replica: Replica, physnet: str, bridge: str, interface: str) -> Chec
 
 
 def in_other_bridges(replica: Replica | None) -> frozenset[str]:
-    """Return the interfaces of Open vSwitch bridges other than provider bridges: an interface can be in only one."""
+    """Return the interfaces that cannot leave their Open vSwitch bridges: all but the NICs of provider bridges."""
     return _in_other_bridges(replica) if replica is not None and replica.synced else frozenset()
 
 
@@ -54,7 +54,26 @@ def _in_other_bridges(replica: Replica) -> frozenset[str]:
     ports, interfaces = replica.table("Port"), replica.table("Interface")
     bridges = (row for row in replica.table("Bridge").values() if not row["name"].startswith(provider_bridge("")))
     members = (uuid for bridge in bridges for port in bridge["ports"] for uuid in ports[port]["interfaces"])
-    return frozenset(interfaces[uuid]["name"] for uuid in members)
+    internal = (row["name"] for row in interfaces.values() if row["type"] == "internal")
+    return frozenset((*(interfaces[uuid]["name"] for uuid in members), *internal))
+
+
+def own_vlans(replica: Replica | None, host: Host) -> dict[str, str]:
+    """Return each `PHYSNET:VLAN` of the uplinks in which the host itself has an interface, with that interface."""
+    tagged = [port for port in _tagged_ports(replica) if first_address(port[0])] if replica is not None else []
+    return {
+        f"{physnet}:{vlan}": interface
+        for interface, vlan, parent in (*tagged, *linux_vlans())
+        for physnet, uplink in host.uplinks.items()
+        if parent in (uplink, host.bridge(physnet))
+    }
+
+
+@per_version
+def _tagged_ports(replica: Replica) -> list[tuple[str, int, str]]:
+    """Return the name, the VLAN and the bridge of each access port."""
+    rows = (row for row in replica.table("Port").values() if row["tag"])
+    return [(row["name"], row["tag"], view_of(replica).bridge_of(row["name"])) for row in rows]
 
 
 def carrier(interface: str) -> CheckResult:

@@ -406,6 +406,10 @@ class HostFacts:
     """`PHYSNET:VLAN` of a VLAN network that is connected to this host -> whether it hears another host there."""
     interfaces: tuple[str, ...] | None = None
     """The interfaces that could be uplinks. None if unknown or too many."""
+    bond_members: Mapping[str, str] = field(default_factory=dict)
+    """Interface -> the bond that it is a member of."""
+    own_vlans: Mapping[str, str] = field(default_factory=dict)
+    """`PHYSNET:VLAN` -> the host's own interface in that VLAN of an uplink."""
     repairs: tuple[RepairReport, ...] = field(default_factory=tuple)
     """The most recent repairs, oldest first."""
     features_off: Mapping[str, str] = field(default_factory=dict)

@@ -9,10 +9,10 @@ They never modify the inventory that they are given. The caller stores the chang
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 
-from ovenbird.model.addresses import parse_subnet
+from ovenbird.model.addresses import parse_address, parse_subnet
 from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.input.explain import did_you_mean
 from ovenbird.model.manifests.documents import Document, bad_input
@@ -30,6 +30,7 @@ from ovenbird.plan.admission.allocation import (
 from ovenbird.plan.admission.bgp import RoutedChecks, RoutedPhysnets
 from ovenbird.plan.admission.findings import FieldRef, Findings
 from ovenbird.plan.admission.gateways import GatewayChecks
+from ovenbird.plan.admission.host_addresses import HostAddresses, check_new_host_addresses, reserve_host_addresses
 from ovenbird.plan.admission.hosts import deletion_problems
 from ovenbird.plan.admission.mistakes import check_empty_lists, check_split_rules
 from ovenbird.plan.admission.objects import ObjectChecks
@@ -62,6 +63,9 @@ class AdmissionContext:
     probed: ProbeResults | None = None
     """Which external addresses other machines use."""
     has_tls: bool = True
+    host_addresses: HostAddresses = field(default_factory=dict)
+    host_vlans: Mapping[str, str] = field(default_factory=dict)
+    """See `Site.host_vlans`."""
 
 
 UNKNOWN = AdmissionContext()
@@ -113,22 +117,35 @@ def admit(
     topology = TopologyChecks(view=draft, found=found, underlay_mtu=underlay_mtu)
     _check(base, draft, changing, objects, topology)
     _check_link_local(base, changing, found)
+    check_new_host_addresses(base, draft, changing, found)
     GatewayChecks(view=draft, found=found, gateways=around.gateways, zones=around.zones).check_all(base, changing)
     if around.routed is not None:
         RoutedChecks(view=draft, found=found, routed=around.routed).check_all(changing)
     if found.problems:
         raise bad_input(file, found.problems)
+    reserve_host_addresses(draft, (*changing, *reassigned), around.host_addresses)
     allocated = _allocate(draft, (*changing, *reassigned), found, around.probed)
     if not found.problems:
-        site = Site(view=draft, capabilities=around.capabilities, underlay_mtu=underlay_mtu, has_tls=around.has_tls)
-        review(base, site, changing, found)
+        review(base, _site(draft, underlay_mtu, around), changing, found)
     if found.problems:
         raise bad_input(file, found.problems)
     keys = dict.fromkeys((*requested, *reassigned, *_in_deletion_order(deleted)))
     changes = tuple(change_of(key, base.get(key), draft.get(key)) for key in keys)
+    allocated += _renumbering_warnings(base, draft, reassigned)
     as_written = (warning for document in documents for warning in document.warnings)
     warnings = (*collapse_similar((*as_written, *found.warnings)), *allocated)  # a template repeats its mistakes
     return Admission(changes=changes, warnings=warnings, widens=widenings(changes, base, draft), view=draft)
+
+
+def _site(draft: Draft, underlay_mtu: int, around: AdmissionContext) -> Site:
+    return Site(
+        view=draft,
+        capabilities=around.capabilities,
+        underlay_mtu=underlay_mtu,
+        has_tls=around.has_tls,
+        host_addresses=around.host_addresses,
+        host_vlans=around.host_vlans,
+    )
 
 
 def _allocate(draft: Draft, keys: Sequence[Key], found: Findings, probed: ProbeResults | None) -> list[Problem]:
@@ -170,13 +187,46 @@ def _release_stale_assignments(
 ) -> tuple[Key, ...]:
     """Release the assignments of other objects that this change invalidates, and return those objects."""
     found = []
-    for key in dict.fromkeys(balancers_to_reassign(base, draft, changing)):
+    affected = {*balancers_to_reassign(base, draft, changing), *_possibly_displaced(base, draft, changing)}
+    for key in sorted(affected, key=natural_order):
         old = draft.get(key)
         if key in changing or old is None or (assigned := retained_assignment(old, old.spec, draft)) == old.assigned:
             continue
         draft.put(replace(old, assigned=assigned, revision=revision))
         found.append(key)
     return tuple(found)
+
+
+def _possibly_displaced(base: Inventory, draft: Draft, changing: Mapping[Key, Document]) -> Iterator[Key]:
+    """Yield the objects whose allocated addresses a change may make unusable.
+
+    An address that is in use is not given up for another object, except the source address of health checks, on which
+    nothing depends.
+    """
+    for key, document in changing.items():
+        match document.spec:
+            case Port(network=network, address=str() as address):
+                owners = draft.address_owners(Key("Network", network), parse_address(address))
+                yield from (owner for owner in owners if owner.kind == "LoadBalancer")
+            case ExternalNetwork() | Network() as after:
+                before = base.spec(type(after), key.name)
+                if before is not None and (before.cidr, before.gateway) != (after.cidr, after.gateway):
+                    yield from draft.users(key) | draft.probing_balancers(key)
+
+
+def _renumbering_warnings(base: Inventory, draft: Draft, reassigned: Iterable[Key]) -> list[Problem]:
+    """Return a warning about the objects that get another address although their specs do not change."""
+    renumbered = []
+    for key in reassigned:
+        old, new = base.get(key), draft.get(key)
+        if old and new and (old.assigned.address != new.assigned.address or key.kind == "Router"):
+            renumbered.append(key)
+    if not renumbered:
+        return []
+    message = f"the allocated addresses of {first_few(renumbered)} no longer fit their networks, and change"
+    return [
+        Problem(message=message, hint="`ovenbird plan` shows the old and new addresses, and `ovenbird get` the new")
+    ]
 
 
 _DELETE_ORDER = ("LoadBalancer", "FloatingIP", "Port", "Network", "SecurityGroup", "Router", "ExternalNetwork")

@@ -69,7 +69,8 @@ def pool_of(external: ExternalNetwork) -> tuple[Range, ...]:
 def retained_assignment(old: Declared | None, spec: Spec, view: InventoryView) -> Assigned:
     """Return an object's assignment before allocation: what its spec requests, plus what it already had.
 
-    An address that no longer fits, because the network or its cidr has changed, is dropped and will be reallocated.
+    An address that no longer fits, because the network, its cidr or its gateway has changed, is dropped and will be
+    reallocated.
     """
     had = old.assigned if old else _UNASSIGNED
     match spec:
@@ -102,24 +103,25 @@ def _retained_router_addresses(old: Declared | None, spec: Router, view: Invento
     requested = [external.address or "" for external in spec.externals]
     found: list[str] = []
     for at, network in enumerate(gateway_port_networks(spec)):
+        space = Key("ExternalNetwork", network)
         wanted = requested[at] if at < len(requested) else ""
         left = [each for each in had.get(network, ()) if each not in requested and each not in found]
-        found.append(wanted or next((each for each in left if _is_in(each, network, view)), ""))
+        found.append(wanted or next((each for each in left if _is_usable(each, space, view)), ""))
     return tuple(found)
 
 
-def _is_in(address: str, external: str, view: InventoryView) -> bool:
-    network = view.spec(ExternalNetwork, external)
-    return bool(address) and network is not None and parse_address(address) in parse_subnet(network.cidr)
-
-
 def _fits(address: str, spec: Spec, view: InventoryView) -> bool:
-    """Whether an address is still in its network's subnet. Shrinking a pool does not revoke addresses."""
-    space = allocation_ranges(spec, view)[0]
+    return _is_usable(address, allocation_ranges(spec, view)[0], view)
+
+
+def _is_usable(address: str, space: Key, view: InventoryView) -> bool:
+    """Whether an object can still have an address in a network. Shrinking a pool does not revoke addresses."""
     network = view.spec(Network, space.name) if space.kind == "Network" else view.spec(ExternalNetwork, space.name)
     if not address or network is None:
         return False
-    return parse_address(address) in parse_subnet(network.cidr)
+    subnet, number = parse_subnet(network.cidr), parse_address(address)
+    is_gateway = space in view.address_owners(space, number)
+    return subnet.first <= number <= subnet.last and not is_gateway
 
 
 def allocation_ranges(spec: Spec, view: InventoryView) -> tuple[Key, tuple[Range, ...]]:

@@ -9,12 +9,12 @@ from collections.abc import Collection, Iterable, Mapping
 
 from ovenbird.model.cluster import Cluster, Role
 from ovenbird.model.errors import Problem, Refused, UserError
-from ovenbird.model.input.explain import did_you_mean
 from ovenbird.model.manifests.declared_cluster import cluster_from_objects
 from ovenbird.model.manifests.documents import Document, bad_input
 from ovenbird.model.objects.kinds import CLUSTER_KINDS, Host, Key
 from ovenbird.model.objects.kinds import Cluster as Settings
 from ovenbird.plan.admission.findings import FieldRef, Findings
+from ovenbird.plan.admission.uplinks import HostLinks, uplink_problem
 from ovenbird.plan.objects.change import Change
 from ovenbird.plan.objects.inventory import Inventory, InventoryView
 from ovenbird.plan.pacemaker.site import site_of, site_problems
@@ -30,12 +30,12 @@ def check_hosts(
     *,
     cluster: Cluster,
     joining: Collection[str],
-    interfaces: Mapping[str, Collection[str] | None] | None = None,
+    interfaces: Mapping[str, HostLinks] | None = None,
 ) -> tuple[Problem, ...]:
     """Check the Host and Cluster objects of a request and return warnings. Raises UserError with all problems.
 
-    `joining` names the hosts that may be new. `interfaces` maps each host to the interfaces that could be uplinks, or
-    to None if the host does not report them. Uplinks are not checked if `interfaces` is None.
+    `joining` names the hosts that may be new. `interfaces` has the hosts that report theirs; if it is None, uplinks
+    are not checked.
     """
     ours = {each.key: each for each in documents if each.kind in HOST_KINDS}
     if not ours:
@@ -44,7 +44,8 @@ def check_hosts(
     for key in ours:
         _check_change(key, base, view, found, cluster, joining)
         if interfaces is not None and key.kind == "Host" and key.name not in joining:
-            _check_uplinks(key, base.spec(Host, key.name), view.spec(Host, key.name), interfaces.get(key.name), found)
+            links = interfaces.get(key.name, HostLinks(usable=None))
+            _check_uplinks(key, base.spec(Host, key.name), view.spec(Host, key.name), links, found)
     if not found.problems:
         _check_cluster(view, found, cluster)
     if found.problems:
@@ -136,23 +137,20 @@ def _check_change(
             _check_settings(key, old, new, found, len(_centrals(base)))
 
 
-def _check_uplinks(
-    key: Key, before: Host | None, after: Host | None, present: Collection[str] | None, found: Findings
-) -> None:
-    """Reject a new uplink whose interface the host does not have. Existing uplinks never block other changes."""
+def _check_uplinks(key: Key, before: Host | None, after: Host | None, links: HostLinks, found: Findings) -> None:
+    """Reject a new uplink that the host cannot use. Existing uplinks never block other changes."""
     if before is None or after is None:
         return
     for physnet, interface in after.uplinks.items():
         if before.uplinks.get(physnet) == interface:
             continue
         place = FieldRef(key, ("uplinks", physnet))
-        if present is None:
+        if problem := uplink_problem(key.name, physnet, interface, links):
+            override = "" if interface in links.bond_of else " (`--force` accepts an interface that will exist later)"
+            found.problem(problem.message, place, hint=f"{problem.hint}{override}".strip())
+        elif links.usable is None:
             hint = "if the interface does not exist, `ovenbird status` will show it once the host reports"
             found.warn(f"{key.name} does not report its interfaces, so {interface} was not checked", place, hint=hint)
-        elif interface not in present:
-            message = f"{key.name} has no interface {interface}, or it is a member of a bond or bridge"
-            hint = f"{did_you_mean(interface, present)} (`--force` accepts an interface that will exist later)"
-            found.problem(message, place, hint=hint.strip())
 
 
 def _check_settings(key: Key, old: Settings, new: Settings, found: Findings, centrals: int) -> None:

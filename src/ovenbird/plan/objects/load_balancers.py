@@ -56,7 +56,10 @@ def _probed_networks(spec: LoadBalancer, view: InventoryView) -> tuple[str, ...]
 
 def _if_still_valid(address: str, name: str, view: InventoryView) -> str:
     network = view.spec(Network, name)
-    if not address or network is None or parse_address(address) not in parse_subnet(network.cidr):
+    if not address or network is None:
+        return ""
+    subnet = parse_subnet(network.cidr)
+    if not subnet.first <= parse_address(address) <= subnet.last:
         return ""
     owners = view.address_owners(Key("Network", name), parse_address(address))
     return address if all(owner.kind == "LoadBalancer" for owner in owners) else ""

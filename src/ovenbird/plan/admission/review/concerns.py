@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
 
 from ovenbird.model.objects.kinds import Declared
 from ovenbird.plan.admission.findings import FieldRef
+from ovenbird.plan.admission.host_addresses import HostAddresses
 from ovenbird.plan.capabilities import BASELINE, Capabilities
 from ovenbird.plan.objects.inventory import InventoryView
 
@@ -19,6 +20,9 @@ class Site:
     capabilities: Capabilities = BASELINE
     underlay_mtu: int = 1500
     has_tls: bool = True
+    host_addresses: HostAddresses = field(default_factory=dict)
+    host_vlans: Mapping[str, str] = field(default_factory=dict)
+    """`PHYSNET:VLAN` -> an interface of a host in that VLAN, such as "tunnels on h1"."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -14,6 +14,7 @@ from ovenbird.model.objects.kinds import Declared, FloatingIP, Key, Network
 from ovenbird.plan.admission.findings import Findings
 from ovenbird.plan.admission.review.concerns import Concern, Rule, Site
 from ovenbird.plan.admission.review.dns import domain_concerns
+from ovenbird.plan.admission.review.host_networks import address_of_host, network_of_hosts
 from ovenbird.plan.admission.review.ignored_fields import ignored_fields
 from ovenbird.plan.admission.review.paths import (
     migration_without_tls,
@@ -33,12 +34,19 @@ from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.reachability import outgoing_router
 
 RULES: Mapping[str, tuple[Rule, ...]] = {
-    "ExternalNetwork": (ignored_fields,),
-    "Network": (ignored_fields, domain_concerns, physical_machines, network_path_mtu),
-    "Router": (ignored_fields, route_concerns),
-    "Port": (ignored_settings, differing_holders, migration_without_tls),
-    "FloatingIP": (ipv6_to_virtual_ip, stateless_path_mtu),
-    "LoadBalancer": (ipv6_to_virtual_ip,),
+    "ExternalNetwork": (ignored_fields, network_of_hosts),
+    "Network": (
+        ignored_fields,
+        domain_concerns,
+        physical_machines,
+        network_path_mtu,
+        address_of_host,
+        network_of_hosts,
+    ),
+    "Router": (ignored_fields, route_concerns, address_of_host),
+    "Port": (ignored_settings, differing_holders, migration_without_tls, address_of_host),
+    "FloatingIP": (ipv6_to_virtual_ip, stateless_path_mtu, address_of_host),
+    "LoadBalancer": (ipv6_to_virtual_ip, address_of_host),
 }
 """The rules for each kind."""
 
@@ -87,5 +95,5 @@ def _related(base: InventoryView, view: InventoryView, changing: Collection[Key]
 def _affects_users(old: Declared, new: Declared | None) -> bool:
     """Whether a change can cause concerns in the objects that refer to it. Those of groups and networks are many."""
     if new and isinstance(old.spec, Network) and isinstance(new.spec, Network):
-        return old.spec.security_groups != new.spec.security_groups
+        return (old.spec.security_groups, old.spec.physnet) != (new.spec.security_groups, new.spec.physnet)
     return old.kind != "SecurityGroup"
