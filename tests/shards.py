@@ -164,6 +164,7 @@ OTHERS = (
     Shard(name="lab-faults", paths=_LABS),
     Shard(name="lab-repairs", paths=_REPAIRS),
     Shard(name="lab-site", paths=_files("lab/site", "networks bonds")),
+    Shard(name="lab-site-balancers", paths=_files("lab/site", "unreachable_targets")),
     Shard(name="lab-site-changes", paths=_files("lab/site", "change corosync zones")),
     replace(_kernel("", _files("lab/site", "bonds")), name="lab-site-kernel-bonds"),
     replace(_kernel("", _files("lab/site", "change"), "one_by_one"), name="lab-site-kernel"),

@@ -32,6 +32,7 @@ from ovenbird.controller.reconcile.migration import Arrivals
 from ovenbird.controller.reconcile.realisation import Realisation
 from ovenbird.controller.reconcile.reconcile import AUDIT_EVERY_S, Reconciler
 from ovenbird.controller.reconcile.state_events import StateEvents
+from ovenbird.controller.reconcile.unreachable_targets import UnreachableTargets
 from ovenbird.controller.reconcile.upgrade import Upgrade
 from ovenbird.controller.records.active_report import problems_in, read_active_report, report_of
 from ovenbird.controller.records.requests import keep_shared_hosts
@@ -84,6 +85,9 @@ class ControllerService:
             bound=self.running.bound,
         )
         self.gateway_health = GatewayHealth(self.store, self.gateways)
+        self.unreachable_targets = UnreachableTargets(
+            self.store, self.nb, self.sb, self.gateways, self.events, bound=self.running.bound
+        )
         self.reconciler = Reconciler(
             self.store,
             self.nb,
@@ -93,6 +97,7 @@ class ControllerService:
             self.realisation,
             Holders(self.store, self.nb, self.sb),
             arrivals=Arrivals(self.store, self.nb, self.running.bindings_on),
+            unreachable=self.unreachable_targets,
             audit_every_s=audit_every_s,
         )
         self.gateway_estimates = GatewayEstimates(
@@ -106,7 +111,8 @@ class ControllerService:
             self.sb,
             self.events,
             is_leader=self._may_repair,
-            dead=self.gateways.dead,
+            dead=self.unreachable_targets.dead_hosts,
+            is_excluded=self.unreachable_targets.is_excluded,
             bound=self.running.bound,
             is_declared=lambda port: port in self.store.inventory.of_kind("Port"),
         )
@@ -199,6 +205,7 @@ class ControllerService:
             "gateway-estimates": self.gateway_estimates.run,
             "neighbors": self.neighbors.run,
             "dead-targets": self.dead_targets.run,
+            "unreachable-targets": lambda: self.unreachable_targets.run(self.reconciler.recheck_gateways),
             "removed-hosts": self.left_hosts.run,
             "installations": self.installations.keep_records,
             "second-cluster": self.installations.watch_removed,

@@ -128,3 +128,9 @@ def test_host_answers_if_any_other_host_gets_its_replies(silent_for_h2, silent_f
     silent = {"h1": (), "h2": silent_for_h2, "h3": silent_for_h3}
     reports = {host: TunnelsReport(silent=hosts) for host, hosts in silent.items()}
     assert answers_probes("h1", {**reports, "older version": None}) is answers
+
+
+def test_watched_tunnel_is_probed_in_every_round() -> None:
+    prober = Prober(3)
+    prober.run(1, working)
+    assert tunnels.due(prober.tunnels, prober.round + 1, watched={"h1"}) == ["h1"]

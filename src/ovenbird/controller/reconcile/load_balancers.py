@@ -1,4 +1,8 @@
-"""Keeps the health checks of load balancers true when a target's host dies or a virtual IP moves."""
+"""Keeps the health checks of load balancers true when a target's host dies or a virtual IP moves.
+
+`Service_Monitor.status` belongs to the ovn-controller of the target's host, which reverts any other value. It is
+written here only while no such process can report. `unreachable_targets.py` handles hosts that still can.
+"""
 
 from __future__ import annotations
 
@@ -27,18 +31,20 @@ class DeadTargets:
         *,
         is_leader: Callable[[], bool],
         dead: Callable[[], Mapping[str, str]],
+        is_excluded: Callable[[str], bool],
         bound: Callable[[], Mapping[str, str] | None],
         is_declared: Callable[[str], bool],
     ) -> None:
         """Set up the task.
 
-        `dead` returns the hosts that forward no packets, with the evidence. `bound` returns the host of each port, or
-        None if that is unknown.
+        `dead` returns the hosts that neither report nor forward packets, with the evidence. `is_excluded` tells whether
+        a port's loss has already been announced. `bound` returns the host of each port, or None if that is unknown.
         """
         self._sb = sb
         self._events = events
         self._is_leader = is_leader
         self._dead = dead
+        self._is_excluded = is_excluded
         self._bound = bound
         self._is_declared = is_declared
         self._marked: dict[str, str] = {}
@@ -88,8 +94,9 @@ class DeadTargets:
             txn.update("Service_Monitor", {"status": "offline"}, where=[("_uuid", "==", uuid)])
         await self._sb.client.transact(txn, timeout_s=WRITE_S)
         self._marked |= lost
-        for host in sorted(set(lost.values())):
-            ports = sorted({used[uuid] for uuid, there in lost.items() if there == host})
+        news = {used[uuid]: host for uuid, host in lost.items() if not self._is_excluded(used[uuid])}
+        for host in sorted(set(news.values())):
+            ports = sorted(port for port, there in news.items() if there == host)
             self._events.emit(TARGETS_LOST, host=host, ports=ports, why=dead[host])
 
 

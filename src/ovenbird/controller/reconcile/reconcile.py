@@ -25,6 +25,7 @@ from ovenbird.controller.reconcile.load_balancers import Holders
 from ovenbird.controller.reconcile.migration import Arrivals
 from ovenbird.controller.reconcile.realisation import Realisation
 from ovenbird.controller.reconcile.steps import add_steps, current_bfd, missing_options, write_options
+from ovenbird.controller.reconcile.unreachable_targets import UnreachableTargets
 from ovenbird.controller.reconcile.worklist import Worklist, halves
 from ovenbird.controller.store.fence import is_transient
 from ovenbird.controller.store.problems import ObjectProblem, Problems
@@ -64,6 +65,7 @@ class Reconciler:
         holders: Holders,
         *,
         arrivals: Arrivals,
+        unreachable: UnreachableTargets,
         audit_every_s: float = AUDIT_EVERY_S,
     ) -> None:
         self.problems = Problems(events)
@@ -77,6 +79,7 @@ class Reconciler:
         self._gateways = gateways
         self._holders = holders
         self._arrivals = arrivals
+        self._unreachable = unreachable
         self._names = store.cluster.chassis_names
         self._capabilities = nb.capabilities
         self._planned_move = PlannedMove(store, leadership, gateways, events, realisation.raised)
@@ -189,6 +192,7 @@ class Reconciler:
             await self._take_over()
         self._place()
         self._work.again(self._holders.follow() | self._arrivals.follow())
+        self._work.again(self._unreachable.follow(self._holders.announced))
         if self._capabilities != self._nb.capabilities:  # the schema was converted, which changes the rules for DNS
             self._capabilities = self._nb.capabilities
             self._work.again(network.key for network in self._store.inventory.of_kind("Network").values())
@@ -248,6 +252,7 @@ class Reconciler:
         self._decide_placement()  # the audit below finds what this changes
         self._holders.take_over()
         self._arrivals.take_over()
+        self._unreachable.take_over(self._holders.announced)
         self._capabilities = self._nb.capabilities
         complete = self._nb.last_control.revision == self._store.revision
         differences = await self._audit()
@@ -264,6 +269,7 @@ class Reconciler:
             placement=self._scheduler.orders.placement,
             underlay_mtu=self._store.cluster.underlay_mtu,
             announced=self._holders.announced,
+            excluded=self._unreachable.excluded,
             arrived=self._arrivals.ports,
             capabilities=self._capabilities,
             names=self._names,

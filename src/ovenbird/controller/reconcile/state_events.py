@@ -24,6 +24,7 @@ from ovenbird.controller.events import (
     HOST_UPGRADED,
     PROBLEM_RAISED,
     TARGETS_LOST,
+    TARGETS_RESTORED,
     Event,
     Events,
 )
@@ -59,7 +60,12 @@ REPAIRS_EVERY_S = 60.0
 _EVENT_TEXTS: Mapping[str, Callable[[Mapping[str, Any]], tuple[str, str]]] = {
     TARGETS_LOST: lambda fields: (
         fields["host"],
-        f"the load balancer targets {first_few(fields['ports'])} on {fields['host']} were set offline: {fields['why']}",
+        f"the load balancer targets {first_few(fields['ports'])} on {fields['host']} were excluded: {fields['why']}",
+    ),
+    TARGETS_RESTORED: lambda fields: (
+        fields["host"],
+        f"the load balancer targets {first_few(fields['ports'])} on {fields['host']} depend only on their health check "
+        "again",
     ),
     HOST_FORGOTTEN: lambda fields: (
         fields["host"],

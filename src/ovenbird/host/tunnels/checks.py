@@ -16,7 +16,7 @@ from ovenbird.host.switch.database import per_version, tunnel_interfaces
 from ovenbird.host.switch.underlay import find_interface
 from ovenbird.host.wire.openflow import change_flows
 from ovenbird.host.wire.tunnel_probe import ProbeConnection, flows
-from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host
+from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host, Role
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.heartbeat import LARGE_CLUSTER
@@ -58,6 +58,7 @@ class TunnelProbes:
         self._interface: str | None = None
         self._tunnels: dict[str, Tunnel] = {}
         self._faults: tuple[TunnelFault, ...] = ()
+        self._silent: tuple[str, ...] | None = None
         self._round = 0
         self._round_s = -math.inf
         """When the last round ended."""
@@ -77,7 +78,7 @@ class TunnelProbes:
             answers=self._answers_from_s <= now_s <= self._round_s + HARMLESS_GAP_S,
             unmeasured=(self._obstacle or "Open vSwitch is not set up yet") if is_overdue else "",
             faults=self._faults if now_s - self._round_s <= UNKNOWN_GRACE_S else (),
-            silent=self._silent_hosts() if now_s - self._round_s <= HARMLESS_GAP_S else None,
+            silent=self._silent if now_s - self._round_s <= HARMLESS_GAP_S else None,
             has_address=self._has_address if self._host.has_tunnel_network else None,
         )
 
@@ -107,7 +108,7 @@ class TunnelProbes:
 
     def _silent_hosts(self) -> tuple[str, ...] | None:
         cluster = self._chassis.cluster
-        if not cluster.has_tunnel_network or (self._host.is_compute_only and len(cluster.hosts) >= LARGE_CLUSTER):
+        if self._host.is_compute_only and len(cluster.hosts) >= LARGE_CLUSTER:
             return None
         others = [host.name for host in cluster.hosts if host.is_chassis and host.name != self._host.name]
         return plan.silent_hosts(self._tunnels, others)
@@ -132,7 +133,10 @@ class TunnelProbes:
         found = tunnel_ports(self._chassis)
         ports = {peer: port for peer, port in found.items() if port.number}
         tunnels = {peer: self._tunnels.get(peer) or Tunnel() for peer in ports}
-        due = {peer: tunnels[peer] for peer in plan.due(tunnels, self._round)}
+        # Where a gateway has no BFD session, load balancers rely on its probes to notice a lost host.
+        is_gateway = Role.GATEWAY in self._host.roles
+        watched = {peer for peer, port in ports.items() if is_gateway and not port.has_bfd}
+        due = {peer: tunnels[peer] for peer in plan.due(tunnels, self._round, watched)}
         results = await _probe_round(bridge, ports, due, self._mtu, self._round, plan.ROUND_S)
         if results is None:
             return False
@@ -155,6 +159,9 @@ class TunnelProbes:
         if (faults := plan.faults(self._tunnels)) != self._faults:
             self._faults = faults
             _log.info(FAULTS_CHANGED, extra={"path_mtu": {fault.peer: fault.path_mtu for fault in faults}})
+            self._chassis.news.set()
+        if (silent := self._silent_hosts()) != self._silent:
+            self._silent = silent
             self._chassis.news.set()
 
 

@@ -6,6 +6,9 @@ from dataclasses import dataclass
 
 from ovenbird.model.cluster import bracketed
 
+Exclusion = tuple[str, str]
+"""A listener, and a target that gets none of its new connections because of its path. Both are ADDRESS:PORT."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServiceMonitor:
@@ -40,6 +43,11 @@ class TargetView:
         return self.holder or self.port
 
     @property
+    def is_offline(self) -> bool:
+        """Whether it has failed its health check."""
+        return self.monitor is not None and self.monitor.is_online is False
+
+    @property
     def socket(self) -> str:
         """The address and port in OVN's notation."""
         return f"{bracketed(self.address)}:{self.number}"
@@ -47,7 +55,7 @@ class TargetView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Listener:
-    """One external address and port of a load balancer."""
+    """One address and port of a load balancer."""
 
     socket: str
     targets: tuple[TargetView, ...]

@@ -57,7 +57,10 @@ class TunnelsReport:
     faults: tuple[TunnelFault, ...] = field(default_factory=tuple)
     """Limited to a fixed number of faults."""
     silent: tuple[str, ...] | None = None
-    """With a tunnel network: all hosts that return no probes. None from the compute hosts of a large cluster."""
+    """All hosts that return no probes. None from the compute hosts of a large cluster.
+
+    Older agents report it only with a tunnel network.
+    """
     has_address: bool | None = None
     """Whether the host has its separate tunnel address."""
 

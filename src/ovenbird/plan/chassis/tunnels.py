@@ -16,7 +16,7 @@ ROUND_S = 1.0
 PEERS_PER_ROUND = 20
 RETRIES_PER_ROUND = 10
 PERIOD_ROUNDS = 5
-"""A working tunnel is probed at most this often."""
+"""A working tunnel is probed at most this often, unless it is watched."""
 SUSPECT_LOSSES = 3
 """After this many consecutive losses, look up whether OVN uses the tunnel."""
 FAILED_LOSSES = 10
@@ -48,8 +48,11 @@ class Tunnel:
     looked_up_round: int = _NEVER
 
 
-def due(tunnels: Mapping[str, Tunnel], this_round: int) -> list[str]:
-    """Return the peers to probe now: retries after a loss, then those that have waited longest."""
+def due(tunnels: Mapping[str, Tunnel], this_round: int, watched: Collection[str] = ()) -> list[str]:
+    """Return the peers to probe now: retries after a loss, then those that have waited longest.
+
+    The `watched` peers are due in every round.
+    """
 
     def urgency(peer: str) -> tuple[bool, bool, int]:
         # Finish the nearest decisions first, so that many broken tunnels do not delay all of them.
@@ -64,7 +67,7 @@ def due(tunnels: Mapping[str, Tunnel], this_round: int) -> list[str]:
     waiting = [
         peer
         for peer, tunnel in tunnels.items()
-        if this_round - tunnel.probed_round >= PERIOD_ROUNDS and peer not in retries
+        if (peer in watched or this_round - tunnel.probed_round >= PERIOD_ROUNDS) and peer not in retries
     ]
     return retries + sorted(waiting, key=lambda peer: tunnels[peer].probed_round)[:PEERS_PER_ROUND]
 

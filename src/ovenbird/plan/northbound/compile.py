@@ -78,7 +78,7 @@ def compile_object(key: Key, inventory: InventoryView, context: CompileContext) 
         case FloatingIP() as spec:
             rows = _floating_ip_rows(declared, spec, inventory)
         case LoadBalancer() as spec:
-            rows = load_balancer_rows(declared, spec, inventory, context.announced)
+            rows = load_balancer_rows(declared, spec, inventory, context)
         case SecurityGroup() as spec:
             rows = security_group_rows(declared, spec)
         case ExternalNetwork() as spec:

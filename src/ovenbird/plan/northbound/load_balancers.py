@@ -8,21 +8,24 @@ Adding a network therefore changes no load balancer, and vice versa.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from ipaddress import ip_address, ip_network
 
 from ovenbird.model.cluster import bracketed
 from ovenbird.model.ipv6 import embed_ipv4
 from ovenbird.model.objects.kinds import BalancedPort, Declared, Key, LoadBalancer, Network, Port, SecurityGroup
 from ovenbird.model.objects.security_groups import Rule
-from ovenbird.model.reports.load_balancers import Listener, TargetView
+from ovenbird.model.reports.load_balancers import Exclusion, Listener, TargetView
 from ovenbird.plan.northbound.reply_routes import load_balancer_pins, target_address
 from ovenbird.plan.northbound.security_groups import inward_acl_row, matches
+from ovenbird.plan.northbound.view import NbView
 from ovenbird.plan.objects import names
 from ovenbird.plan.objects.index_terms import probe_sources, target_ports
 from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.mtu import CompileContext
 from ovenbird.plan.objects.reachability import router_between
-from ovenbird.plan.objects.rows import OWNER, NbRow, Parent, row_uuid
+from ovenbird.plan.objects.rows import OWNER, Columns, NbRow, Parent, row_uuid
 from ovenbird.plan.objects.virtual_ips import balancers_in_group, current_holder, groups_by_holder, peer_groups
 
 
@@ -111,37 +114,87 @@ def router_and_listeners(
 
 
 def load_balancer_rows(
-    declared: Declared, spec: LoadBalancer, inventory: InventoryView, announced: Mapping[str, str]
+    declared: Declared, spec: LoadBalancer, inventory: InventoryView, context: CompileContext
 ) -> tuple[NbRow, ...]:
     """Return the rows of a load balancer."""
-    router, listeners = router_and_listeners(declared, spec, inventory, announced)
-    vips = {listener.socket: ",".join(target.socket for target in listener.targets) for listener in listeners}
-    if not vips:
+    router, listeners = router_and_listeners(declared, spec, inventory, context.announced)
+    if not listeners:
         return ()
-    row = row_uuid("Load_Balancer", declared.name)
-    checks = _health_checks(declared, spec, row, vips)
-    return (
-        NbRow(
-            "Load_Balancer",
-            row,
-            {
-                "name": declared.name,
-                "vips": vips,
-                "protocol": spec.protocol,
-                "selection_fields": _selection_fields(spec),
-                # A UDP client that keeps sending never notices that its target was removed, so its conntrack entry must
-                # be flushed. A TCP connection may finish on its original target.
-                "options": {"ct_flush": "true"} if spec.protocol == "udp" else {},
-                "ip_port_mappings": _ip_port_mappings(declared, listeners, inventory) if checks else {},
-                "external_ids": {OWNER: str(declared.key)},
-            },
-            declared.key,
-            Parent("Load_Balancer_Group", names.load_balancer_group(router), "load_balancer"),
-        ),
-        *checks,
-        *load_balancer_pins(declared, spec, inventory),
-        *hairpin_rows(declared, inventory),
-    )
+    excluded = context.excluded.get(declared.name, frozenset()) if spec.health_check else frozenset()
+    group = Parent("Load_Balancer_Group", names.load_balancer_group(router), "load_balancer")
+    rows: list[NbRow] = []
+    for part in _parts(declared.name, listeners, excluded):
+        columns = _columns(declared, spec, part, inventory)
+        row = NbRow("Load_Balancer", row_uuid("Load_Balancer", part.name), columns, declared.key)
+        rows.append(replace(row, parent=group) if part.is_attached else row)
+        rows += _health_checks(declared, spec, row.uuid, part)
+    return (*rows, *load_balancer_pins(declared, spec, inventory), *hairpin_rows(declared, inventory))
+
+
+@dataclass(frozen=True, slots=True)
+class _Part:
+    """The listeners of one Load_Balancer row."""
+
+    name: str
+    listeners: Sequence[Listener]
+    unmapped: frozenset[str] = frozenset()
+    """The addresses of the targets to omit from `ip_port_mappings`, which then get no new connections."""
+    is_attached: bool = True
+
+
+def _parts(name: str, listeners: Sequence[Listener], excluded: frozenset[Exclusion]) -> Iterator[_Part]:
+    """Yield the Load_Balancer rows that are needed. There is only one unless targets are excluded.
+
+    An excluded target stays in `vips`, because the flows that translate its replies depend on that. It only loses its
+    mapping, which applies to a whole row. A listener that must keep the target therefore gets a row of its own.
+
+    The last row is attached to nothing. It keeps the health checks of the excluded targets running, so that a target
+    returns with a current result.
+    """
+    avoided = {
+        listener.socket: tuple(target for target in listener.targets if (listener.socket, target.socket) in excluded)
+        for listener in listeners
+    }
+    unmapped = frozenset(target.address for targets in avoided.values() for target in targets)
+    common, separate = [], []
+    for listener in listeners:
+        own = frozenset(target.address for target in avoided[listener.socket])
+        if own == unmapped.intersection(target.address for target in listener.targets):
+            common.append(listener)
+        else:
+            separate.append(_Part(f"{name}_{listener.socket}", (listener,), own))
+    yield _Part(name, common, unmapped)
+    yield from separate
+    if unmapped:
+        probed = [Listener(socket=socket, targets=targets) for socket, targets in avoided.items() if targets]
+        yield _Part(_excluded_name(name), probed, is_attached=False)
+
+
+def _excluded_name(balancer: str) -> str:
+    return f"{balancer}_excluded"
+
+
+def excluded_in(nb: NbView, balancer: str) -> frozenset[Exclusion]:
+    """Return the targets of a load balancer that are excluded in NB."""
+    row = nb.row("Load_Balancer", row_uuid("Load_Balancer", _excluded_name(balancer)))
+    vips = row.columns["vips"] if row else {}
+    return frozenset((listener, target) for listener, targets in vips.items() for target in targets.split(","))
+
+
+def _columns(declared: Declared, spec: LoadBalancer, part: _Part, inventory: InventoryView) -> Columns:
+    vips = {listener.socket: ",".join(target.socket for target in listener.targets) for listener in part.listeners}
+    # A UDP client that keeps sending never notices that its target was removed, so its conntrack entry must be flushed.
+    # A TCP connection may finish on its original target.
+    flushes = spec.protocol == "udp" and part.is_attached
+    return {
+        "name": part.name,
+        "vips": vips,
+        "protocol": spec.protocol,
+        "selection_fields": _selection_fields(spec),
+        "options": {"ct_flush": "true"} if flushes else {},
+        "ip_port_mappings": _ip_port_mappings(declared, part, inventory) if spec.health_check else {},
+        "external_ids": {OWNER: str(declared.key)},
+    }
 
 
 def _selection_fields(spec: LoadBalancer) -> frozenset[str]:
@@ -150,8 +203,8 @@ def _selection_fields(spec: LoadBalancer) -> frozenset[str]:
     return _AFFINITY_FIELDS | _AFFINITY_FIELDS6 if spec.address6 else _AFFINITY_FIELDS
 
 
-def _health_checks(declared: Declared, spec: LoadBalancer, parent: str, vips: Iterable[str]) -> list[NbRow]:
-    """Return a health check row for each external address and port."""
+def _health_checks(declared: Declared, spec: LoadBalancer, parent: str, part: _Part) -> list[NbRow]:
+    """Return a health check row for each address and port."""
     check = spec.health_check
     if check is None:
         return []
@@ -164,26 +217,26 @@ def _health_checks(declared: Declared, spec: LoadBalancer, parent: str, vips: It
     return [
         NbRow(
             "Load_Balancer_Health_Check",
-            row_uuid("Load_Balancer_Health_Check", f"{declared.name} {vip}"),
-            {"vip": vip, "options": options, "external_ids": {OWNER: str(declared.key)}},
+            row_uuid("Load_Balancer_Health_Check", f"{part.name} {listener.socket}"),
+            {"vip": listener.socket, "options": options, "external_ids": {OWNER: str(declared.key)}},
             declared.key,
             Parent("Load_Balancer", parent, "health_check"),
         )
-        for vip in vips
+        for listener in part.listeners
     ]
 
 
-def _ip_port_mappings(declared: Declared, listeners: Iterable[Listener], inventory: InventoryView) -> dict[str, str]:
+def _ip_port_mappings(declared: Declared, part: _Part, inventory: InventoryView) -> dict[str, str]:
     """Map each target's address to its logical port and the health check source address.
 
     ovn-controller cannot send a probe to a virtual port, so the port of its holder is used. Without a holder, the
     virtual port is unbound, and the target is marked offline like that of a stopped guest.
     """
     sources, found = probe_sources(declared), {}
-    for target in (target for listener in listeners for target in listener.targets):
+    for target in (target for listener in part.listeners for target in listener.targets):
         port = inventory.spec(Port, target.port)
         network = inventory.spec(Network, port.network) if port else None
-        if port and network and (source := sources.get(port.network)):
+        if port and network and target.address not in part.unmapped and (source := sources.get(port.network)):
             source = embed_ipv4(network.cidr6, source) if network.cidr6 and ":" in target.address else source
             found[bracketed(target.address)] = f"{target.served_by}:{bracketed(source)}"
     return found

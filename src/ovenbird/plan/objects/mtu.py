@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from ovenbird.model.addresses import PHYSICAL_MTU, geneve_mtu
 from ovenbird.model.cluster import SAME_NAMES, ChassisNames
 from ovenbird.model.objects.kinds import ExternalNetwork, Network, Router
+from ovenbird.model.reports.load_balancers import Exclusion
 from ovenbird.plan.capabilities import BASELINE, Capabilities
 from ovenbird.plan.objects.rows import Placement
 
@@ -29,6 +30,8 @@ class CompileContext:
     underlay_mtu: int = 1500
     announced: Mapping[str, str] = field(default_factory=dict)
     """Virtual IP -> the holder that announced it last."""
+    excluded: Mapping[str, frozenset[Exclusion]] = field(default_factory=dict)
+    """Load balancer -> the targets that its clients cannot reach."""
     arrived: frozenset[str] = frozenset()
     """The ports whose guests have migrated to the second of their hosts."""
     capabilities: Capabilities = BASELINE

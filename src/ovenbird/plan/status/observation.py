@@ -13,7 +13,7 @@ from enum import Enum
 from ovenbird.model.cluster import Host
 from ovenbird.model.records.operations import Operation
 from ovenbird.model.reports.facts import CertificateReport, HostFacts, NorthdState, Withheld
-from ovenbird.model.reports.load_balancers import Listener, TargetView
+from ovenbird.model.reports.load_balancers import Exclusion, Listener, TargetView
 from ovenbird.plan.pacemaker.report import PacemakerReport
 from ovenbird.plan.raft.quorum import majority
 from ovenbird.plan.status.clients import Need
@@ -31,6 +31,11 @@ class LoadBalancerView:
     listeners: tuple[Listener, ...] = ()
     first_result_s: float | None = None
     """The longest time that its health check needs for a first result; None: it has no health check."""
+    excluded: frozenset[Exclusion] = frozenset()
+
+    def is_excluded(self, target: TargetView) -> bool:
+        """Return whether a listener avoids a target because its host is, or was recently, unreachable."""
+        return any((listener.socket, target.socket) in self.excluded for listener in self.listeners)
 
     @property
     def is_checked(self) -> bool:

@@ -6,8 +6,8 @@
 | load_balancer.target_lost | a target is lost, and others remain |
 | load_balancer.unknown | a running target has had no health check result for longer than the check needs |
 
-A target is lost when its host is down or the cluster fails to provide its port. A guest that is stopped, or whose
-service fails the check, is a warning and does not change the health status.
+A target is lost when its host is down or unreachable, or the cluster fails to provide its port. A guest that is
+stopped, or whose service fails the check, is a warning and does not change the health status.
 """
 
 from __future__ import annotations
@@ -91,6 +91,8 @@ def load_balancer_health(snapshot: Snapshot) -> tuple[LoadBalancerHealth, ...]:
             return TargetHealth(TargetState.UNKNOWN, "SB cannot be read")
         if target.served_by in lost:
             return TargetHealth(TargetState.LOST, lost[target.served_by])
+        if host is not None and view.is_excluded(target):
+            return TargetHealth(TargetState.LOST, f"the tunnels to {host} are down, or have only just recovered")
         if target.holder == "":
             return TargetHealth(TargetState.STOPPED, "no holder has announced its address with a gratuitous ARP")
         if host is None:
@@ -197,7 +199,7 @@ def _excluded_targets(each: LoadBalancerHealth) -> Iterator[StatusFinding]:
     for target, health in each.targets.items():
         if health.state not in _DEAD:
             continue
-        if target.monitor is not None and target.monitor.is_online is False:
+        if target.is_offline or each.view.is_excluded(target):
             message = f"{each.subject} sends no connections to Port/{target.port}: {health.why}"
             yield warning("load_balancer.target_excluded", each.subject, message)
         elif health.state is TargetState.STOPPED and not each.view.is_checked:
