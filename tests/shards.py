@@ -99,7 +99,7 @@ _FAILOVER = _files(
 _GATEWAYS = _files(
     "lab",
     "gateways/replication databases/outage workloads/first_packet gateways/foreign_routers gateways/four"
-    " gateways/pair workloads/load_balancers gateways/bgp status/status",
+    " gateways/pair workloads/load_balancers workloads/internal_load_balancers gateways/bgp status/status",
 )
 _FORWARDING = _files("lab/cluster", "gateway_forwarding")
 _MEMBERSHIP = _files("lab", "hosts/join")
@@ -206,6 +206,7 @@ OTHERS = (
     _hosts("adopt-incus", "adoption_clouds", "[incus"),
     Shard(name="kernel", paths=("tests/kernel/",), packages=uml_kernel.PACKAGES, is_in_guest=True),
     _kernel("replication", _files("lab", "gateways/replication")),
+    _kernel("balancers", _files("lab", "workloads/internal_load_balancers")),
     _kernel("filtering", _files("lab/cluster", _FILTERING)),
     _kernel("routing", _files("lab/cluster", _ROUTING), *_ROUTING_CASES.split()),
     _kernel("forwarding", _FORWARDING, "[cut", "[flows", "[uplink]", "[underlay", "yields"),

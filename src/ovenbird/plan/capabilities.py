@@ -34,6 +34,11 @@ class Capabilities:
         return self.is_at_least("25.03")
 
     @property
+    def proxies_neighbor_discovery(self) -> bool:
+        """Whether the option `arp_proxy` takes IPv6 addresses."""
+        return self.is_at_least("23.09")
+
+    @property
     def answers_edns(self) -> bool:
         """Whether internal DNS answers queries with EDNS. 23.03.3 does too, but 23.03.1 has the same schema."""
         return self.is_at_least("24.03")
@@ -167,6 +172,7 @@ class Feature:
 
 
 FEATURES = (
+    Feature(what="IPv6 addresses for internal load balancers", since="23.09", instead=Provider.NOBODY),
     Feature(what="load balancer affinity for IPv6 clients", since="25.03", instead=Provider.NOBODY),
     Feature(
         what="refresh MAC bindings of external neighbors",

@@ -93,6 +93,14 @@ def test_an_entry_is_stale_only_if_its_translation_is_not_in_force(entry: Entry,
     assert InForce(RULES, ROUTERS).is_stale(entry) == is_stale
 
 
+def test_udp_client_leaves_an_excluded_target_although_another_router_has_the_same_addresses():
+    match = f"ct.new && ip4.dst == {BALANCED} && udp.dst == 53"
+    backends = ("10.0.0.5:53", "10.0.0.5:53,10.0.0.6:53", "10.0.0.7:53")
+    in_force = InForce([rule_of("", match, f"ct_lb_mark(backends={targets});") for targets in backends], ROUTERS)
+    stale = [number for number in (5, 6, 7) if in_force.is_stale(inbound(BALANCED, f"10.0.0.{number}", balanced=True))]
+    assert stale == [6]
+
+
 def test_a_hairpin_survives_in_the_zone_that_its_network_shares_with_a_router_of_the_same_name():
     ends = {"original": Ends("10.0.0.5", "10.0.0.5", 9, 80), "reply": Ends("10.0.0.5", BALANCED, 80, 9)}
     assert not InForce(RULES, ROUTERS).is_stale(Entry(zone=1, protocol=TCP, **ends))

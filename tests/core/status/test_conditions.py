@@ -98,6 +98,8 @@ def test_addresses_inherit_their_routers_condition():
     assert of(snapshot).floating_ip("web", FLOATING, "r1").state == BAD
     assert of(snapshot).floating_ip("web", FLOATING.model_copy(update={"distributed": True}), "r1").state == HEALTHY
     assert of(snapshot).load_balancer(*load_balancer_health(snapshot)).state == BAD
+    internal = replace(snapshot, load_balancers=(replace(snapshot.load_balancers[0], is_internal=True),))
+    assert of(internal).load_balancer(*load_balancer_health(internal)).state == HEALTHY
 
 
 @pytest.mark.parametrize(

@@ -91,6 +91,7 @@ def _packets(model: Reference) -> Iterator[Packet]:
             if (":" in source) == (":" in target) and target not in own and not _is_own(model, name, target):
                 # Only an address that answers ARP is sent to.
                 is_resolved = not within(target, model.network(name).get("cidr6" if ":" in target else "cidr"))
+                is_resolved |= bool(model.internal_balancers(target))
                 is_resolved |= target in gateways or bool(model.owner(target) and model.workload(model.owner(target)))
                 yield from (Packet(name, source, target, *each) for each in SERVICES + queries * is_resolved)
         if guest.state == "running" and not model.may_use(name, SPOOFED):

@@ -163,7 +163,12 @@ class Reference:
 
     def names(self, network: str) -> list[str]:
         domain = self.networks[network].get("domain")
-        return [f"{name}.{domain}" for name, port in self.ports.items() if domain and port["network"] == network]
+        named = self.site.of_kind("LoadBalancer") | self.ports
+        return [f"{name}.{domain}" for name, spec in named.items() if domain and spec["network"] == network]
+
+    def internal_balancers(self, address: str) -> list[Spec]:
+        internal = (spec for spec in self.balancers if spec["network"] in self.networks)
+        return [spec for spec in internal if address in (spec["address"], spec.get("address6"))]
 
     def _from_workload(self, packet: Packet) -> Iterator[Outcome]:
         sender = packet.sender
@@ -174,7 +179,8 @@ class Reference:
         if bridged and bridged.get("distributed") and not is_distributed and not is_internal_name:
             # The connection fails. Whether its first packet arrives depends on the hosts of the two workloads.
             yield Outcome(reason="no_way_in", path=("bridged",))
-        if is_local and not self.owner(packet.target) and packet.target not in self.gateway_addresses(network):
+        is_used = self.owner(packet.target) or self.internal_balancers(packet.target)
+        if is_local and not is_used and packet.target not in self.gateway_addresses(network):
             yield Outcome(reason="unknown_address")
         elif not is_local and not router:
             yield Outcome(reason="no_router")
@@ -192,6 +198,10 @@ class Reference:
             yield from self._route(router, packet)
 
     def _from_upstream(self, packet: Packet) -> Iterator[Outcome]:
+        if self.internal_balancers(packet.target):
+            is_routed = any(within(packet.target, prefix) for prefix in self.upstream_routes())
+            yield Outcome(reason="no_way_in", path=("internal address", *["no NAT"] * is_routed))
+            return
         for name, external in self.externals.items():
             if within(packet.target, external.get(f"cidr{packet.suffix}")):
                 yield from self._in_external_network(name, packet)
@@ -233,7 +243,8 @@ class Reference:
             yield _to_router(packet)
         elif any(within(packet.target, each.get(f"cidr{packet.suffix}")) for each in networks):
             owner = self.owner(packet.target)
-            yield from _via("router", [self._deliver(owner, packet) if owner else Outcome(reason="unknown_address")])
+            reason = "no_listener" if self.internal_balancers(packet.target) else "unknown_address"
+            yield from _via("router", [self._deliver(owner, packet) if owner else Outcome(reason=reason)])
         elif route := self.route_behind_workload(router, packet.target):
             yield from _via("static route", [self._deliver(self.owner(route["via"]), packet)])
         elif external := self._egress(router, packet):
@@ -335,6 +346,8 @@ class Reference:
             label = "checked load balancer"
             serving = [name for name, guest in self.site.guests.items() if guest.is_serving]
             targets = [each for each in targets if self.workload(each["port"]) in serving]
+        if network := self.networks.get(spec["network"]):
+            label = f"{label} in {'the same' if network is self.network(packet.sender) else 'another'} network"
         if not targets:
             yield Outcome(reason="no_target")
         for each in targets:

@@ -56,6 +56,14 @@ class Site:
     def of_kind(self, kind: str) -> dict[str, Spec]:
         return {name: spec for (each, name), spec in self.objects.items() if each == kind}
 
+    def without_internal_address6(self) -> Site:
+        """Return the site for an OVN whose internal load balancers support only IPv4."""
+        objects = {key: dict(spec) for key, spec in self.objects.items()}
+        for (kind, _), spec in objects.items():
+            if kind == "LoadBalancer" and ("Network", spec["network"]) in objects:
+                spec.pop("address6", None)
+        return Site(objects, self.guests)
+
     def __str__(self) -> str:
         return "\n".join((manifest(self.objects), *(f"# {name}: {guest}" for name, guest in self.guests.items())))
 
@@ -109,6 +117,8 @@ class _Builder:
             self.load_balancer(number)
         for number, port in enumerate(self.some(self.site.of_kind("Port"), 4), 1):
             self.floating_ip(number, port)
+        for number in (3, 4):
+            self.internal_load_balancer(number)
         return self.site
 
     def group(self) -> Spec:
@@ -222,6 +232,25 @@ class _Builder:
         spec = {"network": "public", "address": address, "protocol": self.pick("tcp", "udp"), "ports": [listener]}
         if all(map(self.has_address6, targets)) and self.chance(60):
             spec["address6"] = f"2001:db8::19{number}"
+        else:
+            spec |= self.maybe(25, affinity="client")
+        self.site.objects["LoadBalancer", f"lb{number}"] = spec | self.maybe(50, health_check=HEALTH_CHECK)
+
+    def internal_load_balancer(self, number: int) -> None:
+        name = self.pick(*self.site.of_kind("Network"))
+        network = self.site.objects["Network", name]
+        ports = self.ports_behind(network["router"]) if "router" in network else []
+        if not ports or not self.chance(80):
+            return
+        targets = self.some(ports, 3)
+        listener = {
+            "port": 77 + number,
+            "targets": [{"port": each, **self.maybe(50, target_port=8080)} for each in targets],
+        }
+        address = network["cidr"].replace("0/24", self.pick("80", f"8{number}"))
+        spec = {"network": name, "address": address, "protocol": self.pick("tcp", "udp"), "ports": [listener]}
+        if "cidr6" in network and all(map(self.has_address6, targets)) and self.chance(60):
+            spec["address6"] = network["cidr6"].replace("/64", f"8{number}")
         else:
             spec |= self.maybe(25, affinity="client")
         self.site.objects["LoadBalancer", f"lb{number}"] = spec | self.maybe(50, health_check=HEALTH_CHECK)

@@ -208,6 +208,15 @@ def test_target_returns_with_a_current_health_check_result(lab: Lab, servers: di
 
 
 @pytest.mark.usefixtures("servers")
+def test_internal_load_balancer_avoids_the_host_too(lab: Lab) -> None:
+    address, listener = "192.168.1.80", {"port": 80, "targets": [{"port": name} for name in HOSTS]}
+    spec = {"network": "blue", "address": address, "health_check": {}, "ports": [listener]}
+    cli(lab, "apply", "-f", "-", "--wait", given=json.dumps({"kind": "LoadBalancer", "name": "inner", "spec": spec}))
+    assert served_after(lab.node("g1").workload("g1"), unplug(lab, TUNNELS, "n1"), address) == {"g1", "g2"}
+    cli(lab, "delete", "lb", "inner")
+
+
+@pytest.mark.usefixtures("servers")
 def test_path_from_only_the_active_gateway_fails(lab: Lab) -> None:
     cut = Partition(lab=lab, nodes=("n1",), peers=active_and_standby(lab)[:1], plane="data")
     assert served_after(lab.outside, cut.inject) - {"n1"} == {"g1", "g2"}, "n1 returns if the router moves"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from html import escape
 from typing import Any
@@ -144,8 +144,9 @@ def build_graph(
             nodes.append(node)
             edges.append(Edge(f"Network/{network}", node.id))
             boxes |= dict.fromkeys(members, node.id)
+    internal = {network["name"] for network in of_kind["Network"]}
     for each in (*of_kind["FloatingIP"], *of_kind["LoadBalancer"]):
-        edges += _inbound_edges(each, boxes)
+        edges += _inbound_edges(each, boxes, internal)
     return nodes, list(dict.fromkeys(edges))
 
 
@@ -162,16 +163,17 @@ def _gateway_edges(router: Mapping[str, Any], active: Mapping[str, str]) -> Iter
         yield Edge(f"ExternalNetwork/{external['network']}", f"Router/{name}", ", ".join(gateways))
 
 
-def _inbound_edges(declared: Mapping[str, Any], boxes: Mapping[str, str]) -> Iterator[Edge]:
-    """Yield the edges from a floating IP's or load balancer's external network to its ports."""
+def _inbound_edges(declared: Mapping[str, Any], boxes: Mapping[str, str], internal: Collection[str]) -> Iterator[Edge]:
+    """Yield the edges from a floating IP's or load balancer's network to its ports. `internal` has the Networks."""
     spec, address = declared["spec"], declared.get("assigned", {}).get("address", "")
-    outside = f"ExternalNetwork/{spec['network']}"
+    kind = "Network" if spec["network"] in internal else "ExternalNetwork"
+    origin = f"{kind}/{spec['network']}"
     if declared["kind"] == "FloatingIP":
-        yield Edge(outside, boxes[spec["port"]], address)
+        yield Edge(origin, boxes[spec["port"]], address)
         return
     for listener in spec["ports"]:
         for target in listener["targets"]:
-            yield Edge(outside, boxes[target["port"]], f"{address}:{listener['port']}")
+            yield Edge(origin, boxes[target["port"]], f"{address}:{listener['port']}")
 
 
 def _ports(

@@ -153,7 +153,7 @@ class UnreachableTargets:
     def _gateway_port(self, view: LoadBalancerView) -> str:
         """Return the gateway port at which a load balancer's traffic enters, or ""."""
         router = self._store.inventory.spec(Router, view.router)
-        return gateway_port_names(view.router, router)[0] if router else ""
+        return gateway_port_names(view.router, router)[0] if router and not view.is_internal else ""
 
     def _views(self, balancers: Iterable[str], announced: Mapping[str, str]) -> list[LoadBalancerView]:
         inventory, monitors = self._store.inventory, by_target(self._sb.service_monitors().values())

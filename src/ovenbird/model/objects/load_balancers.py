@@ -44,12 +44,15 @@ class BalancedPort(Spec):
 
 
 class LoadBalancer(Spec):
-    """An external address whose TCP or UDP ports are each forwarded to one or more workloads (DNAT)."""
+    """An external or internal address whose TCP or UDP ports are each forwarded to one or more workloads (DNAT)."""
 
     network: Name
-    """Name of the ExternalNetwork of the address. All targets must be behind one router that is connected to it."""
+    """Name of the ExternalNetwork or Network of the address. All targets must be behind one router connected to it.
+
+    An address in a Network is internal: only the workloads behind that router reach it.
+    """
     address: Address | None = None
-    """IPv4 address of the load balancer. Allocated from the network's pool by default.
+    """IPv4 address of the load balancer. Allocated from the network's pool or subnet by default.
 
     Load balancers on the same router may share an address if no two use the same protocol and port.
     """

@@ -300,6 +300,7 @@ def _dependants(base: Inventory, draft: Draft, key: Key) -> set[Key]:
             ports = draft.users(key)
             moved = before.cidr != after.cidr or old.assigned.address != new.assigned.address
             found = set(ports) if moved else set()
+            found |= {user for user in ports if user.kind == "LoadBalancer"}
             if (before.router, before.cidr6) != (after.router, after.cidr6):
                 found |= {user for port in ports for user in draft.users(port)}
             return found

@@ -131,6 +131,8 @@ def allocation_ranges(spec: Spec, view: InventoryView) -> tuple[Key, tuple[Range
             network = view.spec(Network, name)
             subnet = parse_subnet(network.cidr) if network else None
             return Key("Network", name), (Range(subnet.first, subnet.last),) if subnet else ()
+        case LoadBalancer(network=name) if view.spec(Network, name):
+            return allocation_ranges(Port(network=name), view)
         case FloatingIP(network=name) | LoadBalancer(network=name):
             pass
         case Router(external=external) if external:

@@ -31,6 +31,7 @@ from ovenbird.plan.objects.gateway_ports import (
 )
 from ovenbird.plan.objects.index_terms import target_ports
 from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.load_balancers import external_balancers_of
 from ovenbird.plan.objects.mtu import is_bridged
 from ovenbird.plan.objects.reachability import router_between
 
@@ -106,7 +107,7 @@ class GatewayChecks:
                 place,
                 hint='remove "distributed", or use mode "active-standby" or "shared"',
             )
-        balancers = sorted(user for user in self.view.users(Key("Port", spec.port)) if user.kind == "LoadBalancer")
+        balancers = external_balancers_of(spec.port, self.view)
         if mode == ACTIVE_ACTIVE and balancers:
             self.found.problem(
                 f'Port/{spec.port} is also a target of {balancers[0]}, but in mode "{mode}" its replies can leave '

@@ -70,7 +70,7 @@ def _networks_allocated_from(declared: Declared) -> Iterator[Key]:
     if isinstance(declared.spec, Port):
         yield Key("Network", declared.spec.network)
     else:
-        yield from (key for key in references(declared) if key.kind == "ExternalNetwork")
+        yield from (key for key in references(declared) if key.kind in ("ExternalNetwork", "Network"))
         yield from (Key("Network", name) for name in probe_sources(declared))
 
 

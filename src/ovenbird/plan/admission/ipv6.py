@@ -26,6 +26,7 @@ from ovenbird.plan.objects.gateway_ports import TRANSIT6, gateway_ports_of, is_p
 from ovenbird.plan.objects.index_terms import target_ports
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.ipv6 import gateway_port_address6
+from ovenbird.plan.objects.load_balancers import address_space
 from ovenbird.plan.objects.reachability import router_between
 
 _EXAMPLE_MAC = "0a:12:34:56:78:9a"
@@ -86,14 +87,17 @@ class Ipv6Checks:
 
     def check_load_balancer(self, key: Key, spec: LoadBalancer) -> None:
         """Record the problems of a load balancer's IPv6 address. `InboundChecks` checks address sharing."""
-        external, space = self.view.spec(ExternalNetwork, spec.network), Key("ExternalNetwork", spec.network)
-        if spec.address6 is None or external is None:
+        own = self.view.spec(ExternalNetwork, spec.network) or self.view.spec(Network, spec.network)
+        if spec.address6 is None or own is None:
             return
         path: Path = ("address6",)
-        if external.cidr6 is None:
+        space = address_space(spec, self.view)
+        if own.cidr6 is None:
             self._lacks_prefix(key, path, space)
             return
-        self._address(key, spec.address6, external.cidr6, space, path, shared_with=frozenset(("LoadBalancer",)))
+        self._address(key, spec.address6, own.cidr6, space, path, shared_with=frozenset(("LoadBalancer",)))
+        if isinstance(own, Network):
+            self._internal_address(key, spec.address6, own.cidr6, space)
         if spec.affinity == "client" and not self.capabilities.supports_ipv6_affinity:
             # The OpenFlow groups of older OVN hash the IPv4 fields, which IPv6 packets lack (ovs-ofctl dump-groups).
             message = 'affinity "client" does not work with IPv6: OVN before 25.03 sends all clients to one target'
@@ -104,6 +108,18 @@ class Ipv6Checks:
             network = self.view.spec(Network, port.network) if port else None
             if port and network and network.cidr6 is None:
                 self._target_lacks_ipv6(key, name, port)
+
+    def _internal_address(self, key: Key, address: str, prefix: str, network: Key) -> None:
+        place = FieldRef(key, ("address6",))
+        if not self.capabilities.proxies_neighbor_discovery:
+            message = (
+                "an internal load balancer cannot have address6: OVN before 23.09 does not answer neighbor "
+                "solicitations for it"
+            )
+            self.found.problem(message, place, hint="remove address6, or upgrade OVN")
+        if address == router_address6(prefix):
+            message = f"{address} is the gateway address of {network}"
+            self.found.problem(message, place, FieldRef(network, ("cidr6",)), hint="choose another address")
 
     def _target_lacks_ipv6(self, key: Key, name: str, port: Port) -> None:
         message = f"address6 cannot be forwarded: Port/{name} has no IPv6 address"

@@ -6,18 +6,23 @@ Each check records its problems in `Findings` and changes nothing.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
+from difflib import get_close_matches
 
 from ovenbird.model.addresses import is_outside_ranges, parse_address, parse_subnet
-from ovenbird.model.ipv6 import address6_to_int
 from ovenbird.model.objects.kinds import Declared, ExternalNetwork, FloatingIP, Key, LoadBalancer, Network, Port, Router
 from ovenbird.plan.admission.addresses import AddressChecks
 from ovenbird.plan.admission.allocation import pool_of
 from ovenbird.plan.admission.findings import FieldRef, Findings
-from ovenbird.plan.objects.index_terms import target_ports
+from ovenbird.plan.objects.index_terms import probe_sources, target_ports
 from ovenbird.plan.objects.inventory import InventoryView
-from ovenbird.plan.objects.reachability import router_between
+from ovenbird.plan.objects.load_balancers import (
+    address_space,
+    balancers_at,
+    external_balancers_of,
+    is_internal,
+    router_of_balancer,
+)
 
 Path = tuple[str | int, ...]
 
@@ -44,14 +49,16 @@ class InboundChecks:
             message = f"Port/{spec.port} already has {first}{self.found.line_note(first)}"
             self.found.problem(message, FieldRef(key, ("port",)), hint="a port can have only one floating IP")
         self._check_reachable(key, ("port",), spec.network, spec.port, port)
-        for user in sorted(users):
-            if user.kind == "LoadBalancer":
-                self._check_gateway_bypass(user, (), spec.port)
+        for balancer in external_balancers_of(spec.port, self.view):
+            self._check_gateway_bypass(balancer, (), spec.port)
 
     def check_load_balancer(self, declared: Declared, spec: LoadBalancer) -> None:
         """Record all problems of a load balancer."""
         key = declared.key
-        self._own_address(declared, spec)
+        if network := self.view.spec(Network, spec.network):
+            self._internal_address(declared, spec, network)
+        else:
+            self._own_address(declared, spec)
         listening: dict[int, int] = {}
         for at, listener in enumerate(spec.ports):
             if listening.setdefault(listener.port, at) != at:
@@ -60,13 +67,14 @@ class InboundChecks:
                 self.found.problem(message, FieldRef(key, ("ports", at, "port")), hint=hint)
         self._targets(key, spec)
         self._sharing(declared, spec)
-        self._check_single_gateway_port(key, spec)
+        if network is None:
+            self._check_single_gateway_port(key, spec)
 
     def _own_address(self, declared: Declared, spec: FloatingIP | LoadBalancer) -> None:
         key, space = declared.key, Key("ExternalNetwork", spec.network)
         external = self.view.spec(ExternalNetwork, spec.network)
         if not external:
-            self.found.missing(space, FieldRef(key, ("network",)))
+            self._missing_network(key, spec)
             return
         # `_sharing` checks whether the address may be shared with these particular objects.
         shared_with = frozenset(("LoadBalancer", "Router") if isinstance(spec, LoadBalancer) else ())
@@ -80,6 +88,12 @@ class InboundChecks:
             hint = f"choose an address in {', '.join(map(str, pool_of(external)))}, or extend the pool"
             self.found.problem(message, FieldRef(key, ("address",)), hint=hint)
 
+    def _missing_network(self, key: Key, spec: FloatingIP | LoadBalancer) -> None:
+        """Record a missing network. A load balancer may have meant a Network with a similar name."""
+        internal = self.view.of_kind("Network") if isinstance(spec, LoadBalancer) else ()
+        kind = "Network" if get_close_matches(spec.network, internal) else "ExternalNetwork"
+        self.found.missing(Key(kind, spec.network), FieldRef(key, ("network",)))
+
     def _is_router_address(self, declared: Declared, spec: FloatingIP | LoadBalancer) -> bool:
         """Whether a load balancer uses a router's address, which may be outside the pool."""
         if not isinstance(spec, LoadBalancer) or not declared.assigned.address:
@@ -90,6 +104,35 @@ class InboundChecks:
         return any(owner.kind == "Router" for owner in owners)
 
     # Load balancers.
+
+    def _internal_address(self, declared: Declared, spec: LoadBalancer, network: Network) -> None:
+        key, space, address = declared.key, Key("Network", spec.network), declared.assigned.address
+        if network.router is None:
+            message = f"{space} is not attached to a router, which has to answer ARP and forward to the targets"
+            hint = f"set 'router' of {space}; the router needs no external network"
+            self.found.problem(message, FieldRef(key, ("network",)), FieldRef(space, ("router",)), hint=hint)
+        shared_with = frozenset(("LoadBalancer",))
+        self.addresses.check(declared, space, parse_subnet(network.cidr), ("address",), shared_with=shared_with)
+        owners = map(self.view.get, self.view.address_owners(space, parse_address(address))) if address else ()
+        if any(owner and probe_sources(owner).get(spec.network) == address for owner in owners):
+            message = f"{address} is the source address of the health checks in {space}"
+            hint = "choose another address, or omit it to have a free one allocated"
+            self.found.problem(message, FieldRef(key, ("address",)), hint=hint)
+        check_dns_name(declared.name, self.view, self.found)
+
+    def _check_behind_same_router(self, key: Key, path: Path, spec: LoadBalancer, name: str, port: Port) -> None:
+        """Check that an internal load balancer's router is also that of a target."""
+        own, theirs = self.view.spec(Network, spec.network), self.view.spec(Network, port.network)
+        if own and own.router and theirs and theirs.router != own.router:
+            message = f"Port/{name} is in {_network_of(port)}, which is not attached to Router/{own.router}"
+            self.found.problem(
+                message,
+                FieldRef(key, path),
+                FieldRef(Key("Port", name), ("network",)),
+                FieldRef(_network_of(port), ("router",)),
+                FieldRef(Key("Network", spec.network), ("router",)),
+                hint=f"all targets must be behind the router of Network/{spec.network}",
+            )
 
     def _targets(self, key: Key, spec: LoadBalancer) -> None:
         """Check that the targets are unique, are behind the same router, and reply through its gateway."""
@@ -103,6 +146,9 @@ class InboundChecks:
                 self.found.problem(
                     f"Port/{name} is given twice as a target", FieldRef(key, path), hint="remove the duplicate"
                 )
+            if is_internal(spec, self.view):
+                self._check_behind_same_router(key, path, spec, name, port)
+                continue
             router = self._check_reachable(key, path, spec.network, name, port)
             first = first or ((router, name) if router else None)
             if router and first and first[0] != router:
@@ -116,7 +162,7 @@ class InboundChecks:
 
     def _check_single_gateway_port(self, key: Key, spec: LoadBalancer) -> None:
         """Reject a router with several distributed gateway ports, where OVN 23.03 cannot load balance (ovn-nb(5))."""
-        name = self._router_of(spec)
+        name = router_of_balancer(spec, self.view)
         router = self.view.spec(Router, name)
         if name and router and router.further:
             message = (
@@ -149,25 +195,21 @@ class InboundChecks:
 
     def _sharing(self, declared: Declared, spec: LoadBalancer) -> None:
         """Check that load balancers that share an address are on one router and differ in protocol or port."""
-        key, space, address = declared.key, Key("ExternalNetwork", spec.network), declared.assigned.address
+        key, space, address = declared.key, address_space(spec, self.view), declared.assigned.address
         if address:
             owners = self.view.address_owners(space, parse_address(address))
             for router in sorted(owner for owner in owners if owner.kind == "Router"):
                 self._sharing_with_router(key, spec, router, address)
-            self._sharing_with_others(key, spec, owners, address, ("address",))
+            self._sharing_with_others(key, spec, address, ("address",))
         if spec.address6:
-            owners = self.view.address_owners(space, address6_to_int(spec.address6))
-            self._sharing_with_others(key, spec, owners, spec.address6, ("address6",))
+            self._sharing_with_others(key, spec, spec.address6, ("address6",))
 
-    def _sharing_with_others(
-        self, key: Key, spec: LoadBalancer, owners: AbstractSet[Key], address: str, path: Path
-    ) -> None:
-        for other in sorted(owners - {key}):
-            theirs = self.view.spec(LoadBalancer, other.name) if other.kind == "LoadBalancer" else None
-            if not theirs or self.found.earliest((key, other)) == key:
+    def _sharing_with_others(self, key: Key, spec: LoadBalancer, address: str, path: Path) -> None:
+        for other, theirs in balancers_at(address_space(spec, self.view), address, self.view).items():
+            if self.found.earliest((key, other)) == key:
                 continue
             note = self.found.line_note(other)
-            mine, its = self._router_of(spec), self._router_of(theirs)
+            mine, its = router_of_balancer(spec, self.view), router_of_balancer(theirs, self.view)
             if mine and its and mine != its:
                 message = f"{address} is already used by {other}{note} on Router/{its}, not on Router/{mine}"
                 hint = "only load balancers on the same router can share an address"
@@ -186,7 +228,7 @@ class InboundChecks:
                 self._sharing_with_router(owner, spec, router, address)
 
     def _sharing_with_router(self, key: Key, spec: LoadBalancer, router: Key, address: str) -> None:
-        mine = self._router_of(spec)
+        mine = router_of_balancer(spec, self.view)
         if mine in (None, router.name) or not self.found.once("router's address", key, router):
             return
         hint = f"use the address of Router/{mine}, or an unused address"
@@ -197,10 +239,6 @@ class InboundChecks:
         else:
             message = f"{address} is the address of {router}, but the targets are behind Router/{mine}"
             self.found.problem(message, at_balancer, *self._placement_fields(spec), at_router, hint=hint)
-
-    def _router_of(self, spec: LoadBalancer) -> str | None:
-        routers = (router_between(spec.network, port, self.view) for port in target_ports(spec))
-        return next(filter(None, routers), None)
 
     def _placement_fields(self, spec: LoadBalancer) -> Iterator[FieldRef]:
         """Yield the fields of other objects that determine which router a load balancer is on."""
@@ -234,6 +272,17 @@ class InboundChecks:
             self.found.problem(message, at_port, moved, at_network, at_router, hint=hint)
             return None
         return network.router
+
+
+def check_dns_name(name: str, view: InventoryView, found: Findings) -> None:
+    """Reject a port and a load balancer that would have the same name in a network's internal DNS."""
+    balancer = view.spec(LoadBalancer, name)
+    port = view.spec(Port, name) if balancer else None
+    network = view.spec(Network, port.network) if balancer and port and port.network == balancer.network else None
+    if port and network and network.domain and found.once("DNS name", name):
+        message = f"Port/{name} and LoadBalancer/{name} would both have the DNS name {name}.{network.domain}"
+        places = found.latest_first(FieldRef(Key("LoadBalancer", name)), FieldRef(Key("Port", name)))
+        found.problem(message, *places, FieldRef(_network_of(port), ("domain",)), hint="rename one of them")
 
 
 def _targets_of(spec: LoadBalancer) -> Iterator[tuple[Path, str, bool]]:

@@ -12,6 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
+from itertools import combinations
 from typing import Any
 
 from ovenbird.plan.conntrack.entries import TCP, UDP, Entry
@@ -168,6 +169,16 @@ def with_companions(stale: Iterable[Entry], routers: Mapping[int, str]) -> Itera
 _parsed = lru_cache(maxsize=4096)(ip_address)
 
 
+def _undisputed(target_sets: Collection[frozenset[Socket]]) -> set[Socket]:
+    """Return the targets whose clients may stay, given those of each listener with one address and port.
+
+    Internal load balancers behind different routers can have the same addresses, and an entry does not tell whose it
+    is. A target that only one of two such twins has excluded is flushed for both: the other's clients choose again.
+    """
+    disputed = {target for first, second in combinations(target_sets, 2) if first & second for target in first ^ second}
+    return set[Socket]().union(*target_sets) - disputed
+
+
 class InForce:
     """The rules, indexed for lookups by entry."""
 
@@ -178,7 +189,7 @@ class InForce:
         self._prefixes = set[tuple[str, str, IPv4Network | IPv6Network | None]]()
         self._allowed: dict[tuple[str, str, str, bool], bool] = {}
         self._destinations = defaultdict[tuple[str, Address], set[Address]](set)
-        self._targets = defaultdict[Socket, set[Socket]](set)
+        listeners = defaultdict[Socket, set[frozenset[Socket]]](set)
         for rule in rules:
             match rule:
                 case SourceNat(router, network, outside, scope):
@@ -187,7 +198,8 @@ class InForce:
                 case DestinationNat(router, outside, inside):
                     self._destinations[router, outside].add(inside)
                 case UdpListener(socket, targets):
-                    self._targets[socket] |= targets
+                    listeners[socket].add(targets)
+        self._targets = {socket: _undisputed(target_sets) for socket, target_sets in listeners.items()}
 
     def is_stale(self, entry: Entry) -> bool:
         """Whether an entry must be flushed."""

@@ -8,7 +8,7 @@
                      HA_Chassis, router port, peer port, default route; or gateway routers instead
     Port             Logical_Switch_Port; in a network with a domain: DNS
     FloatingIP       NAT; router policies
-    LoadBalancer     Load_Balancer; in the port groups of its targets: hairpin ACLs
+    LoadBalancer     Load_Balancer; in the port groups of its targets: hairpin ACLs; if internal: DNS, router policies
 
 Ports, floating IPs and gateway ports with QoS settings also have QoS rows. A router has a Copp row and a meter,
 and a port with a connection limit has a Port_Group and an ACL.

@@ -46,6 +46,7 @@ OWNED_KEYS: Mapping[tuple[str, str], frozenset[str]] = {
     ("Logical_Switch_Port", "options"): frozenset(
         {
             "router-port",
+            "arp_proxy",
             "nat-addresses",
             "network_name",
             "virtual-ip",
@@ -205,7 +206,7 @@ class _Differ:
         for user in self._actual.referrers(row.uuid):
             if user.column in MEMBER_SETS.get(user.table, ()) and user.uuid not in self._obsolete:
                 self._mutation(user)[1].add(row.uuid)
-        for place in self._actual.lists(row.uuid) if row.table == "DNS" else ():
+        for place in self._actual.lists(row.uuid) if row.table in ("DNS", "Load_Balancer") else ():
             # Remove the reference explicitly. If the server drops it while a port is deleted, ovn-northd 25.03 misses
             # the change and keeps the DNS record.
             if place.uuid not in self._obsolete and self._ours(place):

@@ -25,6 +25,7 @@ from ovenbird.plan.northbound.virtual_ips import holder_keys
 from ovenbird.plan.objects.gateway_ports import gateway_port_count, is_pinned, router_of
 from ovenbird.plan.objects.index_terms import target_ports
 from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.load_balancers import is_internal
 from ovenbird.plan.objects.mtu import is_bridged
 from ovenbird.plan.objects.port_settings import next_hop_ports
 from ovenbird.plan.objects.reachability import outgoing_router, router_between
@@ -90,15 +91,7 @@ def _dependents(key: Key, before: Declared | None, after: Declared | None, view:
         case (Declared(spec=ExternalNetwork()), _, _):
             yield from _external_dependents(key, view)
         case (Declared(spec=Router()), _, _):
-            # The port security of a next hop includes the prefixes that are routed to it.
-            networks = [user for user in view.users(key) if user.kind == "Network"]
-            yield from next_hop_ports(_routes(before) ^ _routes(after), networks, view)
-            yield from (Key("Port", name) for name, *_ in _outgoing(before) ^ _outgoing(after))
-            if _router_inputs(before) != _router_inputs(after):
-                yield from networks
-                if _router_inputs(before)[:3] != _router_inputs(after)[:3]:
-                    yield from (fip.key for fip in view.floating_ips_of(key.name))
-                    yield from (balancer.key for balancer in view.load_balancers_of(key.name))
+            yield from _router_dependents(key, before, after, view)
         case (Declared(spec=Port()), _, _):
             yield from _port_dependents(key, before, after, view)
         case (Declared(spec=SecurityGroup()), _, _) if _inward(before) != _inward(after):
@@ -110,6 +103,33 @@ def _dependents(key: Key, before: Declared | None, after: Declared | None, view:
                 yield Key("Port", floating.port)
         case (Declared(spec=Network()), _, _):
             yield from _network_dependents(key, before, after, view)
+            yield from _internal_balancers(before, after, view)
+        case (Declared(spec=LoadBalancer()), _, _):
+            # Its network answers ARP for its address.
+            balancer = view.spec(LoadBalancer, key.name)
+            if balancer and is_internal(balancer, view):
+                yield Key("Network", balancer.network)
+
+
+def _internal_balancers(before: Declared | None, after: Declared | None, view: InventoryView) -> Iterator[Key]:
+    """Yield the internal load balancers of the routers that a network joins or leaves. They list all switches."""
+    old, new = (network.router if network else None for network in map(_network, (before, after)))
+    for router in filter(None, (old, new) if old != new else ()):
+        for balancer in view.load_balancers_of(router):
+            if isinstance(balancer.spec, LoadBalancer) and is_internal(balancer.spec, view):
+                yield balancer.key
+
+
+def _router_dependents(key: Key, before: Declared | None, after: Declared | None, view: InventoryView) -> Iterator[Key]:
+    # The port security of a next hop includes the prefixes that are routed to it.
+    networks = [user for user in view.users(key) if user.kind == "Network"]
+    yield from next_hop_ports(_routes(before) ^ _routes(after), networks, view)
+    yield from (Key("Port", name) for name, *_ in _outgoing(before) ^ _outgoing(after))
+    if _router_inputs(before) != _router_inputs(after):
+        yield from networks
+        if _router_inputs(before)[:3] != _router_inputs(after)[:3]:
+            yield from (fip.key for fip in view.floating_ips_of(key.name))
+            yield from (balancer.key for balancer in view.load_balancers_of(key.name))
 
 
 def _port_dependents(key: Key, before: Declared | None, after: Declared | None, view: InventoryView) -> Iterator[Key]:
@@ -150,7 +170,7 @@ def _network_dependents(
     if not ports_differ and not fips_differ:
         return
     for user in view.users(key):
-        if ports_differ:
+        if ports_differ or user.kind == "LoadBalancer":
             yield user
         if fips_differ:
             yield from view.users(user)

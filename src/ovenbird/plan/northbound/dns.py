@@ -15,7 +15,7 @@ from collections.abc import Iterator, Sequence
 from ipaddress import ip_address
 from typing import Any
 
-from ovenbird.model.objects.kinds import Declared, Key, Network, Port
+from ovenbird.model.objects.kinds import Declared, Key, LoadBalancer, Network, Port
 from ovenbird.plan.capabilities import Capabilities
 from ovenbird.plan.objects import names
 from ovenbird.plan.objects.inventory import InventoryView
@@ -32,15 +32,17 @@ _PRIORITY = 3000
 """Above Ovenbird's other ACLs and router policies."""
 
 
-def record_rows(declared: Declared, spec: Port, domain: str | None, addresses: Sequence[str]) -> Iterator[NbRow]:
-    """Yield the DNS row of a workload. Each port has its own row, so that adding a port changes no other row."""
+def record_rows(
+    declared: Declared, spec: Port | LoadBalancer, domain: str | None, addresses: Sequence[str]
+) -> Iterator[NbRow]:
+    """Yield the DNS row of a workload or load balancer. Each has its own, so that adding one changes no other row."""
     if domain is None:
         return
     name = f"{declared.name}.{domain}"
     records = {name: " ".join(addresses)} | {ip_address(address).reverse_pointer: name for address in addresses}
     yield NbRow(
         "DNS",
-        row_uuid("DNS", declared.name),
+        row_uuid("DNS", declared.name if isinstance(spec, Port) else str(declared.key)),
         {"records": records, "external_ids": {OWNER: str(declared.key)}},
         declared.key,
         listed=frozenset((Parent("Logical_Switch", names.network_switch(spec.network), "dns_records"),)),

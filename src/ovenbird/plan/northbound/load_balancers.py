@@ -1,8 +1,11 @@
-"""Rows of a load balancer: one Load_Balancer in its router's Load_Balancer_Group.
+"""Rows of a load balancer.
 
-The group is attached to the router, whose active gateway balances external traffic. It is also attached to the switches
-of all the router's networks, which balance their workloads' traffic on the client's host (`router.py`, `network.py`).
-Adding a network therefore changes no load balancer, and vice versa.
+An external one is in its router's Load_Balancer_Group. The group is attached to the router, whose active gateway
+balances external traffic. It is also attached to the switches of all the router's networks, which balance their
+workloads' traffic on the client's host (`router.py`, `network.py`).
+
+An internal one is attached only to those switches. On the router, its address would be announced to the external
+network and be reachable from there.
 """
 
 from __future__ import annotations
@@ -17,16 +20,20 @@ from ovenbird.model.ipv6 import embed_ipv4
 from ovenbird.model.objects.kinds import BalancedPort, Declared, Key, LoadBalancer, Network, Port, SecurityGroup
 from ovenbird.model.objects.security_groups import Rule
 from ovenbird.model.reports.load_balancers import Exclusion, Listener, TargetView
+from ovenbird.plan.northbound.dns import record_rows
 from ovenbird.plan.northbound.reply_routes import load_balancer_pins, target_address
 from ovenbird.plan.northbound.security_groups import inward_acl_row, matches
 from ovenbird.plan.northbound.view import NbView
 from ovenbird.plan.objects import names
 from ovenbird.plan.objects.index_terms import probe_sources, target_ports
 from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.load_balancers import own_addresses, router_of_balancer, router_to_target
 from ovenbird.plan.objects.mtu import CompileContext
-from ovenbird.plan.objects.reachability import router_between
 from ovenbird.plan.objects.rows import OWNER, Columns, NbRow, Parent, row_uuid
 from ovenbird.plan.objects.virtual_ips import balancers_in_group, current_holder, groups_by_holder, peer_groups
+
+_DROP_PRIORITY = 4000
+"""Above Ovenbird's other router policies."""
 
 
 def hairpin_rows(declared: Declared, inventory: InventoryView) -> Iterator[NbRow]:
@@ -99,8 +106,7 @@ def router_and_listeners(
     declared: Declared, spec: LoadBalancer, inventory: InventoryView, announced: Mapping[str, str]
 ) -> tuple[str, tuple[Listener, ...]]:
     """Return the router of a load balancer's first target, and its listeners with the targets behind that router."""
-    routers = (router_between(spec.network, port, inventory) for port in target_ports(spec))
-    router = next(filter(None, routers), None)
+    router = router_of_balancer(spec, inventory)
     address = declared.assigned.address
     if router is None or not address:
         return "", ()
@@ -108,8 +114,7 @@ def router_and_listeners(
         Listener(socket=f"{bracketed(outside)}:{listener.port}", targets=backends)
         for outside in (address, spec.address6)
         for listener in spec.ports
-        if outside
-        and (backends := _backends(listener, spec.network, router, inventory, announced, ipv6=":" in outside))
+        if outside and (backends := _backends(listener, spec, router, inventory, announced, ipv6=":" in outside))
     )
 
 
@@ -121,14 +126,42 @@ def load_balancer_rows(
     if not listeners:
         return ()
     excluded = context.excluded.get(declared.name, frozenset()) if spec.health_check else frozenset()
-    group = Parent("Load_Balancer_Group", names.load_balancer_group(router), "load_balancer")
+    network = inventory.spec(Network, spec.network)
+    group = None if network else Parent("Load_Balancer_Group", names.load_balancer_group(router), "load_balancer")
+    switches = frozenset(
+        Parent("Logical_Switch", names.network_switch(attached.name), "load_balancer")
+        for attached in (inventory.networks_of(router) if network else ())
+    )
     rows: list[NbRow] = []
     for part in _parts(declared.name, listeners, excluded):
+        # A load balancer that becomes internal needs a new row, because nothing else removes it from the group.
+        identity = f"{part.name} internal" if network and part.is_attached else part.name
         columns = _columns(declared, spec, part, inventory)
-        row = NbRow("Load_Balancer", row_uuid("Load_Balancer", part.name), columns, declared.key)
-        rows.append(replace(row, parent=group) if part.is_attached else row)
+        row = NbRow("Load_Balancer", row_uuid("Load_Balancer", identity), columns, declared.key)
+        rows.append(replace(row, parent=group, listed=switches) if part.is_attached else row)
         rows += _health_checks(declared, spec, row.uuid, part)
+    if network:
+        rows += record_rows(declared, spec, network.domain, own_addresses(declared))
+        rows += _unbalanced_drops(declared, router)
     return (*rows, *load_balancer_pins(declared, spec, inventory), *hairpin_rows(declared, inventory))
+
+
+def _unbalanced_drops(declared: Declared, router: str) -> Iterator[NbRow]:
+    """Yield the policies that drop packets for an internal address that no switch has translated.
+
+    They come from outside or are for no listener. The router would resolve the address to its own MAC address.
+    """
+    for address in own_addresses(declared):
+        family = "ip6" if ":" in address else "ip4"
+        columns = {
+            "priority": _DROP_PRIORITY,
+            "match": f"{family}.dst == {address}",
+            "action": "drop",
+            "external_ids": {OWNER: str(declared.key)},
+        }
+        uuid = row_uuid("Logical_Router_Policy", f"{declared.key} unbalanced {family}")
+        parent = Parent("Logical_Router", names.logical_router(router), "policies")
+        yield NbRow("Logical_Router_Policy", uuid, columns, declared.key, parent)
 
 
 @dataclass(frozen=True, slots=True)
@@ -244,7 +277,7 @@ def _ip_port_mappings(declared: Declared, part: _Part, inventory: InventoryView)
 
 def _backends(
     listener: BalancedPort,
-    external: str,
+    balancer: LoadBalancer,
     router: str,
     inventory: InventoryView,
     announced: Mapping[str, str],
@@ -256,7 +289,7 @@ def _backends(
     for target in listener.targets:
         port = inventory.get(Key("Port", target.port))
         address = target_address(port, inventory, ipv6=ipv6) if port else ""
-        if address and router_between(external, target.port, inventory) == router:
+        if address and router_to_target(balancer, target.port, inventory) == router:
             spec, number = inventory.spec(Port, target.port), target.target_port or listener.port
             holder = current_holder(target.port, spec, announced) if spec and spec.holders else None
             found.append(TargetView(port=target.port, address=address, number=number, holder=holder))

@@ -17,6 +17,7 @@ from ovenbird.plan.objects import names
 from ovenbird.plan.objects.gateway_ports import gateway_ports_of, is_pinned
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.ipv6 import gateway_port_address6
+from ovenbird.plan.objects.load_balancers import balancers_in, own_addresses
 from ovenbird.plan.objects.mtu import IPV6_MIN_MTU, CompileContext, internal_gateway_mtu, network_mtu
 from ovenbird.plan.objects.rows import OWNER, NbRow, Parent, row_uuid
 
@@ -105,7 +106,7 @@ def network_rows(
             )
         )
     if router and router_spec:
-        rows += _attachment_rows(declared, spec, router, router_spec, context)
+        rows += _attachment_rows(declared, spec, router, inventory, context)
         if is_pinned(router_spec):
             rows += network_gateway_rows(declared, spec, router, router_spec, inventory)
         else:
@@ -236,9 +237,10 @@ def _router_advertisements(spec: Network, router: Router, context: CompileContex
 
 
 def _attachment_rows(
-    declared: Declared, spec: Network, router: Declared, router_spec: Router, context: CompileContext
+    declared: Declared, spec: Network, router: Declared, inventory: InventoryView, context: CompileContext
 ) -> list[NbRow]:
-    owner = {OWNER: str(declared.key)}
+    owner, router_spec = {OWNER: str(declared.key)}, router.spec
+    assert isinstance(router_spec, Router)
     port, peer = names.router_port(router.name, declared.name), names.peer_port(declared.name, router.name)
     addresses = [f"{gateway_address(spec.cidr, spec.gateway)}/{spec.cidr.partition('/')[2]}"]
     if spec.cidr6:
@@ -267,13 +269,22 @@ def _attachment_rows(
                 "name": peer,
                 "type": "router",
                 "addresses": frozenset(("router",)),
-                "options": {"router-port": port},
+                "options": {"router-port": port, **_arp_proxy(declared, inventory)},
                 "external_ids": owner,
             },
             declared.key,
             Parent("Logical_Switch", names.network_switch(declared.name), "ports"),
         ),
     ]
+
+
+def _arp_proxy(network: Declared, inventory: InventoryView) -> dict[str, str]:
+    """Return the option that resolves the addresses of a network's load balancers to the router's MAC address.
+
+    The switch translates only a packet's IP destination, so the router has to deliver it to the target.
+    """
+    addresses = {address for balancer in balancers_in(network.key, inventory) for address in own_addresses(balancer)}
+    return {"arp_proxy": " ".join(sorted(addresses))} if addresses else {}
 
 
 def _snat_rows(

@@ -13,7 +13,6 @@ from ovenbird.plan.objects.rows import OWNER, Columns, row_uuid
 
 CHILD_SETS: dict[str, dict[str, str]] = {
     "Load_Balancer_Group": {"load_balancer": "Load_Balancer"},
-    "Load_Balancer": {"health_check": "Load_Balancer_Health_Check"},
     "Port_Group": {"acls": "ACL"},
     "Copp": {},
     "Logical_Switch": {"ports": "Logical_Switch_Port", "qos_rules": "QoS"},
@@ -27,8 +26,12 @@ CHILD_SETS: dict[str, dict[str, str]] = {
     "Meter": {"bands": "Meter_Band"},
     "DHCP_Options": {},
     "DNS": {},
+    "Load_Balancer": {"health_check": "Load_Balancer_Health_Check"},
 }
-"""The root tables that Ovenbird uses, referenced tables first: column -> table of the rows in that set."""
+"""The root tables that Ovenbird uses: column -> table of the rows in that set.
+
+A table comes after those that its rows refer to, are children of, or are listed in.
+"""
 
 ROOT_CHILD_TABLES: frozenset[str] = frozenset({"Load_Balancer"})
 """Tables in CHILD_SETS whose rows are in a parent's set but are not garbage-collected, so they must be deleted."""
@@ -41,7 +44,7 @@ MEMBER_SETS: dict[str, dict[str, str]] = {
 
 LISTS: dict[str, dict[str, str]] = {
     "Port_Group": {"ports": "Logical_Switch_Port"},
-    "Logical_Switch": {"dns_records": "DNS"},
+    "Logical_Switch": {"dns_records": "DNS", "load_balancer": "Load_Balancer"},
 }
 """Sets of weak references (`NbRow.listed`). The server removes a deleted row from them automatically."""
 
@@ -82,7 +85,16 @@ WATCHED_COLUMNS: dict[str, tuple[str, ...]] = {
     "ACL": ("direction", "priority", "match", "action", "log", "name", "severity", "meter", "external_ids"),
     "Meter": ("name", "unit", "fair", "bands", "external_ids"),
     "Meter_Band": ("action", "rate", "burst_size", "external_ids"),
-    "Logical_Switch": ("name", "ports", "qos_rules", "load_balancer_group", "dns_records", "copp", "external_ids"),
+    "Logical_Switch": (
+        "name",
+        "ports",
+        "qos_rules",
+        "load_balancer",
+        "load_balancer_group",
+        "dns_records",
+        "copp",
+        "external_ids",
+    ),
     "Copp": ("name", "meters", "external_ids"),
     "QoS": ("priority", "direction", "match", "action", "bandwidth", "external_ids"),
     "Logical_Router": (

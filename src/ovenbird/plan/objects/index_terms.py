@@ -29,7 +29,7 @@ USER, MAC, ADDRESS, SEGMENT, VLAN_BACKED, TRANSLATED = "user", "mac", "address",
 PROBING, GROUPED = "asking", "grouped"
 """The names of the indexes."""
 NAT_KINDS = frozenset({"FloatingIP", "LoadBalancer"})
-"""The kinds that translate an external address to ports."""
+"""The kinds that translate an address to ports."""
 
 
 def references(declared: Declared) -> tuple[Key, ...]:
@@ -46,8 +46,13 @@ def references(declared: Declared) -> tuple[Key, ...]:
         case FloatingIP(network=network, port=port):
             return (Key("ExternalNetwork", network), Key("Port", port))
         case LoadBalancer(network=network) as spec:
-            return (Key("ExternalNetwork", network), *(Key("Port", port) for port in target_ports(spec)))
+            return (*_either_network(network), *(Key("Port", port) for port in target_ports(spec)))
     return ()
+
+
+def _either_network(name: str) -> tuple[Key, Key]:
+    """Return both keys that a load balancer's network can have. Admission lets at most one of them exist."""
+    return Key("ExternalNetwork", name), Key("Network", name)
 
 
 def _groups(names: Iterable[str]) -> tuple[Key, ...]:
@@ -116,7 +121,8 @@ def claims_of(declared: Declared) -> list[Term]:
     if mac := claimed_mac(declared):
         terms.append((MAC, mac))
     if claim := claimed_address(declared):
-        terms.append((ADDRESS, claim[0], parse_address(claim[1])))
+        spaces = _either_network(claim[0].name) if isinstance(declared.spec, LoadBalancer) else claim[:1]
+        terms += [(ADDRESS, space, parse_address(claim[1])) for space in spaces]
     if declared.assigned.others and isinstance(declared.spec, Router):
         gateway_ports = zip(gateway_port_networks(declared.spec)[1:], declared.assigned.others, strict=False)
         terms += [
@@ -149,11 +155,10 @@ def claimed_addresses6(declared: Declared) -> list[tuple[Key, str]]:
     match declared.spec:
         case ExternalNetwork(gateway6=str() as address):
             return [(declared.key, address)]
-        case (
-            FloatingIP(network=network, address6=str() as address)
-            | LoadBalancer(network=network, address6=str() as address)
-        ):
+        case FloatingIP(network=network, address6=str() as address):
             return [(Key("ExternalNetwork", network), address)]
+        case LoadBalancer(network=network, address6=str() as address):
+            return [(space, address) for space in _either_network(network)]
         case Router() as spec:
             return [
                 (Key("ExternalNetwork", gateway_port.network), gateway_port.address6)

@@ -1,17 +1,78 @@
-"""Allocates the source addresses of load balancer health checks, one in each network that has targets. Pure.
+"""Which network and router a load balancer is on, and the source addresses of its health checks. Pure.
 
-ovn-controller sends the probes and receives the responses itself, so the address must be in the target's network and
-must be otherwise unused (ovn-nb(5), Load_Balancer.ip_port_mappings). All load balancers share this address.
+Each network with targets has one such address, which all load balancers share. ovn-controller sends the probes and
+receives the responses itself, so it must be otherwise unused (ovn-nb(5), Load_Balancer.ip_port_mappings).
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from ipaddress import ip_address
 
 from ovenbird.model.addresses import Range, format_address, parse_address, parse_subnet
-from ovenbird.model.objects.kinds import Declared, Key, LoadBalancer, Network, Port
+from ovenbird.model.objects.kinds import Declared, Key, LoadBalancer, Network, Port, Router
 from ovenbird.plan.objects.index_terms import probe_sources, target_ports
 from ovenbird.plan.objects.inventory import Draft, InventoryView
+from ovenbird.plan.objects.reachability import router_between
+
+
+def is_internal(spec: LoadBalancer, view: InventoryView) -> bool:
+    """Whether a load balancer has its address in a Network instead of an ExternalNetwork."""
+    return view.spec(Network, spec.network) is not None
+
+
+def address_space(spec: LoadBalancer, view: InventoryView) -> Key:
+    """Return the Network or ExternalNetwork of a load balancer's address."""
+    return Key("Network" if is_internal(spec, view) else "ExternalNetwork", spec.network)
+
+
+def router_to_target(spec: LoadBalancer, target: str, view: InventoryView) -> str | None:
+    """Return the router that connects a load balancer's network to a port, if there is one."""
+    own = view.spec(Network, spec.network)
+    if own is None:
+        return router_between(spec.network, target, view)
+    port = view.spec(Port, target)
+    network = view.spec(Network, port.network) if port else None
+    return own.router if network and network.router == own.router and view.spec(Router, own.router) else None
+
+
+def router_of_balancer(spec: LoadBalancer, view: InventoryView) -> str | None:
+    """Return the router of a load balancer's first target that its network is connected to."""
+    return next(filter(None, (router_to_target(spec, port, view) for port in target_ports(spec))), None)
+
+
+def external_balancers_of(port: str, view: InventoryView) -> list[Key]:
+    """Return the load balancers that have a port as a target and need its replies at a gateway, sorted by name."""
+    users = sorted(user for user in view.users(Key("Port", port)) if user.kind == "LoadBalancer")
+    return [user for user in users if (spec := view.spec(LoadBalancer, user.name)) and not is_internal(spec, view)]
+
+
+def balancers_in(network: Key, view: InventoryView) -> list[Declared]:
+    """Return the load balancers that have their address in a network, sorted by name."""
+    users = sorted(user for user in view.users(network) if user.kind == "LoadBalancer")
+    return [declared for user in users if (declared := view.get(user))]
+
+
+def balancers_at(network: Key, address: str, view: InventoryView) -> dict[Key, LoadBalancer]:
+    """Return the load balancers that serve an address of a network. Others only send health checks from it."""
+    balancers = {}
+    for owner in sorted(view.address_owners(network, int(ip_address(address)))):
+        declared = view.get(owner)
+        spec = declared.spec if declared else None
+        if (
+            declared
+            and isinstance(spec, LoadBalancer)
+            and spec.network == network.name
+            and address in own_addresses(declared)
+        ):
+            balancers[owner] = spec
+    return balancers
+
+
+def own_addresses(balancer: Declared) -> tuple[str, ...]:
+    """Return a load balancer's IPv4 address and, if it has one, its IPv6 address."""
+    assert isinstance(balancer.spec, LoadBalancer)
+    return tuple(filter(None, (balancer.assigned.address, balancer.spec.address6)))
 
 
 def retained_probe_sources(old: Declared | None, spec: LoadBalancer, view: InventoryView) -> tuple[str, ...]:

@@ -198,7 +198,7 @@ class _Comparison:
                 known = {each.network for each in was.externals}
                 added = (each.network for each in router.externals if each.network not in known)
                 yield from (f"connects its networks to ExternalNetwork/{name}" for name in added)
-            case (was, FloatingIP() | LoadBalancer() as inbound):
+            case (was, FloatingIP() | LoadBalancer() as inbound) if not self._after.spec(Network, inbound.network):
                 forwarded = _forwarded(inbound) - _forwarded(was)
                 targets = sorted({Key("Port", port) for port, *_ in forwarded})
                 if ports := [port for port in targets if self._before.get(port) and self._is_unprotected(port.name)]:

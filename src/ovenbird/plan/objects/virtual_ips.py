@@ -59,7 +59,7 @@ def ports_in_group(group: Key, view: InventoryView) -> Iterator[Key]:
         if user.kind == "Port":
             yield user
         elif user.kind == "Network":
-            yield from view.users(user)
+            yield from (port for port in view.users(user) if port.kind == "Port")
 
 
 def balancers_in_group(group: Key, view: InventoryView) -> set[Key]:

@@ -289,5 +289,6 @@ class Conditions:
             state = WARNING
         else:
             state = HEALTHY if counts.keys() == {TargetState.UP} else UNKNOWN
-        others = [*self._behind_router(each.view.router), self.declared("LoadBalancer", each.view.name)]
+        gateways = () if each.view.is_internal else self._behind_router(each.view.router)
+        others = [*gateways, self.declared("LoadBalancer", each.view.name)]
         return worst_of([Condition(state, note), *others])

@@ -9,6 +9,7 @@ from ovenbird.model.objects.kinds import Declared, LoadBalancer
 from ovenbird.model.reports.load_balancers import Exclusion, ServiceMonitor, TargetView
 from ovenbird.plan.northbound.load_balancers import router_and_listeners
 from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.load_balancers import is_internal
 from ovenbird.plan.status.observation import LoadBalancerView
 
 Monitors = Mapping[tuple[str, str, int, str], ServiceMonitor]
@@ -31,7 +32,9 @@ def load_balancer_view(
     spec = declared.spec
     assert isinstance(spec, LoadBalancer)
     router, listeners = router_and_listeners(declared, spec, inventory, announced)
-    view = LoadBalancerView(name=declared.name, router=router, listeners=listeners)
+    view = LoadBalancerView(
+        name=declared.name, router=router, is_internal=is_internal(spec, inventory), listeners=listeners
+    )
     check = spec.health_check
     if check is None:
         return view

@@ -28,6 +28,8 @@ class LoadBalancerView:
     name: str
     router: str = ""
     """The router that it is attached to; "" if no router connects its targets to its network."""
+    is_internal: bool = False
+    """Whether its address is in a Network, so that it needs no gateway."""
     listeners: tuple[Listener, ...] = ()
     first_result_s: float | None = None
     """The longest time that its health check needs for a first result; None: it has no health check."""

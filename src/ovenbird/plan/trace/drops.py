@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from ipaddress import ip_address
 
-from ovenbird.model.objects.kinds import ExternalNetwork, Key, LoadBalancer, Port
+from ovenbird.model.objects.kinds import ExternalNetwork, Key, Network, Port
 from ovenbird.plan.objects.gateway_ports import router_of
 from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.load_balancers import balancers_at
 from ovenbird.plan.trace.endpoints import external_of, owner_in
 from ovenbird.plan.trace.flow import MAX_ROUTERS, DropReason, Flow, Protocol, not_held, unknown_address
 from ovenbird.plan.trace.output import Step
@@ -42,7 +43,7 @@ def drop_reason(step: Step, earlier: Sequence[Step], flow: Flow, view: Inventory
     if step.table.startswith("lr_in_ip_routing"):
         hint = "set `external` on the Router for a default route, or add a static route to `routes`"
         return DropReason("no_route", f"{router} has no route to {flow.target}", hint if is_declared else "")
-    if why := not_balanced(flow, view):
+    if why := _at_internal_balancer(step, flow, view) or not_balanced(flow, view):
         return why
     if step.is_expired or is_looping(earlier):
         hint = "check the static routes of the routers on the path"
@@ -71,12 +72,35 @@ def unresolved(step: Step, earlier: Sequence[Step], flow: Flow, view: InventoryV
 
 def listeners_at(address: str, view: InventoryView) -> dict[Protocol, Key]:
     """Return the load balancer for each protocol and port of an external address."""
+    return _listeners(Key("ExternalNetwork", external_of(address, view)), address, view)
+
+
+def _listeners(network: Key, address: str, view: InventoryView) -> dict[Protocol, Key]:
     return {
         Protocol(spec.protocol, listener.port): key
-        for key in _external_owners(address, view)
-        if key.kind == "LoadBalancer" and (spec := view.spec(LoadBalancer, key.name))
+        for key, spec in balancers_at(network, address, view).items()
         for listener in spec.ports
     }
+
+
+def _at_internal_balancer(step: Step, flow: Flow, view: InventoryView) -> DropReason | None:
+    """Return why a router or one of its switches drops a packet for an internal load balancer, or None."""
+    switch = None if step.is_router_table else view.spec(Network, step.datapath)
+    router = (switch.router or "") if switch else router_of(step.datapath)
+    for network in view.networks_of(router) if step.table in ("ls_in_lb", "lr_in_policy") else ():
+        if served := _listeners(network.key, flow.target, view):
+            if flow.protocol in served and step.is_router_table:
+                message = f"{served[flow.protocol]} is internal: only the workloads behind Router/{router} reach it"
+                return DropReason("no_way_in", message, "declare another load balancer in an ExternalNetwork")
+            return _not_served(flow, served)
+    return None
+
+
+def _not_served(flow: Flow, served: Mapping[Protocol, Key]) -> DropReason:
+    if key := served.get(flow.protocol):
+        return DropReason("no_target", f"{key} has no healthy target", f"see `ovenbird describe lb {key.name}`")
+    message = f"{flow.target} forwards only {', '.join(map(str, served))}, not {flow.protocol}"
+    return DropReason("no_listener", message, "trace one of these with --tcp or --udp")
 
 
 def _external_owners(address: str, view: InventoryView) -> list[Key]:
@@ -88,12 +112,8 @@ def not_balanced(flow: Flow, view: InventoryView, *, towards: str = "") -> DropR
     if view.spec(ExternalNetwork, towards) and towards != external_of(flow.target, view):
         return None  # it reaches the load balancer through upstream routers
     served, owners = listeners_at(flow.target, view), _external_owners(flow.target, view)
-    if key := served.get(flow.protocol):
-        return DropReason("no_target", f"{key} has no healthy target", f"see `ovenbird describe lb {key.name}`")
-    if not served or any(owner.kind == "Router" for owner in owners):
-        return None
-    message = f"{flow.target} forwards only {', '.join(map(str, served))}, not {flow.protocol}"
-    return DropReason("no_listener", message, "trace one of these with --tcp or --udp")
+    is_routers = flow.protocol not in served and any(owner.kind == "Router" for owner in owners)
+    return _not_served(flow, served) if served and not is_routers else None
 
 
 def not_attached(name: str, spec: Port) -> DropReason:

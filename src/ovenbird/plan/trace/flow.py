@@ -20,6 +20,7 @@ from ovenbird.plan.objects.gateway_ports import GatewayPort, floating_ip_gateway
 from ovenbird.plan.objects.index_terms import target_ports
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.ipv6 import gateway_port_address6, port_address6
+from ovenbird.plan.objects.load_balancers import balancers_at
 from ovenbird.plan.objects.mtu import is_bridged
 from ovenbird.plan.objects.port_settings import routed_prefixes
 from ovenbird.plan.objects.reachability import router_between
@@ -162,17 +163,18 @@ def _first_hop(port: Declared, network: Declared, target: Endpoint, view: Invent
         message = f"{network.key} has no router, so {port.key} can reach only addresses in {cidr}"
         return DropReason("no_router", message, "set `router` on the Network")
     owner = owner_in(network.name, target.address, view)
-    if owner is not None and owner.kind == "Network" and network.spec.router is not None:
+    is_proxied = bool(balancers_at(network.key, target.address, view))
+    if owner is not None and (owner.kind == "Network" or is_proxied) and network.spec.router is not None:
         return router_port_mac(network)
     found = view.get(owner) if owner is not None and owner.kind == "Port" else None
     if found is None:
         return unknown_address(network.name, target.address)
-    if target.key is not None and owner != target.key and target.key.kind == "Port":
+    if target.key is not None and owner != target.key and target.key.kind in ("Port", "LoadBalancer"):
         return DropReason(
             "same_addresses",
             f"{target.key} is in another network that overlaps {network.key}, where {target.address} belongs "
             f"to {owner}",
-            "give the destination a FloatingIP",
+            "give the destination a FloatingIP" if target.key.kind == "Port" else "use an external load balancer",
         )
     receiver = _workload(found, target.holder, view)
     return receiver if isinstance(receiver, DropReason) else receiver.assigned.mac
