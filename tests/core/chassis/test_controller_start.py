@@ -8,7 +8,7 @@ import pytest
 from tests.core.chassis.test_switch import COMPUTE, GATEWAY
 from tests.waiting import eventually_sync
 
-from ovenbird.plan.chassis.controller_start import Progress, Stage, advance, wait_before_clear_ms
+from ovenbird.plan.chassis.controller_start import Progress, Stage, advance, wanted_wait_ms
 from ovenbird.process.procfs import tcp_peers
 
 LOADED = Progress(at_s=100, cpu_s=40, southbound_cells=50_000, desired_flows_kb=4000, is_waiting=True)
@@ -16,7 +16,7 @@ LATER = replace(LOADED, at_s=101)
 
 
 def waits(host, *, has_flows=True):
-    return [wait_before_clear_ms(host, stage, has_flows=has_flows) for stage in Stage]
+    return [wanted_wait_ms(host, stage, has_flows=has_flows) for stage in Stage]
 
 
 def is_complete(*observations):
@@ -90,3 +90,8 @@ def test_peers_of_a_process_have_their_unread_bytes():
             client.recv(5)
             assert tcp_peers(getpid())[name] == 0
             assert name not in tcp_peers(1)
+
+
+def test_setting_of_an_earlier_agent_stays_until_the_state_of_ovn_controller_is_known():
+    assert wanted_wait_ms(COMPUTE, None, has_flows=True) is None
+    assert waits(COMPUTE, has_flows=None) == [600_000, 0, None]

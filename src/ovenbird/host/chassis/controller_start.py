@@ -14,11 +14,11 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from ovenbird.host.chassis import controller_state
-from ovenbird.host.switch.database import root_row
+from ovenbird.host.switch.database import root_row, set_keys
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Transaction
 from ovenbird.plan.capabilities import Internals
-from ovenbird.plan.chassis.controller_start import KEEP_FLOWS, Progress, Stage, advance, wait_before_clear_ms
+from ovenbird.plan.chassis.controller_start import KEEP_FLOWS, Progress, Stage, advance, wanted_wait_ms
 from ovenbird.process import procfs
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec, Running
@@ -86,12 +86,9 @@ class ControllerStart:
 
     def _wait_ms(self) -> int | None:
         """Return the wanted setting, or None to leave it as it is."""
-        has_flows = self._has_flows()
-        if not self._internals().clears_flows_early or has_flows is False:
+        if not self._internals().clears_flows_early:
             return 0
-        if self._stage is None or (has_flows is None and self._stage is Stage.RUNNING):
-            return None
-        return wait_before_clear_ms(self._host, self._stage, has_flows=True)
+        return wanted_wait_ms(self._host, self._stage, has_flows=self._has_flows())
 
     def _enter(self, stage: Stage) -> None:
         if stage is not self._stage:
@@ -186,7 +183,6 @@ class ControllerStart:
 
 async def _write(client: Client, root: str, wait_ms: int) -> None:
     txn = Transaction("ovenbird agent: keep the flows while ovn-controller starts")
-    txn.mutate("Open_vSwitch", "external_ids", "delete", [KEEP_FLOWS], uuid=root)
-    if wait_ms:
-        txn.mutate("Open_vSwitch", "external_ids", "insert", {KEEP_FLOWS: str(wait_ms)}, uuid=root)
+    wanted = {KEEP_FLOWS: str(wait_ms)} if wait_ms else {}
+    set_keys(txn, "Open_vSwitch", "external_ids", wanted, uuid=root, remove={KEEP_FLOWS} - wanted.keys())
     await client.transact(txn)

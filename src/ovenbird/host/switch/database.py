@@ -179,7 +179,7 @@ def transaction_of(steps: tuple[SwitchStep, ...], view: SwitchView) -> Transacti
         txn.insert("Open_vSwitch", {"external_ids": dict(keys.set) if keys else {}, "bridges": added, "next_cfg": 1})
         return txn
     if keys is not None:
-        _set_keys(txn, "Open_vSwitch", "external_ids", keys.set, uuid=root, remove=keys.remove)
+        set_keys(txn, "Open_vSwitch", "external_ids", keys.set, uuid=root, remove=keys.remove)
     if added:
         txn.mutate("Open_vSwitch", "bridges", "insert", added, uuid=root)
     for step in steps:
@@ -193,11 +193,11 @@ def _add_step(txn: Transaction, step: SwitchStep, root: str) -> None:
         case SetBridge(uuid, bridge, protocols):
             txn.update("Bridge", {**_bridge_columns(bridge), "protocols": protocols}, uuid=uuid)
             gone = () if bridge.mac else ("hwaddr",) if bridge.not_mac else ()
-            _set_keys(txn, "Bridge", "other_config", _bridge_config(bridge), uuid=uuid, remove=gone)
+            set_keys(txn, "Bridge", "other_config", _bridge_config(bridge), uuid=uuid, remove=gone)
         case AddPort(bridge_uuid, port):
             txn.mutate("Bridge", "ports", "insert", frozenset({_insert_port(txn, port)}), uuid=bridge_uuid)
         case SetInterface(interface_uuid, keys):
-            _set_keys(txn, "Interface", "external_ids", keys, uuid=interface_uuid)
+            set_keys(txn, "Interface", "external_ids", keys, uuid=interface_uuid)
         case RemovePort(bridge_uuid, port_uuid, _):
             txn.mutate("Bridge", "ports", "delete", frozenset({port_uuid}), uuid=bridge_uuid)
         case MovePort(from_uuid, to_uuid, port_uuid, _):
@@ -209,7 +209,7 @@ def _add_step(txn: Transaction, step: SwitchStep, root: str) -> None:
             pass
 
 
-def _set_keys(
+def set_keys(
     txn: Transaction,
     table: str,
     column: str,

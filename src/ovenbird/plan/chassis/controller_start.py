@@ -32,10 +32,19 @@ class Stage(Enum):
     RUNNING = "running"
 
 
-def wait_before_clear_ms(host: Host, stage: Stage, *, has_flows: bool) -> int:
-    """Return the value of `KEEP_FLOWS`; 0 means that the key must be absent."""
+def wanted_wait_ms(host: Host, stage: Stage | None, *, has_flows: bool | None) -> int | None:
+    """Return the value of `KEEP_FLOWS` to write, or None to leave it as it is. An argument is None while unknown."""
     # With an empty br-int, any wait would only prolong the outage.
-    if not has_flows or stage is Stage.INSTALLING:
+    if has_flows is False:
+        return 0
+    if stage is None or (has_flows is None and stage is Stage.RUNNING):
+        return None
+    return wait_before_clear_ms(host, stage)
+
+
+def wait_before_clear_ms(host: Host, stage: Stage) -> int:
+    """Return the value of `KEEP_FLOWS` for a br-int that has flows; 0 means that the key must be absent."""
+    if stage is Stage.INSTALLING:
         return 0
     # A gateway gets all of SB in one reply, so its first flows are complete. A wait would delay its failovers.
     if Role.GATEWAY in host.roles:

@@ -313,7 +313,7 @@ def _patch(here: str, there: str, mark: str) -> WantedPort:
 
 def keeping_flows(wanted: WantedSwitch, host: Host) -> WantedSwitch:
     """Add the setting of `plan.chassis.controller_start`, as a host has it while ovn-controller runs."""
-    wait_ms = wait_before_clear_ms(host, Stage.RUNNING, has_flows=True)
+    wait_ms = wait_before_clear_ms(host, Stage.RUNNING)
     return replace(wanted, external_ids={**wanted.external_ids, KEEP_FLOWS: str(wait_ms) if wait_ms else None})
 
 
