@@ -10,7 +10,8 @@ from ovenbird.host.workloads import next_hops as workloads
 from ovenbird.host.workloads import upstream
 from ovenbird.model.reports.facts import State
 from ovenbird.model.reports.loss import NO_LOSS, UplinkLoss
-from ovenbird.plan.gateway_host.probing import Experience, Prober, Subject
+from ovenbird.plan.gateway_host.peers import Experience
+from ovenbird.plan.gateway_host.probing import Prober, Subject
 
 MAC = "02:00:00:00:00:01"
 

@@ -5,11 +5,30 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from ovenbird.plan.gateway_host.probing import Experience
 from ovenbird.plan.gateway_host.yielding import Offer
 
 ROUND_S = 0.5
 VALID_S = 2.0
+POLICED_RATE = 0.15
+"""If all gateways miss this many probes, the misses may not be independent: a policer can starve one of them."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Experience:
+    """What a gateway tells the others about its probes on one physical network."""
+
+    silent: tuple[int, ...] = ()
+    """The CRC-32 of the names of the next hops that have missed their last probe."""
+    missed_percent: int = 0
+    is_lossy: bool = False
+    """Whether it keeps losing probes, or has slowed down for that reason."""
+    loses_frames: bool = False
+    """Whether it also loses other gateways' frames, which no policer explains."""
+
+    @property
+    def suspects_policer(self) -> bool:
+        """Whether it misses many probes, and nothing else."""
+        return self.missed_percent >= 100 * POLICED_RATE and not self.loses_frames
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -21,6 +21,7 @@ from ovenbird.model.reports.facts import State
 from ovenbird.model.reports.loss import NO_LOSS, UplinkLoss
 from ovenbird.plan.gateway_host.budget import Bucket, shares
 from ovenbird.plan.gateway_host.loss import LossWindow
+from ovenbird.plan.gateway_host.peers import POLICED_RATE, Experience
 
 Address = TypeVar("Address")
 
@@ -52,21 +53,6 @@ PEAK = 1.3
 """With retries, the probes of any second stay below this multiple of the budget."""
 RESERVED_PROBES = 3
 """This much of the peak is kept for the sentinel and its witnesses."""
-POLICED_RATE = 0.15
-"""If all gateways miss this many probes, the misses may not be independent: a policer can starve one of them."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Experience:
-    """What a gateway tells the others about its probes on one physical network."""
-
-    silent: tuple[int, ...] = ()
-    """The CRC-32 of the names of the next hops that have missed their last probe."""
-    missed_percent: int = 0
-    is_lossy: bool = False
-    """Whether it keeps losing probes, or has slowed down for that reason."""
-    loses_frames: bool = False
-    """Whether it also loses other gateways' frames, which no policer explains."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -266,7 +252,11 @@ class Prober(Generic[Address]):
     def _timeout_s(self, hop: NextHop[Address]) -> float:
         if self._is_slow:
             return SLOW_FACTOR * TICK_S
-        return FAST_INTERVAL_S if hop.is_suspect else TICK_S
+        # Another gateway must learn the result of a cross-check before it has missed enough probes itself.
+        return FAST_INTERVAL_S if hop.is_suspect or self._is_silent_elsewhere(hop) else TICK_S
+
+    def _is_silent_elsewhere(self, hop: NextHop[Address]) -> bool:
+        return hop.state is State.OK and any(hop.key in peer.silent for peer in self._peers)
 
     def _reply(self, hop: NextHop[Address], mac: str) -> None:
         if self._is_path_silent:
@@ -286,6 +276,10 @@ class Prober(Generic[Address]):
             self._count(hop)
             if not hop.pending:
                 self._take_back_miss(hop)
+            # At the usual rate, this gateway may get every reply that a policer allows, and so look like a proof that
+            # the other one has failed. Only another cross-check tells that from a stray miss.
+            if hop.is_suspect and self._is_silent_elsewhere(hop) and not self._has_gaps:
+                hop.checks = CROSS_CHECKS
         elif hop.state is State.UNKNOWN or hop.answered >= SUCCESS_THRESHOLD:
             hop.state = State.OK
         else:  # one that returns at once is healthy again before any router moves
@@ -361,9 +355,19 @@ class Prober(Generic[Address]):
             hop.answered = 0
             hop.checks = 1
             self._is_path_down = hop is self.sentinel and self._is_path_silent
-        elif misses % FAILURE_THRESHOLD == 0 and self._miss_rate >= POLICED_RATE:
+        elif self._is_starved(hop, misses):
             # A gateway that a policer starves gets no reply that would end the gap, but it must slow down too.
             self._gaps_s.append(self._now_s)
+
+    def _is_starved(self, hop: NextHop[Address], misses: int) -> bool:
+        """Return whether this miss of a silence suggests a policer."""
+        if self._miss_rate >= POLICED_RATE:
+            return misses % FAILURE_THRESHOLD == 0
+        return hop is self.sentinel and misses <= 2 * FAILURE_THRESHOLD and self._are_peers_policed
+
+    @property
+    def _are_peers_policed(self) -> bool:
+        return bool(self._peers) and all(peer.suspects_policer for peer in self._peers)
 
     def _ask_witnesses(self, sentinel: NextHop[Address]) -> None:
         """Probe other next hops at once. Those with another MAC address are preferred, as they are other routers."""
@@ -397,7 +401,8 @@ class Prober(Generic[Address]):
         own_rate = self._miss_rate
         peer_rates = (1 if hop.key in peer.silent else peer.missed_percent / 100 for peer in peers)
         luckiest_rate = min(peer_rates, default=0)
-        if min(own_rate, luckiest_rate) >= POLICED_RATE:
+        # A gateway that a policer starves gets no reply, and so has no rate of its own yet.
+        if (peers and self._are_peers_policed) or min(own_rate, luckiest_rate) >= POLICED_RATE:
             return LOSSY_MISSES
         rate = min(0.99, max(own_rate, luckiest_rate, CHANCE))
         is_lossy = own_rate > 0 or any(peer.missed_percent for peer in peers)
