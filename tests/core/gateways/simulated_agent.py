@@ -1,6 +1,5 @@
 """A gateway's agent in the simulation. Its watchers are models; its probers and its decision are the real ones."""
 
-from collections import defaultdict
 from dataclasses import replace
 
 from ovenbird.host.wire.arp_probe import Target
@@ -11,7 +10,7 @@ from ovenbird.plan.chassis import southbound_path as sb
 from ovenbird.plan.gateway_host import forwarding, pair, peers
 from ovenbird.plan.gateway_host.forwarding import Tunnels
 from ovenbird.plan.gateway_host.gate import Startup
-from ovenbird.plan.gateway_host.loss import BURST, LossWindow, TunnelSampler
+from ovenbird.plan.gateway_host.loss import BURST, InboundLoss, TunnelSampler
 from ovenbird.plan.gateway_host.planned_move import Requests
 from ovenbird.plan.gateway_host.probing import DOUBT_MISSES, Prober, Subject
 from ovenbird.plan.gateway_host.yielding import Duty, Uplinks
@@ -41,7 +40,7 @@ class Agent:
         self.prober = Prober(10)
         self.prober.set_subjects({hop: Subject(target=hop) for hop in site.hops})
         self.sampler = TunnelSampler()
-        self.inbound = defaultdict(LossWindow)
+        self.inbound = InboundLoss()
         self.replies = []
         self.heard = {}
         """Gateway -> its last message, and when that arrived."""
@@ -110,8 +109,8 @@ class Agent:
             chance = site.uplink(peer) * site.uplink(name)
             if site.draw(chance):
                 chance *= 1 - site.faults.large_inbound.get(name, 0)
-                self.inbound[peer].add(BURST, BURST - site.draw(chance, BURST), now_s)
-        inbound = {peer: loss for peer, window in self.inbound.items() if (loss := window.loss(now_s))}
+                self.inbound.add(peer, BURST, BURST - site.draw(chance, BURST), now_s)
+        inbound = self.inbound.report(now_s)
         self.prober.loses_frames = any(loss.least for loss in inbound.values())
         tunnels, hosts = self.sampler.report(now_s)
         uplinks = {"ext": replace(self.prober.loss(now_s), inbound=inbound)} if self.prober.sentinel else {}

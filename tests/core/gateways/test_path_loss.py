@@ -190,7 +190,7 @@ def probing(fault, *, answers=True):
     ("before", "reports", "after_s"),
     [
         pytest.param(WHOLE, AT_BOTH_ENDS, 1, id="both ends see the session fail"),
-        pytest.param(None, AT_BOTH_ENDS, 1, id="a new controller finds it down"),
+        pytest.param(None, AT_BOTH_ENDS, 0, id="a new controller finds it down"),
         pytest.param(WHOLE, AT_GATEWAY, 5, id="the host has not reported it"),
         pytest.param(WHOLE, {name: AT_GATEWAY[name] for name in ("g1", "g2")}, 5, id="the host has no report"),
         pytest.param(N1_OFF, AT_BOTH_ENDS, 5, id="the host boots"),
@@ -212,4 +212,4 @@ def test_tunnel_counts_as_cut_only_if_another_gateway_reaches_its_host(before, r
     for seconds in range(8):
         cuts = find_cuts(cuts, names, reports, 100 + seconds)
         confirmed = dict.fromkeys(cuts.confirmed, seconds) | confirmed
-    assert confirmed == ({("g1", "n1"): after_s} if after_s else {})
+    assert confirmed == ({("g1", "n1"): after_s} if after_s is not None else {})

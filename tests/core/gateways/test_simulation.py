@@ -60,6 +60,7 @@ def most_per_second(times_s):
         (Faults(underlay={"g1": 0.1}), 1, 30),
         (Faults(large_inbound={"g1": 1}), 1, 30),
         (Faults(uplink={"g1": 1}), 21, 1.5),
+        (Faults(uplink={"g1": 1}, arp_delay_s=0.08), 1, 1.5),
         (Faults(dead_hops=(("g1", NEXT_HOP),)), 21, 10),
     ],
 )
@@ -84,6 +85,16 @@ def test_what_all_gateways_share_moves_nothing(seed, faults):
         assert {check.state for agent in site.agents.values() for check in agent.checks.values()} == {State.OK}
     site.run(20, Faults())
     assert site.promotions == []
+
+
+@pytest.mark.parametrize("seed", [4, 96, 220])
+def test_policer_that_answers_only_one_gateway_fails_no_check(seed):
+    """Its rate is that of one gateway's probes. In these runs, that gateway gets every reply at first."""
+    site = Site(seed, hops=1 + seed % 3)
+    site.run(2 + seed % 7 / 5, EVERY_PROBE)
+    for _ in range(200):
+        site.run(0.05, Faults(arp_per_s=5))
+        assert {check.state for agent in site.agents.values() for check in agent.checks.values()} == {State.OK}
 
 
 @seeded
@@ -207,8 +218,17 @@ SETTLE_S = 25
 SETTLE_LOSS_S = 50
 """The manual allows 30 s of loss before a move, and a second fault may have to be measured after the first."""
 FAILBACK_S = 60
-ONCE_FAILED = (357, 400, 445)
-"""A new BFD session counted as a failure, a gateway returned into a partition, and one waited for a dead peer."""
+ONCE_FAILED = {
+    68: "the last frames of a gateway without a carrier vouched for a lossy one",
+    171: "a flapping session ended another pair's separation",
+    236: "a new BFD session hid that a gateway was dead",
+    315: "a router stayed with its workloads on a gateway without a next hop",
+    357: "a new BFD session counted as a failure",
+    400: "a gateway returned into a partition",
+    405: "a cut tunnel was forgotten when the other gateway's session flapped",
+    445: "a gateway waited for a dead peer",
+    476: "a gateway's only tunnel was lossy, and the pair was not separated",
+}
 
 
 def generated_site(seed, chance):

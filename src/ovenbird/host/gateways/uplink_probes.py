@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import struct
 import time
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
@@ -18,7 +18,7 @@ from ovenbird.host.wire.next_hops import HEADER_BYTES, NextHops
 from ovenbird.host.wire.vlan_beacon import PeerSocket
 from ovenbird.model.reports.facts import CheckResult, State
 from ovenbird.model.reports.loss import UplinkLoss
-from ovenbird.plan.gateway_host.loss import BURST, LossWindow
+from ovenbird.plan.gateway_host.loss import BURST, InboundLoss
 from ovenbird.plan.gateway_host.peers import ROUND_S, Message
 from ovenbird.plan.gateway_host.probing import DOUBT_MISSES, Prober, Subject
 from ovenbird.plan.gateways.next_hops import Hop
@@ -38,7 +38,7 @@ class UplinkProbes:
         self._token = token
         self._next_hops = NextHops(bridge, self.prober)
         self._peer_socket: PeerSocket | None = None
-        self._inbound = defaultdict[str, LossWindow](LossWindow)
+        self._inbound = InboundLoss()
         self._received = Counter[tuple[int, int]]()
         self._round, self._round_s = 0, 0.0
 
@@ -62,8 +62,8 @@ class UplinkProbes:
 
     def loss(self, now_s: float) -> UplinkLoss:
         """Return the loss rates."""
-        inbound = {peer: loss for peer, window in self._inbound.items() if (loss := window.loss(now_s))}
-        self.prober.loses_frames = any(each.least for each in inbound.values())
+        inbound = self._inbound.report(now_s)
+        self.prober.loses_frames = any(loss.least for loss in inbound.values())
         return replace(self.prober.loss(now_s), inbound=inbound)
 
     def close(self) -> None:
@@ -78,7 +78,8 @@ class UplinkProbes:
         if not self.hops:
             self.close()
             return {}
-        self.prober.hear([each.probes[self._physnet] for each in messages.values() if self._physnet in each.probes])
+        experiences = (message.probes.get(self._physnet) for message in messages.values())
+        self.prober.hear([experience for experience in experiences if experience is not None])
         try:
             if self._peer_socket is None:
                 self._peer_socket = PeerSocket(self._bridge)
@@ -102,7 +103,7 @@ class UplinkProbes:
                 token, number, sent = _BEACON.unpack_from(frame, HEADER_BYTES)
                 if token in senders and sent:
                     lost = max(0, sent - self._received.pop((token, number), 0))
-                    self._inbound[senders[token]].add(sent, lost, time.monotonic())
+                    self._inbound.add(senders[token], sent, lost, time.monotonic())
                     self._received = Counter({key: count for key, count in self._received.items() if key[0] != token})
                 elif token in senders:
                     self._received[token, number] += 1

@@ -7,7 +7,7 @@ stalled process or an outage, which other checks cover, never looks like loss.
 from __future__ import annotations
 
 import math
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -25,6 +25,8 @@ BURST = 8
 MAX_SUSPECTS = 4
 SUSPECT_S = 5.0
 """How long after its last loss a tunnel gets its own bursts."""
+SILENT_S = 3.0
+"""After this long without a burst, a gateway no longer counts as a sender."""
 
 
 @dataclass(slots=True)
@@ -109,6 +111,30 @@ def _wilson_percent(lost: int, sent: int, z: float) -> float:
 def _is_close(loss: Loss, reported: Loss) -> bool:
     pairs = (loss.percent, reported.percent), (loss.least, reported.least), (loss.most, reported.most)
     return all(bool(new) == bool(old) and math.isclose(new, old, rel_tol=0.2, abs_tol=1) for new, old in pairs)
+
+
+class InboundLoss:
+    """The loss of the frames that the other gateways send to this one through their uplinks."""
+
+    def __init__(self) -> None:
+        self._windows = defaultdict[str, LossWindow](LossWindow)
+        self._heard_s: dict[str, float] = {}
+
+    def add(self, peer: str, sent: int, lost: int, now_s: float) -> None:
+        """Record a burst whose last frame has arrived."""
+        self._windows[peer].add(sent, lost, now_s)
+        self._heard_s[peer] = now_s
+
+    def report(self, now_s: float) -> dict[str, Loss]:
+        """Return the loss by sender."""
+        losses = {}
+        for peer, window in self._windows.items():
+            loss = window.loss(now_s)
+            is_sending = now_s - self._heard_s[peer] < SILENT_S
+            # The last frames of a gateway that has died must not vouch for an uplink that has turned lossy since.
+            if loss is not None and (is_sending or loss.least):
+                losses[peer] = loss
+        return losses
 
 
 class TunnelSampler:

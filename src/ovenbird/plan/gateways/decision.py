@@ -118,6 +118,7 @@ def decide(before: State, snapshot: Snapshot, now_s: float) -> tuple[State, Deci
         majority_age_s=snapshot.majority_age_s,
         unstable=ranking.losses.unstable_pairs,
         failing=ranking.failing,
+        cuts=[frozenset(link) for link in ranking.losses.cuts.confirmed],
     )
     needs_confirmation = now_s - before.confirmation_s >= CONFIRM_EVERY_S and partition.needs_confirmation(chassis)
 

@@ -125,6 +125,7 @@ def _partition_inputs(conditions: Conditions) -> object:
         return None
     return (
         format_partitions(conditions.partitions),
+        {pair for pair, partition in conditions.partitions.items() if partition.is_cut},
         conditions.senders,
         conditions.active,
         set(conditions.gateways.seen_by),

@@ -79,6 +79,13 @@ class Partition:
     """Since when their session has been up again."""
     failures_s: tuple[float, ...] = ()
     """The recent times at which the pair was separated."""
+    is_unstable: bool = False
+    """Whether their tunnel works, but loses so many packets that BFD flaps."""
+
+    @property
+    def is_cut(self) -> bool:
+        """Whether both work, and no traffic passes between them."""
+        return not (self.lost or self.is_unstable) and self.recovered_since_s is None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -122,12 +129,15 @@ def evaluate(
     majority_age_s: float = 0.0,
     unstable: Collection[Pair] = (),
     failing: Collection[str] = (),
+    cuts: Collection[Pair] = (),
 ) -> PartitionState:
     """Return the updated state of all pairs. `now_s` is from any monotonic clock.
 
     An `unstable` pair loses so many packets that it counts as partitioned even while its session is up. The `failing`
-    gateways do not forward for some router.
+    gateways do not forward for some router. `cuts` are the tunnels of working gateways that are known to be down.
     """
+    separated = [pair for pair, partition in before.partitions.items() if not partition.lost]
+    witnesses = _without_known_faults(hosts, {*separated, *cuts})
     gateways = sorted((host for host in hosts if host.is_gateway), key=lambda host: host.name)
     connected = (host.name for host in gateways if _sees_others(host, partner=""))
     seen_since_s = {name: before.seen_since_s.get(name, now_s) for name in connected}
@@ -144,11 +154,12 @@ def evaluate(
         if current is not None:
             failures_s[pair] = current.failures_s
             current = _with_recovery(current, first, second, now_s, is_unstable=pair in unstable)
-            current = _remaining(current, first, second, hosts, failing)
+            current = _remaining(current, first, second, hosts if current.lost else witnesses, failing)
         if current is not None and _has_recovered(current, hold_down, now_s):
             current = None
 
-        suspect = _suspected_fault(first, second, hosts, is_unstable=pair in unstable)
+        suspect = _suspected_death(first, second, hosts)
+        suspect = suspect or _suspected_partition(first, second, witnesses, is_unstable=pair in unstable)
         # A silent gateway counts as dead only if the databases have had the majority since contact was lost. Otherwise
         # this side may be the one that is cut off, and its gateway would keep routers that the other side takes too.
         is_unproven = pair in cut_since_s and now_s - cut_since_s[pair] < majority_age_s
@@ -192,16 +203,17 @@ def allowed_members(
             lost.add(partition.lost)
     alive = [name for name in candidates if name not in lost] or list(candidates)
 
-    cut = {pair for pair, partition in partitions.items() if not partition.lost}
+    separated = {pair for pair, partition in partitions.items() if not partition.lost}
+    cut_off = {name for pair, partition in partitions.items() if partition.is_cut for name in pair}
 
     def rank(name: str) -> tuple[bool, bool, bool]:
         # If all workloads are on one gateway, the other cannot reach any, however healthy it is.
-        has_all_workloads = set(senders) == {name}
+        has_all_workloads = name in cut_off and set(senders) == {name}
         return not has_all_workloads, name in unhealthy, name not in senders
 
     chosen: list[str] = []
     for name in sorted(alive, key=rank):
-        if all(frozenset((name, other)) not in cut for other in chosen):
+        if all(frozenset((name, other)) not in separated for other in chosen):
             chosen.append(name)
     return tuple(name for name in alive if name in chosen)
 
@@ -252,6 +264,17 @@ def seen_by(hosts: Sequence[Host]) -> dict[str, frozenset[str]]:
     return {peer: frozenset(names) for peer, names in witnesses.items()}
 
 
+def _without_known_faults(hosts: Sequence[Host], known: Collection[Pair]) -> Sequence[Host]:
+    """Omit the sessions that are down for a known cause, and so do not show that the gateway has failed."""
+    if not known:
+        return hosts
+    witnesses = []
+    for host in hosts:
+        bfd = {peer: is_up for peer, is_up in host.bfd.items() if is_up or frozenset((host.name, peer)) not in known}
+        witnesses.append(replace(host, bfd=bfd))
+    return witnesses
+
+
 def _is_news(suspect: Partition, known: Partition | None, first: Host, second: Host) -> bool:
     """Return whether a suspected fault would replace what is known about a pair."""
     if known is None or suspect.lost not in ("", known.lost):
@@ -268,19 +291,25 @@ def _has_lost_contact(first: Host, second: Host) -> bool:
     return False in ends and not (ends == (False, False) and both_report)
 
 
-def _suspected_fault(first: Host, second: Host, hosts: Sequence[Host], *, is_unstable: bool) -> Partition | None:
-    """Return what the current evidence says about a pair, however briefly it has lasted."""
+def _suspected_death(first: Host, second: Host, hosts: Sequence[Host]) -> Partition | None:
+    """Return the fault if one of the two seems dead or isolated, however briefly that has lasted."""
     for alive, dead in ((first, second), (second, first)):
         has_failed = _is_dead(dead, alive, hosts) or _is_isolated(dead, alive, hosts)
         if _outlives(alive, dead) or (_misses(alive, dead) and has_failed):
             return Partition(why=PairFault.UNPAIRED, lost=dead.name, is_alone=_outlives(alive, dead))
+    return None
 
+
+def _suspected_partition(first: Host, second: Host, hosts: Sequence[Host], *, is_unstable: bool) -> Partition | None:
+    """Return the fault if the two seem to work but not to reach each other, however briefly that has lasted."""
     is_down = first.bfd.get(second.name) is False and second.bfd.get(first.name) is False
     if not (first.has_heartbeat and second.has_heartbeat and (is_down or is_unstable)):
         return None
     # A gateway that none of its other peers sees, or that sees none of them, is isolated or dead, and OVN handles that.
     if _is_gone(first, second, hosts) or _is_gone(second, first, hosts):
         return None
+    if is_unstable:  # the probes that return show that both work
+        return Partition(why=PairFault.PARTITION, is_unstable=True)
     both_see_others = _sees_others(first, second.name) and _sees_others(second, first.name)
     has_witnesses = _has_others(first, second.name) or _has_others(second, first.name)
     return Partition(why=PairFault.PARTITION) if both_see_others or not has_witnesses else None
@@ -328,6 +357,7 @@ def _settle_s(suspect: Partition, first: Host, second: Host, seen_since_s: Mappi
 
 def _with_recovery(known: Partition, first: Host, second: Host, now_s: float, *, is_unstable: bool) -> Partition:
     """Return a separated pair with the time since which its session has been up."""
+    known = replace(known, is_unstable=is_unstable)
     is_up = first.bfd.get(second.name) and second.bfd.get(first.name) and not is_unstable
     if not (is_up and first.has_heartbeat and second.has_heartbeat):
         return replace(known, recovered_since_s=None)
@@ -367,10 +397,10 @@ def _has_recovered(partition: Partition, hold_down: HoldDown, now_s: float) -> b
 
 
 def _is_gone(gateway: Host, partner: Host, hosts: Sequence[Host]) -> bool:
-    """Return whether a gateway has BFD peers besides its partner, and all of them see it down."""
+    """Return whether a BFD peer besides its partner sees a gateway down, and none sees it up."""
     witnesses = (host for host in hosts if host.has_heartbeat and host is not partner)
     sessions = [host.bfd[gateway.name] for host in witnesses if gateway.name in host.bfd]
-    return bool(sessions) and all(is_up is False for is_up in sessions)
+    return False in sessions and True not in sessions
 
 
 def _sees_others(host: Host, partner: str) -> bool:

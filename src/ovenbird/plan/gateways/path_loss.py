@@ -79,41 +79,63 @@ class Cuts:
 
 def find_cuts(before: Cuts, gateways: Collection[str], reports: Reports, now_s: float) -> Cuts:
     """Return the updated cuts. The sessions of a host that fails or boots change one by one, which must not count."""
-    links = {(name, host): up for name in gateways if name in reports for host, up in _reach(name, reports).items()}
+    links: dict[Link, bool | None] = {}
+    for gateway in reports.keys() & gateways:
+        links |= {(gateway, host): is_up for host, is_up in _reach(gateway, reports).items()}
     up = frozenset(link for link, is_up in links.items() if is_up)
-
-    def agrees(gateway: str, host: str) -> bool:
-        return (gateway, host) in up and reports.get(host, NO_FACTS).bfd_up.get(gateway) is not False
-
     down = [link for link, is_up in links.items() if is_up is False]
-    alive = {name for name in {name for name, _ in down} if any(agrees(name, host) for host in reports[name].bfd_up)}
-    suspects, confirmed = {}, set()
-    for name, host in down:
-        if name in alive and reports[name].held is False and any(agrees(other, host) for other in gateways):
-            is_sudden = before.up is None or (name, host) in before.up
-            since_s, wait_s = before.suspects.get((name, host), (now_s, CUT_S if is_sudden else SLOW_CUT_S))
-            suspects[name, host] = since_s, wait_s
-            if now_s - since_s >= (wait_s if reports.get(host, NO_FACTS).bfd_up.get(name) is False else SLOW_CUT_S):
-                confirmed.add((name, host))
+
+    def host_sees_down(gateway: str, host: str) -> bool:
+        return reports.get(host, NO_FACTS).bfd_up.get(gateway) is False
+
+    def works(gateway: str, host: str) -> bool:
+        return (gateway, host) in up and not host_sees_down(gateway, host)
+
+    in_service = set()
+    for gateway in {gateway for gateway, _ in down}:
+        facts = reports[gateway]
+        if facts.held is False and any(works(gateway, host) for host in facts.bfd_up):
+            in_service.add(gateway)
+
+    # A cut outlasts the other gateway's session with that host, which may flap or end with a change of the groups.
+    confirmed = {(gateway, host) for gateway, host in before.confirmed.intersection(down) if host in reports}
+    suspects = {}
+    for gateway, host in down:
+        if gateway not in in_service or not any(works(other, host) for other in gateways):
+            continue
+        since_s, wait_s = before.suspects.get((gateway, host), (now_s, _wait_s(before, (gateway, host))))
+        suspects[gateway, host] = since_s, wait_s
+        if now_s - since_s >= (wait_s if host_sees_down(gateway, host) else SLOW_CUT_S):
+            confirmed.add((gateway, host))
     return Cuts(up=up, suspects=suspects, confirmed=frozenset(confirmed))
 
 
+def _wait_s(before: Cuts, link: Link) -> float:
+    """Return how long a tunnel that has just been found down at both ends must stay so."""
+    if before.up is None:
+        return 0.0  # a new controller would otherwise move routers to the gateway that is cut off
+    return CUT_S if link in before.up else SLOW_CUT_S
+
+
 def _reach(gateway: str, reports: Reports) -> dict[str, bool | None]:
+    """Return whether a gateway reaches each host. Tunnel probes also cover the hosts without a BFD session."""
     facts = reports[gateway]
-    silent = (one.peer for one in (facts.tunnels.faults if facts.tunnels else ()) if not one.path_mtu)
-    return facts.bfd_up | {
-        host: False for host in silent if (its := reports.get(host, NO_FACTS).tunnels) and its.answers
-    }
+    reached = dict(facts.bfd_up)
+    for fault in facts.tunnels.faults if facts.tunnels else ():
+        peer_tunnels = reports.get(fault.peer, NO_FACTS).tunnels
+        if not fault.path_mtu and peer_tunnels and peer_tunnels.answers:
+            reached[fault.peer] = False
+    return reached
 
 
 def has_loss(facts: HostFacts) -> bool:
     """Return whether a gateway's report has anything that `path_loss` could count, apart from cuts."""
     report = facts.fitness.loss
     rates = [report.tunnels, *report.hosts.values()]
-    for one in report.uplinks.values():
-        rates += [one.path, one.full_size, *one.next_hops.values(), *one.inbound.values()]
+    for uplink in report.uplinks.values():
+        rates += [uplink.path, uplink.full_size, *uplink.next_hops.values(), *uplink.inbound.values()]
     is_unlearned = any(claim.state is ClaimState.SILENT for claim in facts.outside.claims.values())
-    return any(one and one.least for one in rates) or is_unlearned or False in facts.vlans.values()
+    return any(rate and rate.least for rate in rates) or is_unlearned or False in facts.vlans.values()
 
 
 def path_loss(gateway: str, path: Path, gateways: Reports, cuts: Collection[Link]) -> PathLoss:
@@ -143,7 +165,7 @@ def is_loss(why: str) -> bool:
 
 
 def _unlearned(facts: HostFacts, path: Path) -> Iterator[tuple[Loss, str]]:
-    is_policed = any(one.slowdown > 1 for one in facts.fitness.loss.uplinks.values())
+    is_policed = any(uplink.slowdown > 1 for uplink in facts.fitness.loss.uplinks.values())
     for mac in sorted(path.macs & facts.outside.claims.keys()):
         if facts.outside.claims[mac].state is ClaimState.SILENT and not is_policed:
             yield ALL, f"its upstream network has not learned {mac}"
@@ -152,11 +174,11 @@ def _unlearned(facts: HostFacts, path: Path) -> Iterator[tuple[Loss, str]]:
 def tunnel_loss(gateway: str, facts: HostFacts, hosts: Collection[str]) -> tuple[Loss, str]:
     """Return the mean loss of a gateway's tunnels to these hosts, and its description."""
     report = facts.fitness.loss
-    found = {host: report.hosts.get(host, report.tunnels or NO_LOSS) for host in hosts if host != gateway}
-    lossy = {host: loss for host, loss in sorted(found.items()) if loss.least}
+    losses = {host: report.hosts.get(host, report.tunnels or NO_LOSS) for host in hosts if host != gateway}
+    lossy = {host: loss for host, loss in sorted(losses.items()) if loss.least}
     rate = _sum(lossy.values(), len(lossy)).percent
     why = f"its tunnels to {first_few(list(lossy))} lose {rate:.0f} % of full-size packets" if lossy else ""
-    return _sum(found.values(), len(hosts)), why
+    return _sum(losses.values(), len(hosts)), why
 
 
 def uplink_loss(gateway: str, physnet: str, gateways: Reports, hops: Collection[str] | None = None) -> tuple[Loss, str]:
@@ -164,20 +186,23 @@ def uplink_loss(gateway: str, physnet: str, gateways: Reports, hops: Collection[
 
     Lost ARP replies alone are no evidence while any gateway suspects a policer.
     """
-    uplinks = {name: one for name, facts in gateways.items() if (one := facts.fitness.loss.uplinks.get(physnet))}
+    reported = {name: facts.fitness.loss.uplinks for name, facts in gateways.items()}
+    uplinks = {name: by_physnet[physnet] for name, by_physnet in reported.items() if physnet in by_physnet}
     if gateway not in uplinks:
         return NO_LOSS, ""
-    found = [(NO_LOSS, "")]
-    if all(one.slowdown == 1 for one in uplinks.values()):
-        found += _probe_losses(gateway, uplinks)
-        others = uplinks[gateway].next_hops.items()
-        found += [(loss, f"packets to the {name}") for name, loss in others if hops is None or name in hops]
-    for receiver, one in uplinks.items():
-        for sender, loss in one.inbound.items():
+    measured = [(NO_LOSS, "")]
+    if all(uplink.slowdown == 1 for uplink in uplinks.values()):
+        measured += _probe_losses(gateway, uplinks)
+        next_hops = uplinks[gateway].next_hops.items()
+        measured += [(loss, f"packets to the {name}") for name, loss in next_hops if hops is None or name in hops]
+    for receiver, uplink in uplinks.items():
+        for sender, loss in uplink.inbound.items():
             if loss.least and sender in uplinks and _culprit(sender, receiver, uplinks) == gateway:
-                found.append((loss, "full-size packets"))
-    loss, what = max(found, key=lambda each: (each[0].least, each[0].percent))
-    what = "packets" if what and (uplinks[gateway].path or NO_LOSS).percent > loss.percent / 2 else what
+                measured.append((loss, "full-size packets"))
+    loss, what = max(measured, key=lambda entry: (entry[0].least, entry[0].percent))
+    loses_small_packets_too = (uplinks[gateway].path or NO_LOSS).percent > loss.percent / 2
+    if what and loses_small_packets_too:
+        what = "packets"
     return loss, f"its uplink to {physnet} loses {loss.percent:.0f} % of {what}"
 
 
@@ -185,7 +210,7 @@ def _probe_losses(gateway: str, uplinks: Mapping[str, UplinkLoss]) -> Iterator[t
     own = uplinks[gateway]
     yield own.path or NO_LOSS, "packets"
     # Some routers ignore padded requests.
-    is_answered = any(one.full_size is not None and one.full_size.percent < 50 for one in uplinks.values())
+    is_answered = any(uplink.full_size is not None and uplink.full_size.percent < 50 for uplink in uplinks.values())
     if is_answered and own.full_size and own.full_size.percent > STRAY_PERCENT:
         yield own.full_size, "full-size packets"
 
@@ -197,20 +222,27 @@ def _culprit(sender: str, receiver: str, uplinks: Mapping[str, UplinkLoss]) -> s
     def is_clean(other: Loss | None) -> bool:
         return other is not None and other.most < loss.least
 
-    sends_well = any(is_clean(one.inbound.get(sender)) for one in uplinks.values())
-    if sends_well != any(map(is_clean, uplinks[receiver].inbound.values())):
+    # A third gateway clears one of the two.
+    sends_well = any(is_clean(uplink.inbound.get(sender)) for uplink in uplinks.values())
+    receives_well = any(map(is_clean, uplinks[receiver].inbound.values()))
+    if sends_well != receives_well:
         return receiver if sends_well else sender
-    probes = {name: [each for each, _ in _probe_losses(name, uplinks)] for name in (sender, receiver)}
-    for one, other in ((sender, receiver), (receiver, sender)):
-        if max(each.least for each in probes[one]) > max(each.most for each in probes[other]):
-            return one
-    there = uplinks[sender]
-    is_one_way = loss.least >= ONE_WAY_PERCENT and is_clean(there.inbound.get(receiver))
-    return receiver if is_one_way and there.full_size == there.path == NO_LOSS and there.slowdown == 1 else ""
+
+    # Otherwise it is the one that also loses clearly more probes to the next hop.
+    probes = {name: [probe_loss for probe_loss, _ in _probe_losses(name, uplinks)] for name in (sender, receiver)}
+    for suspect, other in ((sender, receiver), (receiver, sender)):
+        if max(rate.least for rate in probes[suspect]) > max(rate.most for rate in probes[other]):
+            return suspect
+
+    # A next hop's replies are small, so only these frames show that large inbound ones are lost.
+    at_sender = uplinks[sender]
+    is_one_way = loss.least >= ONE_WAY_PERCENT and is_clean(at_sender.inbound.get(receiver))
+    sender_loses_nothing = at_sender.full_size == at_sender.path == NO_LOSS and at_sender.slowdown == 1
+    return receiver if is_one_way and sender_loses_nothing else ""
 
 
 def _sum(losses: Iterable[Loss], count: int = 1) -> Loss:
-    columns = zip(*((one.percent, one.least, one.most) for one in losses), strict=True)
+    columns = zip(*((loss.percent, loss.least, loss.most) for loss in losses), strict=True)
     return Loss(*(sum(column) / max(1, count) for column in columns))
 
 
@@ -218,6 +250,10 @@ def loss_rates(gateway: str, gateways: Reports) -> dict[str, float]:
     """Return a gateway's measured loss in percent, by physical network; "" is the mean of its tunnels."""
     facts = gateways.get(gateway, NO_FACTS)
     report = facts.fitness.loss
-    found = {"": tunnel_loss(gateway, facts, {*facts.bfd_up, *report.hosts})[0]} if report.tunnels and facts.bfd else {}
-    found |= {name: uplink_loss(gateway, name, gateways)[0] for name, one in report.uplinks.items() if one.path}
-    return {name: round(loss.percent, 1) for name, loss in found.items()}
+    losses = {}
+    if report.tunnels and facts.bfd:
+        losses[""], _ = tunnel_loss(gateway, facts, {*facts.bfd_up, *report.hosts})
+    for physnet, uplink in report.uplinks.items():
+        if uplink.path:
+            losses[physnet], _ = uplink_loss(gateway, physnet, gateways)
+    return {name: round(loss.percent, 1) for name, loss in losses.items()}
