@@ -240,7 +240,8 @@ def test_witnesses_are_other_routers_so_that_one_dead_router_is_not_a_dead_path(
         pytest.param([Experience(silent=(key("router"),))], False, 25, id="no gateway does"),
         pytest.param([Experience(silent=(key("router"),)), Experience()], False, 5, id="one of two does"),
         pytest.param([Experience(silent=(key("router"),))], True, 5, id="its route has an alternative"),
-        pytest.param([Experience(missed_percent=25)], False, 10, id="the other gateway loses some"),
+        pytest.param([Experience(missed_percent=25, loses_frames=True)], False, 10, id="the other uplink is lossy"),
+        pytest.param([Experience(missed_percent=25)], False, 60, id="a policer may be starving this gateway"),
         pytest.param([Experience(missed_percent=90)], False, 60, id="the other gateway loses most"),
     ],
 )

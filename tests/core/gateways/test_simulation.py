@@ -220,8 +220,10 @@ SETTLE_LOSS_S = 50
 FAILBACK_S = 60
 ONCE_FAILED = {
     68: "the last frames of a gateway without a carrier vouched for a lossy one",
+    98: "probes that were slowed down without a peer stayed slow",
     171: "a flapping session ended another pair's separation",
     236: "a new BFD session hid that a gateway was dead",
+    253: "a new controller took a recovered tunnel for cut",
     315: "a router stayed with its workloads on a gateway without a next hop",
     357: "a new BFD session counted as a failure",
     400: "a gateway returned into a partition",

@@ -411,9 +411,11 @@ class Prober(Generic[Address]):
 
     def _adapt_rate(self) -> None:
         # A policer hits all gateways, and only their probes. Any other loss is real, and must be measured at full rate.
-        is_real = self.loses_frames or any(peer.loses_frames or not peer.is_lossy for peer in self._peers)
+        is_real = any(peer.loses_frames or not peer.is_lossy for peer in self._peers)
         is_still_losing = self._has_gaps and self._gaps_s[-1] - self._slowed_s >= SLOWER_AFTER_S * self.slowdown
-        if is_still_losing and not is_real:
+        if self.loses_frames:  # it may have slowed down while there was no other gateway to tell
+            self.slowdown = 1
+        elif is_still_losing and not is_real:
             self.slowdown = min(MAX_SLOWDOWN, 2 * self.slowdown)
             self._slowed_s = self._now_s
         elif self.slowdown > 1 and self._now_s - self._slowed_s >= FASTER_AFTER_S:

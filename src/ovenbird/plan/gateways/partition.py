@@ -79,13 +79,8 @@ class Partition:
     """Since when their session has been up again."""
     failures_s: tuple[float, ...] = ()
     """The recent times at which the pair was separated."""
-    is_unstable: bool = False
-    """Whether their tunnel works, but loses so many packets that BFD flaps."""
-
-    @property
-    def is_cut(self) -> bool:
-        """Whether both work, and no traffic passes between them."""
-        return not (self.lost or self.is_unstable) and self.recovered_since_s is None
+    is_cut: bool = True
+    """Whether no traffic passes between the two. Otherwise their tunnel has recovered, or is only lossy."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -204,7 +199,7 @@ def allowed_members(
     alive = [name for name in candidates if name not in lost] or list(candidates)
 
     separated = {pair for pair, partition in partitions.items() if not partition.lost}
-    cut_off = {name for pair, partition in partitions.items() if partition.is_cut for name in pair}
+    cut_off = {name for pair in separated if partitions[pair].is_cut for name in pair}
 
     def rank(name: str) -> tuple[bool, bool, bool]:
         # If all workloads are on one gateway, the other cannot reach any, however healthy it is.
@@ -309,7 +304,7 @@ def _suspected_partition(first: Host, second: Host, hosts: Sequence[Host], *, is
     if _is_gone(first, second, hosts) or _is_gone(second, first, hosts):
         return None
     if is_unstable:  # the probes that return show that both work
-        return Partition(why=PairFault.PARTITION, is_unstable=True)
+        return Partition(why=PairFault.PARTITION, is_cut=False)
     both_see_others = _sees_others(first, second.name) and _sees_others(second, first.name)
     has_witnesses = _has_others(first, second.name) or _has_others(second, first.name)
     return Partition(why=PairFault.PARTITION) if both_see_others or not has_witnesses else None
@@ -357,8 +352,12 @@ def _settle_s(suspect: Partition, first: Host, second: Host, seen_since_s: Mappi
 
 def _with_recovery(known: Partition, first: Host, second: Host, now_s: float, *, is_unstable: bool) -> Partition:
     """Return a separated pair with the time since which its session has been up."""
-    known = replace(known, is_unstable=is_unstable)
-    is_up = first.bfd.get(second.name) and second.bfd.get(first.name) and not is_unstable
+    ends = first.bfd.get(second.name), second.bfd.get(first.name)
+    if is_unstable or ends == (True, True):
+        known = replace(known, is_cut=False)
+    elif ends == (False, False):
+        known = replace(known, is_cut=True)
+    is_up = all(ends) and not is_unstable
     if not (is_up and first.has_heartbeat and second.has_heartbeat):
         return replace(known, recovered_since_s=None)
     # Every change leaves a chassis unconfirmed for a moment, which must not restart the hold-down.
