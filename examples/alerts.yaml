@@ -201,7 +201,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The cluster is still paused. Run `ovenbird status` to see why, and `ovenbird resume` to end the pause."
-          description: "Changes are not applied, nothing is repaired, and only failover by BFD works, which excludes gateway routers and active-active routers."
+          description: "Changes are not applied, nothing is repaired, and only failover by BFD works, which excludes gateway routers."
           page: docs/runbooks/OvenbirdPaused.md
 
       - alert: OvenbirdChangesLost

@@ -31,7 +31,7 @@ spec:
   external: {network: public}
   gateways: {mode: gateway-router}
 ---
-# Two gateways are active at the same time, each with its own SNAT address. ECMP spreads flows over them.
+# Two gateways are active at the same time, each with its own SNAT address. Connections are spread over them.
 kind: Router
 name: wide
 spec:

@@ -38,8 +38,16 @@ Example: ovenbird drill connections --count 10000 --idle 300
 @click.option(
     "--event", "events", type=click.Choice(EVENTS), multiple=True, help="The change to test.  [default: both]"
 )
+@click.option(
+    "--mode",
+    "gateway_mode",
+    type=click.Choice(("active-standby", "active-active")),
+    default="active-standby",
+    show_default=True,
+    help="The router's gateway mode.",
+)
 @output_option
-def connections(count: int, idle_s: float, events: tuple[str, ...], output: str) -> None:
+def connections(count: int, idle_s: float, events: tuple[str, ...], gateway_mode: str, output: str) -> None:
     """Count the connections that survive a gateway change.
 
     The command builds a lab of its own. It opens TCP and UDP connections through SNAT, a port forward and load
@@ -54,7 +62,7 @@ def connections(count: int, idle_s: float, events: tuple[str, ...], output: str)
     require_root()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # remove the lab, as after Ctrl-C
     outcomes: list[Outcome] = []
-    with running_site(f"connections-{os.getpid()}") as site:
+    with running_site(f"connections-{os.getpid()}", mode=gateway_mode) as site:
         for event in dict.fromkeys(events or EVENTS):
             for mode in (MODES[event], "off"):
                 say(f"{event}, with connection_replication: {mode}")

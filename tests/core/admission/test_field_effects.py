@@ -152,6 +152,7 @@ VALUES: dict[str, dict[str, tuple[Any, ...]]] = {
     "RouterGateways": {
         "mode": ("active-standby", "shared", "gateway-router", "active-active"),
         "active": (3,),
+        "failover": ("controller",),
         "count": (2,),
         "zones": (["east"],),
         "failback": ("preempt", "manual"),

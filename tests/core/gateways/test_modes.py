@@ -20,7 +20,7 @@ from ovenbird.plan.gateways.placement import RouterNeed, schedule
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.diff import diff
 from ovenbird.plan.objects import names
-from ovenbird.plan.objects.gateway_ports import gateway_port_names, gateway_ports_of
+from ovenbird.plan.objects.gateway_ports import gateway_port_names, gateway_ports_of, is_pinned
 from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.objects.rows import Gateway, NbRow, Placement
 
@@ -34,12 +34,15 @@ PLACED = CompileContext(
 )
 
 
-def in_mode(mode: str, *, others: tuple[str, ...] = (), **changes: object) -> Declared:
+def in_mode(mode: str, *, others: tuple[str, ...] = (), bfd: bool = False, **changes: object) -> Declared:
     spec = R1.spec.model_copy(update={"gateways": RouterGateways.model_validate({"mode": mode}), **changes})
-    return replace(R1, spec=spec, assigned=replace(R1.assigned, others=others))
+    return replace(R1, spec=spec, assigned=replace(R1.assigned, others=others, bfd_failover=bfd))
 
 
 PINNED, SEVERAL = in_mode("gateway-router"), in_mode("active-active", others=("172.16.0.2",))
+WITH_BFD = in_mode("active-active", others=("172.16.0.2",), bfd=True)
+FORMS = {mode: in_mode(mode) for mode in ("active-standby", "shared", "gateway-router")}
+FORMS |= {"active-active by controller": SEVERAL, "active-active": WITH_BFD}
 
 
 def rows_with(router: Declared) -> list[NbRow]:
@@ -208,7 +211,7 @@ def test_peers_that_died_with_the_gateway_do_not_vote():
 
 def test_gateway_router_is_connected_to_its_router_by_a_transit_switch():
     rows = rows_with(PINNED)
-    gateway, router = names.gateway_router("r1"), names.logical_router("r1")
+    gateway, router = names.edge_router("r1"), names.logical_router("r1")
     assert named(rows, "r1_gw").columns["options"]["chassis"] == "g1"
     assert "chassis" not in named(rows, "r1").columns["options"]
     assert routes(rows, router) == {("0.0.0.0/0", "169.254.64.2"), ("172.16.0.0/24", "169.254.64.2")}
@@ -238,7 +241,7 @@ def test_active_active_has_an_ecmp_route_and_an_snat_address_per_gateway_port():
     assert routes(rows, names.logical_router("r1")) >= {("0.0.0.0/0", "169.254.64.2"), ("0.0.0.0/0", "169.254.64.3")}
     for port, chassis, address in (("r1_1", "g1", "172.16.0.1"), ("r1_2", "g2", "172.16.0.2")):
         assert named(rows, f"{port}_gw").columns["options"]["chassis"] == chassis
-        snat = [row for row in under(rows, names.gateway_router(port), "NAT") if row.columns["type"] == "snat"]
+        snat = [row for row in under(rows, names.edge_router(port), "NAT") if row.columns["type"] == "snat"]
         assert [row.columns["external_ip"] for row in snat] == [address]
 
 
@@ -250,7 +253,7 @@ def test_replies_leave_through_the_gateway_that_received_the_request():
         for row in rows
         if row.table == "NAT" and row.columns["type"] == "dnat_and_snat" and row.parent
     }
-    hops = {names.gateway_router("r1_1"): "169.254.64.2", names.gateway_router("r1_2"): "169.254.64.3"}
+    hops = {names.edge_router("r1_1"): "169.254.64.2", names.edge_router("r1_2"): "169.254.64.3"}
     pins = {(row["match"], *row["nexthops"]) for row in policies if row["action"] == "reroute"}
     assert (f"ip4.src == {VM1.assigned.address}", hops[holder[VM1.assigned.address]]) in pins
     assert (f"ip4.src == {VM2.assigned.address}", "169.254.64.2") in pins, (
@@ -271,13 +274,13 @@ def test_static_routes_stay_inside_or_go_through_every_gateway_router():
         ("10.2.0.0/16", "169.254.64.2"),
         ("10.2.0.0/16", "169.254.64.3"),
     }
-    assert routes(rows, names.gateway_router("r1_2")) >= {
+    assert routes(rows, names.edge_router("r1_2")) >= {
         ("10.1.0.0/16", "169.254.64.1"),
         ("10.2.0.0/16", "172.16.0.9"),
     }
 
 
-@pytest.mark.parametrize("router", [PINNED, SEVERAL], ids=lambda router: router.spec.gateways.mode)
+@pytest.mark.parametrize("router", FORMS.values(), ids=FORMS)
 def test_row_uuids_and_port_names_are_unique(router: Declared):
     rows = rows_with(router)
     ports = [row.columns["name"] for row in rows if row.table in ("Logical_Switch_Port", "Logical_Router_Port")]
@@ -285,12 +288,11 @@ def test_row_uuids_and_port_names_are_unique(router: Declared):
     assert len(set(ports)) == len(ports)
 
 
-@pytest.mark.parametrize("before", ["active-standby", "shared", "gateway-router", "active-active"])
-@pytest.mark.parametrize("after", ["active-standby", "shared", "gateway-router", "active-active"])
+@pytest.mark.parametrize("before", FORMS)
+@pytest.mark.parametrize("after", FORMS)
 def test_changing_the_mode_leaves_no_rows_of_the_old_mode(before: str, after: str):
     nb = NbMemory()
-    for mode in (before, after):
-        router = in_mode(mode, others=("172.16.0.2",) if mode == "active-active" else ())
+    for router in (FORMS[before], FORMS[after]):
         inventory = Inventory([PUBLIC, BLUE, VM1, VM2, FIP2, WEB, router])
         desired = {each.key: compile_object(each.key, inventory, PLACED) for each in inventory}
         plan = diff(desired.keys(), desired, nb.index)
@@ -298,6 +300,8 @@ def test_changing_the_mode_leaves_no_rows_of_the_old_mode(before: str, after: st
         nb.execute(plan)
         there = {uuid for rows in nb.rows.values() for uuid in rows}
         assert there == {row.uuid for rows in desired.values() for row in rows}
+    options = [row["options"] for row in nb.rows["Logical_Router"].values() if row["name"].endswith("_gw")]
+    assert all(("chassis" in keys) == ("dynamic_neigh_routers" in keys) == is_pinned(router) for keys in options)
 
 
 # Admission.

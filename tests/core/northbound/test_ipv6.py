@@ -135,7 +135,7 @@ def test_adding_ipv6_changes_no_assigned_address() -> None:
         (
             PINNED
             + f"\n---\n{{kind: Network, name: red, spec: {{cidr: 10.0.0.0/24, router: r1, cidr6: '{TRANSIT6}'}}}}",
-            "is the transit prefix between Router/r1 and its gateway routers",
+            "is the transit prefix between Router/r1 and its edge routers",
         ),
         (routed("fd00:1::9", to="10.0.0.0/8"), "mixes IPv4 and IPv6"),
         (routed("fd00:9::9"), "next hop fd00:9::9 is unreachable"),

@@ -187,10 +187,10 @@ def test_dead_workload_is_withdrawn_in_every_mode(mode: str, external: Any, owne
 def test_next_hops_on_both_sides_of_a_gateway_router_do_not_loop() -> None:
     text = router(route(snat=False), route(via=OUTSIDE, snat=False), mode="gateway-router")
     assert next_hops(text, names.logical_router("r1")) == {IN_BLUE, "169.254.64.2"}
-    assert next_hops(text, names.gateway_router("r1")) == {OUTSIDE}
+    assert next_hops(text, names.edge_router("r1")) == {OUTSIDE}
 
 
 def test_external_part_of_an_internal_route_stays_pinned_to_its_gateway_router() -> None:
     text = router(route("10.0.0.0/8", snat=False), route(via=OUTSIDE, snat=False), mode="active-active")
-    (policy,) = rows(text, "Logical_Router_Policy")
+    (policy,) = [row for row in rows(text, "Logical_Router_Policy") if row.columns["action"] == "allow"]
     assert policy.columns["match"] == f"ip4.dst == 10.0.0.0/8 && ip4.dst != {{{BEHIND}}}"

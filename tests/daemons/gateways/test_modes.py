@@ -16,7 +16,7 @@ from ovenbird.controller.gateways.operations import GatewayOperations
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database
 from ovenbird.ovsdb import Client, Transaction
-from ovenbird.plan.objects.names import gateway_router
+from ovenbird.plan.objects.names import edge_router
 from ovenbird.plan.objects.rows import row_uuid
 
 pytestmark = [pytest.mark.daemons, pytest.mark.databases(size=1, only=tuple(Database))]
@@ -47,7 +47,7 @@ def sees(**peers: str) -> list[dict[str, str]]:
 
 
 def pinned_to(service: ControllerService) -> str:
-    row = service.nb.index.row("Logical_Router", gateway_router("r1"))
+    row = service.nb.index.row("Logical_Router", edge_router("r1"))
     options: dict[str, Any] = dict(row.columns["options"]) if row else {}
     return str(options.get("chassis", ""))
 

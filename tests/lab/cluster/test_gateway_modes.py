@@ -32,7 +32,7 @@ ROUTED6 = "2001:db8:21::/64"
 """The upstream router routes this prefix to the gateway router. The active-active router's prefix is translated."""
 FLOWS, FLOWS6 = 24, 12
 FAR = tuple(f"203.0.113.{number}" for number in range(1, 13))
-"""Addresses behind the upstream host. OVN chooses a flow's gateway by its addresses."""
+"""Addresses behind the upstream host. A UDP flow's addresses choose its gateway."""
 FAR6 = tuple(f"2001:db8:f::{number}" for number in range(1, 13))
 MOVE_MS = 500.0
 """The controller moves the routers this long after BFD has detected the failure."""
@@ -278,7 +278,7 @@ def test_gateway_failure_in_every_mode(site: Site) -> None:
             eventually_sync(lambda port=port: active_gateways(site)[port] not in ("", lost), within_s=15)
         survivor = chassis_of(site, "pinned_gw")
         assert survivor != lost
-        assert chassis_of(site, f"{on_lost}_gw") == survivor
+        assert active_gateways(site)[on_lost] == survivor
         eventually_sync(lambda: {active_gateways(site)[name] for name in SHARED} == {survivor}, within_s=10)
         through_wide, through_wide6, through_pinned, through_pinned6 = (each.stop() for each in running)
         for address in (PINNED6, addresses6[on_lost]):
@@ -350,7 +350,7 @@ def test_changing_the_mode_leaves_no_routers_of_the_old_mode(modes: Site) -> Non
 
 
 EXPECTED = {
-    "active-active": {"pinned", "pinned_watch", "pinned_1_gw", "pinned_2_gw"},
+    "active-active": {"pinned", "pinned_1_gw", "pinned_2_gw"},
     "active-standby": {"pinned"},
     "gateway-router": {"pinned", "pinned_watch", "pinned_gw"},
 }

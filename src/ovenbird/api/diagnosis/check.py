@@ -35,7 +35,7 @@ from ovenbird.plan.diagnosis.datapath_limits import (
     recirculation_findings,
 )
 from ovenbird.plan.diagnosis.foreign_routers import foreign_router_findings
-from ovenbird.plan.diagnosis.replication import replication_findings
+from ovenbird.plan.diagnosis.replication import conversion_findings, replication_findings
 from ovenbird.plan.diagnosis.topology import (
     ChassisView,
     GatewayPort,
@@ -98,6 +98,7 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
     kernel = {node.name for node in service.store.nodes() if node.facts.datapath == Datapath.SYSTEM.value}
     limits = (
         *replication_findings(service.cluster, kernel),
+        *conversion_findings(site.view),
         *_release_findings(service),
         *yield_findings(topology),
         *zone_findings(topology),

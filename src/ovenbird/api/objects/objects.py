@@ -84,6 +84,8 @@ def _assigned(declared: Declared) -> Assigned:
         found["mac"] = declared.assigned.mac
     if declared.assigned.others:
         found["others"] = list(declared.assigned.others)
+    if declared.assigned.bfd_failover:
+        found["bfd_failover"] = True
     return found
 
 

@@ -247,6 +247,8 @@ class Assigned(Reply, total=False):
     address: str
     mac: str
     others: list[str]
+    bfd_failover: bool
+    """Present for an active-active router that fails over by BFD."""
 
 
 class DeclaredObject(Reply):

@@ -137,6 +137,9 @@ def admitted(
     observed: Observed,
 ) -> Admission:
     """Return the changes for these documents, once they have passed every check and the guard."""
+    older = _without_router_failover(state) if any(document.kind == "Router" for document in documents) else []
+    if older and any(isinstance(document.spec, Router) and document.spec.gateways.failover for document in documents):
+        raise older_hosts_error("the field gateways.failover", first_few(older))
     admission = admit(
         state.inventory,
         documents,
@@ -149,6 +152,7 @@ def admitted(
             zones=cluster.gateway_zones,
             routed=routed_physnets(cluster),
             has_tls=bool(cluster.tls),
+            offers_bfd=not older,
             capabilities=capabilities,
             probed=observed.probed,
             host_addresses=host_addresses(cluster, documents),
@@ -174,6 +178,13 @@ def host_vlans(state: DeclaredState) -> dict[str, str]:
         for name in sorted(state.nodes, reverse=True)
         for segment, interface in state.nodes[name].facts.own_vlans.items()
     }
+
+
+def _without_router_failover(state: DeclaredState) -> list[str]:
+    """Return the hosts that could not read an active-active router that fails over by BFD."""
+    names = sorted(state.nodes.keys() & state.inventory.of_kind("Host").keys())
+    reports = {name: state.nodes[name].facts for name in names}
+    return [name for name, facts in reports.items() if facts.versions and not facts.reads_router_failover]
 
 
 def _require_readers(state: DeclaredState, documents: Sequence[Document], joining: Collection[str]) -> None:

@@ -237,11 +237,12 @@ def attachment_uuid(port: str) -> str:
 
 def object_row(declared: Declared) -> dict[str, Any]:
     """Return the columns that store an object."""
+    unused = None if declared.assigned.bfd_failover else {"bfd_failover"}
     return {
         "kind": declared.kind,
         "name": declared.name,
         "spec": declared.spec.model_dump_json(exclude_none=True),
-        "assigned": _ASSIGNED.dump_json(declared.assigned).decode(),
+        "assigned": _ASSIGNED.dump_json(declared.assigned, exclude=unused).decode(),
         "revision": declared.revision,
     }
 

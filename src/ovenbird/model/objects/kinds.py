@@ -183,10 +183,18 @@ class RouterGateways(Spec):
     "active-standby": one gateway is active and the others are standbys, in a priority order specific to this router.
     "shared": like active-standby, but all shared routers on a physical network use the same order.
     "gateway-router": an OVN gateway router is pinned to one gateway, and the controller moves it on failure.
-    "active-active": several gateway routers are active, each with its own address, and ECMP spreads flows over them.
+    "active-active": several gateways are active, each with its own address, and connections are spread over them.
     """
     active: Annotated[int, Field(ge=2, le=5)] | None = None
     """Number of gateways that are active at the same time. Only for mode "active-active"; defaults to 2."""
+    failover: Literal["bfd", "controller"] | None = if_used(None)
+    """What moves a gateway port after a failure. Only for mode "active-active". A change breaks connections once.
+
+    "bfd": OVN, as in mode "active-standby".
+    "controller": the controller, as in mode "gateway-router". Earlier versions created only such routers.
+
+    If unset, a router keeps what it has, and a new one gets "bfd" once all hosts support it.
+    """
     count: Annotated[int, Field(ge=1, le=5)] = 5
     """Maximum number of gateways for each gateway port, including standbys."""
     zones: tuple[Name, ...] = ()
@@ -219,9 +227,10 @@ class RouterGateways(Spec):
         return self
 
     @model_validator(mode="after")
-    def _active_only_when_active_active(self) -> Self:
-        if self.active is not None and self.mode != "active-active":
-            raise ValueError(f'active applies only to mode "active-active", not "{self.mode}"')
+    def _only_when_active_active(self) -> Self:
+        for name, value in (("active", self.active), ("failover", self.failover)):
+            if value is not None and self.mode != "active-active":
+                raise ValueError(f'{name} applies only to mode "active-active", not "{self.mode}"')
         return self
 
 
@@ -291,13 +300,13 @@ class Router(Spec):
             )
         if self.gateways.redirect == "bridged" and self.gateways.mode in ("gateway-router", "active-active"):
             raise ValueError(
-                f'redirect "bridged" cannot be combined with mode "{self.gateways.mode}", which uses gateway routers'
+                f'redirect "bridged" cannot be combined with mode "{self.gateways.mode}", which uses edge routers'
             )
         if self.gateways.mode in ("gateway-router", "active-active") and any(
             external.outgoing for external in self.externals
         ):
             raise ValueError(
-                f'outgoing cannot be combined with mode "{self.gateways.mode}", in which each gateway router has '
+                f'outgoing cannot be combined with mode "{self.gateways.mode}", in which each gateway port has '
                 "its own SNAT address"
             )
         if self.further and self.gateways.mode in ("gateway-router", "active-active"):
@@ -415,6 +424,8 @@ class Assigned:
     For a Router with several gateway ports (active-active, or `further`): the addresses of all but the first. For a
     LoadBalancer with a health check: "NETWORK ADDRESS", the probe source address in each network of its targets.
     """
+    bfd_failover: bool = False
+    """Whether an active-active Router has distributed gateway ports. Stored only if true: older hosts reject it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

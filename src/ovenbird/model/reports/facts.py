@@ -372,6 +372,8 @@ class HostFacts:
     """Present only while a new tunnel address is checked."""
     reads_tunnel_address: bool = False
     """False from older agents, which reject a configuration with that field."""
+    reads_router_failover: bool = False
+    """False from older agents, which cannot read an active-active router that fails over by BFD."""
     bonds: Mapping[str, BondReport] = field(default_factory=dict)
     """The bonds that the host's uplinks and addresses depend on."""
     flow_counts: FlowCountReport | None = None

@@ -39,7 +39,7 @@ from ovenbird.plan.admission.review.rules import review
 from ovenbird.plan.admission.topology import TopologyChecks
 from ovenbird.plan.capabilities import BASELINE, Capabilities
 from ovenbird.plan.objects.change import Admission, Change, change_of
-from ovenbird.plan.objects.gateway_ports import gateway_port_networks, is_pinned
+from ovenbird.plan.objects.gateway_ports import gateway_port_networks, has_edge_routers
 from ovenbird.plan.objects.index_terms import probe_sources
 from ovenbird.plan.objects.inventory import Draft, Inventory
 from ovenbird.plan.objects.load_balancers import balancers_to_reassign
@@ -66,6 +66,8 @@ class AdmissionContext:
     host_addresses: HostAddresses = field(default_factory=dict)
     host_vlans: Mapping[str, str] = field(default_factory=dict)
     """See `Site.host_vlans`."""
+    offers_bfd: bool = True
+    """Whether all hosts support active-active routers that fail over by BFD."""
 
 
 UNKNOWN = AdmissionContext()
@@ -105,7 +107,7 @@ def admit(
     # fits.
     for key in sorted(changing, key=kind_order):
         spec, old = changing[key].spec, changing[key].was or base.get(key)
-        assigned = retained_assignment(old, spec, draft)
+        assigned = retained_assignment(old, spec, draft, offers_bfd=around.offers_bfd)
         draft.put(Declared(kind=key.kind, name=key.name, spec=spec, assigned=assigned, revision=revision))
     reassigned = _release_stale_assignments(base, draft, changing, revision)
     found = Findings(draft, changing)
@@ -313,7 +315,7 @@ def _dependants(base: Inventory, draft: Draft, key: Key) -> set[Key]:
 
 def _external_settings(spec: Router) -> tuple[object, ...]:
     """Return the router settings that its floating IPs and load balancers depend on."""
-    return spec.externals, is_pinned(spec)
+    return spec.externals, has_edge_routers(spec)
 
 
 def _affected_routers(draft: Draft, declared: Declared) -> Iterable[str]:

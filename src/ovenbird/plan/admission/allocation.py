@@ -39,7 +39,7 @@ from ovenbird.model.objects.kinds import (
     SecurityGroup,
     Spec,
 )
-from ovenbird.plan.objects.gateway_ports import gateway_port_networks
+from ovenbird.plan.objects.gateway_ports import ACTIVE_ACTIVE, gateway_port_networks
 from ovenbird.plan.objects.inventory import Draft, InventoryView
 from ovenbird.plan.objects.load_balancers import allocate_probe_sources, lacks_addresses, retained_probe_sources
 
@@ -66,11 +66,12 @@ def pool_of(external: ExternalNetwork) -> tuple[Range, ...]:
     return tuple(map(parse_range, external.pool)) or (Range(subnet.first, subnet.last),)
 
 
-def retained_assignment(old: Declared | None, spec: Spec, view: InventoryView) -> Assigned:
+def retained_assignment(old: Declared | None, spec: Spec, view: InventoryView, *, offers_bfd: bool = True) -> Assigned:
     """Return an object's assignment before allocation: what its spec requests, plus what it already had.
 
     An address that no longer fits, because the network, its cidr or its gateway has changed, is dropped and will be
     reallocated.
+    `offers_bfd` says whether all hosts support active-active routers that fail over by BFD.
     """
     had = old.assigned if old else _UNASSIGNED
     match spec:
@@ -88,8 +89,20 @@ def retained_assignment(old: Declared | None, spec: Spec, view: InventoryView) -
             return Assigned(address=address, mac=had.mac, others=others)
         case Router(external=external) if external:
             addresses = _retained_router_addresses(old, spec, view)
-            return Assigned(address=addresses[0], mac=had.mac, others=addresses[1:])
+            bfd_failover = _has_bfd_failover(old, spec, offers_bfd=offers_bfd)
+            return Assigned(address=addresses[0], mac=had.mac, others=addresses[1:], bfd_failover=bfd_failover)
     return _UNASSIGNED
+
+
+def _has_bfd_failover(old: Declared | None, spec: Router, *, offers_bfd: bool) -> bool:
+    """Return whether an active-active router fails over by BFD. A change breaks connections, so it must be declared."""
+    if spec.gateways.mode != ACTIVE_ACTIVE:
+        return False
+    if spec.gateways.failover is not None:
+        return spec.gateways.failover == "bfd"
+    if old and isinstance(old.spec, Router) and old.spec.gateways.mode == ACTIVE_ACTIVE:
+        return old.assigned.bfd_failover
+    return offers_bfd
 
 
 def _retained_router_addresses(old: Declared | None, spec: Router, view: InventoryView) -> tuple[str, ...]:
@@ -173,7 +186,7 @@ def allocate(draft: Draft, keys: Iterable[Key]) -> list[Key]:
             kind=key.kind,
             name=key.name,
             spec=spec,
-            assigned=Assigned(address=address, mac=mac, others=assigned.others),
+            assigned=Assigned(address=address, mac=mac, others=assigned.others, bfd_failover=assigned.bfd_failover),
             revision=declared.revision,
         )
         took_mac = not assigned.mac and bool(mac)

@@ -27,6 +27,7 @@ from ovenbird.plan.objects.gateway_ports import (
     SHARED_FIELDS,
     TRANSIT,
     gateway_port_count,
+    has_edge_routers,
     is_pinned,
 )
 from ovenbird.plan.objects.index_terms import target_ports
@@ -55,6 +56,20 @@ class GatewayChecks:
         for bound in sorted({bound for key in changing for bound in _affected_objects(base, self.view, key)}):
             if declared := self.view.get(bound):
                 self._check(declared)
+                self._check_failover(base.get(bound), declared)
+
+    def _check_failover(self, old: Declared | None, new: Declared) -> None:
+        """Warn if an active-active router is converted, or cannot have the usual failover yet."""
+        if not isinstance(new.spec, Router) or new.spec.gateways.mode != ACTIVE_ACTIVE:
+            return
+        if old and isinstance(old.spec, Router) and old.spec.gateways.mode == ACTIVE_ACTIVE:
+            if is_pinned(old) != is_pinned(new):
+                message = "changing the failover breaks the connections through NAT and load balancers once"
+                self.found.warn(message, FieldRef(new.key, ("gateways", "failover")))
+        elif is_pinned(new) and new.spec.gateways.failover is None:
+            message = "some hosts run an older version of Ovenbird, so only the controller will fail this router over"
+            hint = "upgrade all hosts, and then see `ovenbird docs gateway-modes#convert-an-active-active-router`"
+            self.found.warn(message, FieldRef(new.key, _MODE), hint=hint)
 
     def _check(self, declared: Declared) -> None:
         match declared.spec:
@@ -82,7 +97,7 @@ class GatewayChecks:
         external = self.view.spec(ExternalNetwork, spec.external.network)
         if external is None:
             return
-        if is_pinned(spec):
+        if has_edge_routers(spec):
             self._transit(key)
             self._check_gateway_count(key, spec, external.physnet)
         else:
@@ -96,13 +111,13 @@ class GatewayChecks:
     def _floating_ip(self, key: Key, spec: FloatingIP) -> None:
         name = router_between(spec.network, spec.port, self.view)
         router = self.view.spec(Router, name)
-        if router is None or not is_pinned(router):
+        if router is None or not has_edge_routers(router):
             return
         mode, place = router.gateways.mode, FieldRef(Key("Router", name or ""), _MODE)
         if spec.distributed:
             self.found.problem(
                 f'cannot be distributed: Router/{name} is in mode "{mode}", and OVN supports distributed NAT only '
-                "with a distributed gateway port",
+                "on the router that the port's network is attached to",
                 FieldRef(key, ("distributed",)),
                 place,
                 hint='remove "distributed", or use mode "active-standby" or "shared"',
@@ -132,12 +147,12 @@ class GatewayChecks:
                 self.found.problem(message, FieldRef(each.key, ("vlan",)), FieldRef(key, _REDIRECT), hint=hint)
 
     def _transit(self, key: Key) -> None:
-        """Reject networks that overlap the transit subnet between the router and its gateway routers."""
+        """Reject networks that overlap the transit subnet between the router and its edge routers."""
         transit = _reserved_range(parse_subnet(TRANSIT))
         for each in self.view.networks_of(key.name):
             subnet = parse_subnet(each.spec.cidr) if isinstance(each.spec, Network) else None
             if subnet is not None and subnet.base <= transit[1] and subnet.broadcast >= transit[0]:
-                message = f"{subnet} overlaps {TRANSIT}, the transit subnet between {key} and its gateway routers"
+                message = f"{subnet} overlaps {TRANSIT}, the transit subnet between {key} and its edge routers"
                 self.found.problem(
                     message, FieldRef(each.key, ("cidr",)), FieldRef(key, _MODE), hint="choose another 'cidr'"
                 )

@@ -20,9 +20,9 @@ from ovenbird.model.objects.kinds import (
 )
 from ovenbird.plan.admission.findings import FieldRef, Findings
 from ovenbird.plan.capabilities import BASELINE, Capabilities
-from ovenbird.plan.northbound.gateway_router import ANYWHERE6
+from ovenbird.plan.northbound.edge_routers import ANYWHERE6
 from ovenbird.plan.northbound.reply_routes import default_network
-from ovenbird.plan.objects.gateway_ports import TRANSIT6, gateway_ports_of, is_pinned
+from ovenbird.plan.objects.gateway_ports import TRANSIT6, gateway_ports_of, has_edge_routers
 from ovenbird.plan.objects.index_terms import target_ports
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.ipv6 import gateway_port_address6
@@ -138,9 +138,9 @@ class Ipv6Checks:
         external = [(there, spec) for there, of in connected if (spec := self.view.spec(ExternalNetwork, of))]
         prefixes = [(there, spec.cidr6) for there, spec in networks] + [(there, spec.cidr6) for there, spec in external]
         self._same_prefix(prefixes, f"both are on {key}", key)
-        for there, prefix in prefixes if is_pinned(router) else ():
+        for there, prefix in prefixes if has_edge_routers(router) else ():
             if prefix == TRANSIT6:
-                message = f"{prefix} is the transit prefix between {key} and its gateway routers"
+                message = f"{prefix} is the transit prefix between {key} and its edge routers"
                 places = FieldRef(there, ("cidr6",)), FieldRef(key, ("gateways", "mode"))
                 self.found.problem(message, *places, hint="choose another 'cidr6'")
         self._routes(key, router, [(there, prefix) for there, prefix in prefixes if prefix])

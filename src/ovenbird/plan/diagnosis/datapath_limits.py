@@ -10,7 +10,7 @@ from ovenbird.model.objects.security_groups import Rule
 from ovenbird.model.problems import first_few
 from ovenbird.plan.capabilities import Capabilities
 from ovenbird.plan.diagnosis.topology import Severity, Weakness, warning
-from ovenbird.plan.objects.gateway_ports import gateway_ports_of, is_pinned
+from ovenbird.plan.objects.gateway_ports import gateway_ports_of, has_edge_routers
 from ovenbird.plan.objects.inventory import InventoryView
 
 MAX_WORKLOADS = 250
@@ -130,9 +130,9 @@ def recirculation_findings(
     paths that leave a router and come back into the cluster on the same host are long enough.
     """
     routers = view.of_kind("Router").values()
-    pinned = sorted(each.key for each in routers if isinstance(each.spec, Router) and is_pinned(each.spec))
+    with_edges = sorted(each.key for each in routers if isinstance(each.spec, Router) and has_edge_routers(each.spec))
     shared = sorted(host for host in userspace_gateways if host in workload_hosts)
-    cases = [f"passes the gateway routers of {first_few(pinned)}"] if pinned else []
+    cases = [f"passes the edge routers of {first_few(with_edges)}"] if with_edges else []
     if shared and capabilities.recirculates_nat_more_often:
         cases.append(f"starts on {first_few(shared)}")
     if userspace_gateways and cases and (view.of_kind("FloatingIP") or view.of_kind("LoadBalancer")):

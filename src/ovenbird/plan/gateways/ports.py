@@ -101,7 +101,7 @@ def router_needs(inventory: InventoryView) -> Iterator[RouterNeed]:
                 zones=frozenset(spec.gateways.zones),
                 inward=inward,
                 together=external.physnet if spec.gateways.mode == SHARED else "",
-                pinned=is_pinned(spec),
+                pinned=is_pinned(declared),
                 apart=name if spec.gateways.mode == ACTIVE_ACTIVE else "",
                 requirements=requirements_of(spec, network, external, inward),
             )

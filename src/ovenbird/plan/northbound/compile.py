@@ -5,7 +5,7 @@
     Network          Logical_Switch, DHCP_Options; on its router: router port, peer port, SNAT; with a domain:
                      Port_Group, ACL, QoS, router policies
     Router           Logical_Router, static routes, Load_Balancer_Group; per gateway port: HA_Chassis_Group,
-                     HA_Chassis, router port, peer port, default route; or gateway routers instead
+                     HA_Chassis, router port, peer port, default route; or edge routers instead
     Port             Logical_Switch_Port; in a network with a domain: DNS
     FloatingIP       NAT; router policies
     LoadBalancer     Load_Balancer; in the port groups of its targets: hairpin ACLs; if internal: DNS, router policies
@@ -175,11 +175,7 @@ def _floating_ip_rows(declared: Declared, spec: FloatingIP, inventory: Inventory
     if router is None or port is None or not port.assigned.address or not declared.assigned.address:
         return ()
     gateway_port = floating_ip_gateway_port(router, spec.port)
-    where = (
-        names.gateway_router(gateway_port.name)
-        if gateway_port and gateway_port.pinned
-        else names.logical_router(router.name)
-    )
+    where = gateway_port.logical_router if gateway_port else names.logical_router(router.name)
     # ovn-northd distributes NAT only if both external_mac and logical_port are set (ovn-nb(5), NAT.external_mac).
     distributed = spec.distributed and bool(declared.assigned.mac)
     translations = [(f"FloatingIP/{declared.name}", declared.assigned.address, port.assigned.address)]
@@ -210,7 +206,7 @@ def _floating_ip_rows(declared: Declared, spec: FloatingIP, inventory: Inventory
     rows += reroute_policy(declared, spec, router, port.assigned.address, inventory)
     if (
         at := gateway_port
-        if gateway_port and gateway_port.pinned
+        if gateway_port and gateway_port.is_on_edge_router
         else next((one for one in gateway_ports_of(router) if one.network == spec.network), None)
     ):
         outside = [address for _, address, _ in translations]

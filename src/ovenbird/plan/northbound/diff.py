@@ -17,7 +17,7 @@ from typing import Any
 
 from ovenbird.model.objects.kinds import KINDS, Key
 from ovenbird.plan.northbound.compile import compile_object
-from ovenbird.plan.northbound.gateway_router import MAC_BINDING_AGING, SHARED_SWITCH_OPTIONS
+from ovenbird.plan.northbound.edge_routers import MAC_BINDING_AGING, SHARED_SWITCH_OPTIONS
 from ovenbird.plan.northbound.network import DHCP_LEASE_S, RA_MAX_INTERVAL_S
 from ovenbird.plan.northbound.view import (
     CHILD_SETS,

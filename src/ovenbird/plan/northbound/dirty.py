@@ -22,7 +22,7 @@ from ovenbird.model.objects.kinds import (
 )
 from ovenbird.plan.northbound.migration import is_migrating
 from ovenbird.plan.northbound.virtual_ips import holder_keys
-from ovenbird.plan.objects.gateway_ports import gateway_port_count, is_pinned, router_of
+from ovenbird.plan.objects.gateway_ports import gateway_port_count, has_edge_routers, router_of
 from ovenbird.plan.objects.index_terms import target_ports
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.load_balancers import is_internal
@@ -146,7 +146,7 @@ def _external_dependents(key: Key, view: InventoryView) -> Iterator[Key]:
         router = view.spec(Router, user.name) if user.kind == "Router" else None
         if router is not None:
             yield user
-            if is_pinned(router) or any(gateway_port.snat6 for gateway_port in router.externals):
+            if has_edge_routers(router) or any(gateway_port.snat6 for gateway_port in router.externals):
                 behind = view.networks_of(user.name)
                 yield from (each.key for each in behind if isinstance(each.spec, Network) and each.spec.cidr6)
             yield from (fip.key for fip in view.floating_ips_of(user.name)) if router.further else ()
@@ -185,7 +185,7 @@ def _inward(declared: Declared | None) -> object:
 def _router_inputs(declared: Declared | None) -> tuple[object, ...]:
     """Return the router settings that its networks, floating IPs and load balancers depend on.
 
-    Floating IPs and load balancers depend only on the first three: existence, external networks and number of gateway
+    Floating IPs and load balancers depend only on the first three: existence, external networks and number of edge
     routers. The others are SNAT, addresses and the redirect type.
     """
     if declared is None or not isinstance(declared.spec, Router):
@@ -193,7 +193,7 @@ def _router_inputs(declared: Declared | None) -> tuple[object, ...]:
     externals = declared.spec.externals
     if not externals:
         return (True,)
-    gateway_routers = gateway_port_count(declared.spec) if is_pinned(declared.spec) else 0
+    edge_routers = gateway_port_count(declared.spec) if has_edge_routers(declared.spec) else 0
     networks, snat = (
         tuple(gateway_port.network for gateway_port in externals),
         tuple(gateway_port.snat for gateway_port in externals),
@@ -204,7 +204,7 @@ def _router_inputs(declared: Declared | None) -> tuple[object, ...]:
     )
     assigned = declared.assigned.address, declared.assigned.others
     outgoing = tuple(gateway_port.outgoing for gateway_port in externals)
-    return (True, networks, gateway_routers, snat, snat6, assigned, outgoing, is_bridged(declared.spec))
+    return (True, networks, edge_routers, snat, snat6, assigned, outgoing, is_bridged(declared.spec))
 
 
 def _outgoing(declared: Declared | None) -> set[tuple[str, str, str]]:

@@ -12,9 +12,9 @@ from dataclasses import dataclass, replace
 from ovenbird.model.addresses import derived_mac, gateway_address
 from ovenbird.model.ipv6 import PREFIX_LEN, router_address6
 from ovenbird.model.objects.kinds import Declared, ExternalNetwork, Key, Network, Router
-from ovenbird.plan.northbound.gateway_router import network_gateway_rows
+from ovenbird.plan.northbound.edge_routers import network_edge_rows
 from ovenbird.plan.objects import names
-from ovenbird.plan.objects.gateway_ports import gateway_ports_of, is_pinned
+from ovenbird.plan.objects.gateway_ports import gateway_ports_of, has_edge_routers
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.ipv6 import gateway_port_address6
 from ovenbird.plan.objects.load_balancers import balancers_in, own_addresses
@@ -82,7 +82,7 @@ def network_rows(
     if spec.physnet is not None:
         localnet = _localnet_row(declared, switch, names.vlan_physnet(spec.physnet), spec.vlan)
         rows += _untracked(declared, localnet) if router else (localnet,)
-        if router and router_spec and router_spec.external and not is_pinned(router_spec):
+        if router and router_spec and router_spec.external and not has_edge_routers(router_spec):
             rows += _one_host_routes(
                 declared, spec, names.chassisredirect_port(router.name, router_spec.external.network)
             )
@@ -107,8 +107,8 @@ def network_rows(
         )
     if router and router_spec:
         rows += _attachment_rows(declared, spec, router, inventory, context)
-        if is_pinned(router_spec):
-            rows += network_gateway_rows(declared, spec, router, router_spec, inventory)
+        if has_edge_routers(router_spec):
+            rows += network_edge_rows(declared, spec, router, router_spec, inventory)
         else:
             rows += _snat_rows(declared, spec, router, router_spec, inventory)
     return tuple(rows)

@@ -1,4 +1,4 @@
-"""Routing policies that make replies leave through the gateway port that their connection entered by."""
+"""Routing policies that keep each connection on one gateway port: the one that it entered by, or first left by."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from ovenbird.plan.objects.gateway_ports import (
     floating_ip_gateway_port,
     gateway_port_count,
     gateway_ports_of,
-    is_pinned,
+    has_edge_routers,
     transit_address,
     transit_address6,
 )
@@ -21,32 +21,35 @@ from ovenbird.plan.objects.ipv6 import port_address6
 from ovenbird.plan.objects.reachability import router_between
 from ovenbird.plan.objects.rows import OWNER, NbRow, Parent, row_uuid
 
-_INTERNAL_PRIORITY, _PIN_PRIORITY = 2000, 1000
+_INTERNAL_PRIORITY, _PIN_PRIORITY, _BY_PORT_PRIORITY, _BY_ADDRESS_PRIORITY = 2000, 1000, 600, 500
 """Policy priorities. The higher one is evaluated first."""
+_PORT_BITS, _PORT_VALUES = "[1..5]", 32
+"""Bit 0 is left out, because Linux chooses even source ports."""
+_ADDRESS_BITS, _ADDRESS_VALUES = "[0..2]", 8
 
 
 def floating_ip_pin(declared: Declared, router: Declared, port: str, inside: Iterable[str]) -> Iterator[NbRow]:
-    """Yield the policies that send a port's traffic through the gateway router of its floating IP.
+    """Yield the policies that send a port's traffic through the edge router of its floating IP.
 
-    A floating IP is translated on one gateway router, which tracks its connections. A reply that ECMP sent through
+    A floating IP is translated on one edge router, which tracks its connections. A reply that ECMP sent through
     another one would leave with the wrong source address. OVN 23.03 supports symmetric replies only on gateway routers
-    (ovn-nb(5), ecmp_symmetric_reply), so a policy on the distributed router sends the port's traffic to the gateway
+    (ovn-nb(5), ecmp_symmetric_reply), so a policy on the distributed router sends the port's traffic to the edge
     router that has its address. A higher-priority policy for each of the router's own networks exempts internal
     traffic.
     """
     gateway_port = floating_ip_gateway_port(router, port)
-    if gateway_port is not None and _has_several_gateway_routers(router):
+    if gateway_port is not None and _has_several_edge_routers(router):
         for address in inside:
             yield _pin(declared, router.name, port, address, gateway_port)
 
 
 def load_balancer_pins(declared: Declared, spec: LoadBalancer, inventory: InventoryView) -> Iterator[NbRow]:
-    """Yield the policies that send the targets' replies through the first gateway router, which has the VIP."""
+    """Yield the policies that send the targets' replies through the first edge router, which has the VIP."""
     for name in target_ports(spec):
         router_name = router_between(spec.network, name, inventory)
         router = inventory.get(Key("Router", router_name)) if router_name else None
         port = inventory.get(Key("Port", name))
-        if router is None or port is None or not _has_several_gateway_routers(router):
+        if router is None or port is None or not _has_several_edge_routers(router):
             continue
         for ipv6 in (False, True) if spec.address6 else (False,):
             if address := target_address(port, inventory, ipv6=ipv6):
@@ -68,7 +71,7 @@ def internal_traffic_policy(
 
     `outside` has the parts of the prefix that are routed to the external network.
     """
-    if _has_several_gateway_routers(router):
+    if _has_several_edge_routers(router):
         excluded = f" && {_ip(cidr)}.dst != {{{', '.join(outside)}}}" if outside else ""
         columns = {
             "priority": _INTERNAL_PRIORITY,
@@ -79,8 +82,45 @@ def internal_traffic_policy(
         yield _policy(declared, router.name, f"{router.name} inside {cidr}", columns)
 
 
-def _has_several_gateway_routers(router: Declared) -> bool:
-    return isinstance(router.spec, Router) and is_pinned(router.spec) and gateway_port_count(router.spec) > 1
+def spreading_policies(router: Declared, transit_port: str, *, is_ipv6: bool) -> Iterator[NbRow]:
+    """Yield the policies that choose the edge router for outbound traffic, which decides its SNAT address.
+
+    ECMP chooses by the datapath's hash, which is not a function of the packet. On Linux 6.1 it is the hash of a
+    container's socket, which changes at a retransmission, and every kernel has its own key, so it changes when a
+    virtual machine migrates. These policies override that choice with a few header bits: the source port of TCP, and
+    the addresses of other protocols, whose fragments have no ports.
+
+    A change to these matches would break the connections of existing routers.
+    """
+    family = "ip6" if is_ipv6 else "ip4"
+    outbound = f'outport == "{transit_port}" && {family}'
+    gateway_ports = tuple(gateway_ports_of(router))
+    count = len(gateway_ports)
+    for index, gateway_port in enumerate(gateway_ports):
+        by_port = f"tcp.src{_PORT_BITS} == {_value_set(range(index, _PORT_VALUES, count))}"
+        address_terms = []
+        for source in range(_ADDRESS_VALUES):
+            destinations = _value_set(range((index - source) % count, _ADDRESS_VALUES, count))
+            address_terms.append(
+                f"({family}.src{_ADDRESS_BITS} == {source} && {family}.dst{_ADDRESS_BITS} == {destinations})"
+            )
+        next_hop = transit_address6(gateway_port.number) if is_ipv6 else transit_address(gateway_port.number)
+        for priority, match in ((_BY_PORT_PRIORITY, by_port), (_BY_ADDRESS_PRIORITY, " || ".join(address_terms))):
+            columns = {
+                "priority": priority,
+                "match": f"{outbound} && ({match})",
+                "action": "reroute",
+                "nexthops": frozenset((next_hop,)),
+            }
+            yield _policy(router, router.name, f"{gateway_port.name} spread {family} {priority}", columns)
+
+
+def _value_set(values: Iterable[int]) -> str:
+    return f"{{{', '.join(map(str, values))}}}"
+
+
+def _has_several_edge_routers(router: Declared) -> bool:
+    return isinstance(router.spec, Router) and has_edge_routers(router.spec) and gateway_port_count(router.spec) > 1
 
 
 def _pin(declared: Declared, router: str, port: str, address: str, gateway_port: GatewayPort) -> NbRow:

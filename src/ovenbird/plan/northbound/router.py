@@ -12,19 +12,19 @@ from collections.abc import Iterator
 from ovenbird.model.ipv6 import PREFIX_LEN
 from ovenbird.model.objects.kinds import Declared, ExternalNetwork, Router
 from ovenbird.plan.gateways.dead_next_hops import dead_hops_of, installed
-from ovenbird.plan.northbound.gateway_router import (
+from ovenbird.plan.northbound.edge_routers import (
     ANYWHERE,
     ANYWHERE6,
     MAC_BINDING_AGING,
     SHARED_SWITCH_OPTIONS,
-    pinned_rows,
+    edge_rows,
     snat_on,
     watch_rows,
 )
 from ovenbird.plan.northbound.qos import qos_rows
 from ovenbird.plan.northbound.reply_routes import default_network
 from ovenbird.plan.objects import names
-from ovenbird.plan.objects.gateway_ports import GatewayPort, gateway_ports_of, is_pinned
+from ovenbird.plan.objects.gateway_ports import GatewayPort, gateway_ports_of, has_edge_routers, is_pinned
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.ipv6 import announced_addresses6, gateway_port_address6
 from ovenbird.plan.objects.mtu import CompileContext, external_gateway_mtu, is_bridged
@@ -47,7 +47,8 @@ def router_rows(
 ) -> tuple[NbRow, ...]:
     """Return the rows of a router, excluding those that its networks and floating IPs own."""
     balancers = names.load_balancer_group(declared.name)
-    pinned = is_pinned(spec)
+    uses_edges = has_edge_routers(spec)
+    external_options = SHARED_SWITCH_OPTIONS if spec.external and not uses_edges else {}
     rows = [
         NbRow("Load_Balancer_Group", balancers, {"name": declared.name}, declared.key),
         NbRow(
@@ -55,11 +56,11 @@ def router_rows(
             names.logical_router(declared.name),
             {
                 "name": declared.name,
-                "options": {**MAC_BINDING_AGING, **(SHARED_SWITCH_OPTIONS if spec.external and not pinned else {})},
+                "options": {**MAC_BINDING_AGING, **external_options},
                 "external_ids": {OWNER: str(declared.key)},
             },
             declared.key,
-            members={"load_balancer_group": frozenset(() if pinned else (balancers,))},
+            members={"load_balancer_group": frozenset(() if uses_edges else (balancers,))},
         ),
     ]
     external = inventory.spec(ExternalNetwork, spec.external.network) if spec.external else None
@@ -72,9 +73,10 @@ def router_rows(
     for gateway_port in placed:
         rows += _group_rows(declared, gateway_port.name, context)
     rows += _route_snat_rows(declared, spec, gateway_ports, inventory)
-    if external and pinned:
-        rows += pinned_rows(declared, spec, external, inventory, context)
-        rows += watch_rows(declared, placed)
+    if external and uses_edges:
+        rows += edge_rows(declared, spec, external, inventory, context)
+        if is_pinned(declared):
+            rows += watch_rows(declared, placed)
         return tuple(rows)
     declared_to = {route.to for route in spec.routes}
     for gateway_port in placed:
@@ -104,11 +106,9 @@ def _route_snat_rows(
             if external is None or gateway_port.network not in translation:
                 continue
             own = gateway_port_address6(gateway_port, spec, external) if route.is_ipv6 else gateway_port.address
-            router = (
-                names.gateway_router(gateway_port.name) if gateway_port.pinned else names.logical_router(declared.name)
-            )
             if address := translation[gateway_port.network] or own:
-                yield snat_on(declared, router, f"{declared.key} {gateway_port.binding} {route.to}", route.to, address)
+                identity = f"{declared.key} {gateway_port.binding} {route.to}"
+                yield snat_on(declared, gateway_port.logical_router, identity, route.to, address)
 
 
 def _group_rows(declared: Declared, gateway_port: str, context: CompileContext) -> list[NbRow]:

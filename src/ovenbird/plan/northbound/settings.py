@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from itertools import islice
 
 from ovenbird.plan.northbound.diff import DEFAULTS, IDS, OWNED_KEYS
-from ovenbird.plan.northbound.gateway_router import MAC_BINDING_AGING
+from ovenbird.plan.northbound.edge_routers import MAC_BINDING_AGING
 from ovenbird.plan.northbound.view import CHILD_SETS, LISTS, MEMBER_SETS, TABLES, WATCHED_COLUMNS, ActualRow, NbIndex
 
 MAX_NAMED = 10

@@ -6,8 +6,11 @@ an ordered list of gateways, a preferred gateway, and one active gateway.
 A gateway port has the name of its router. Those of an active-active router are named "ROUTER_1", "ROUTER_2" and so on,
 and those on additional networks "ROUTER_NETWORK" (declared names contain no underscore).
 
-In NB, it is either a distributed gateway port, which OVN moves automatically when BFD detects a gateway failure, or a
-separate gateway router that is pinned to one chassis and that only the controller moves.
+In the modes "gateway-router" and "active-active", each gateway port is on an edge router of its own, which a transit
+switch connects to the declared router. In the other modes it is on the declared router itself.
+
+A gateway port is a distributed gateway port, which OVN moves when BFD detects a gateway failure, unless it is pinned.
+Its edge router is then an OVN gateway router, which is bound to one chassis and which only the controller moves.
 """
 
 from __future__ import annotations
@@ -21,8 +24,8 @@ from ovenbird.model.objects.kinds import Declared, Router
 from ovenbird.plan.objects import names
 from ovenbird.plan.objects.rows import row_uuid
 
-PINNED_MODES = frozenset({"gateway-router", "active-active"})
-"""The modes that use gateway routers."""
+EDGE_MODES = frozenset({"gateway-router", "active-active"})
+"""The modes that use edge routers."""
 SHARED = "shared"
 SHARED_FIELDS = ("count", "zones", "failback", "failback_delay_s")
 """The fields of `gateways` that must be equal among routers that share a gateway list."""
@@ -44,27 +47,32 @@ class GatewayPort:
     address: str
     """Its address in that network; "" until admission has assigned one."""
     mac: str
+    is_on_edge_router: bool
     pinned: bool
-    """Whether it is implemented as a gateway router."""
+    """Whether its edge router is an OVN gateway router, which only the controller moves."""
+
+    @property
+    def logical_router(self) -> str:
+        """The UUID of the Logical_Router that has this port and its NAT rows."""
+        return names.edge_router(self.name) if self.is_on_edge_router else names.logical_router(self.router)
 
     @property
     def port(self) -> str:
         """The name of the logical router port on the external network."""
-        if self.pinned:
-            return names.pinned_port(self.name, self.network)
+        if self.is_on_edge_router:
+            return names.edge_port(self.name, self.network)
         return names.router_port(self.router, self.network)
 
     @property
     def peer(self) -> str:
         """The name of the peer port on the external network's switch."""
-        return names.peer_port(self.network, names.gateway_router_name(self.name) if self.pinned else self.router)
+        router = names.edge_router_name(self.name) if self.is_on_edge_router else self.router
+        return names.peer_port(self.network, router)
 
     @property
     def binding(self) -> str:
         """The SB logical port that is bound to the active gateway."""
-        if self.pinned:
-            return self.port
-        return names.chassisredirect_port(self.router, self.network)
+        return self.port if self.pinned else f"cr-{self.port}"
 
     @property
     def group_binding(self) -> str:
@@ -72,9 +80,14 @@ class GatewayPort:
         return f"cr-{names.watch_port(self.name)}" if self.pinned else self.binding
 
 
-def is_pinned(spec: Router) -> bool:
-    """Whether a router uses gateway routers."""
-    return spec.external is not None and spec.gateways.mode in PINNED_MODES
+def has_edge_routers(spec: Router) -> bool:
+    """Whether each gateway port of a router is on an edge router."""
+    return spec.external is not None and spec.gateways.mode in EDGE_MODES
+
+
+def is_pinned(router: Declared) -> bool:
+    """Whether a router's edge routers are OVN gateway routers."""
+    return isinstance(router.spec, Router) and has_edge_routers(router.spec) and not router.assigned.bfd_failover
 
 
 def gateway_port_count(spec: Router) -> int:
@@ -121,7 +134,8 @@ def gateway_ports_of(declared: Declared) -> Iterator[GatewayPort]:
             network=networks[at],
             address=address,
             mac=own or derived_mac("router", name, address),
-            pinned=is_pinned(spec),
+            is_on_edge_router=has_edge_routers(spec),
+            pinned=is_pinned(declared),
         )
 
 
@@ -143,7 +157,7 @@ _WATCH_BASE = "169.254.64.16"
 
 
 def transit_address(number: int) -> str:
-    """Return the transit address of the gateway router with a 1-based number.
+    """Return the transit address of the edge router with a 1-based number.
 
     Each router has its own transit switch, so the addresses never collide. Workloads have no route to them. A network
     behind the router with the same addresses would conflict, so admission rejects it.
@@ -152,7 +166,7 @@ def transit_address(number: int) -> str:
 
 
 def transit_address6(number: int) -> str:
-    """Return the IPv6 transit address of the gateway router with a 1-based number."""
+    """Return the IPv6 transit address of the edge router with a 1-based number."""
     return offset_address6(DISTRIBUTED_ADDRESS6, number)
 
 

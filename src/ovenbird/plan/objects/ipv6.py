@@ -60,7 +60,7 @@ def translated_addresses6(router: Declared, gateway_port: GatewayPort, view: Inv
     for each in (*view.floating_ips_of(router.name), *view.load_balancers_of(router.name)):
         match each.spec:
             case FloatingIP(address6=str() as address, distributed=False) as spec:
-                own = floating_ip_gateway_port(router, spec.port) if gateway_port.pinned else gateway_port
+                own = floating_ip_gateway_port(router, spec.port) if gateway_port.is_on_edge_router else gateway_port
             case LoadBalancer(address6=str() as address) as spec:
                 own = next(gateway_ports_of(router))
             case _:

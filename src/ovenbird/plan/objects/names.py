@@ -23,7 +23,7 @@ def router_port(router: str, network: str) -> str:
 
 
 def network_of_router_port(port: str) -> str:
-    """Return the network of a port that `router_port` or `pinned_port` has named."""
+    """Return the network of a port that `router_port` or `edge_port` has named."""
     return port.rpartition("_")[2]
 
 
@@ -57,8 +57,8 @@ def chassisredirect_port(router: str, external: str) -> str:
     return f"cr-{router_port(router, external)}"
 
 
-def pinned_port(gateway_port: str, external: str) -> str:
-    """Return the name of a gateway router's external port, which SB binds to the active gateway."""
+def edge_port(gateway_port: str, external: str) -> str:
+    """Return the name of an edge router's external port."""
     return f"{gateway_port}_gw_{external}"
 
 
@@ -67,14 +67,14 @@ def watch_port(gateway_port: str) -> str:
     return f"{gateway_port}__watch"
 
 
-def gateway_router_name(gateway_port: str) -> str:
-    """Return the name of the gateway router for a gateway port."""
+def edge_router_name(gateway_port: str) -> str:
+    """Return the name of the edge router for a gateway port."""
     return f"{gateway_port}_gw"
 
 
-def gateway_router(gateway_port: str) -> str:
-    """Return the UUID of the gateway router for a gateway port."""
-    return row_uuid("Logical_Router", gateway_router_name(gateway_port))
+def edge_router(gateway_port: str) -> str:
+    """Return the UUID of the edge router for a gateway port."""
+    return row_uuid("Logical_Router", edge_router_name(gateway_port))
 
 
 @lru_cache(_CACHE_SIZE)

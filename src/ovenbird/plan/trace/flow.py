@@ -281,7 +281,7 @@ def _gateway_port_for(
             own = floating_ip_gateway_port(router, port) if of_port else None
             return (
                 own
-                if own and own.pinned
+                if own and own.is_on_edge_router
                 else next(gateway_port for gateway_port in gateway_ports_of(router) if gateway_port.network == network)
             )
     return None

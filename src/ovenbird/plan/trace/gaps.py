@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 
 from ovenbird.model.addresses import derived_mac
 from ovenbird.model.objects.kinds import Declared, ExternalNetwork, FloatingIP, Key, Network, Port, Router
-from ovenbird.plan.northbound.gateway_router import transit_port_name
+from ovenbird.plan.northbound.edge_routers import transit_port_name
 from ovenbird.plan.northbound.reply_routes import target_address
 from ovenbird.plan.objects import names
 from ovenbird.plan.objects.gateway_ports import gateway_ports_of, router_of
@@ -148,7 +148,7 @@ class Gaps:
             return own
         else:
             translation = source_translation(router.name, spec, inside, self.view)
-        used = next((each for each in there if names.gateway_router_name(each.name) == datapath), there[0])
+        used = next((each for each in there if names.edge_router_name(each.name) == datapath), there[0])
         shared = gateway_port_address6(used, spec, external) if self._is_ipv6 else used.address
         return (translation[name] or shared) if name in translation else ""
 

@@ -64,6 +64,7 @@ ISOLATED_MS = 3000.0
 It keeps answering until the link returns a second later and it learns of the failover.
 """
 RESCHEDULED = {**NORTH_SOUTH, "spread-*": RESCHEDULED_MS, "mode-*": RESCHEDULED_MS}
+SPREAD = {**NORTH_SOUTH, "spread-*": FAILOVER_MS, "mode-*": FAILOVER_MS}
 _gateway = partial(
     Drill,
     expect=Expect(streams=NORTH_SOUTH, effect=Effect.STREAMS, moves=True, return_outage_ms=2500.0),
@@ -93,7 +94,7 @@ _lossy = partial(
     ),
 )
 _hung = partial(Drill, expect=Expect(), needs=PAIR, announced=PEER_LOST)
-_gateway_router = partial(
+_edge_router = partial(
     Drill,
     needs=PAIR,
     detector=Detector.BFD,
@@ -216,19 +217,19 @@ GATEWAYS: tuple[Drill, ...] = (
         announced=(),
         is_safe_live=True,
     ),
-    _gateway_router(
+    _edge_router(
         name="gateway-router-crash",
         what=f"kill -9 of {VSWITCHD} on the gateway of a gateway router, which only the controller can move",
         steps=once("kill", "carrier-of:drill-mode", daemon=VSWITCHD),
         mode="gateway-router",
         expect=Expect(streams=RESCHEDULED, effect=Effect.STREAMS, return_outage_ms=2500.0),
     ),
-    _gateway_router(
+    _edge_router(
         name="gateway-active-active",
         what=f"kill -9 of {VSWITCHD} on one of the two gateways of an active-active router",
         steps=once("kill", "carrier-of:drill-mode_2", daemon=VSWITCHD),
         mode="active-active",
-        expect=Expect(streams=RESCHEDULED, effect=Effect.STREAMS, unaffected_ms=UNAFFECTED_MS, return_outage_ms=2500.0),
+        expect=Expect(streams=SPREAD, effect=Effect.STREAMS, unaffected_ms=UNAFFECTED_MS, return_outage_ms=2500.0),
     ),
     _gateway(
         name="gateway-session",

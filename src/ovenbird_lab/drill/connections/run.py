@@ -18,6 +18,8 @@ USERSPACE_SHARE = 0.99
 """The share that must survive a power loss with the userspace datapath, whose dumps get rarer as its table grows."""
 SURVIVES_BY_CHANCE = frozenset({"snat-receiving"})
 """Without replication, an acknowledgment that is under way can recreate the translation."""
+SPREAD_BY_ADDRESS = frozenset({"snat-udp", "snat-udp-ipv6"})
+"""An active-active router sends such a case through one gateway port, which may be the one that does not move."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,6 +32,7 @@ class Outcome:
     took_s: float
     """From the command or the fault until the router was active on the other gateway."""
     datapath: str = "netdev"
+    gateway_ports: int = 1
     resets: Resets | None = None
     """Those that were sent after the last change of a run with replication."""
 
@@ -50,11 +53,12 @@ class Outcome:
 
     def doubts(self) -> Iterator[str]:
         """Yield the reasons why the run proves nothing about a case."""
+        may_survive = SURVIVES_BY_CHANCE | SPREAD_BY_ADDRESS if self.gateway_ports > 1 else SURVIVES_BY_CHANCE
         for case in CASES:
             count = self.cases[case.name]
             if case.ports_of and count.rewritten < count.connections:
                 yield f"{self.event}: only {count.rewritten} source ports of {case.name} were rewritten"
-            must_break = self.replication == "off" and case.name not in SURVIVES_BY_CHANCE
+            must_break = self.replication == "off" and case.name not in may_survive
             if must_break and count.survived == count.connections:
                 yield f"{self.event}: {case.name} survived without replication"
 
@@ -62,7 +66,9 @@ class Outcome:
 def run_event(site: Site, event: str, replication: str, *, connections: int, idle_s: float) -> list[Outcome]:
     """Open connections, let them idle, change the gateway, and count. A replicated drain is followed by a failback."""
     site.set_replication(replication)
+    site.spread()
     first, other, datapath = site.active(), site.standby(), site.datapath()
+    gateway_ports = len(site.placement())
     with site.endpoints() as endpoints:
 
         def after(name: str, change: Callable[[], object]) -> Outcome:
@@ -71,7 +77,14 @@ def run_event(site: Site, event: str, replication: str, *, connections: int, idl
             took_s = round(time.monotonic() - began_s, 2)
             site.wait_handed_over()
             cases = survivors(endpoints.values())
-            return Outcome(event=name, replication=replication, took_s=took_s, cases=cases, datapath=datapath)
+            return Outcome(
+                event=name,
+                replication=replication,
+                took_s=took_s,
+                cases=cases,
+                datapath=datapath,
+                gateway_ports=gateway_ports,
+            )
 
         def cut_power() -> None:
             site.lab.power_off(first)
@@ -86,7 +99,7 @@ def run_event(site: Site, event: str, replication: str, *, connections: int, idl
             site.api.post("/v1/gateways/undrain", {"node": first})
             if replication != "off":
                 site.wait_healthy()
-                outcomes.append(after(FAILBACK, lambda: site.move("move", router=ROUTER, to=first)))
+                outcomes.append(after(FAILBACK, lambda: site.move("move", router=site.first_port(), to=first)))
         if replication != "off":
             outcomes[-1] = replace(outcomes[-1], resets=deliver_resets(endpoints.values()))
     if event == POWER_LOSS:

@@ -12,6 +12,7 @@ from typing import Any
 from ovenbird.agent.main import AGENT_STARTED
 from ovenbird.model.cluster import Timers
 from ovenbird.model.errors import OvenbirdError, Timeout
+from ovenbird.plan.objects.gateway_ports import router_of
 from ovenbird.process.waiting import attempts
 from ovenbird_lab.drill.connections.traffic import PORT, Endpoint
 from ovenbird_lab.drill.load.testbed import attach, document, wait_attached
@@ -34,6 +35,9 @@ GATEWAYS, COMPUTE, ROUTER, WORKLOADS, OUTSIDE = ("g1", "g2"), "n1", "r1", ("vm1"
 UPSTREAM, UPSTREAM6, ROUTER_ADDRESS = "172.16.0.254", "2001:db8::fe", "172.16.0.1"
 BALANCER, BALANCER6, FORWARDED_PORT = "172.16.0.100", "2001:db8::2", 2222
 READY_S, POLL_S = 120.0, 0.2
+ACTIVE_STANDBY = "active-standby"
+SEPARATE_TARGETS = ("web1", "web2")
+"""An active-active router sends all traffic of a target through its first gateway port, so clients must be others."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,17 +68,17 @@ CASES = (
 FIRST_PORT = 10_000
 
 
-def _documents() -> list[dict[str, Any]]:
+def _documents(site: Site) -> list[dict[str, Any]]:
     public = {"physnet": "ext", "cidr": "172.16.0.0/24", "gateway": UPSTREAM, "pool": ["172.16.0.100-172.16.0.199"]}
     external = {"network": "public", "address": ROUTER_ADDRESS, "snat6": True}
-    listeners = [{"port": PORT, "targets": [{"port": name} for name in WORKLOADS]}]
+    listeners = [{"port": PORT, "targets": [{"port": name} for name in site.targets]}]
     balancer = {"network": "public", "address": BALANCER, "ports": listeners}
-    forward = [{"port": FORWARDED_PORT, "targets": [{"port": WORKLOADS[0], "target_port": PORT}]}]
+    forward = [{"port": FORWARDED_PORT, "targets": [{"port": site.targets[0], "target_port": PORT}]}]
     return [
         document("ExternalNetwork", "public", public | {"cidr6": "2001:db8::/64", "gateway6": UPSTREAM6}),
-        document("Router", ROUTER, {"external": external, "gateways": {"failback": "manual"}}),
+        document("Router", ROUTER, {"external": external, "gateways": {"mode": site.mode, "failback": "manual"}}),
         document("Network", "blue", {"cidr": "192.168.1.0/24", "cidr6": "fd00:1::/64", "router": ROUTER}),
-        *(document("Port", name, {"network": "blue"}) for name in WORKLOADS),
+        *(document("Port", name, {"network": "blue"}) for name in site.workloads),
         document("LoadBalancer", "tcp", balancer | {"address6": BALANCER6}),
         document("LoadBalancer", "udp", balancer | {"protocol": "udp"}),
         document("LoadBalancer", "forward", {"network": "public", "address": ROUTER_ADDRESS, "ports": forward}),
@@ -94,10 +98,13 @@ def wait_until(what: str, condition: Callable[[], object]) -> None:
 
 
 class Site:
-    """The running lab."""
+    """The running lab. In the mode active-active, "the router" is its first gateway port, with the load balancers."""
 
-    def __init__(self, lab: Lab) -> None:
+    def __init__(self, lab: Lab, mode: str = ACTIVE_STANDBY) -> None:
         self.lab = lab
+        self.mode = mode
+        self.targets = WORKLOADS if mode == ACTIVE_STANDBY else SEPARATE_TARGETS
+        self.workloads = sorted({*WORKLOADS, *self.targets})
         self.api = LabApi(lab)
 
     def apply(self, *documents: dict[str, Any]) -> None:
@@ -132,9 +139,28 @@ class Site:
         argv = ["ovs-vsctl", "get", "Bridge", "br-int", "datapath_type"]
         return self.lab.node(COMPUTE).run(argv).checked(subject=COMPUTE).stdout.strip('"\n') or "system"
 
+    def placement(self) -> dict[str, str]:
+        """Return the active gateway of each of the router's gateway ports, or "" if it has none."""
+        ports = self.api.get("/v1/gateways")["routers"]
+        return {port["name"]: str(port["active"] or "") for port in ports if router_of(port["name"]) == ROUTER}
+
+    def first_port(self) -> str:
+        """Return the name of the router's first gateway port."""
+        return min(self.placement())
+
     def active(self) -> str:
         """Return the router's active gateway, or ""."""
-        return next((str(each["active"] or "") for each in self.api.get("/v1/gateways")["routers"]), "")
+        placement = self.placement()
+        return placement[min(placement)] if placement else ""
+
+    def spread(self) -> None:
+        """Move the second gateway port of an active-active router away from the first, after an earlier change."""
+        placement, other = self.placement(), self.standby()
+        last_port = max(placement)
+        if len(placement) > 1 and placement[last_port] != other:
+            self.api.post("/v1/gateways/move", {"router": last_port, "to": other})
+            wait_until(f"{last_port} is active on {other}", lambda: self.placement()[last_port] == other)
+            self.wait_handed_over()
 
     def standby(self) -> str:
         """Return the other gateway."""
@@ -156,16 +182,24 @@ class Site:
 
     def replication(self) -> dict[str, Any]:
         """Return what `describe router` says about the replication."""
-        return dict(self.api.get(f"/v1/objects/Router/{ROUTER}")["legs"][0]["connection_replication"])
+        return self.replication_by_port()[0]
+
+    def replication_by_port(self) -> list[dict[str, Any]]:
+        """Return the same for each gateway port."""
+        return [port["connection_replication"] for port in self.api.get(f"/v1/objects/Router/{ROUTER}")["legs"]]
 
     @contextlib.contextmanager
     def endpoints(self) -> Iterator[dict[str, Endpoint]]:
         """Run an endpoint in each workload and on the upstream host, starting from empty conntrack tables."""
         # A standby follows its active gateway, and would notice only later that its replicas were flushed.
-        for name in (COMPUTE, *([self.active()] if self.replication()["mode"] == "continuous" else GATEWAYS)):
+        gateways = set(self.placement().values()) if self.replication()["mode"] == "continuous" else GATEWAYS
+        for name in (COMPUTE, *gateways):
             self.lab.node(name).run(["ovs-appctl", "dpctl/flush-conntrack"]).checked(subject=name)
-        wait_until("earlier connections are forgotten", lambda: not self.replication().get("connections"))
-        places: list[Node | Workload] = [self.lab.outside, *map(self.lab.node(COMPUTE).workload, WORKLOADS)]
+        wait_until(
+            "earlier connections are forgotten",
+            lambda: not any(port.get("connections") for port in self.replication_by_port()),
+        )
+        places: list[Node | Workload] = [self.lab.outside, *map(self.lab.node(COMPUTE).workload, self.workloads)]
         with contextlib.ExitStack() as stack:
             yield {place.name: stack.enter_context(contextlib.closing(Endpoint(place))) for place in places}
 
@@ -183,26 +217,26 @@ def _succeeds(workload: Workload, argv: list[str]) -> bool:
     return workload.run(argv).ok
 
 
-def prepared_site(lab: Lab) -> Site:
+def prepared_site(lab: Lab, mode: str = ACTIVE_STANDBY) -> Site:
     """Declare the networks and attach the workloads in a healthy lab of `LAB_FILE`."""
-    site = Site(lab)
-    site.apply(*_documents())
-    for port in WORKLOADS:
+    site = Site(lab, mode)
+    site.apply(*_documents(site))
+    for port in site.workloads:
         attach(site.api, port, COMPUTE)
-    wait_attached(site.api, WORKLOADS, READY_S)
+    wait_attached(site.api, site.workloads, READY_S)
     site.wait_healthy()
     ping = ["ping", "-c1", "-W1", UPSTREAM6]
-    for workload in map(lab.node(COMPUTE).workload, WORKLOADS):
+    for workload in map(lab.node(COMPUTE).workload, site.workloads):
         wait_until(f"{workload.name} has its IPv6 address", partial(_succeeds, workload, ping))
     return site
 
 
 @contextlib.contextmanager
-def running_site(name: str, timers: Timers = Timers.NORMAL) -> Iterator[Site]:
+def running_site(name: str, timers: Timers = Timers.NORMAL, mode: str = ACTIVE_STANDBY) -> Iterator[Site]:
     """Create the lab with its networks and workloads, and remove it afterwards."""
     try:
         lab = Lab.create(replace(from_yaml(LAB_FILE, name=name), timers=timers))
         wait_ready(lab, timeout_s=READY_S, progress=lambda _line: None)
-        yield prepared_site(lab)
+        yield prepared_site(lab, mode)
     finally:
         remove(name)

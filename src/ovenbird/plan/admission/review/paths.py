@@ -8,7 +8,7 @@ from ovenbird.model.addresses import PHYSICAL_MTU, geneve_mtu
 from ovenbird.model.objects.kinds import Declared, ExternalNetwork, FloatingIP, Key, Network, Port, Router
 from ovenbird.plan.admission.findings import FieldRef
 from ovenbird.plan.admission.review.concerns import Concern, Site
-from ovenbird.plan.objects.gateway_ports import is_pinned
+from ovenbird.plan.objects.gateway_ports import has_edge_routers
 from ovenbird.plan.objects.mtu import is_tunnelled
 
 
@@ -16,7 +16,7 @@ def physical_machines(declared: Declared, site: Site) -> Iterator[Concern]:
     """Warn about a VLAN network whose router has no active gateway that could route for its physical machines."""
     spec = declared.spec
     router = site.view.spec(Router, spec.router) if isinstance(spec, Network) and spec.physnet else None
-    if isinstance(spec, Network) and spec.router and router and (router.external is None or is_pinned(router)):
+    if isinstance(spec, Network) and spec.router and router and (router.external is None or has_edge_routers(router)):
         yield Concern(
             rule="vlan.duplicates",
             message=f"machines outside OVN on VLAN {spec.vlan} must not use Router/{spec.router}: every host with an "

@@ -14,7 +14,7 @@ from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from ovenbird.model.objects.kinds import Declared, ExternalNetwork, Key, Network, Route, Router
 from ovenbird.plan.admission.findings import FieldRef
 from ovenbird.plan.admission.review.concerns import Concern, Site
-from ovenbird.plan.objects.gateway_ports import is_pinned
+from ovenbird.plan.objects.gateway_ports import has_edge_routers
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.route_snat import route_translation, source_translation
 
@@ -96,9 +96,9 @@ class _Routes:
         return [route for route in self.ordered[first:end] if _contains(prefix, self.destinations[route])]
 
     def _shadowed(self, route: Route, place: FieldRef, network: FieldRef) -> Concern:
-        # A gateway router reaches the internal networks by static routes, with which this one would form an ECMP group.
-        is_harmful = is_pinned(self.spec) and network.key.kind == "Network"
-        effect = "conflicts with the gateway routers' route to" if is_harmful else "has no effect: it is the prefix of"
+        # An edge router reaches the internal networks by static routes, with which this one would form an ECMP group.
+        is_harmful = has_edge_routers(self.spec) and network.key.kind == "Network"
+        effect = "conflicts with the edge routers' route to" if is_harmful else "has no effect: it is the prefix of"
         return Concern(
             rule="route.shadowed",
             message=f"the route to {route.to} {effect} {network.key}, which is connected to the router",

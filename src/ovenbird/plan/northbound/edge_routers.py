@@ -1,17 +1,18 @@
-"""Rows of a router that uses gateway routers: the gateway routers, a transit switch, and routes in both directions.
+"""Rows of a router that uses edge routers: the edge routers, a transit switch, and routes in both directions.
 
-    networks - distributed router "r1" - switch "r1_transit" - gateway router "r1_gw" - external network
-                                                             - router "r1_watch"
+    networks - distributed router "r1" - switch "r1_transit" - edge router "r1_1_gw" - external network
+                                                             - edge router "r1_2_gw" - external network
 
-A gateway router stays on its chassis (`options:chassis`) even if that fails; only the controller moves it. It must not
-have a distributed gateway port, which ovn-northd would skip with only a log message.
+An edge router has one distributed gateway port, so it fails over like any other router, and its standbys have the
+conntrack zones that connection replication needs.
 
-Without an HA_Chassis_Group in use, however, no BFD runs and a failure would go unnoticed. Each gateway router therefore
-has a group, which holds the order of its gateways as for other routers. The group is used by a port of the router
-"r1_watch", which forwards no traffic. BFD then runs between the gateways, and from all chassis with workloads behind
-the transit switch (ref_chassis, ovn-sb(5)).
+A pinned edge router is an OVN gateway router instead. It stays on its chassis (`options:chassis`) even if that fails;
+only the controller moves it. It must not have a distributed gateway port, which ovn-northd would skip with only a log
+message. Without an HA_Chassis_Group in use, however, no BFD runs and a failure would go unnoticed. Its group is
+therefore used by a port of the router "r1_watch", which is on the transit switch and forwards no traffic. BFD then runs
+between the gateways, and from all chassis with workloads behind the transit switch (ref_chassis, ovn-sb(5)).
 
-Each gateway router is one ECMP route. Their number stays constant when gateways fail or return, because OVN would
+Each edge router is one ECMP route. Their number stays constant when gateways fail or return, because OVN would
 rehash the flows on each change and move unaffected connections (docs/adr/0008-gateway-routers.md).
 """
 
@@ -28,7 +29,7 @@ from ovenbird.model.objects.kinds import Declared, ExternalNetwork, Network, Rou
 from ovenbird.plan.gateways.dead_next_hops import installed
 from ovenbird.plan.gateways.neighbors import MAC_BINDING_AGE_S
 from ovenbird.plan.northbound.qos import qos_rows
-from ovenbird.plan.northbound.reply_routes import internal_traffic_policy
+from ovenbird.plan.northbound.reply_routes import internal_traffic_policy, spreading_policies
 from ovenbird.plan.objects import names
 from ovenbird.plan.objects.gateway_ports import (
     DISTRIBUTED_ADDRESS,
@@ -37,6 +38,7 @@ from ovenbird.plan.objects.gateway_ports import (
     WATCH_ADDRESS,
     GatewayPort,
     gateway_ports_of,
+    is_pinned,
     transit_address,
     transit_address6,
     watch_address,
@@ -59,23 +61,32 @@ MAC_BINDING_AGING = {"mac_binding_age_threshold": str(MAC_BINDING_AGE_S)}
 """An external address can move to another machine, so MAC bindings must expire (ovn-nb(5))."""
 
 
-def pinned_rows(
+def edge_rows(
     declared: Declared, spec: Router, external: ExternalNetwork, inventory: InventoryView, context: CompileContext
 ) -> Iterator[NbRow]:
     """Yield the router's rows other than its Logical_Router and the rows that its networks and floating IPs own.
 
-    Gateway routers are created even before they have a gateway, because rows of other objects need them as parents.
+    Edge routers are created even before they have a gateway, because rows of other objects need them as parents.
     """
     gateway_ports = tuple(gateway_ports_of(declared))
     yield from _transit_rows(declared, external)
     for gateway_port in gateway_ports:
         gateways = context.placement.routers.get(gateway_port.name, ()) if gateway_port.address else ()
         chassis = context.names.chassis(gateways[0][0]) if gateways else ""
-        yield _gateway_router_row(declared, gateway_port, chassis)
+        yield _edge_router_row(declared, gateway_port, _edge_options(gateway_port, chassis) if chassis else {})
         if chassis:
             yield from _gateway_port_rows(declared, spec, gateway_port, external, inventory, context)
     for family in _families(spec, external):
         yield from _route_rows(declared, family, gateway_ports, context.placement.unreachable_hops)
+    if not is_pinned(declared):
+        for is_ipv6 in (False, True) if external.cidr6 else (False,):
+            if _has_snat(spec, is_ipv6=is_ipv6):
+                yield from spreading_policies(declared, transit_port_name(declared.name), is_ipv6=is_ipv6)
+
+
+def _has_snat(spec: Router, *, is_ipv6: bool) -> bool:
+    translates_networks = any(external.snat6 if is_ipv6 else external.snat for external in spec.externals)
+    return translates_networks or any(route.snat for route in spec.routes if route.is_ipv6 == is_ipv6)
 
 
 def watch_rows(declared: Declared, gateway_ports: Sequence[GatewayPort]) -> Iterator[NbRow]:
@@ -97,10 +108,10 @@ def watch_rows(declared: Declared, gateway_ports: Sequence[GatewayPort]) -> Iter
         yield _row(declared, "Logical_Router_Port", row_uuid("Logical_Router_Port", port), columns, _ports(router))
 
 
-def network_gateway_rows(
+def network_edge_rows(
     declared: Declared, spec: Network, router: Declared, router_spec: Router, inventory: InventoryView
 ) -> Iterator[NbRow]:
-    """Yield the routes to a network, and its SNAT rows, on each gateway router of its router."""
+    """Yield the routes to a network, and its SNAT rows, on each edge router of its router."""
     outward = router_spec.external
     external = inventory.spec(ExternalNetwork, outward.network) if outward else None
     prefix6 = spec.cidr6 if external and external.cidr6 else None
@@ -108,7 +119,7 @@ def network_gateway_rows(
     if prefix6:
         yield from internal_traffic_policy(declared, router, prefix6)
     for gateway_port in gateway_ports_of(router):
-        parent, identity = names.gateway_router(gateway_port.name), f"{gateway_port.name} {declared.name}"
+        parent, identity = names.edge_router(gateway_port.name), f"{gateway_port.name} {declared.name}"
         yield _route(declared, parent, identity, spec.cidr, DISTRIBUTED_ADDRESS, None)
         if outward and outward.snat and gateway_port.address:
             yield snat_on(
@@ -146,17 +157,27 @@ def _transit_networks(external: ExternalNetwork, address: str, address6: str) ->
     return frozenset(found | {f"{address6}/{PREFIX_LEN}"} if external.cidr6 else found)
 
 
-def _gateway_router_row(declared: Declared, gateway_port: GatewayPort, chassis: str) -> NbRow:
+def _edge_options(gateway_port: GatewayPort, chassis: str) -> dict[str, str]:
+    options = {**SHARED_SWITCH_OPTIONS, **MAC_BINDING_AGING}
+    if gateway_port.pinned:
+        options["chassis"] = chassis
+    else:
+        # The option also applies to the transit switch, where inbound traffic must not depend on a MAC binding in SB.
+        del options["dynamic_neigh_routers"]
+    return options
+
+
+def _edge_router_row(declared: Declared, gateway_port: GatewayPort, options: dict[str, str]) -> NbRow:
     return NbRow(
         "Logical_Router",
-        names.gateway_router(gateway_port.name),
+        names.edge_router(gateway_port.name),
         {
-            "name": names.gateway_router_name(gateway_port.name),
-            "options": {**SHARED_SWITCH_OPTIONS, **MAC_BINDING_AGING, "chassis": chassis} if chassis else {},
+            "name": names.edge_router_name(gateway_port.name),
+            "options": options,
             "external_ids": {OWNER: str(declared.key)},
         },
         declared.key,
-        # A load balancer has one address, which is on the first gateway router. Its targets reply through that router.
+        # A load balancer has one address, which is on the first edge router. Its targets reply through that router.
         members={
             "load_balancer_group": frozenset(
                 (names.load_balancer_group(declared.name),) if gateway_port.number == 1 else ()
@@ -173,22 +194,24 @@ def _gateway_port_rows(
     inventory: InventoryView,
     context: CompileContext,
 ) -> Iterator[NbRow]:
-    router = names.gateway_router(gateway_port.name)
+    router = names.edge_router(gateway_port.name)
     networks = _transit_networks(external, transit_address(gateway_port.number), transit_address6(gateway_port.number))
-    yield from _transit_port(declared, names.gateway_router_name(gateway_port.name), router, networks)
+    yield from _transit_port(declared, names.edge_router_name(gateway_port.name), router, networks)
     addresses, announced = [f"{gateway_port.address}/{external.cidr.partition('/')[2]}"], {}
     if address6 := gateway_port_address6(gateway_port, spec, external):
         addresses.append(f"{address6}/{PREFIX_LEN}")
         announced[ANNOUNCED6] = announced_addresses6(declared, gateway_port, address6, inventory)
-    port = names.pinned_port(gateway_port.name, gateway_port.network)
+    port = names.edge_port(gateway_port.name, gateway_port.network)
     mtu = external_gateway_mtu(external, None, context)
-    columns = {
+    columns: dict[str, Any] = {
         "name": port,
         "mac": gateway_port.mac,
         "networks": frozenset(addresses),
         "ha_chassis_group": None,
         "options": {"gateway_mtu": str(mtu)} if mtu else {},
     }
+    if not gateway_port.pinned:
+        columns |= {"ha_chassis_group": names.gateway_group(gateway_port.name), "gateway_chassis": frozenset()}
     yield _row(declared, "Logical_Router_Port", row_uuid("Logical_Router_Port", port), columns, _ports(router))
     switch = names.external_switch(gateway_port.network)
     yield _peer(declared, gateway_port.peer, port, switch, {"nat-addresses": "router"}, announced)
@@ -207,7 +230,7 @@ class _Family:
     """The next hops that are in the external network."""
     distributed: str
     """The distributed router's address in the transit switch."""
-    gateway_router_address: Callable[[int], str]
+    edge_address: Callable[[int], str]
 
     @property
     def outward(self) -> list[str]:
@@ -223,7 +246,7 @@ def _families(spec: Router, external: ExternalNetwork) -> Iterator[_Family]:
         outside=external.cidr,
         hops_outside=frozenset(via for _, via in routes if parse_address(via) in outside),
         distributed=DISTRIBUTED_ADDRESS,
-        gateway_router_address=transit_address,
+        edge_address=transit_address,
     )
     prefix6 = external.cidr6 or ""
     routes = _with_default(spec, ANYWHERE6, external.gateway6)
@@ -232,7 +255,7 @@ def _families(spec: Router, external: ExternalNetwork) -> Iterator[_Family]:
         outside=prefix6,
         hops_outside=frozenset(via for _, via in routes if is_link_local(via) or (prefix6 and is_within(via, prefix6))),
         distributed=DISTRIBUTED_ADDRESS6,
-        gateway_router_address=transit_address6,
+        edge_address=transit_address6,
     )
 
 
@@ -247,16 +270,16 @@ def _with_default(spec: Router, anywhere: str, gateway: str | None) -> tuple[tup
 def _route_rows(
     declared: Declared, family: _Family, gateway_ports: Sequence[GatewayPort], unreachable: Mapping[str, frozenset[str]]
 ) -> Iterator[NbRow]:
-    """Yield the static routes: external destinations via the gateway routers, internal ones via the main router."""
+    """Yield the static routes: external destinations via the edge routers, internal ones via the main router."""
     distributed, port, outward = names.logical_router(declared.name), transit_port_name(declared.name), family.outward
     external = [(to, via) for to, via in family.routes if via in family.hops_outside]
-    # Gateway routers never send a destination with next hops on both sides back, because it would loop.
+    # Edge routers never send a destination with next hops on both sides back, because it would loop.
     inward = list(dict.fromkeys(to for to, _ in family.routes if to not in outward))
     for gateway_port in gateway_ports:
-        own = names.gateway_router(gateway_port.name)
+        own = names.edge_router(gateway_port.name)
         for to, via in installed(external, unreachable.get(gateway_port.name, frozenset())):
             # A link-local next hop needs an explicit output port.
-            leaves_by = names.pinned_port(gateway_port.name, gateway_port.network) if ":" in via else None
+            leaves_by = names.edge_port(gateway_port.name, gateway_port.network) if ":" in via else None
             yield _route(declared, own, f"{gateway_port.name} {to} via {via}", to, via, leaves_by)
         for to in inward if family.outside else ():
             yield _route(declared, own, f"{gateway_port.name} {to} inward", to, family.distributed, None)
@@ -266,7 +289,7 @@ def _route_rows(
                 distributed,
                 f"{gateway_port.name} {to} outward",
                 to,
-                family.gateway_router_address(gateway_port.number),
+                family.edge_address(gateway_port.number),
                 port,
             )
     for to, via in installed(family.routes, unreachable.get(gateway_ports[0].name, frozenset())):

@@ -1,0 +1,111 @@
+"""How an active-active router gets and keeps its kind of failover, and what is stored for it."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from ovenbird.controller.store.records import object_row, read_object
+from ovenbird.model.errors import UserError
+from ovenbird.model.manifests.documents import Document, parse_documents
+from ovenbird.model.objects.kinds import Declared, Key
+from ovenbird.plan.admission.admit import AdmissionContext, admit
+from ovenbird.plan.diagnosis.replication import conversion_findings
+from ovenbird.plan.gateways.ports import router_needs
+from ovenbird.plan.northbound.compile import CompileContext, compile_object
+from ovenbird.plan.objects.gateway_ports import gateway_ports_of
+from ovenbird.plan.objects.inventory import Inventory
+
+KEY = Key("Router", "r")
+MANIFEST = """
+{kind: ExternalNetwork, name: public, spec: {physnet: ext, cidr: 172.16.0.0/24, cidr6: "2001:db8::/64"}}
+---
+{kind: Router, name: r, spec: {external: {network: public, %s}, gateways: {%s}}}
+"""
+
+
+def admitted(base: Inventory, documents: list[Document], *, offers_bfd: bool = True) -> tuple[Inventory, str]:
+    """Return the resulting objects, and the warnings as one text."""
+    around = AdmissionContext(offers_bfd=offers_bfd)
+    admission = admit(base, documents, physnets=frozenset({"ext"}), underlay_mtu=1500, revision=1, around=around)
+    objects = {declared.key: declared for declared in base} | {change.key: change.new for change in admission.changes}
+    return Inventory(objects.values()), " ".join(warning.message for warning in admission.warnings)
+
+
+def applied(base: Inventory, gateways: str, *, external: str = "", offers_bfd: bool = True) -> tuple[Inventory, str]:
+    return admitted(base, parse_documents(MANIFEST % (external, gateways), "f.yaml"), offers_bfd=offers_bfd)
+
+
+def router(inventory: Inventory) -> Declared:
+    return inventory.get(KEY)
+
+
+def is_moved_by_the_controller(inventory: Inventory) -> bool:
+    (pinned,) = {need.pinned for need in router_needs(inventory)}
+    assert [finding.rule for finding in conversion_findings(inventory)] == ["router.controller_failover"] * pinned
+    return pinned
+
+
+@pytest.fixture
+def old() -> Inventory:
+    """A router that was created while some host ran an older version."""
+    inventory, warnings = applied(Inventory(), "mode: active-active", offers_bfd=False)
+    assert "older version" in warnings
+    return inventory
+
+
+@pytest.mark.parametrize("before", ["", "mode: active-standby", "mode: gateway-router"])
+def test_router_that_becomes_active_active_fails_over_by_bfd(before: str) -> None:
+    base = applied(Inventory(), before)[0] if before else Inventory()
+    inventory, warnings = applied(base, "mode: active-active")
+    assert (is_moved_by_the_controller(inventory), warnings) == (False, "")
+    assert [port.binding for port in gateway_ports_of(router(inventory))] == ["cr-r_1_gw_public", "cr-r_2_gw_public"]
+    assert read_object(object_row(router(inventory))) == router(inventory)
+
+
+def test_old_router_stays_readable_for_older_hosts_when_it_is_edited(old: Inventory) -> None:
+    inventory, warnings = applied(old, "mode: active-active, active: 3")
+    assert (is_moved_by_the_controller(inventory), warnings) == (True, "")
+    row = object_row(router(inventory))
+    assert json.loads(row["assigned"]).keys() == {"address", "mac", "others"}
+    assert "failover" not in row["spec"]
+
+
+def test_conversion_warns_keeps_the_addresses_and_outlasts_its_field(old: Inventory) -> None:
+    converted, warnings = applied(old, "mode: active-active, failover: bfd")
+    assert "breaks the connections" in warnings
+    addresses = [[(port.address, port.mac) for port in gateway_ports_of(router(state))] for state in (old, converted)]
+    assert addresses[0] == addresses[1]
+    inventory, warnings = applied(converted, "mode: active-active")
+    assert (is_moved_by_the_controller(inventory), warnings) == (False, "")
+
+
+def test_rollback_undoes_a_conversion(old: Inventory) -> None:
+    converted, _ = applied(old, "mode: active-active, failover: bfd")
+    inventory, warnings = admitted(converted, [Document(*KEY, router(old).spec, was=router(old))])
+    assert is_moved_by_the_controller(inventory)
+    assert "breaks the connections" in warnings
+
+
+def test_failover_is_refused_in_other_modes() -> None:
+    with pytest.raises(UserError) as caught:
+        applied(Inventory(), "mode: gateway-router, failover: bfd")
+    assert 'failover applies only to mode "active-active"' in caught.value.problems[0].message
+
+
+@pytest.mark.parametrize(
+    ("gateways", "external", "families"),
+    [
+        ("", "", {"ip4"}),
+        ("", "snat6: true", {"ip4", "ip6"}),
+        ("", "snat: false", set()),
+        ("failover: controller", "snat6: true", set()),
+    ],
+)
+def test_policies_replace_the_hash_only_where_the_gateway_decides_the_address(
+    gateways: str, external: str, families: set[str]
+) -> None:
+    inventory, _ = applied(Inventory(), f"mode: active-active, {gateways}", external=external)
+    policies = [row for row in compile_object(KEY, inventory, CompileContext()) if row.table == "Logical_Router_Policy"]
+    assert {row.columns["match"].split(" && ")[1] for row in policies} == families
