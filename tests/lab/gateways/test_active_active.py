@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 from functools import partial
 from ipaddress import ip_address
@@ -18,6 +19,7 @@ from ovenbird_lab.drill.connections.run import DRAIN, FAILBACK, run_event
 from ovenbird_lab.drill.connections.site import (
     COMPUTE,
     LAB_FILE,
+    OUTSIDE,
     ROUTER,
     UPSTREAM,
     UPSTREAM6,
@@ -26,7 +28,7 @@ from ovenbird_lab.drill.connections.site import (
     open_cases,
     prepared_site,
 )
-from ovenbird_lab.drill.connections.traffic import PORT
+from ovenbird_lab.drill.connections.traffic import PORT, Endpoint
 from ovenbird_lab.drill.load.testbed import attach, document, wait_attached
 from ovenbird_lab.lab.lab import Lab
 
@@ -48,10 +50,11 @@ def running(shared_lab: Lab) -> Site:
     return site
 
 
-def await_replicas(site: Site) -> None:
+def await_replicas(site: Site, count: int) -> None:
     def are_complete() -> bool:
         ports = site.replication_by_port()
         assert all(port.get("replicated") == port.get("connections", -1) > 0 for port in ports), ports
+        assert sum(port["replicated"] for port in ports) >= count, ports
         return True
 
     eventually_sync(are_complete, within_s=40, every_s=0.5)
@@ -65,19 +68,25 @@ def test_connections_survive_a_drain_and_the_failback_but_not_without_replicatio
     assert outcomes[2].cases["snat-ipv6"].survived >= 4, "those on the other gateway need no replication"
 
 
-def test_connections_survive_a_power_loss_and_the_return(site: Site) -> None:
+def test_connections_survive_a_power_loss_the_return_and_a_drain(site: Site) -> None:
     site.set_replication("continuous")
     site.spread()
     first, other = site.active(), site.standby()
-    with site.endpoints() as endpoints:
+    with site.endpoints() as endpoints, contextlib.ExitStack() as stack:
         open_cases(endpoints, COUNT)
-        await_replicas(site)
+        for number, (name, (address, _)) in enumerate(SERVED.items()):
+            endpoints[name] = stack.enter_context(contextlib.closing(Endpoint(site.lab.node(COMPUTE).workload(name))))
+            endpoints[OUTSIDE].open(f"floating-ip-{name}", address, 10, first_port=30_000 + 10 * number)
+        await_replicas(site, COUNT + 10 * len(SERVED))
         site.lab.power_off(first)
         eventually_sync(lambda: set(site.placement().values()) == {other}, within_s=30)
         assert lost(endpoints) == {}
         site.lab.power_on(first)
         site.wait_healthy()
         site.move("move", router=site.first_port(), to=first)
+        site.wait_handed_over()
+        assert lost(endpoints) == {}
+        site.move("drain", node=first)
         site.wait_handed_over()
         assert lost(endpoints) == {}
 
