@@ -7,7 +7,8 @@ import re
 import shlex
 import subprocess
 from collections.abc import Iterator
-from itertools import pairwise
+from functools import partial
+from itertools import cycle, islice, pairwise
 from pathlib import Path
 
 import pytest
@@ -21,8 +22,9 @@ from tests.hosts.trio import EXAMPLE
 from tests.hosts.wires import Wires
 from tests.waiting import eventually_sync
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 PAGE, FLOATING, FAILOVER_S = "how-to/production-layout.md", "172.16.0.101", 2.4
+NETWORK_STEP = "1. Create the bond and the tunnel network"
 
 
 @pytest.fixture(scope="module")
@@ -98,12 +100,28 @@ def test_layout_survives_a_reboot_and_backups_leave_the_host(site: Site, wires: 
     site["h1"].do("ovenbird", "backup", "verify", "/root/copied")
 
 
+def has_tunnel_network(site: Site, name: str) -> bool:
+    """Whether a host reaches the tunnel address of another one."""
+    return site[name].run("ping", "-c1", "-W1", "10.0.1.2" if name == "h1" else "10.0.1.1").ok
+
+
+def test_tunnel_interface_is_up_after_every_reboot(site: Site, wires: Wires, request: pytest.FixtureRequest) -> None:
+    """`--reboots` sets the number of reboots."""
+    site["h3"].do("ip", "link", "set", "tunnels", "down")  # what ovs-vswitchd does in only some boots
+    eventually_sync(lambda: has_tunnel_network(site, "h3"), within_s=30)
+    for name in islice(cycle(CENTRAL), request.config.getoption("reboots")):
+        reboot([site[name]])
+        eventually_sync(partial(has_tunnel_network, site, name), within_s=90)
+        site.await_verdict("healthy", host=name)
+        assert wires.outside("ping", "-c1", "-w30", FLOATING).returncode == 0
+
+
 @pytest.mark.before("site")
 def test_adoption_keeps_both_networks_and_checks_the_bond(packages: Packages, tmp_path: Path, switches: Wires) -> None:
     site = Site(packages("bookworm"), tmp_path, switches)
     try:
         site.boot_new(*CENTRAL, root=root_with_all("bookworm"))
-        site.follow(PAGE, "1. Create the bond and the tunnel network")
+        site.follow(PAGE, NETWORK_STEP)
         hand_built.build_on_two_networks(site)
         assert switches.outside("ping", "-c1", "-w40", hand_built.FLOATING).returncode == 0
         site.install(*CENTRAL)
@@ -125,7 +143,7 @@ def test_ansible_example_installs_the_layout(packages: Packages, tmp_path: Path,
     site, hosts = Site(packages("bookworm"), tmp_path, switches), {}
     try:
         site.install_new(*CENTRAL)
-        site.follow(PAGE, "1. Create the bond and the tunnel network")
+        site.follow(PAGE, NETWORK_STEP)
         for number, name in enumerate(CENTRAL, 1):
             site[name].do("sh", "-c", "rm -f /etc/apt/sources.list /etc/apt/sources.list.d/*")  # it has no mirror
             ssh = tmp_path / f"ssh-{name}"

@@ -26,6 +26,7 @@ from ovenbird.model.names import NAME_PATTERN
 from ovenbird.plan.admission.uplinks import HostLinks, uplink_problem
 from ovenbird.plan.chassis.switch import MARK
 from ovenbird.plan.objects.names import vlan_physnet
+from ovenbird.process.system.addresses import source_address_to
 
 _COMMAND_S = 10
 _OWN_MASTER = "ovs-system"
@@ -61,15 +62,23 @@ class ThisHost:
 
 
 def detect_host(
-    name: str, address: str, uplinks: Mapping[str, str], option: str = "--address", tunnel_address: str = ""
+    name: str,
+    address: str,
+    uplinks: Mapping[str, str],
+    option: str = "--address",
+    tunnel_address: str = "",
+    centrals: Iterable[str] = (),
 ) -> tuple[ThisHost | None, list[Problem]]:
-    """Return this host, with omitted settings detected, and any problems. The host is None if there are problems."""
+    """Return this host, with omitted settings detected, and any problems. The host is None if there are problems.
+
+    `centrals` are the addresses of the central hosts of the cluster that it joins.
+    """
     problems: list[Problem] = []
     own = name or socket.gethostname().partition(".")[0]
     if not _HOST_NAME.fullmatch(own):
         problems.append(Problem(message=f"{own!r} is not a valid host name", hint=f"--name: {name_hint(own)}"))
     links = {link["ifname"]: link for link in _json_output("ip", "-json", "-details", "address", "show")}
-    found = address or _address(links, option, problems, tunnel_address)
+    found = address or _address(links, option, problems, tunnel_address, centrals)
     interfaces = {one: link for link, info in reversed(links.items()) for one in _addresses(info)}
     for missing in sorted({found, tunnel_address} - {"", *interfaces}):
         listed = ", ".join(one for info in links.values() for one in _addresses(info))
@@ -172,12 +181,19 @@ def _was_uplink(link: str, physnet: str, bridge: str, layout: Layout) -> bool:
     return is_marked or _vsctl(layout, "--", "port-to-br", patch) == bridge
 
 
-def _address(links: Mapping[str, Mapping[str, Any]], option: str, problems: list[Problem], taken: str) -> str:
-    """Return this host's address: that of the default route's interface, or else its only one."""
+def _address(
+    links: Mapping[str, Mapping[str, Any]], option: str, problems: list[Problem], taken: str, centrals: Iterable[str]
+) -> str:
+    """Return this host's address: that of the default route's interface, or else its only one.
+
+    Of several, it is the one from which the host reaches the central hosts.
+    """
     default = [route["dev"] for route in _json_output("ip", "-json", "route", "show", "default")]
     found = [one for name in default[:1] for one in _addresses(links.get(name, {})) if one != taken]
     found = found or [one for info in links.values() for one in _addresses(info) if one != taken]
     found = found or [taken] * bool(taken)
+    sources = set(map(source_address_to, centrals))
+    found = [candidate for candidate in found if candidate in sources] or found
     if len(found) == 1:
         return found[0]
     listed = ", ".join(found)

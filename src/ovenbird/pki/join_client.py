@@ -66,8 +66,14 @@ class JoinClient:
 
     def peers(self) -> list[Peer]:
         """Return the chassis that this host's tunnels must reach."""
-        answer = self._request("POST", "/v1/peers", {"host": self.token.host, "secret": self.token.secret})
-        return [peer for each in answer.get("peers", ()) if (peer := lenient_json.from_json(Peer, each))]
+        return [peer for each in self._ask_peers().get("peers", ()) if (peer := lenient_json.from_json(Peer, each))]
+
+    def kept_tunnel_address(self, address: str) -> str:
+        """Return the tunnel address that this host keeps if it joins again with this address, or ""."""
+        return str(self._ask_peers().get("tunnel_addresses", {}).get(address, ""))
+
+    def _ask_peers(self) -> dict[str, Any]:
+        return self._request("POST", "/v1/peers", {"host": self.token.host, "secret": self.token.secret})
 
     def join(self, request: str, settings: Mapping[str, Any]) -> dict[str, Any]:
         """Join the cluster. Return this host's certificate and the cluster configuration."""

@@ -179,7 +179,13 @@ class JoinEndpoint:
         known = store.state.join_tokens.get(body.host)
         join_tokens.valid(store.state, body.host, hash_secret(body.secret), known.key if known else "")
         Scope.of(body.secret).check(body.host, Purpose.HOST)
-        return {"peers": [peer for peer in tunnel_peers(self._service, {}) if peer.name != body.host]}
+        declared = store.inventory.spec(Host, body.host)
+        return {
+            "peers": [peer for peer in tunnel_peers(self._service, {}) if peer.name != body.host],
+            "tunnel_addresses": {declared.address: declared.tunnel_address}
+            if declared and declared.tunnel_address
+            else {},
+        }
 
     async def join(self, request: Request, body: Join) -> Joined:
         """Add a host to the cluster. Return the configuration, its certificate and, for a central host, the CA key.

@@ -50,6 +50,8 @@ class Peers(Reply):
     """The chassis that are up."""
 
     peers: list[Peer]
+    tunnel_addresses: dict[str, str]
+    """If the asking host is already declared with a tunnel address: its address -> that tunnel address."""
 
 
 class Certify(HostBody):

@@ -250,7 +250,8 @@ def join(
     if cluster is None:
         adopter = adopter_for(layout, adopt=adopt)
         host = _check_token_host(
-            join_token.host, _detect_host(name, address, "--address", tunnel_address, uplinks, chassis, adopter)
+            join_token.host,
+            _detect_host(name, address, "--address", tunnel_address, uplinks, chassis, adopter, join_token.doors),
         )
         if adopter is not None:
             greeting = client.verify_cluster()
@@ -384,13 +385,14 @@ def _detect_host(
     uplinks: dict[str, str],
     chassis: str,
     adopter: Adopter | None,
+    centrals: Sequence[str] = (),
 ) -> ThisHost:
     from ovenbird.install.this_host import detect_host
     from ovenbird.model.errors import preflight_error
 
     endpoint = adopter.found.address.partition(",")[0] if adopter is not None else ""
     address = address or (adopter.management_address if adopter is not None else "") or endpoint
-    host, problems = detect_host(name, address, uplinks, option, tunnel_address or endpoint)
+    host, problems = detect_host(name, address, uplinks, option, tunnel_address or endpoint, centrals)
     if host is None:
         raise preflight_error(problems)
     return replace(host, fields={**host.fields, "chassis": chassis}) if chassis not in ("", host.name) else host

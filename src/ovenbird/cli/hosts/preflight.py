@@ -14,7 +14,7 @@ from ovenbird.install.firewall import check_host, check_witness
 from ovenbird.install.host_network import move_problems
 from ovenbird.install.join import check_joinable, first_cluster, uses_tunnel_network
 from ovenbird.install.system_setup import installs_packages, is_tested, os_release
-from ovenbird.install.this_host import ThisHost
+from ovenbird.install.this_host import ThisHost, detect_host
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import Problem, Unavailable, UserError, preflight_error
 from ovenbird.model.layout import Layout
@@ -79,6 +79,8 @@ class Preflight:
             if any(finding.is_outgoing for finding in findings):  # the likely cause
                 self._enforce(findings)
             raise
+        if greeting.get("has_tunnel_network") and "tunnel_address" not in found.fields:
+            found = _with_kept_tunnel_address(found, client.kept_tunnel_address(found.address))
         host, cluster = expected_cluster(client.token, greeting, found, roles)
         problems = []
         if uses_tunnel_network(found, greeting) and host.is_chassis:
@@ -154,6 +156,17 @@ def expected_cluster(
     centrals = tuple(Host(name=address, address=address, roles=frozenset(Role)) for address in token.doors)
     settings = {key: greeting[key] for key in ("databases", "datapath") if key in greeting}
     return host, Cluster(name=token.cluster, hosts=centrals, **settings)
+
+
+def _with_kept_tunnel_address(host: ThisHost, address: str) -> ThisHost:
+    """Return a host that joins again as it will be declared. Raises UserError if it lacks that address."""
+    if not address:
+        return host
+    detected, problems = detect_host(host.name, host.address, {}, tunnel_address=address)
+    if detected is None:
+        hint = f"{host.name} is declared with this tunnel address: configure it first, or give --tunnel-address"
+        raise preflight_error([replace(problem, hint=hint) for problem in problems])
+    return replace(host, interface=detected.interface, mtu=detected.mtu, fields={**host.fields, **detected.fields})
 
 
 def _with_peers(cluster: Cluster, peers: Iterable[Peer]) -> Cluster:
