@@ -155,3 +155,28 @@ def test_removed_bridge_does_not_hold_up_the_repairs_of_others():
     view = with_port(CORRECT, "br-ext", "eth9", replace(foreign_port("p"), mark="uplink"))
     view = replace(view, bridges={"old": replace(CORRECT.bridges["br-ext_vlans"], uuid="old"), **view.bridges})
     assert describe_steps(plan_switch(WANTED, view), view) == "bridge old, port eth9 of br-ext"
+
+
+OWN = "ext:br-ext,ext_vlans:br-ext_vlans"
+
+
+@pytest.mark.parametrize("mappings", [f"{OWN},incusbr0:incusovn1", f"zone:br0,{OWN}"])
+def test_mapping_of_another_systems_bridge_is_left_as_it_is(mappings):
+    assert plan_switch(WANTED, with_ids(CORRECT, **{MAPPINGS: mappings})) == ()
+
+
+def test_mapping_of_another_system_is_kept_on_a_host_without_uplinks():
+    assert plan_switch(wanted(COMPUTE), with_ids(applied(wanted(COMPUTE)), **{MAPPINGS: "incusbr0:incusovn1"})) == ()
+
+
+@pytest.mark.parametrize("damaged", ["", "ext:br0,ext_vlans:br-ext_vlans,", f"{OWN},other:br-ext,", f"{OWN},a:br-int,"])
+def test_repair_of_the_own_mappings_keeps_those_of_others(damaged):
+    (step,) = plan_switch(WANTED, with_ids(CORRECT, **{MAPPINGS: f"{damaged}incusbr0:incusovn1"}))
+    assert step.set == {MAPPINGS: f"{OWN},incusbr0:incusovn1"}
+
+
+def test_mappings_that_the_host_no_longer_declares_are_removed():
+    view = applied(wanted(replace(GATEWAY, bridge_mappings={"old": "br0"})))
+    view = with_ids(view, **{MAPPINGS: f"{view.external_ids[MAPPINGS]},incusbr0:incusovn1"})
+    step = plan_switch(wanted(replace(GATEWAY, uplinks={})), view)[0]
+    assert (step.set, switch.OWN_MAPPINGS in step.remove) == ({MAPPINGS: "incusbr0:incusovn1"}, True)

@@ -19,6 +19,7 @@ from ovenbird.plan.chassis.controller_start import KEEP_FLOWS
 from ovenbird.plan.chassis.switch import (
     MAPPINGS,
     MARK,
+    OWN_MAPPINGS,
     STATIC_MARKS,
     Datapath,
     WantedBridge,
@@ -198,6 +199,8 @@ INVENTORY = (
          "makes a gateway's next ovs-vswitchd wait for its flows", _on_gateways("true"), is_deferred=True),
     Rule(_CHANGED, _IDS, "ovenbird-serving", "names a gateway's running ovs-vswitchd",
          _on_gateways("PID"), is_deferred=True),
+    Rule(_CHANGED, _IDS, OWN_MAPPINGS, "tells the agent's bridge mappings from those that others add later",
+         _agents_value),
     Rule(_CHANGED, "Bridge.protocols", "", "the agent needs OpenFlow10 on br-int and on the bridges of uplinks",
          _protocols, lambda subject: subject.bridges),
     Rule(_CHANGED, "Bridge.fail_mode", "", "only br-int is secure; an uplink's bridge must forward after a restart",

@@ -35,6 +35,8 @@ INTERNAL = "internal"
 STATIC_MARKS = frozenset({"uplink", "underlay", TO_VLANS})
 """The tags of ports that depend only on the cluster configuration."""
 MAPPINGS = "ovn-bridge-mappings"
+OWN_MAPPINGS = "ovenbird-mapped"
+"""The external_ids key that lists the physical networks which the agent has mapped. Other mappings are not its own."""
 OPENFLOW = "OpenFlow10"
 """The version that the agent speaks."""
 
@@ -324,19 +326,43 @@ def _external_ids(cluster: Cluster, host: Host, datapath: Datapath) -> dict[str,
         **controller_settings(cluster, host),
         "ovn-bridge": INTEGRATION_BRIDGE,
         "ovn-bridge-datapath-type": datapath.value if datapath is Datapath.NETDEV else None,
-        MAPPINGS: ",".join(f"{name}:{bridge}" for name, bridge in sorted(bridges.items())) or None,
+        MAPPINGS: _mappings_text(bridges),
+        OWN_MAPPINGS: ",".join(sorted(bridges)) or None,
     }
+
+
+def _mappings_text(bridges: Mapping[str, str]) -> str | None:
+    return ",".join(f"{name}:{bridge}" for name, bridge in sorted(bridges.items())) or None
+
+
+def _merged_mappings(wanted: WantedSwitch, view: SwitchView) -> str | None:
+    """Return `ovn-bridge-mappings` with the entries that other systems, such as Incus, have added for their bridges."""
+    present = view.external_ids.get(MAPPINGS, "")
+    own = parse_mappings(wanted.external_ids[MAPPINGS] or "")
+    own_bridges = {*own.values(), *(bridge.name for bridge in wanted.bridges)}
+    # An old mapping changes only together with its patch ports (`plan.chassis.vlans`).
+    for physnet in sharing_a_bridge(present):
+        if vlan_physnet(physnet) in own:
+            own[vlan_physnet(physnet)] = provider_bridge(physnet)
+    mapped_before = view.external_ids.get(OWN_MAPPINGS, "").split(",")
+    foreign = {
+        physnet: bridge
+        for physnet, bridge in parse_mappings(present).items()
+        if physnet not in mapped_before and bridge not in own_bridges
+    }
+    merged = _mappings_text(foreign | own)
+    has_same_entries = merged is not None and sorted(merged.split(",")) == sorted(present.split(","))
+    return present if has_same_entries else merged
 
 
 def plan_switch(wanted: WantedSwitch, view: SwitchView) -> tuple[SwitchStep, ...]:
     """Return the steps of one transaction; empty if nothing needs to change."""
     steps: list[SwitchStep] = []
-    keys = {key: value for key, value in wanted.external_ids.items() if value is not None}
-    if MAPPINGS in keys:  # an old mapping changes only together with its patch ports (`plan.chassis.vlans`)
-        shared = sharing_a_bridge(view.external_ids.get(MAPPINGS, ""))
-        keys[MAPPINGS] = remapped(keys[MAPPINGS], {vlan_physnet(name): provider_bridge(name) for name in shared})
-    set_keys = {key: value for key, value in keys.items() if view.external_ids.get(key) != value}
-    remove = frozenset(key for key, value in wanted.external_ids.items() if value is None and key in view.external_ids)
+    keys = dict(wanted.external_ids)
+    if MAPPINGS in keys:
+        keys[MAPPINGS] = _merged_mappings(wanted, view)
+    set_keys = {key: value for key, value in keys.items() if value is not None and view.external_ids.get(key) != value}
+    remove = frozenset(key for key, value in keys.items() if value is None and key in view.external_ids)
     if set_keys or remove or not view.uuid:
         steps.append(SetKeys(set_keys, remove))
     if MAPPINGS in set_keys:

@@ -236,7 +236,12 @@ def gateway_list_rules(topology: Topology) -> Iterator[Weakness]:
         for one in known:
             for physnet in sorted(port.physnets - one.mappings.keys()):
                 message = f"its gateway {one.name} has no bridge mapping for {physnet} and would drop all traffic"
-                yield unsafe("gateway.unmapped", subject, message, "correct ovn-bridge-mappings on that host")
+                hint = "correct ovn-bridge-mappings on that host"
+                if topology.cluster.host(one.name):
+                    hint = (
+                        f"add {physnet} to `uplinks` of Host/{one.name}, or map it to a bridge that is not Ovenbird's"
+                    )
+                yield unsafe("gateway.unmapped", subject, message, hint)
         if len(known) > 1 and not frozenset.intersection(*(one.encapsulations for one in known)):
             kinds = ", ".join(f"{one.name} {'/'.join(sorted(one.encapsulations)) or 'none'}" for one in known)
             message = f"its gateways have no encapsulation type in common ({kinds}), but OVN uses only one type"
