@@ -97,6 +97,12 @@ def test_all_problems_are_named(found, roles, uplinks, named):
         ["Chassis far other_config:is-remote true"],
         ["Encap h7 type vxlan"],
         ["Encap h7 ip fd00::7"],
+        ["Encap h7 ip 127.0.0.1"],
+        ["Chassis h7 encaps h7 geneve,h7 geneve"],
+        ["Open_vSwitch . external_ids:ovn-encap-ip 127.0.0.1"],
+        ["Open_vSwitch . external_ids:ovn-enable-flow-based-tunnels true"],
+        ["Open_vSwitch . external_ids:ovn-enable-flow-based-tunnels-5d2c True"],
+        ["NB_Global . options:enable_chassis_nb_cfg_update false"],
     ],
 )
 def test_setting_that_would_not_keep_working_is_refused(settings):
@@ -113,8 +119,25 @@ def test_harmless_forms_of_those_settings_are_accepted():
         "Bridge br-ex fail_mode secure",
         "Bridge br-ex flows cookie=0x1f, priority=0 actions=NORMAL",
         "NB_Global . ipsec false",
+        "NB_Global . options:enable_chassis_nb_cfg_update true",
+        "Open_vSwitch . external_ids:ovn-enable-flow-based-tunnels true",
+        "Open_vSwitch . external_ids:ovn-enable-flow-based-tunnels-5d2c false",
+        "Chassis h7 other_config:datapath-type ",
+        "Chassis h8 other_config:datapath-type system",
+        "Chassis h8 encaps h8 geneve",
     )
     assert adoption_of(found, "h1", (), {}).problems == ()
+
+
+def test_chassis_with_another_datapath_is_refused_by_its_hostname():
+    found = having("Chassis 77aa other_config:datapath-type netdev", "Chassis 77aa hostname dpdk1")
+    (problem,) = adoption_of(found, "h1", (), {}).problems
+    assert "netdev on 77aa (dpdk1); system on 5d2c" in problem.message
+
+
+def test_cluster_takes_the_datapath_of_the_chassis_if_its_first_host_is_none():
+    found = ExistingOvn(values={Setting("Chassis", "h7", "other_config", "datapath-type"): "netdev"})
+    assert (cluster_settings(found), cluster_settings(ExistingOvn())) == ({"datapath": "netdev"}, {"datapath": "auto"})
 
 
 def test_chassis_without_a_hostname_setting_keeps_the_kernels():

@@ -160,3 +160,12 @@ def test_a_port_keeps_its_vlan_where_northd_clears_unrequested_tags(version, por
     ours = Content({"version": version, "tables": {"Logical_Switch_Port": {"columns": columns}}}, {})
     (insert,) = plan_import(nb(Logical_Switch_Port={"p": {"name": "p", **port}}), ours).operations
     assert (insert["row"].get("tag"), insert["row"].get("tag_request")) == (port.get("tag"), tag_request)
+
+
+def test_port_that_requests_a_fully_qualified_name_is_reported_with_the_setting_that_binds_it():
+    row = {"name": "vm", "options": ["map", [["requested-chassis", "n1.example.org"]]]}
+    operations = [{"op": "insert", "table": "Logical_Switch_Port", "row": row}]
+    host = Host(name="n1", address="10.0.0.1", roles=frozenset({Role.COMPUTE}))
+    (warning,) = missing_host_warnings(operations, Cluster(name="c", hosts=(host,)))
+    assert "`hostname: n1.example.org` in Host/n1" in warning
+    assert "gateway" not in warning

@@ -1,4 +1,4 @@
-"""`init --dry-run` on a host that already has Open vSwitch or OVN. Each case gets namespaces and real servers."""
+"""Dry runs on a host that already has Open vSwitch or OVN. Each case gets namespaces and real servers."""
 
 from __future__ import annotations
 
@@ -32,12 +32,31 @@ for name in br-ext tunnels; do ip link add $name up type bridge; done  # ovs-vsw
 """
 
 
-def preview(setup: str, *options: str) -> tuple[int, str]:
-    """Set up a host, and return the exit status and the messages of `init --dry-run`."""
+DATABASES = """
+for db in nb sb; do
+  serve /run/ovn/ovn${db}_db /var/lib/ovn/ovn${db}_db.db /usr/share/ovn/ovn-$db.ovsschema
+  ovn-${db}ctl init
+done
+chassis() {
+  ovn-sbctl chassis-add $1 geneve $2 -- create Chassis_Private name=$1
+  ovn-sbctl set Chassis $1 other_config:datapath-type=$3
+}
+chassis gateway 10.98.0.2 system
+"""
+CHASSIS = """
+vsctl add-br br-int -- set Bridge br-int fail_mode=secure -- set Open . external_ids:system-id=h1 \\
+  external_ids:ovn-remote=unix:/run/ovn/ovnsb_db.sock external_ids:ovn-encap-type=geneve \\
+  external_ids:ovn-encap-ip=10.98.0.1
+"""
+SETTING = f"{CHASSIS}vsctl set Open . external_ids:"
+
+
+def preview(setup: str, *options: str, command: str = "init") -> tuple[int, str]:
+    """Set up a host, and return the exit status and the messages of a dry run."""
     namespaces = ("unshare", "--net", "--uts", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
     script = f'{HOST}\n{setup}\necho ready\nexec "$@"'
-    command = (*namespaces, "sh", "-ec", script, "sh", *PROGRAM, "init", "--dry-run", *options)
-    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    words = (*namespaces, "sh", "-ec", script, "sh", *PROGRAM, command, "--dry-run", *options)
+    done = subprocess.run(words, capture_output=True, text=True, timeout=120, check=False)
     assert "ready" in done.stdout, done.stderr
     return done.returncode, done.stderr
 
@@ -63,3 +82,33 @@ def test_interface_that_cannot_be_an_uplink_is_refused_with_the_alternative(setu
 def test_bond_and_free_interface_are_accepted():
     status, messages = preview(BONDED, "--uplink", "ext=bond0", "--uplink", "dmz=eth3")
     assert status == 0, messages
+
+
+@pytest.mark.parametrize(
+    ("setup", "named"),
+    [
+        ("chassis dpdk 10.98.0.3 netdev", "netdev on dpdk; system on gateway"),
+        ("chassis alone 127.0.0.1 system", "set ovn-encap-ip of that chassis"),
+        ("ovn-sbctl set SB_Global . nb_cfg=1", "ovn-sbctl chassis-del gateway"),
+        ("ovn-nbctl set NB_Global . options:enable_chassis_nb_cfg_update=false", "enable_chassis_nb_cfg_update"),
+        (f"{SETTING}ovn-encap-ip=127.0.0.1", "ovn-encap-ip='127.0.0.1'"),
+        (f"{SETTING}ovn-encap-ip=10.98.0.77", "ovn-encap-ip is 10.98.0.77"),
+    ],
+    ids=["mixed datapaths", "loopback in SB", "lagging", "no confirmations", "own loopback", "missing address"],
+)
+def test_preview_refuses_what_would_fail_later_in_the_adoption(setup: str, named: str):
+    status, messages = preview(DATABASES + setup, "--adopt")
+    assert (status, named in messages) == (2, True), messages
+
+
+def test_preview_waits_for_a_chassis_that_is_still_confirming_a_change():
+    late = "(sleep 7; ovn-sbctl set Chassis_Private gateway nb_cfg=1) &"
+    status, messages = preview(f"{DATABASES}{CHASSIS}ovn-sbctl set SB_Global . nb_cfg=1\n{late}", "--adopt")
+    assert status == 0, messages
+
+
+def test_chassis_is_checked_before_the_cluster_exists():
+    assert preview(CHASSIS, "--adopt", command="join")[0] == 0
+    status, messages = preview(f"{SETTING}ovn-enable-flow-based-tunnels=true", "--adopt", command="join")
+    assert (status, "flow-based tunnels have no BFD" in messages) == (2, True), messages
+    assert "TOKEN" in preview(CHASSIS, command="join")[1]

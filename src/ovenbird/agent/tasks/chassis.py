@@ -21,6 +21,7 @@ from ovenbird.host.drift.openflow import OpenFlowWatch
 from ovenbird.host.drift.settings import SettingsWatch
 from ovenbird.host.gateways.bonded_uplinks import BondedUplinks
 from ovenbird.host.switch.bonds import Bonds
+from ovenbird.host.switch.database import view_of
 from ovenbird.host.switch.link import linux_bond_members, possible_uplinks, watch_links
 from ovenbird.host.switch.uplinks import in_other_bridges, own_vlans
 from ovenbird.host.tunnels.checks import TunnelProbes
@@ -38,6 +39,7 @@ from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import HostFacts
 from ovenbird.ovsdb import Client
+from ovenbird.plan.chassis.controller_settings import flow_based_key
 from ovenbird.plan.chassis.evidence import Grace, missing_evidence
 from ovenbird.plan.status.reason import UNKNOWN_GRACE_S
 from ovenbird.process.task_health import task_health
@@ -160,6 +162,7 @@ def health_section(
             interfaces=interfaces and (*interfaces, *sorted(bonds.in_switch)),
             bond_members=bond_members | linux_bond_members(),
             own_vlans=own_vlans(chassis.replica, host) if chassis is not None else {},
+            flow_based_tunnels=_flow_based_key(chassis),
             bonds=bonds.report,
             findings=(*facts.findings, *(export_findings(layout) if host.is_central else ())),
             ignores_cluster_file=stray_file.exists(),
@@ -168,6 +171,12 @@ def health_section(
         return replace(facts, tasks=task_health.report(), unknown=unknown)
 
     return Section(tasks, add_facts)
+
+
+def _flow_based_key(chassis: Chassis | None) -> str | None:
+    if chassis is None or chassis.replica is None:
+        return None
+    return flow_based_key(view_of(chassis.replica).external_ids, chassis.name) or None
 
 
 class _StrayClusterFile:

@@ -35,6 +35,7 @@ from ovenbird.plan.diagnosis.datapath_limits import (
     recirculation_findings,
 )
 from ovenbird.plan.diagnosis.foreign_routers import foreign_router_findings
+from ovenbird.plan.diagnosis.ovn_settings import ovn_setting_findings
 from ovenbird.plan.diagnosis.replication import conversion_findings, replication_findings
 from ovenbird.plan.diagnosis.topology import (
     ChassisView,
@@ -100,6 +101,7 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
         *replication_findings(service.cluster, kernel),
         *conversion_findings(site.view),
         *_release_findings(service),
+        *ovn_setting_findings({node.name: node.facts for node in service.store.nodes()}, _nb_options(service)),
         *yield_findings(topology),
         *zone_findings(topology),
         *fragment_findings(site.view, userspace),
@@ -144,6 +146,10 @@ def _release_findings(service: ControllerService) -> Iterator[Weakness]:
         ports = service.nb.index.rows("Logical_Switch_Port").values()
         for one in endangered_tags(ports, [oldest], next_lts(release_of(oldest))):
             yield warning(rule="release.vlan_tags", message=one.message, hint=one.hint)
+
+
+def _nb_options(service: ControllerService) -> Mapping[str, str]:
+    return next((row["options"] for row in service.nb.replica.table("NB_Global").values()), {})
 
 
 def _foreign_findings(service: ControllerService) -> Iterator[Weakness]:

@@ -4,22 +4,25 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from ovenbird.cli.shell.output import say, visible
+import click
+
+from ovenbird.cli.shell.output import emit, say, visible
 from ovenbird.host.adoption import existing_ovn, take_over
 from ovenbird.install.host_network import future_bridges, is_userspace
 from ovenbird.install.join import known_cluster
-from ovenbird.install.this_host import ThisHost
+from ovenbird.install.system_setup import missing_setup
+from ovenbird.install.this_host import ThisHost, detect_host, host_problems
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import Problem, UserError, preflight_error
 from ovenbird.model.layout import Layout
-from ovenbird.plan.adoption.inventory import Subject, writes
+from ovenbird.plan.adoption.inventory import Subject, can_be_endpoint, writes
 from ovenbird.plan.adoption.settings import ExistingOvn, adoption_of, cluster_settings
 from ovenbird.plan.chassis.switch import Datapath
-from ovenbird.process.system.addresses import source_address_to
+from ovenbird.process.system.addresses import is_local, source_address_to
 from ovenbird.process.system.links import read_links
 
 _MIGRATE = "see `ovenbird docs migrate` for how to move an OVN's networks into an existing cluster"
@@ -31,6 +34,12 @@ class Adopter:
     def __init__(self, layout: Layout) -> None:
         self._layout = layout
         self.found: ExistingOvn = asyncio.run(existing_ovn.inspect_ovn(layout))
+
+    @property
+    def endpoint(self) -> str:
+        """The tunnel endpoint; "" if there is none that could be kept."""
+        address = self.found.address
+        return address if can_be_endpoint(address) and is_local(address) else ""
 
     @property
     def management_address(self) -> str:
@@ -47,7 +56,7 @@ class Adopter:
             hint = "adopt with Raft, then run `ovenbird db convert active-backup`"
             problems.append(Problem(message="--adopt creates Raft databases", hint=hint))
         if not self.found.has_databases:
-            hint = "run `ovenbird init --adopt` on a host where NB and SB are running, and `join --adopt` on this one"
+            hint = "run it on a host where NB and SB are running; `ovenbird join --adopt --dry-run` checks this one"
             problems.append(Problem(message="this host does not run both NB and SB", hint=hint))
         for database in existing_ovn.OVN_DATABASES if self.found.has_databases else ():
             if why := asyncio.run(existing_ovn.why_stale(self._layout, database)):
@@ -73,15 +82,27 @@ class Adopter:
         wanted = Datapath.NETDEV if is_userspace(str(greeting.get("datapath", "auto"))) else Datapath.SYSTEM
         if self.found.datapath not in ("auto", wanted.value):
             message = f"this chassis uses the datapath {self.found.datapath}, but would get {wanted.value}"
-            problems.append(Problem(message=message, hint=f"set `datapath: {self.found.datapath}` in the Cluster"))
+            hint = (
+                f"all hosts of a cluster use one datapath: give this host's bridges the datapath_type {wanted.value}, "
+                f"or set `datapath: {self.found.datapath}` in the Cluster if no chassis uses another"
+            )
+            problems.append(Problem(message=message, hint=hint))
         return self._adopted(host, roles, problems)
+
+    def check_alone(self, host: ThisHost, roles: Sequence[str], coming: Collection[str]) -> None:
+        """Raise UserError with all problems that need no cluster to be found. SB does not show most of them."""
+        adopted = replace(host, is_adopted=True)
+        self._adopted(host, roles, list(host_problems(adopted, self._layout, coming)))
 
     def _adopted(
         self, host: ThisHost, roles: Sequence[str], problems: list[Problem]
     ) -> tuple[ThisHost, tuple[str, ...]]:
         plan = adoption_of(self.found, host.name, roles, host.uplinks)
         tunnel = {key: value for key, value in host.fields.items() if key == "tunnel_address"}
-        if self.found.address not in ("", endpoint := host.with_roles(()).endpoint):
+        if can_be_endpoint(self.found.address) and not self.endpoint:
+            message = f"ovn-encap-ip is {self.found.address}, but no interface of this host has that address"
+            problems.append(Problem(message=message, hint="configure the address, or correct ovn-encap-ip"))
+        elif self.endpoint not in ("", endpoint := host.with_roles(()).endpoint):
             message = f"the tunnel endpoint of this chassis is {self.found.address}, not {endpoint}"
             problems.append(Problem(message=message, hint="omit --tunnel-address"))
         if "chassis" in host.fields:
@@ -131,6 +152,38 @@ def adopter_for(layout: Layout, *, adopt: bool) -> Adopter | None:
         hint = f"repeat the command with --adopt, or run {layout.adoption / take_over.ROLLBACK}"
         raise UserError("an adoption of this host was interrupted", code="adoption_pending", hint=hint)
     return Adopter(layout) if adopt else None
+
+
+def detected_host(
+    name: str,
+    address: str,
+    option: str,
+    tunnel_address: str,
+    uplinks: Mapping[str, str],
+    chassis: str,
+    adopter: Adopter | None,
+    centrals: Sequence[str] = (),
+) -> ThisHost:
+    """Return this host from the options of `init` or `join`, and from an existing OVN. Raises UserError."""
+    endpoint = adopter.endpoint if adopter is not None else ""
+    address = address or (adopter.management_address if adopter is not None else "") or endpoint
+    host, problems = detect_host(name, address, uplinks, option, tunnel_address or endpoint, centrals)
+    if host is None:
+        raise preflight_error(problems)
+    return replace(host, fields={**host.fields, "chassis": chassis}) if chassis not in ("", host.name) else host
+
+
+def check_without_cluster(
+    detect: Callable[[Adopter | None], ThisHost], roles: Sequence[str], output: str, *, is_preview: bool
+) -> None:
+    """Run `join` without a token, which only the preview of an adoption may do."""
+    adopter = adopter_for(Layout(), adopt=True) if is_preview else None
+    if adopter is None:
+        raise click.UsageError("Missing argument 'TOKEN'.")
+    host = detect(adopter)
+    adopter.check_alone(host, roles, missing_setup().packages)
+    result = {"host": host.name, "address": host.address, "changed": False, "dry_run": True}
+    emit(result, output, lambda: f"the OVN on {host.name} can be adopted; nothing was changed")
 
 
 def finish_adoption(layout: Layout, greet: Callable[[], Mapping[str, Any]] = dict, *, dry_run: bool) -> bool:

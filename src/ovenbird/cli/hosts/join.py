@@ -6,6 +6,7 @@ import asyncio
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -18,7 +19,6 @@ from ovenbird.cli.shell.output import emit, output_option, say
 from ovenbird.model.errors import Problem, Refused, UserError
 
 if TYPE_CHECKING:
-    from ovenbird.cli.hosts.adoption import Adopter
     from ovenbird.cli.hosts.preflight import Preflight
     from ovenbird.install.system_setup import MissingSetup
     from ovenbird.install.this_host import ThisHost
@@ -153,7 +153,7 @@ def init(
     With --adopt, the cluster takes over the databases of an existing OVN, and the roles and uplinks are detected; see
     `ovenbird docs adopt`.
     """
-    from ovenbird.cli.hosts.adoption import adopter_for, finish_adoption
+    from ovenbird.cli.hosts.adoption import adopter_for, detected_host, finish_adoption
     from ovenbird.install.join import create_cluster, known_cluster, new_cluster_settings
     from ovenbird.install.system_setup import missing_setup
     from ovenbird.model.cluster import Role
@@ -172,7 +172,7 @@ def init(
             adopter_for(layout, adopt=adopt),
             _own_address(databases, address, host_address),
         )
-        host = _detect_host(name, own_address, option, tunnel_address, uplinks, chassis, adopter)
+        host = detected_host(name, own_address, option, tunnel_address, uplinks, chassis, adopter)
         settings = (active_backup if databases != "raft" else {}) | new_cluster_settings()
         if adopter is not None:
             host, roles = adopter.first_host(host, roles, databases)
@@ -203,14 +203,14 @@ def init(
 
 
 @click.command(epilog="Example: ovenbird join TOKEN --uplink ext=eth1")
-@click.argument("token")
+@click.argument("token", required=False)
 @host_options
 @click.option(
     "--replace-ca", is_flag=True, help="For a host of this cluster that missed a CA rotation: trust the token's CA."
 )
 @output_option
 def join(
-    token: str,
+    token: str | None,
     uplinks: dict[str, str],
     roles: tuple[str, ...],
     address: str,
@@ -232,8 +232,10 @@ def join(
 
     On a host that is already in the cluster, the command replaces an expired certificate and keeps everything else.
     A machine that is a copy of a host, or was removed and has not left yet, needs `ovenbird host reset` first.
+
+    With both --adopt and --dry-run, TOKEN may be omitted. That checks this host before the cluster exists.
     """
-    from ovenbird.cli.hosts.adoption import adopter_for, finish_adoption
+    from ovenbird.cli.hosts.adoption import adopter_for, check_without_cluster, detected_host, finish_adoption
     from ovenbird.cli.hosts.preflight import expected_cluster
     from ovenbird.install.join import join_cluster, known_cluster
     from ovenbird.install.system_setup import missing_setup
@@ -242,6 +244,9 @@ def join(
     from ovenbird.pki.certificate_renewal import is_certified
     from ovenbird.pki.join_client import JoinClient
 
+    detect = partial(detected_host, name, address, "--address", tunnel_address, uplinks, chassis)
+    if token is None:
+        return check_without_cluster(detect, roles, output, is_preview=adopt and dry_run)
     layout, join_token = Layout(), _host_token(token, roles)
     preflight = _preflight(ignore_firewall=ignore_firewall)
     cluster, missing = known_cluster(layout), missing_setup()
@@ -249,10 +254,7 @@ def join(
     _check_same_cluster(cluster, join_token)
     if cluster is None:
         adopter = adopter_for(layout, adopt=adopt)
-        host = _check_token_host(
-            join_token.host,
-            _detect_host(name, address, "--address", tunnel_address, uplinks, chassis, adopter, join_token.doors),
-        )
+        host = _check_token_host(join_token.host, detect(adopter, join_token.doors))
         if adopter is not None:
             greeting = client.verify_cluster()
             host, roles = adopter.joining_host(host, roles or join_token.scope.roles, greeting)
@@ -262,10 +264,7 @@ def join(
             own, known = expected_cluster(join_token, greeting, host, roles)
             adopter.begin(replace(known, hosts=(*known.hosts, own), tls=str(layout.keys)), own, dry_run=dry_run)
         if dry_run:
-            say(f"{host.name} can join {join_token.cluster}; nothing was changed")
-            result = {"cluster": join_token.cluster, "host": host.name, "address": host.address}
-            emit({**result, "changed": True, "dry_run": True}, output, str)
-            return
+            return _show_joinable(host, join_token.cluster, output)
         if missing:
             preflight.joining_host(client, host, roles, layout)  # the newly installed tools can detect more
         cluster = join_cluster(client, host, [Role(role) for role in roles], layout, _store_corosync_secrets)
@@ -277,6 +276,13 @@ def join(
         cluster = _rejoin(cluster, client, layout, needs_certificate=is_new, dry_run=dry_run)
     is_new |= finish_adoption(layout, lambda: greeting or client.verify_cluster(), dry_run=dry_run)
     _finish(cluster, join_token.host, changed=is_new or bool(missing), dry_run=dry_run, output=output)
+
+
+def _show_joinable(host: ThisHost, cluster: str, output: str) -> None:
+    say(f"{host.name} can join {cluster}; nothing was changed")
+    emit(
+        {"cluster": cluster, "host": host.name, "address": host.address, "changed": True, "dry_run": True}, output, str
+    )
 
 
 def _check_member(cluster: Cluster, layout: Layout, preflight: Preflight, own_ca: CertificateAuthority | None) -> str:
@@ -375,27 +381,6 @@ def _own_address(databases: str, address: str, host_address: str) -> tuple[str, 
     if address and host_address not in ("", address):
         raise UserError("with Raft, --address and --host-address must be the same", hint="give only one of them")
     return host_address or address, "--address"
-
-
-def _detect_host(
-    name: str,
-    address: str,
-    option: str,
-    tunnel_address: str,
-    uplinks: dict[str, str],
-    chassis: str,
-    adopter: Adopter | None,
-    centrals: Sequence[str] = (),
-) -> ThisHost:
-    from ovenbird.install.this_host import detect_host
-    from ovenbird.model.errors import preflight_error
-
-    endpoint = adopter.found.address.partition(",")[0] if adopter is not None else ""
-    address = address or (adopter.management_address if adopter is not None else "") or endpoint
-    host, problems = detect_host(name, address, uplinks, option, tunnel_address or endpoint, centrals)
-    if host is None:
-        raise preflight_error(problems)
-    return replace(host, fields={**host.fields, "chassis": chassis}) if chassis not in ("", host.name) else host
 
 
 def _check_token_host(name: str, host: ThisHost) -> ThisHost:

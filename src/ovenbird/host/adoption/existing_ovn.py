@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import math
 import socket
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -16,10 +16,11 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.raft_status import parse_raft_status
-from ovenbird.ovsdb import Client, OvsdbError, Replica, probe_server
+from ovenbird.ovsdb import Client, DeadlineExceeded, OvsdbError, Replica, probe_server
 from ovenbird.plan.adoption.inventory import CENTRAL_TABLES
-from ovenbird.plan.adoption.ovsdb_settings import FLOWS, Setting, flattened
+from ovenbird.plan.adoption.ovsdb_settings import FLOWS, ROOT, Setting, flattened
 from ovenbird.plan.adoption.settings import ExistingOvn
+from ovenbird.plan.chassis.controller_settings import CONFIRMATIONS, chassis_confirm
 from ovenbird.plan.chassis.switch import MAPPINGS, parse_mappings
 from ovenbird.process.atomic_file import move_into_place
 from ovenbird.process.command import run
@@ -32,6 +33,8 @@ OVN_DATABASES = (Database.NB, Database.SB)
 UNITS = ("ovn-central", "ovn-ovsdb-server-nb", "ovn-ovsdb-server-sb", "ovn-northd", "ovn-host", "ovn-controller")
 """The distribution's units, in the order in which they start."""
 READ_S = 5.0
+CONFIRM_S = 10.0
+"""How long the chassis may take to confirm a change that was made just before the preview."""
 SNAPSHOT_S = 300.0
 _SWITCH_TABLES = ("Open_vSwitch", "SSL", "Manager", "Controller", "Bridge", "Port", "Interface")
 _OVN_TABLES = {
@@ -69,18 +72,39 @@ async def with_databases(found: ExistingOvn, layout: Layout) -> ExistingOvn:
                 _server(layout, database), "cluster/status", database.value, idle_s=READ_S
             )
             timers_ms.append(parse_raft_status(status).election_timer_ms)
-    return replace(found, values=values, election_timer_ms=max(timers_ms), probes_ms=tuple(probes_ms))
+    option = values.get(Setting("NB_Global", ROOT, "options", CONFIRMATIONS), "")
+    lagging = await _lagging_chassis(_remote(layout, Database.SB)) if chassis_confirm({CONFIRMATIONS: option}) else ()
+    return replace(found, values=values, election_timer_ms=max(timers_ms), probes_ms=tuple(probes_ms), lagging=lagging)
+
+
+async def _lagging_chassis(remote: str) -> tuple[str, ...]:
+    """Return the chassis that do not reach the `nb_cfg` that SB has now. This asks for no new one: it only reads."""
+    tables = {"SB_Global": ("nb_cfg",), "Chassis": ("name",), "Chassis_Private": ("name", "nb_cfg")}
+    async with _replica(remote, Database.SB.value, tables) as replica:
+        nb_cfg = max((row["nb_cfg"] for row in replica.table("SB_Global").values()), default=0)
+
+        def lagging() -> tuple[str, ...]:
+            confirmed = {row["name"]: row["nb_cfg"] for row in replica.table("Chassis_Private").values()}
+            names = sorted(row["name"] for row in replica.table("Chassis").values())
+            return tuple(name for name in names if confirmed.get(name, 0) < nb_cfg)
+
+        with suppress(DeadlineExceeded):
+            await replica.wait_until(lambda _: not lagging(), timeout_s=CONFIRM_S)
+        return lagging()
 
 
 async def _read(remote: str, database: str, tables: Sequence[str]) -> dict[Setting, str]:
+    async with _replica(remote, database, dict.fromkeys(tables)) as replica:
+        return flattened({table: replica.table(table) for table in tables})
+
+
+@asynccontextmanager
+async def _replica(remote: str, database: str, tables: Mapping[str, Sequence[str] | None]) -> AsyncIterator[Replica]:
     try:
-        async with (
-            Client(database, [remote], leader_only=False) as client,
-            Replica(client, dict.fromkeys(tables)) as rows,
-            idle_timeout(READ_S, server_at(remote)),
-        ):
-            await rows.ready(timeout_s=math.inf)
-            return flattened({table: rows.table(table) for table in tables})
+        async with Client(database, [remote], leader_only=False) as client, Replica(client, tables) as replica:
+            async with idle_timeout(READ_S, server_at(remote)):
+                await replica.ready(timeout_s=math.inf)
+            yield replica
     except (OvsdbError, TimeoutError) as error:
         hint = "start its server, or delete the socket if that server is no longer used"
         raise Unavailable(f"cannot read {database} at {remote}", evidence=str(error), hint=hint) from error

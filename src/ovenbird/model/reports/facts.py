@@ -417,6 +417,8 @@ class HostFacts:
     features_off: Mapping[str, str] = field(default_factory=dict)
     """Feature -> how the daemons differ from what it relies on."""
     findings: tuple[HostFinding, ...] = field(default_factory=tuple)
+    flow_based_tunnels: str | None = None
+    """The key of `Open_vSwitch.external_ids` that enables them, if one does."""
     usage: UsageReport | None = None
     """None on a host that is not a chassis, and from older agents."""
     no_priority: str | None = None

@@ -8,13 +8,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 from functools import cached_property
+from ipaddress import AddressValueError, IPv4Address
 
 from ovenbird.model.cluster import BFD_KEYS, INTEGRATION_BRIDGE, UNDERLAY_BRIDGE, Cluster, Host, Role
 from ovenbird.model.errors import Problem
 from ovenbird.plan.adoption.ovsdb_settings import FLOWS, NAME, ROOT, Setting, Values
+from ovenbird.plan.chassis.controller_settings import CONFIRMATIONS, FLOW_BASED_TUNNELS, chassis_confirm, flow_based_key
 from ovenbird.plan.chassis.controller_start import KEEP_FLOWS
 from ovenbird.plan.chassis.switch import (
     MAPPINGS,
@@ -145,8 +147,26 @@ def _is_not(expected: str) -> Callable[[Setting, str, Subject], bool]:
     return lambda _setting, value, _subject: value != expected
 
 
-def _is_not_one_ipv4(_setting: Setting, value: str, _subject: Subject) -> bool:
-    return not re.fullmatch(r"\d+(\.\d+){3}", value)
+def can_be_endpoint(text: str) -> bool:
+    """Return whether a tunnel endpoint is one IPv4 address that other hosts could reach."""
+    try:
+        address = IPv4Address(text)
+    except AddressValueError:
+        return False
+    return not (address.is_loopback or address.is_link_local or address.is_unspecified)
+
+
+def _is_no_endpoint(_setting: Setting, value: str, _subject: Subject) -> bool:
+    return not can_be_endpoint(value)
+
+
+def _enables_flow_based_tunnels(setting: Setting, _value: str, subject: Subject) -> bool:
+    keys = (FLOW_BASED_TUNNELS, f"{FLOW_BASED_TUNNELS}-{subject.host.chassis_name}")
+    if setting.key not in keys:
+        return False
+    places = {key: replace(setting, key=key) for key in keys}
+    settings = {key: subject.found[place] for key, place in places.items() if place in subject.found}
+    return setting.key == flow_based_key(settings, subject.host.chassis_name)
 
 
 def _overrides_ours(setting: Setting, _value: str, subject: Subject) -> bool:
@@ -210,7 +230,11 @@ INVENTORY = (
     Rule(_CHANGED, "Bridge.name", "", "each uplink gets a bridge for declared VLAN networks",
          _added, lambda subject: subject.new_bridges, is_deferred=True),
     Rule(_REFUSED, _IDS, "ovn-encap-type", "use only geneve", refuses=_is_not("geneve")),
-    Rule(_REFUSED, _IDS, "ovn-encap-ip", "use a single IPv4 address", refuses=_is_not_one_ipv4),
+    Rule(_REFUSED, _IDS, "ovn-encap-ip",
+         "set it to one IPv4 address of the host, not a loopback address, with `ovs-vsctl set Open_vSwitch .`",
+         refuses=_is_no_endpoint),
+    Rule(_REFUSED, _IDS, "", f"flow-based tunnels have no BFD, so no gateway fails over; remove {FLOW_BASED_TUNNELS}",
+         refuses=_enables_flow_based_tunnels),
     Rule(_REFUSED, _IDS, "ovn-bridge", "use br-int as the integration bridge", refuses=_is_not(INTEGRATION_BRIDGE)),
     Rule(_REFUSED, _IDS, "ovn-is-interconn", "interconnection is not supported", refuses=_is_true),
     Rule(_REFUSED, _IDS, "", "a key that ends in the chassis name would override the agent's; remove that suffix",
@@ -241,12 +265,18 @@ INVENTORY = (
     Rule(_CHANGED, "Address_Set.name", "", "the empty set ovenbird_controller names the active controller",
          _added, lambda _: ("ovenbird_controller",), is_deferred=True),
     Rule(_REFUSED, "NB_Global.ipsec", "", "IPsec tunnels are not supported", refuses=_is_true),
+    Rule(_REFUSED, "NB_Global.options", CONFIRMATIONS,
+         "`ovenbird wait` and the health checks need the chassis to confirm changes; remove the option",
+         refuses=lambda setting, value, _subject: not chassis_confirm({setting.key: value})),
     Rule(_REFUSED, "Chassis.other_config", "is-interconn is-remote", "interconnection is not supported",
          refuses=_is_true),
     Rule(_REFUSED, "Encap.type", "", "use only geneve on every chassis, or delete the chassis if it is gone",
          refuses=_is_not("geneve")),
-    Rule(_REFUSED, "Encap.ip", "", "use IPv4 on every chassis, or delete the chassis if it is gone",
-         refuses=_is_not_one_ipv4),
+    Rule(_REFUSED, "Encap.ip", "",
+         "set ovn-encap-ip of that chassis to an IPv4 address other than loopback, or delete the chassis if it is gone",
+         refuses=_is_no_endpoint),
+    Rule(_REFUSED, "Chassis.encaps", "", "set ovn-encap-ip of that chassis to a single address",
+         refuses=lambda setting, encaps, _subject: encaps.split(",").count(f"{setting.record} geneve") > 1),
 )
 # fmt: on
 CENTRAL_TABLES = frozenset({"NB_Global", "SB_Global", "Chassis", "Encap", "Address_Set"})

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import re
+import shlex
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -24,6 +25,7 @@ from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.names import NAME_PATTERN
 from ovenbird.model.objects.cluster import MAX_TIMER_MS
+from ovenbird.model.problems import first_few
 from ovenbird.plan.adoption.inventory import Subject, refusals
 from ovenbird.plan.adoption.ovsdb_settings import NAME, ROOT, Setting, Values
 from ovenbird.plan.chassis.controller_start import KEEP_FLOWS
@@ -52,6 +54,8 @@ class ExistingOvn:
     hostname: str = ""
     """The kernel's, which ovn-controller uses by default."""
     system_id_override: str = ""
+    lagging: tuple[str, ...] = ()
+    """The chassis in SB that have not confirmed its `nb_cfg` in time."""
 
     @property
     def settings(self) -> dict[str, str]:
@@ -80,6 +84,26 @@ class ExistingOvn:
         if Setting("Bridge", INTEGRATION_BRIDGE, NAME) not in self.values:
             return "auto"
         return self.values.get(Setting("Bridge", INTEGRATION_BRIDGE, "datapath_type"), Datapath.SYSTEM.value)
+
+    @property
+    def chassis_by_datapath(self) -> dict[str, list[str]]:
+        """The chassis of each datapath, as SB has them. For this chassis, Open vSwitch is more current."""
+        datapaths = {
+            setting.record: value or Datapath.SYSTEM.value
+            for setting, value in self.values.items()
+            if (setting.table, setting.column, setting.key) == ("Chassis", "other_config", "datapath-type")
+        }
+        if self.datapath != "auto":
+            datapaths[self.settings.get("system-id", "")] = self.datapath
+        by_datapath: dict[str, list[str]] = {}
+        for chassis, datapath in sorted(datapaths.items()):
+            by_datapath.setdefault(datapath, []).append(self.label(chassis))
+        return by_datapath
+
+    def label(self, chassis: str) -> str:
+        """Return a chassis name, which is often a UUID, with its hostname."""
+        hostname = self.values.get(Setting("Chassis", chassis, "hostname"), chassis)
+        return chassis if hostname == chassis else f"{chassis} ({hostname})"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -127,6 +151,7 @@ def adoption_of(found: ExistingOvn, name: str, roles: Collection[str], uplinks: 
             *_role_problems(found, own, roles, is_connected=bool(mappings)),
             *_uplink_problems(mappings, nics, uplinks),
             *(_setting_problems(found, host) or _field_problems(found, host)),
+            *_chassis_problems(found),
         ),
         warnings=tuple(
             f"{mappings[net]} does not have exactly one interface or bond, so it stays yours to manage, and gateway "
@@ -151,7 +176,7 @@ def _tuning(settings: Mapping[str, str], *, is_gateway: bool) -> Iterator[tuple[
 
 def cluster_settings(found: ExistingOvn) -> dict[str, Any]:
     """Return the fields of the Cluster that keep the datapath and the timers of the existing OVN."""
-    kept: dict[str, Any] = {"datapath": found.datapath}
+    kept: dict[str, Any] = {"datapath": next(iter(found.chassis_by_datapath), "auto")}
     if found.election_timer_ms > Cluster(name="", hosts=()).election_timer_ms:
         kept["election_timer_ms"] = found.election_timer_ms
     if found.probes_ms:
@@ -230,6 +255,17 @@ def _setting_problems(found: ExistingOvn, host: Host) -> list[Problem]:
         message = f"the file system-id-override names this chassis {found.system_id_override!r}, unlike system-id"
         problems.append(Problem(message=message, hint="put that name into external_ids:system-id and system-id.conf"))
     return problems
+
+
+def _chassis_problems(found: ExistingOvn) -> Iterator[Problem]:
+    """Yield what the chassis in SB would run into only after the databases have been replaced."""
+    if len(by_datapath := found.chassis_by_datapath) > 1:
+        listed = "; ".join(f"{datapath} on {first_few(names)}" for datapath, names in sorted(by_datapath.items()))
+        hint = "all hosts of a cluster use one datapath; DPDK hosts beside kernel hosts are not supported"
+        yield Problem(message=f"the chassis use different datapaths: {listed}", hint=hint)
+    for chassis in found.lagging:
+        hint = f"start its ovn-controller; if the host is gone, run `ovn-sbctl chassis-del {shlex.quote(chassis)}`"
+        yield Problem(message=f"chassis {found.label(chassis)} does not confirm changes", hint=hint)
 
 
 def _field_problems(found: ExistingOvn, host: Host) -> list[Problem]:

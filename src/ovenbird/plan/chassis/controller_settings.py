@@ -2,9 +2,28 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from ovenbird.model.addresses import derived_mac
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.plan.objects.names import vlan_physnet
+
+FLOW_BASED_TUNNELS = "ovn-enable-flow-based-tunnels"
+"""Since OVN 26.03. Such tunnels have no BFD, so no gateway fails over."""
+CONFIRMATIONS = "enable_chassis_nb_cfg_update"
+"""An option of NB_Global since OVN 25.09. If it is false, chassis no longer report the `nb_cfg` that they have."""
+
+
+def flow_based_key(settings: Mapping[str, str], chassis: str) -> str:
+    """Return the key that enables flow-based tunnels, or "". A key that ends in the chassis name takes precedence."""
+    own_key = f"{FLOW_BASED_TUNNELS}-{chassis}"
+    key = own_key if own_key in settings else FLOW_BASED_TUNNELS
+    return key if settings.get(key, "").lower() == "true" else ""
+
+
+def chassis_confirm(nb_options: Mapping[str, str]) -> bool:
+    """Return whether chassis confirm changes, given the options of NB_Global."""
+    return nb_options.get(CONFIRMATIONS, "").lower() != "false"
 
 
 def chassis_mac(host: str, physnet: str) -> str:

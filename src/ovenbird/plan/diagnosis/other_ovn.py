@@ -12,6 +12,7 @@ from shlex import quote
 
 from ovenbird.model.cluster import Bfd, Cluster, Timers
 from ovenbird.model.problems import first_few
+from ovenbird.plan.chassis.controller_settings import chassis_confirm
 from ovenbird.plan.diagnosis import topology
 from ovenbird.plan.diagnosis.topology import ChassisView, GatewayPort, SwitchView, Topology, Weakness, unsafe, warning
 from ovenbird.plan.objects.inventory import Inventory
@@ -150,7 +151,7 @@ def _chassis(nb: Northbound, sb: Southbound) -> Iterator[Weakness]:
     hostnames: dict[str, list[str]] = {}
     for name, one in sorted(sb.registrations.items()):
         hostnames.setdefault(one.hostname, []).append(name)
-        if one.nb_cfg < nb.sb_cfg and nb.sb_cfg_age_s > STALE_S:
+        if one.nb_cfg < nb.sb_cfg and nb.sb_cfg_age_s > STALE_S and chassis_confirm(nb.options):
             message = (
                 f"ovn-controller on {one.hostname or name} is at nb_cfg {one.nb_cfg}, but SB has had {nb.sb_cfg} "
                 f"for {nb.sb_cfg_age_s / 60:.0f} min"

@@ -97,6 +97,8 @@ class GatewayPort:
     physnets: frozenset[str] = frozenset()
     """Physical networks that its switch has a localnet port to."""
     has_group: bool = False
+    group: str = ""
+    """The name of its HA chassis group."""
     has_gateway_chassis: bool = False
     redirect_chassis: str = ""
     pinned_to: str = ""
@@ -232,6 +234,8 @@ def gateway_list_rules(topology: Topology) -> Iterator[Weakness]:
                 if name not in chassis and not name.startswith(VACANT):
                     message = f"its gateway list includes {name}, which is not a chassis in SB"
                     hint = f"chassis in SB: {', '.join(sorted(chassis)) or 'none'}"
+                    if not topology.cluster.host(name):
+                        hint = f"if it is gone, run `{_removal_command(port, name, topology.cluster)}`; {hint}"
                     yield unsafe("gateway.unknown_chassis", subject, message, hint)
         for one in known:
             for physnet in sorted(port.physnets - one.mappings.keys()):
@@ -246,6 +250,14 @@ def gateway_list_rules(topology: Topology) -> Iterator[Weakness]:
             kinds = ", ".join(f"{one.name} {'/'.join(sorted(one.encapsulations)) or 'none'}" for one in known)
             message = f"its gateways have no encapsulation type in common ({kinds}), but OVN uses only one type"
             yield unsafe("gateway.encapsulation", subject, message, "correct ovn-encap-type on those hosts")
+
+
+def _removal_command(port: GatewayPort, chassis: str, cluster: Cluster) -> str:
+    """Return the command that takes a chassis out of a gateway list. An inspected OVN has a cluster without hosts."""
+    tool = "ovenbird db exec ovn-nbctl" if cluster.hosts else "ovn-nbctl"
+    if port.has_group:
+        return f"{tool} ha-chassis-group-remove-chassis {quote(port.group)} {quote(chassis)}"
+    return f"{tool} lrp-del-gateway-chassis {quote(port.name)} {quote(chassis)}"
 
 
 def obsolete_rules(topology: Topology) -> Iterator[Weakness]:

@@ -247,7 +247,8 @@ def unreachable_rules(snapshot: Snapshot) -> Iterator[Reason]:
 def bfd_rules(snapshot: Snapshot) -> Iterator[Reason]:
     """Check the BFD sessions that gateway groups need."""
     reported = {(one.host, one.peer): one.up for one in snapshot.bfd if one.up is not None and is_reporting(one.age_s)}
-    for first, second in sessions_needed(snapshot.all_routers):
+    known = {chassis.name for chassis in snapshot.chassis}  # `check` reports a listed chassis that does not exist
+    for first, second in filter(known.issuperset, sessions_needed(snapshot.all_routers)):
         ends = [reported[pair] for pair in ((first, second), (second, first)) if pair in reported]
         subject = f"{first}-{second}"
         if not ends:
