@@ -50,3 +50,10 @@ def test_gateway_that_does_not_probe_is_unknown_unless_a_fault_explains_it() -> 
     assert (reason.rule, reason.subject, reason.is_unknown) == ("address.unchecked", "g1", True)
     broken = GatewayHealthReport(physnets={"ext": {"uplink": CheckResult(State.BAD)}})
     assert reasons_for(g1=replace(unchecked(60), fitness=broken)) == []
+
+
+def test_conflict_with_a_host_of_the_cluster_does_not_advise_removing_its_address() -> None:
+    hosts = (HOSTS[0], replace(HOSTS[1], tunnel_address=TWICE.address))
+    report = Report(facts=with_conflicts(replace(TWICE, other_mac="02:00:00:00:00:02")), host_now_s=NOW_S)
+    (reason,) = address_rules(Snapshot(cluster="c", observer="c1", at_s=NOW_S, hosts=hosts, reports={"g1": report}))
+    assert ("belongs to the host g2" in reason.hint, "remove" in reason.hint) == (True, False)

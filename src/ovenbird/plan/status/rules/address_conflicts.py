@@ -41,6 +41,9 @@ def _conflict(snapshot: Snapshot, host: str, conflict: AddressConflict) -> Reaso
         f"find {conflict.other_mac} in the switches' MAC tables and remove the address from that machine, or give "
         f"{owner or 'the router'} another address"
     )
+    for member in snapshot.hosts:
+        if conflict.address in (member.address, member.endpoint):
+            hint = f"{conflict.address} belongs to the host {member.name}: give {owner or 'the router'} another address"
     return degraded("address.conflict", owner or conflict.address, message, Remedy(hint))
 
 

@@ -54,7 +54,8 @@ def _tunnel_network(snapshot: Snapshot) -> Iterator[Reason]:
         name, own = host.name, reports.get(host.name)
         if own is not None and own.has_address is False:
             message = f"{name} does not have its tunnel address {host.endpoint}"
-            yield degraded(TUNNELS, name, message, Remedy(f"On {name}, check the link and the network configuration"))
+            hint = f"On {name}, find its interface with `ip -brief address`; if that is down, run `ip link set NAME up`"
+            yield degraded(TUNNELS, name, message, Remedy(f"{hint}, and see `ovenbird docs production-layout#steps`"))
         elif own is not None and name in able:
             # A host that has just lost power still has a heartbeat, but its last report has working tunnels.
             is_silent = answers_probes(name, witnesses) is False and bool(own.silent or own.faults)
