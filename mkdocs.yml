@@ -71,6 +71,7 @@ nav:
       - Gateway maintenance: how-to/gateway-maintenance.md
       - Database maintenance: how-to/database-maintenance.md
       - Maintenance mode: how-to/maintenance-mode.md
+      - Security updates: how-to/update-open-vswitch.md
       - Rolling upgrade: how-to/upgrade.md
       - how-to/backup.md
       - how-to/users.md

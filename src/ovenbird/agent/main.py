@@ -330,7 +330,9 @@ class Agent:
             self._host.name, lambda: self._cluster, self.chassis, self._layout, marks, self._marks, news
         )
         self._add("host-requests", requests.run)
-        own_health = self._add_section(health_section(self._host, self._layout, self.chassis, objects, news))
+        own_health = self._add_section(
+            health_section(self._cluster, self._host, self._layout, self.chassis, objects, news)
+        )
 
         async def gather() -> HostFacts:
             sources = (self.tier, self.chassis, gateway_health, self.southbound, cpu_pressure, outside, bird)

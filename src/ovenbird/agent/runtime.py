@@ -12,10 +12,11 @@ import random
 import signal
 import socket
 import sys
+import syslog
 from collections.abc import Callable, Coroutine, Mapping
 from contextvars import Context
 from datetime import UTC, datetime
-from typing import Any, Self, TypeVar
+from typing import Any, Self, TextIO, TypeVar
 
 _STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 
@@ -37,10 +38,34 @@ class JsonLines(logging.Formatter):
         return json.dumps(line, default=str, ensure_ascii=False)
 
 
+_PRIORITIES = {
+    logging.CRITICAL: syslog.LOG_CRIT,
+    logging.ERROR: syslog.LOG_ERR,
+    logging.WARNING: syslog.LOG_WARNING,
+    logging.INFO: syslog.LOG_INFO,
+}
+
+
+class JournalLines(JsonLines):
+    """Puts the syslog priority before each line, which the journal removes and stores (sd-daemon(3))."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        """Return one line of JSON with its priority."""
+        return f"<{_PRIORITIES.get(record.levelno, syslog.LOG_DEBUG)}>{super().format(record)}"
+
+
+def _is_journal(stream: TextIO) -> bool:
+    """Whether a stream leads to the journal. The variable alone is inherited by programs that log elsewhere."""
+    if not (journal := os.environ.get("JOURNAL_STREAM")):
+        return False
+    status = os.fstat(stream.fileno())
+    return journal == f"{status.st_dev}:{status.st_ino}"
+
+
 def start_logging(node: str, *, verbose: bool = False) -> None:
     """Log to standard error: Ovenbird's own events, and warnings and errors of other packages."""
     handler = logging.StreamHandler(sys.stderr)
-    handler.setFormatter(JsonLines(node))
+    handler.setFormatter(JournalLines(node) if _is_journal(sys.stderr) else JsonLines(node))
     root = logging.getLogger()
     root.handlers[:] = [handler]
     root.setLevel(logging.WARNING)

@@ -53,7 +53,7 @@ SECTIONS: dict[str, dict[str, Entry]] = {
     "Cluster setup and maintenance": {
         "init": Entry("ovenbird.cli.hosts.join:init", "Create a new cluster with this host as its first member."),
         "join": Entry("ovenbird.cli.hosts.join:join", "Join this host to an existing cluster."),
-        "host": Entry("ovenbird.cli.hosts.host:host", "Add, remove and replace hosts, and configure fencing."),
+        "host": Entry("ovenbird.cli.hosts.host:host", "List, add, remove and replace hosts, and configure fencing."),
         "gateway": Entry(
             "ovenbird.cli.gateways.gateway:gateway", "List and drain gateways, and move routers between them."
         ),
@@ -97,7 +97,6 @@ OLD_NAMES = {
     "exec": "db exec",
     "export": "db export",
     "fence": "host fencing",
-    "host list": "db members",
     "host restart": "db restart",
     "import": "db import",
     "move-leader": "db move-leader",

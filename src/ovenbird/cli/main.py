@@ -178,6 +178,11 @@ def run(args: Sequence[str] | None = None) -> int:
         report_error(error)
         return error.exit_status
     except Exception as error:  # anything else is a bug and is reported as one
+        if isinstance(error, PermissionError) and os.geteuid() != 0:
+            report_error(
+                UserError("permission denied", evidence=error.filename or "", hint="run the command with sudo")
+            )
+            return UserError.exit_status
         return report_bug(error)
 
 

@@ -39,6 +39,10 @@ class _NotSentError(Exception):
     """The request was not sent, so it is safe to try another server."""
 
 
+class _DeniedError(_NotSentError):
+    """The user may not connect to a local socket."""
+
+
 class _NoResponseError(Exception):
     """The request was sent, but no response arrived."""
 
@@ -105,11 +109,13 @@ class Client:
         """Yield the servers' responses, contacting each server only when needed. Raises the errors of `request`."""
         failures: list[str] = []
         last: Unavailable | None = None
+        is_denied = False
         for server in tuple(self.servers):
             try:
                 answer = self.request_one(server, method, path, body, timeout_s=timeout_s)
             except _NotSentError as error:
                 failures.append(f"{server}: {error}")
+                is_denied |= isinstance(error, _DeniedError)
             except _NoResponseError as error:
                 if method != "GET":
                     raise _unknown_outcome(server, error) from None
@@ -124,6 +130,9 @@ class Client:
                     self.on_server_changed()
                 yield answer
         if len(failures) == len(self.servers):
+            if is_denied and last is None:
+                message, hint = "you do not have permission to use the API", "run the command with sudo"
+                raise Unavailable(message, code="no_server", evidence="; ".join(failures), hint=hint)
             raise _unavailable(failures, last, is_far=any(isinstance(each, RemoteServer) for each in self.servers))
 
     def on_response(
@@ -147,7 +156,8 @@ class Client:
             try:
                 connection.connect()
             except OSError as error:
-                raise _NotSentError(error.strerror or str(error)) from None
+                is_denied = isinstance(error, PermissionError) and not isinstance(server, RemoteServer)
+                raise (_DeniedError if is_denied else _NotSentError)(error.strerror or str(error)) from None
             try:
                 connection.request(method, path, body=text, headers=headers)
                 response = connection.getresponse()

@@ -155,6 +155,23 @@ class MemberLists(Reply):
     databases: dict[str, DatabaseMembers]
 
 
+class ListedHost(Reply):
+    """A host of the cluster."""
+
+    name: str
+    roles: list[str]
+    zone: str
+    address: str
+    tunnel_address: str
+    """The same as `address`, unless the tunnels have a network of their own."""
+
+
+class HostList(MemberLists):
+    """The hosts, and the members of each database."""
+
+    hosts: list[ListedHost]
+
+
 class RemovedMember(MemberAddress):
     """A member that leaves a database."""
 

@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.core.status.test_health import DEAD_G1, A, D, F, L, U, chassis, database, healthy, router, with_bfd
+from tests.cache import CHECKOUT
+from tests.core.status.test_health import DEAD_G1, TRIGGERS, A, D, F, L, U, chassis, database, healthy, router, with_bfd
 from tests.core.status.test_pacemaker import FINE
 
 from ovenbird.model.cluster import Host, Role
+from ovenbird.model.reports.facts import Withheld
 from ovenbird.plan.status.advice import MAX_SIMILAR, Diagnosis, advise
 from ovenbird.plan.status.assessment import evaluate_health
+from ovenbird.plan.status.conditions import Conditions
 from ovenbird.plan.status.observation import Contact, Northd, Reach, Snapshot
 from ovenbird.plan.status.reason import HealthStatus
 
@@ -168,3 +172,64 @@ def test_unresponsive_host_is_diagnosed_by_a_connection_attempt(reach: Reach, ti
 def test_unresponsive_host_with_bfd_up_is_not_called_down() -> None:
     seen = replace(chassis("n1", heartbeat_age_s=60.0), contacts={"n1": Contact(reach=Reach.NO_ANSWER)})
     assert [one.title for one in diagnoses(seen)] == ["the agent on n1 is not reporting"]
+
+
+def cut_off(states, *names: str) -> Snapshot:
+    """Return a cluster in which these hosts answer only on the tunnel network."""
+    base, roles = healthy(), frozenset({Role.COMPUTE})
+    return replace(
+        base,
+        hosts=tuple(Host(name=name, address="10.0.0.9", tunnel_address="10.1.0.9", roles=roles) for name in names),
+        contacts=dict.fromkeys(names, Contact(reach=Reach.NO_ANSWER, answers_on_tunnel_network=True)),
+        databases=tuple(database(name, states) for name in ("nb", "sb", "ovenbird")),
+        chassis=tuple(replace(one, heartbeat_age_s=99.0) if one.name in names else one for one in base.chassis),
+    )
+
+
+@pytest.mark.parametrize(
+    ("states", "names"),
+    [((L, F, F), ["g1", "n1"]), ((L, F, U), ["c3", "n1"]), ((D, U, U), ["c2", "c3"]), ((U, U, U), ["c2", "c3", "g1"])],
+)
+def test_loss_of_the_management_network_is_one_diagnosis_and_no_host_is_down(states, names):
+    snapshot = cut_off(states, *names)
+    (diagnosis,) = diagnoses(snapshot)
+    assert f"the management network between c1 and {', '.join(names)} has failed" in diagnosis.title
+    conditions = Conditions(snapshot, evaluate_health(snapshot))
+    assert {conditions.host(name).note for name in names} == {"cut off from the management network"}
+
+
+def test_what_cannot_be_read_is_listed_under_the_database_that_does_not_respond():
+    views = (database("nb"), database("sb", (L, A, F)), database("ovenbird"))
+    unknown = tuple(replace(one, registered=None) for one in healthy().chassis)
+    found = diagnoses(healthy(databases=views, chassis=unknown, routers=None))
+    assert all(diagnosis.title.startswith("sb: ") for diagnosis in found)
+    assert len(found[0].signs) == len(unknown) + 1
+
+
+def test_router_with_the_name_of_a_failed_host_is_not_its_symptom():
+    snapshot = replace(chassis("n2", heartbeat_age_s=60.0), routers=(router("n2", active="", gateways=()),))
+    assert len(diagnoses(snapshot)) == 2
+
+
+@pytest.mark.parametrize(
+    ("states", "command"), [((A, A, A), "systemctl start ovenbird-ovenbird_db"), ((A, L, F), "ovenbird resume")]
+)
+def test_resume_is_advised_only_if_its_database_works(states, command):
+    views = tuple(database(name, states) for name in ("nb", "sb", "ovenbird"))
+    paused = {"c1": {"ovenbird_db": Withheld(why="the cluster is paused", is_paused=True)}}
+    (diagnosis,) = diagnoses(healthy(databases=views, withheld=paused))
+    assert diagnosis.repair.command == command
+
+
+@pytest.mark.parametrize("rule", TRIGGERS)
+def test_repair_is_printed_and_gives_up_nothing(rule):
+    for diagnosis in diagnoses(TRIGGERS[rule][0]):
+        if diagnosis.repair:
+            (step, *_) = (step for step in diagnosis.steps if f"`{diagnosis.repair.command}`" in step)
+            assert not step.startswith("Only if")
+
+
+def test_patterns_for_units_have_their_suffix():
+    """systemctl adds `.service` to a name, but not to a pattern, which then matches nothing and succeeds."""
+    files = (*CHECKOUT.glob("src/**/*.py"), *CHECKOUT.glob("docs/**/*.md"))
+    assert [file for file in files if re.search(r"ovenbird-\*_db(?!\.service)", file.read_text())] == []

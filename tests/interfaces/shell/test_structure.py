@@ -194,7 +194,7 @@ def test_bundle_refuses_changes(line: str) -> None:
     ("line", "suggestion", "group"),
     [
         ("recovr", "ovenbird db recover", "ovenbird"),
-        ("host lst", "ovenbird db members", "ovenbird host"),
+        ("host restrt", "ovenbird db restart", "ovenbird host"),
         ("db membrs", "members", "ovenbird db"),
     ],
 )

@@ -149,6 +149,6 @@ def test_observer_that_is_too_slow_for_its_probes_advises_no_restart(tier):
     process = tier.servers[follower(tier, "sb"), Database.SB]
     process.send_signal(signal.SIGSTOP)
     try:
-        eventually_sync(lambda: "its database server is hung" in steps(), within_s=20)
+        eventually_sync(lambda: "its server is hung" in steps(), within_s=20)
     finally:
         process.send_signal(signal.SIGCONT)

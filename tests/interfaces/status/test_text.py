@@ -48,11 +48,7 @@ DEGRADED  cluster lab, as seen from c1 at 13:46:40
      > Power on g1 or repair its network; it rejoins automatically
      > Only if it is permanently lost: run `ovenbird host remove g1`
    ! nb: no response from c3 (no response within 1 s)
-     > If c3 is reachable and not overloaded, its database server is hung: run `systemctl restart 'ovenbird-*_db'` on c3
-   ! the state of ovn-northd on c3 is unknown (no heartbeat for 40 s)
-     > On the affected host, run `journalctl -u ovenbird` to find the cause
-   ! the active controller is unknown (the Ovenbird database cannot be reached)
-     > On a central host, run `journalctl -u ovenbird` to find the cause
+     > If c3 is reachable and not overloaded, its server is hung: run `systemctl restart 'ovenbird-*_db.service'` on c3
 
 DATABASE  LEADER  TERM  QUORUM  MEMBERS
 nb        c1      3     yes     c1 leader, c2 follower, c3 unknown

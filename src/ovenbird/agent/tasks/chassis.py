@@ -9,7 +9,8 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
 from ovenbird.agent.sections import Section
-from ovenbird.central.backups.export import export_findings
+from ovenbird.central.backups.backups import Backups
+from ovenbird.central.backups.export import backup_report, export_findings
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.checks import SwitchChecks
 from ovenbird.host.chassis.vlans import VlanChecks
@@ -134,7 +135,7 @@ CLUSTER_FILE_IGNORED = "cluster_file.ignored"
 
 
 def health_section(
-    host: Host, layout: Layout, chassis: Chassis | None, objects: ObjectWatch, news: asyncio.Event
+    cluster: Cluster, host: Host, layout: Layout, chassis: Chassis | None, objects: ObjectWatch, news: asyncio.Event
 ) -> Section:
     """Return the tasks and their report. This section must come last, because it evaluates the others."""
     # Report a new interface at once, before the script that created it refers to it in an `apply`.
@@ -150,6 +151,7 @@ def health_section(
             tasks["upstream"] = upstream.run
 
     stray_file = _StrayClusterFile(layout)
+    backups = Backups(cluster.name, host.name, layout)
 
     def add_facts(facts: HostFacts) -> HostFacts:
         taken = {*chassis.workloads().values(), *in_other_bridges(chassis.replica)} if chassis is not None else ()
@@ -165,6 +167,7 @@ def health_section(
             flow_based_tunnels=_flow_based_key(chassis),
             bonds=bonds.report,
             findings=(*facts.findings, *(export_findings(layout) if host.is_central else ())),
+            backups=backup_report(backups, layout) if host.is_central else None,
             ignores_cluster_file=stray_file.exists(),
         )
         unknown = grace.overdue(missing_evidence(host, facts), time.monotonic())

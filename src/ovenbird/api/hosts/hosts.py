@@ -13,11 +13,11 @@ from ovenbird.api.operations.operations import OneOperation, respond, result_of
 from ovenbird.api.status.status import StatusReporter
 from ovenbird.central.databases.probes import probe_voters
 from ovenbird.controller.service import ControllerService
-from ovenbird.model.cluster import Cluster, Role
+from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import UserError
 from ovenbird.model.input.explain import did_you_mean
 from ovenbird.model.layout import Layout
-from ovenbird.model.replies import DatabaseMembers, Invited, MemberLists, Removed, Replaced
+from ovenbird.model.replies import DatabaseMembers, HostList, Invited, ListedHost, Removed, Replaced
 from ovenbird.operations.databases.active_backup import replica_status
 from ovenbird.operations.hosts.join import create_join_token
 from ovenbird.operations.hosts.removal import HostRemoval, is_deleted
@@ -41,13 +41,14 @@ def host_routes(service: ControllerService, layout: Layout) -> list[Call]:
     """Return the routes under /v1/hosts."""
     removal, replacement = HostRemoval(service, layout), HostReplacement(service, layout)
 
-    async def listed(_: Request) -> MemberLists:
-        """List the members and the quorum of each database, according to the database's own member list."""
+    async def listed(_: Request) -> HostList:
+        """List the hosts, and the members and the quorum of each database, according to its own member list."""
+        hosts = [_host_json(host) for host in sorted(service.cluster.hosts, key=lambda host: host.name)]
         if service.cluster.is_active_backup:
-            return await replica_status(service, layout)
+            return {**await replica_status(service, layout), "hosts": hosts}
         voters = await probe_voters(service.cluster, layout)
         databases = {database.short: _membership_json(each) for database, each in voters.items()}
-        return {"cluster": service.cluster.name, "observer": service.node, "databases": databases}
+        return {"cluster": service.cluster.name, "observer": service.node, "databases": databases, "hosts": hosts}
 
     async def remove(_: Request, body: RemoveHost) -> Removed | OneOperation:
         """Remove a host from the cluster, or remove the leftover members with that name from all databases.
@@ -94,6 +95,16 @@ def _scope(is_witness: bool, roles: list[str]) -> Scope:
     if is_witness and roles:
         raise UserError("a witness cannot have roles", hint="use either --witness or --roles")
     return Scope(Purpose.WITNESS if is_witness else Purpose.HOST, tuple(role for role in known if role in roles))
+
+
+def _host_json(host: Host) -> ListedHost:
+    return {
+        "name": host.name,
+        "roles": [role.value for role in Role if role in host.roles],
+        "zone": host.zone,
+        "address": host.address,
+        "tunnel_address": host.endpoint,
+    }
 
 
 def _membership_json(voters: tuple[Voter, ...]) -> DatabaseMembers:

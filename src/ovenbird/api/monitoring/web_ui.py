@@ -54,7 +54,10 @@ class PageHost(PageItem):
     """A host."""
 
     address: str
+    tunnel_address: str
+    zone: str
     roles: list[str]
+    is_cut_off: bool
     silent_s: int | None
     databases: dict[str, str]
     does: list[str]
@@ -335,6 +338,9 @@ def hosts(conditions: Conditions, declared: tuple[Host, ...]) -> PageHosts:
         return {
             "name": host.name,
             "address": host.address,
+            "tunnel_address": host.endpoint,
+            "zone": host.zone,
+            "is_cut_off": host.name in conditions.cut_off,
             "roles": [role.value for role in Role if role in host.roles],
             "state": found.state,
             "note": found.note,

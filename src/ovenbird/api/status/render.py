@@ -91,13 +91,12 @@ def render_status(
 
 
 def _finding(finding: StatusFinding) -> FiredRule:
-    remedy = finding.remedy
     return {
         "rule": finding.rule,
         "subject": finding.subject,
         "message": finding.message,
         "hint": finding.hint,
-        "repair": {"host": remedy.host, "command": remedy.command} if remedy and remedy.command else None,
+        "repair": finding.remedy.repair if finding.remedy else None,
     }
 
 

@@ -10,16 +10,10 @@ from ovenbird.model.replies import ActiveSince, OperationInfo, Reply
 from ovenbird.model.reports.facts import NorthdState
 from ovenbird.plan.capabilities import FeatureSupport
 from ovenbird.plan.status.advice import Diagnosis
+from ovenbird.plan.status.backups import ClusterBackups
 from ovenbird.plan.status.observation import Autonomy as GatewayAutonomy
 from ovenbird.plan.status.observation import Drift, GatewayHealthView, MemberState, Problem, Reach
-from ovenbird.plan.status.reason import HealthStatus
-
-
-class Repair(Reply):
-    """A shell command that repairs a fault. An empty host stands for any central host."""
-
-    host: str
-    command: str
+from ovenbird.plan.status.reason import HealthStatus, Repair
 
 
 class FiredRule(Reply):
@@ -181,6 +175,7 @@ class Activity(Reply):
     """The operations in progress, oldest first."""
     backup: NewestBackup
     """The newest backup on `observer`; `made_s` is null if it has none."""
+    backups: ClusterBackups
 
 
 class StatusSummary(Activity):

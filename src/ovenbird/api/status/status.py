@@ -22,6 +22,7 @@ from ovenbird.api.status.render import render_status, render_summary
 from ovenbird.api.status.schemas import Activity, Status, StatusSummary
 from ovenbird.api.status.southbound import Binding, Southbound, read_southbound
 from ovenbird.central.backups.backups import Backups
+from ovenbird.central.backups.export import backup_report
 from ovenbird.central.databases.probes import (
     CONTROL_TIMEOUT_S,
     local_raft_statuses,
@@ -60,6 +61,7 @@ from ovenbird.plan.gateways.foreign_states import MODE as FOREIGN
 from ovenbird.plan.objects.gateway_ports import GatewayPort, gateway_ports_of
 from ovenbird.plan.pacemaker.site import site_of
 from ovenbird.plan.status.assessment import Health, evaluate_health
+from ovenbird.plan.status.backups import cluster_backups
 from ovenbird.plan.status.causes import causes_first
 from ovenbird.plan.status.events import LEADER_CHANGED
 from ovenbird.plan.status.observation import (
@@ -128,11 +130,15 @@ class StatusReporter:
     def summary(self, snapshot: Snapshot, health: Health) -> StatusSummary:
         """Return the part of the status that the web UI shows too."""
         service = self._service
-        backups = Backups(service.cluster.name, service.node, self.layout)
+        own = backup_report(Backups(service.cluster.name, service.node, self.layout), self.layout)
+        centrals = {host.name for host in service.cluster.centrals}
+        nodes = (node for node in service.store.nodes() if node.name in centrals)
+        reported = {node.name: node.facts.backups for node in nodes if node.facts.backups is not None}
         activity: Activity = {
             "pause": cluster_pause(service),
             "operations": open_operations(service),
-            "backup": {"host": service.node, "made_s": max(backups.times(), default=None)},
+            "backup": {"host": service.node, "made_s": own.made_s},
+            "backups": cluster_backups(reported | {service.node: own}, {service.node, *snapshot.reports}),
         }
         return render_summary(snapshot, health, {host.name: host.address for host in service.cluster.hosts}, activity)
 

@@ -85,15 +85,18 @@ function eventList(list) {
   )))];
 }
 
-function hosts([found, backup]) {
+function hosts([found, backups]) {
   const names = Object.keys(found.shown.find((each) => Object.keys(each.databases).length)?.databases ?? {});
   const row = (each) => el("tr", {},
-    el("th", {scope: "row"}, each.name), el("td", {class: "quiet"}, each.roles.join(", ")),
-    el("td", {title: each.note}, state(each.state), each.silent_s ? el("div", {class: "quiet"}, "no heartbeat") : ""),
+    el("th", {scope: "row"}, each.name),
+    el("td", {class: "quiet"}, each.roles.join(", "), el("div", {}, [each.zone && `zone ${each.zone}`, each.address,
+      each.tunnel_address !== each.address && `tunnels ${each.tunnel_address}`].filter(Boolean).join(", "))),
+    el("td", {title: each.note}, state(each.state, each.is_cut_off ? "cut off" : undefined), each.silent_s ? el("div", {class: "quiet"}, "no heartbeat") : ""),
     names.map((name) => el("td", {"data-of": each.databases[name] && name, class: ["leader", "follower", undefined].includes(each.databases[name]) ? "" : each.state},
       {leader: "★ leader"}[each.databases[name]] ?? each.databases[name] ?? "")),
     el("td", {}, each.does.join("; ")));
-  const saved = backup.made_s ? `Latest backup on ${backup.host}: ${clock(1000 * backup.made_s)}. ` : `${backup.host} has no backup yet. `;
+  const made = (backup) => (backup ? `made ${clock(1000 * backup.made_s)} on ${backup.host}` : "none");
+  const saved = `Latest backup: ${made(backups.latest)}. Copied off site: ${made(backups.off_site)}. `;
   return [title("Hosts", "ovenbird status"), el("div", {class: "many", id: "all-hosts"}, el("table", {class: "cards"},
     el("thead", {}, el("tr", {}, ["host", "roles", "state", ...names, "activity"].map((text) => el("th", {scope: "col"}, text)))),
     el("tbody", {}, found.shown.map(row))), rest(found)),
@@ -220,7 +223,7 @@ function render() {
   show("matters", [data.matters, data.warnings], matters);
   show("events", newest, eventList);
   show("picture", data.picture, picture);
-  show("hosts", [data.hosts, data.backup], hosts);
+  show("hosts", [data.hosts, data.backups], hosts);
   show("tables", data.tables, tables);
   show("routers", [data.routers, router], routers);
 }

@@ -23,6 +23,7 @@ from ovenbird.central.backups.backups import Backups, verify
 from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird.model.layout import Layout
 from ovenbird.model.lenient_json import from_json, to_json
+from ovenbird.model.reports.facts import BackupReport
 from ovenbird.model.reports.sections import HostFinding
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.process.atomic_file import read_or_empty, write_atomically
@@ -49,6 +50,12 @@ def read_exports(layout: Layout) -> Exports | None:
     if not os.path.lexists(layout.backup_command):
         return None
     return from_json(Exports, read_object(read_or_empty(layout.backup_exports))) or Exports()
+
+
+def backup_report(backups: Backups, layout: Layout) -> BackupReport:
+    """Return the newest backup of this host, and the newest one that has left the site."""
+    exports = read_exports(layout) or Exports()
+    return BackupReport(made_s=max(backups.times(), default=None), exported_s=max(exports.made_s, default=None))
 
 
 def export_findings(layout: Layout) -> Iterator[HostFinding]:

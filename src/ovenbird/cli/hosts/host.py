@@ -1,4 +1,4 @@
-"""`ovenbird host add|remove|replace|reset|witness|fencing|uninstall`."""
+"""`ovenbird host list|add|remove|replace|reset|witness|fencing|uninstall`."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from ovenbird.cli.databases.db import as_text as members_text
 from ovenbird.cli.hosts.fencing import fence
 from ovenbird.cli.hosts.join import parse_roles
 from ovenbird.cli.hosts.replacement import removed_text, replace
@@ -17,7 +18,7 @@ from ovenbird.cli.shell.completion import complete_kind
 from ovenbird.cli.shell.groups import AliasGroup, check_global_options
 from ovenbird.cli.shell.operations import run_operation
 from ovenbird.cli.shell.options import WORD, force_option
-from ovenbird.cli.shell.output import emit, output_option, say
+from ovenbird.cli.shell.output import emit, output_option, say, table
 from ovenbird.cli.shell.servers import Servers
 
 
@@ -97,11 +98,31 @@ def _lines(result: Mapping[str, Any]) -> Iterator[str]:
 @click.group(cls=AliasGroup)
 @click.pass_context
 def host(ctx: click.Context) -> None:
-    """Add, remove and replace hosts, and configure fencing.
-
-    To list the hosts, use `ovenbird get hosts`. To list their database members, use `ovenbird db members`.
-    """
+    """List, add, remove and replace hosts, and configure fencing."""
     check_global_options(ctx)
+
+
+@host.command("list", epilog="Example: ovenbird host list -o json")
+@output_option
+@click.pass_obj
+def list_hosts(servers: Servers, output: str) -> None:
+    """List the hosts with their roles, zones and addresses.
+
+    For all their settings, use `ovenbird get hosts -o yaml`. For their database members, use `ovenbird db members`;
+    JSON and YAML output has those too.
+    """
+    response = servers.client().get("/v1/hosts")
+    emit(response, output, lambda: _hosts_text(response))
+
+
+def _hosts_text(response: Mapping[str, Any]) -> str:
+    if "hosts" not in response:  # the server runs an older version
+        return members_text(response)
+    rows = [
+        [listed["name"], ", ".join(listed["roles"]), listed["zone"], listed["address"], listed["tunnel_address"]]
+        for listed in response["hosts"]
+    ]
+    return table(["name", "roles", "zone", "address", "tunnel address"], rows)
 
 
 @host.command(epilog="Example: ovenbird host add h2 --roles gateway,compute")

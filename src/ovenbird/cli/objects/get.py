@@ -114,6 +114,7 @@ WIDE_COLUMNS: dict[str, dict[str, Cell]] = {
     },
     "Host": {
         "zone": lambda spec, _: spec.get("zone"),
+        "tunnel address": lambda spec, _: spec.get("tunnel_address") or spec.get("address"),
         "weight": lambda spec, _: spec.get("weight", 1),
     },
     "Cluster": {

@@ -51,7 +51,7 @@ def check_global_options(ctx: click.Context) -> None:
     name = f"{_prefix(ctx)}{ctx.invoked_subcommand}"
     is_local = OLD_NAMES.get(name, name) in LOCAL_ONLY
     if servers.bundle is not None and (is_local or name.split(maxsplit=1)[0] not in BUNDLE_COMMANDS):
-        hint = "a bundle supports status, check, events, get, graph, gateway list, gateway history and db members"
+        hint = "a bundle supports status, check, events, get, graph, gateway list|history, host list and db members"
         raise UserError(f"`ovenbird {name}` cannot be used with --bundle", code="is_bundle", hint=hint)
     if servers.lab and OLD_NAMES.get(name, name) in NOT_FOR_LABS and not ctx.meta.get(_WANTS_HELP):
         raise UserError(

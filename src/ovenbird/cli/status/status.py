@@ -179,10 +179,17 @@ def _central(seen: Status) -> Iterator[str]:
     )
     if controller.get("taken"):
         yield f"takeover:    {controller['taken']}"
-    if backup := seen.get("backup"):
+    if backups := seen.get("backups"):
+        latest, off_site = (_backup(backups[key], seen["at_s"]) for key in ("latest", "off_site"))
+        yield f"backups:     latest: {latest}; copied off site: {off_site}"
+    elif backup := seen.get("backup"):  # the server runs an older version
         made_s = backup["made_s"]
         newest = "none" if made_s is None else f"latest {ago(seen['at_s'] - made_s)}"
         yield f"backups:     {newest} on {backup['host']}"
+
+
+def _backup(backup: Mapping[str, Any] | None, now_s: float) -> str:
+    return "none" if backup is None else f"made {ago(max(0, now_s - backup['made_s']))} on {backup['host']}"
 
 
 def _northd(one: Mapping[str, Any]) -> str:

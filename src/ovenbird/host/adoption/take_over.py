@@ -211,7 +211,7 @@ def _rollback(subject: Subject, layout: Layout, units: list[str]) -> str:
         lines.append(_SLOW_DOWN_BFD.format(vsctl=shlex.join(_vsctl(layout))))
     unmanaged = shlex.quote(str(layout.root / networkd.FILE))
     lines.append(f"if [ -e {unmanaged} ]; then rm {unmanaged}; {_RELOAD_NETWORKD}; fi")
-    lines += ["sync", shlex.join(["rm", "-f", str(layout.managed_flag), _PENDING])]
+    lines += ["sync", shlex.join(["rm", "-f", str(layout.managed_flag), _PENDING]), "systemctl daemon-reload"]
     lines.append(f"systemctl start {' '.join(units)}" if units else 'echo "now start the daemons of the existing OVN"')
     return "\n".join([*lines, "touch undone", "sync"]) + "\n"
 

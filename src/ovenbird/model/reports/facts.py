@@ -321,6 +321,17 @@ class Withheld:
 
     why: str = ""
     hint: str = ""
+    is_paused: bool = False
+    """Whether only maintenance mode keeps the agent from starting it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BackupReport:
+    """The backups of a central host. Times are Unix seconds, and None if there is no such backup."""
+
+    made_s: int | None = None
+    exported_s: int | None = None
+    """When the newest backup was made that has been copied off site."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -419,6 +430,8 @@ class HostFacts:
     findings: tuple[HostFinding, ...] = field(default_factory=tuple)
     flow_based_tunnels: str | None = None
     """The key of `Open_vSwitch.external_ids` that enables them, if one does."""
+    backups: BackupReport | None = None
+    """None on a host that is not central, and from older agents."""
     usage: UsageReport | None = None
     """None on a host that is not a chassis, and from older agents."""
     no_priority: str | None = None

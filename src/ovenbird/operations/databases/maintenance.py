@@ -44,7 +44,7 @@ async def check_maintenance(
     _check_names(service, name, databases)
     if service.cluster.is_active_backup:
         if restarts:
-            hint = f"run `ovenbird db move-leader {name}`, then `systemctl restart 'ovenbird-*_db'` on {name}"
+            hint = f"run `ovenbird db move-leader {name}`, then `systemctl restart 'ovenbird-*_db.service'` on {name}"
             raise Refused("only Raft databases can be restarted one at a time", code="has_backups", hint=hint)
         if 0 < len(set(databases)) < len(Database):
             message = "active-backup databases can only be moved together"

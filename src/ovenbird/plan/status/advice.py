@@ -5,26 +5,25 @@ A host that is down produces a dozen reasons, which become one diagnosis. No rea
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 
 from ovenbird.model.cluster import Database
 from ovenbird.model.problems import first_few
-from ovenbird.model.reports.heartbeat import HEARTBEAT_DUE_S, is_reporting
 from ovenbird.plan.status.assessment import SEVERITY, Health, worst
-from ovenbird.plan.status.bfd_sessions import reports_without_tunnels
-from ovenbird.plan.status.causes import explain
-from ovenbird.plan.status.observation import DatabaseView, MemberState, Reach, Snapshot
-from ovenbird.plan.status.reason import TRAFFIC_CONTINUES, HealthStatus, Reason
+from ovenbird.plan.status.causes import NEEDS_DATABASES, explain
+from ovenbird.plan.status.observation import DatabaseView, MemberState, Snapshot
+from ovenbird.plan.status.reachability import REJECTED, cut_off_hosts, is_dead, is_reachable, unresponsive_hosts
+from ovenbird.plan.status.reason import TRAFFIC_CONTINUES, HealthStatus, Reason, Remedy, Repair
 from ovenbird.plan.status.rules.databases import RUNNING_STATES, is_overloaded
-from ovenbird.plan.status.rules.networks import MANAGEMENT
+from ovenbird.plan.status.rules.networks import MANAGEMENT, management_failure
 
 MAX_SIMILAR = 3
 """Up to this many similar reasons are listed individually."""
 MAX_SYMPTOMS = 20
-"""Up to this many symptoms are listed for a host that is down."""
+"""Up to this many symptoms are listed for a cause."""
 _EFFECTS = ("router", "workload", "load_balancer", "foreign_router", "problem", "certificate", "client", "pacemaker")
-"""Sections whose reasons describe the impact of a host failure. The others are symptoms of the failure."""
+"""Sections whose reasons describe the impact of a failure. The others are its symptoms."""
 _STEPS = {
     "database": "Run `ovenbird db members` to see how many more members can fail",
     "router": "Run `ovenbird gateway list` to see the state of each gateway",
@@ -40,10 +39,11 @@ _STEPS = {
 """Section -> the default step for a reason without a remedy."""
 _DATABASE_SECTIONS = ("database", "northd", "controller")
 """Sections whose reasons are mere consequences while a database has no quorum."""
-_WITHDRAWN = ("database.diverged", "database.outdated")
-_REJECTED = "host.certificate_rejected"
+_NO_QUORUM = ("database.no_quorum", "database.cut_off")
+_NO_CONSEQUENCE = (REJECTED, "database.diverged", "database.outdated")
 _WITHHOLDS = "agent.withholds"
 _LAST_OF_TWO = "one central host remains, and there is no standby to take over from it"
+_BLOCKED = ("changes are blocked; gateways still fail over by BFD", TRAFFIC_CONTINUES)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,131 +58,177 @@ class Diagnosis:
     """The impact, or other reasons of the same kind."""
     signs: tuple[str, ...] = ()
     """The symptoms that support the diagnosis."""
+    repair: Repair | None = None
+    """The first command in `steps` that repairs the fault. It is never one that gives up a host or its data."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Cause:
+    """A diagnosis that still has its reasons and remedies as values."""
+
+    title: str
+    remedies: Sequence[Remedy]
+    named: Sequence[Reason] = ()
+    """The reasons that the title or the notes already state."""
+    notes: Sequence[str] = ()
+    effects: Sequence[Reason] = ()
+    signs: Sequence[Reason] = ()
+
+    @property
+    def reasons(self) -> list[Reason]:
+        return [*self.named, *self.effects, *self.signs]
 
 
 def advise(snapshot: Snapshot, health: Health, addresses: Mapping[str, str]) -> tuple[Diagnosis, ...]:
     """Return the diagnoses, worst first. `addresses` maps host names to addresses."""
-    if own := next((one for one in health.reasons if (one.rule, one.subject) == (_REJECTED, snapshot.observer)), None):
-        effects = (f"the cluster's state is unknown on {own.subject}; check the status on another central host",)
-        signs = tuple(_first_messages([one for one in health.reasons if one is not own], MAX_SYMPTOMS))
-        return (Diagnosis(verdict=health.verdict, title=own.message, steps=(own.hint,), effects=effects, signs=signs),)
-    found, left = _quorum_loss(snapshot, health.reasons, addresses)
-    centrals = {one.host for one in snapshot.northds}
-    hosts = unresponsive_hosts(snapshot, health)
-    if found:
-        hosts = {reason.subject: True for reason in left if reason.rule == _REJECTED or _is_down(snapshot, reason)}
-    causes, left = explain(left, hosts)
-    stalled = {cause.subject for cause in causes if cause.rule == "database.disk_stalled"}
-    for host, is_down in (each for each in hosts.items() if each[0] not in stalled):
-        about = [reason for reason in left if reason.involves(host)]
-        left = [reason for reason in left if not reason.involves(host)]
-        margin = _failure_tolerance(snapshot) if host in centrals else ""
-        if cause := next((one for one in about if one.subject == host and one.rule in (_REJECTED, MANAGEMENT)), None):
-            found.append(_host_diagnosis(about, cause.message, (cause.hint,), margin))
-        elif is_down and not is_reachable(snapshot, host):
-            found.append(_host_down(host, about, addresses.get(host, host), margin))
-        elif is_down:
-            found.append(_host_isolated(host, about, margin))
-        else:
-            found.append(_agent_unresponsive(host, about))
-    problems = [reason for reason in left if reason.rule == "problem"]
-    found += [_unrealised(problems)] if problems else []
-    found = [*_grouped(causes), *found, *_grouped({each: [] for each in left if each.rule != "problem"})]
-    return tuple(sorted(found, key=lambda diagnosis: SEVERITY.index(diagnosis.verdict), reverse=True))
+    diagnoses = map(_diagnosis, _causes(snapshot, health.reasons, addresses))
+    return tuple(sorted(diagnoses, key=lambda diagnosis: SEVERITY.index(diagnosis.verdict), reverse=True))
 
 
-def _grouped(symptoms: Mapping[Reason, Sequence[Reason]]) -> Iterator[Diagnosis]:
-    """Yield one diagnosis for all reasons that have the same rule and steps."""
-    alike: dict[tuple[str, tuple[str, ...]], list[Reason]] = {}
+def _causes(snapshot: Snapshot, reasons: Sequence[Reason], addresses: Mapping[str, str]) -> list[_Cause]:
+    if rejected := _observer_rejected(snapshot, reasons):
+        return [rejected]
+    hosts, cut_off = unresponsive_hosts(snapshot, reasons), cut_off_hosts(reasons)
+    causes, left = _databases_lost(snapshot, reasons, addresses)
+    if causes:
+        hosts = {reason.subject: True for reason in left if reason.rule == REJECTED or is_dead(snapshot, reason)}
+    explained, left = explain(left, {*hosts, *cut_off})
+    stalled = {cause.subject for cause in explained if cause.rule == "database.disk_stalled"}
+    for host, is_down in hosts.items():
+        if host not in stalled:
+            about, left = _split(left, _involves_any([host]))
+            causes.append(_host_failure(snapshot, host, about, addresses.get(host, host), is_down=is_down))
+    if any(reason.rule == MANAGEMENT and reason.subject in cut_off for reason in left):
+        about, left = _split(left, _involves_any(cut_off))
+        causes.append(_management_failure(snapshot, cut_off, about))
+    unrealised, left = _split(left, lambda reason: reason.rule == "problem")
+    unreadable, left = _split(left, lambda reason: reason.is_unknown and reason.rule in NEEDS_DATABASES)
+    causes = [*_grouped(explained), *causes, *_unrealised(unrealised), *_grouped({reason: [] for reason in left})]
+    return _with_unreadable(causes, unreadable)
+
+
+def _split(reasons: Sequence[Reason], is_wanted: Callable[[Reason], bool]) -> tuple[list[Reason], list[Reason]]:
+    wanted, others = list[Reason](), list[Reason]()
+    for reason in reasons:
+        (wanted if is_wanted(reason) else others).append(reason)
+    return wanted, others
+
+
+def _involves_any(hosts: Sequence[str]) -> Callable[[Reason], bool]:
+    return lambda reason: any(map(reason.involves, hosts))
+
+
+def _is_effect(reason: Reason) -> bool:
+    return reason.verdict is HealthStatus.DOWN or (reason.section in _EFFECTS and not reason.is_unknown)
+
+
+def _diagnosis(cause: _Cause) -> Diagnosis:
+    # List Pacemaker's reasons first: they say whether another host can take over, and how to make it.
+    effects = sorted(cause.effects, key=lambda reason: reason.section != "pacemaker")
+    urgent = [reason for reason in effects if reason.verdict is HealthStatus.DOWN or reason.section == "pacemaker"]
+    remedies = dict.fromkeys((*cause.remedies, *(reason.remedy for reason in urgent if reason.remedy)))
+    urgent_notes = (reason.hint for reason in urgent if not reason.remedy)
+    return Diagnosis(
+        verdict=worst(cause.reasons) if cause.reasons else HealthStatus.DEGRADED,
+        title=cause.title,
+        steps=tuple(remedy.text for remedy in remedies),
+        effects=tuple(filter(None, dict.fromkeys((*cause.notes, *_first_messages(effects), *urgent_notes)))),
+        signs=tuple(_first_messages(cause.signs, MAX_SYMPTOMS)),
+        repair=next((remedy.repair for remedy in remedies if remedy.repair), None),
+    )
+
+
+def _grouped(symptoms: Mapping[Reason, Sequence[Reason]]) -> Iterator[_Cause]:
+    """Yield one cause for all reasons that have the same rule and remedy."""
+    alike: dict[tuple[str, Remedy], list[Reason]] = {}
     for reason in symptoms:
-        alike.setdefault((reason.rule, _steps(reason)), []).append(reason)
-    for (_, steps), (first, *others) in alike.items():
-        signs = [sign for reason in (first, *others) for sign in symptoms[reason]]
-        yield Diagnosis(
-            verdict=worst([first, *signs]),
+        alike.setdefault((reason.rule, _remedy(reason)), []).append(reason)
+    for (_, remedy), (first, *others) in alike.items():
+        effects, signs = _split([symptom for reason in (first, *others) for symptom in symptoms[reason]], _is_effect)
+        yield _Cause(
             title=first.message,
-            steps=steps,
-            effects=tuple(filter(None, ("" if first.remedy else first.hint, *_first_messages(others)))),
-            signs=tuple(_first_messages(signs, MAX_SYMPTOMS)),
+            remedies=[remedy],
+            named=[first, *others],
+            notes=["" if first.remedy else first.hint, *_first_messages(others)],
+            effects=effects,
+            signs=signs,
         )
 
 
-def _is_down(snapshot: Snapshot, reason: Reason) -> bool:
-    return reason.rule == "chassis.dead" and not reports_without_tunnels(snapshot, reason.subject)
+def _with_unreadable(causes: list[_Cause], unreadable: Sequence[Reason]) -> list[_Cause]:
+    """List what could not be read from the databases under the first cause that affects them."""
+    if not unreadable:
+        return causes
+    for position, cause in enumerate(causes):
+        if any(reason.section == "database" for reason in cause.reasons):
+            return [*causes[:position], replace(cause, signs=[*cause.signs, *unreadable]), *causes[position + 1 :]]
+    first, *others = unreadable
+    return [*causes, *_grouped({first: others})]
 
 
-def unresponsive_hosts(snapshot: Snapshot, health: Health) -> dict[str, bool]:
-    """Return the unresponsive hosts: True if the host is down or unreachable, False if only its agent is."""
-    if any(reason.rule == "database.cut_off" for reason in health.reasons):
-        return {}  # the observer itself is partitioned
-    found = {reason.subject: True for reason in health.reasons if _is_down(snapshot, reason)}
-    found |= dict.fromkeys(() if is_overloaded(snapshot) else unreachable_centrals(snapshot), True)
-    for reason in health.reasons:
-        if reason.rule in ("chassis.agent_silent", _REJECTED):
-            found.setdefault(reason.subject, _is_unreachable(snapshot, reason.subject))
-    return found
+def _observer_rejected(snapshot: Snapshot, reasons: Sequence[Reason]) -> _Cause | None:
+    own, others = _split(reasons, lambda reason: (reason.rule, reason.subject) == (REJECTED, snapshot.observer))
+    if not own:
+        return None
+    note = f"the cluster's state is unknown on {snapshot.observer}; check the status on another central host"
+    return _Cause(title=own[0].message, remedies=[_remedy(own[0])], named=own, notes=[note], signs=others)
 
 
-def _is_unreachable(snapshot: Snapshot, host: str) -> bool:
-    is_seen = any(one.up and one.peer == host and is_reporting(one.age_s, HEARTBEAT_DUE_S) for one in snapshot.bfd)
-    return host in snapshot.contacts and not (is_seen or is_reachable(snapshot, host))
-
-
-def unreachable_centrals(snapshot: Snapshot) -> frozenset[str]:
-    """Return the central hosts whose databases do not respond and whose agents do not report."""
-    found = set[str]()
-    for one in snapshot.northds:
-        states = [member.state for view in snapshot.databases for member in view.members if member.host == one.host]
-        is_heard = one.host == snapshot.observer or is_reporting(one.age_s, HEARTBEAT_DUE_S)
-        if states and not is_heard and all(state is MemberState.UNKNOWN for state in states):
-            found.add(one.host)
-    return frozenset(found)
-
-
-def _quorum_loss(
+def _databases_lost(
     snapshot: Snapshot, reasons: Sequence[Reason], addresses: Mapping[str, str]
-) -> tuple[list[Diagnosis], list[Reason]]:
-    """Return one diagnosis for all databases without quorum, if any, and the reasons that are independent of it.
+) -> tuple[list[_Cause], list[Reason]]:
+    """Return one cause for all databases that the observer cannot use, if any, and the reasons independent of it.
 
     Agents cannot report without the Ovenbird database, so other DEGRADED reasons are then stale or unknown.
     """
-    lost = [reason for reason in reasons if reason.rule in ("database.no_quorum", "database.cut_off")]
-    if not lost:
+    lost = [reason for reason in reasons if reason.rule in _NO_QUORUM]
+    cut_off = cut_off_hosts(reasons)
+    # A host that has lost its address with the link does not even reach its own members.
+    is_alone = bool(cut_off) and not any(view.members_in(*RUNNING_STATES) for view in snapshot.databases)
+    if not lost and not is_alone:
         return [], list(reasons)
-    names = [reason.subject for reason in lost]
-    is_blind = Database.OVENBIRD.short in names
-    others = [
-        reason
-        for reason in reasons
-        if (reason.section not in _DATABASE_SECTIONS and not (is_blind and reason.verdict is HealthStatus.DEGRADED))
-        or reason.rule in (_REJECTED, *_WITHDRAWN)
-    ]
-    view = next(each for each in snapshot.databases if each.name == names[0])
+    is_blind = is_alone or any(reason.subject == Database.OVENBIRD.short for reason in lost)
+
+    def is_consequence(reason: Reason) -> bool:
+        is_stale = is_blind and reason.verdict is HealthStatus.DEGRADED
+        return (is_stale or reason.section in _DATABASE_SECTIONS) and reason.rule not in _NO_CONSEQUENCE
+
+    signs, others = _split(reasons, is_consequence)
+    if not lost:
+        notes = [_still_forwarding(cut_off), f"{snapshot.observer} reaches no database, so the rest is unknown there"]
+        title, remedy = management_failure(snapshot.observer, cut_off)
+        elsewhere = Remedy(f"If only {snapshot.observer} is cut off, check the status on another central host")
+        return [_Cause(title=title, remedies=[remedy, elsewhere], notes=notes, signs=signs)], others
+    cause = _quorum_loss(snapshot, lost, reasons, addresses)
+    others = [reason for reason in others if reason not in cause.named]
+    return [replace(cause, signs=list(dict.fromkeys((*signs, *cause.named))))], others
+
+
+def _quorum_loss(
+    snapshot: Snapshot, lost: Sequence[Reason], reasons: Sequence[Reason], addresses: Mapping[str, str]
+) -> _Cause:
+    names, missing, cut_off = [reason.subject for reason in lost], lost[0].hosts, cut_off_hosts(reasons)
+    view = next(view for view in snapshot.databases if view.name == names[0])
     title = f"{', '.join(names)} {'has' if len(names) == 1 else 'have'} no quorum"
-    steps = tuple(_quorum_steps(snapshot, view, lost[0].hint, addresses))
-    if causes := [one for one in reasons if one.rule == _WITHHOLDS and one.subject in lost[0].hosts]:
-        title = f"{causes[0].message}, so {title}"
-        is_explained = lost[0].hosts <= {one.subject for one in causes}
-        steps = (*dict.fromkeys(one.hint for one in causes), *(() if is_explained else steps))
-        others = [reason for reason in others if reason not in causes]
-    elif cut_off := [one for one in reasons if one.rule == MANAGEMENT and one.subject in lost[0].hosts]:
-        peers = first_few([one.subject for one in cut_off])
-        title = f"the management network between {snapshot.observer} and {peers} has failed, so {title}"
-        steps = (cut_off[0].hint,)
-    effects = ("changes are blocked; gateways still fail over by BFD", TRAFFIC_CONTINUES, *_without_sb(names))
-    signs = tuple(_first_messages([reason for reason in reasons if reason not in others], MAX_SYMPTOMS))
-    return [Diagnosis(verdict=HealthStatus.DOWN, title=title, steps=steps, effects=effects, signs=signs)], others
-
-
-def _without_sb(lost: Sequence[str]) -> Iterator[str]:
-    if Database.SB.short in lost:
-        yield "a compute host that reboots or restarts ovs-vswitchd needs a gateway's copy of SB"
+    remedies = [Remedy(step) for step in _quorum_steps(snapshot, view, lost[0].hint, addresses)]
+    notes = list(_BLOCKED)
+    if Database.SB.short in names:
+        notes.append("a compute host that reboots or restarts ovs-vswitchd needs a gateway's copy of SB")
+    if withheld := [reason for reason in reasons if reason.rule == _WITHHOLDS and reason.subject in missing]:
+        is_explained = missing <= {reason.subject for reason in withheld}
+        remedies = [*map(_remedy, withheld), *(() if is_explained else remedies)]
+        return _Cause(title=f"{withheld[0].message}, so {title}", remedies=remedies, named=withheld, notes=notes)
+    if not missing.isdisjoint(cut_off):
+        title = f"the management network between {snapshot.observer} and {first_few(cut_off)} has failed, so {title}"
+        _, remedy = management_failure(snapshot.observer, cut_off)
+        return _Cause(title=title, remedies=[remedy], notes=[_still_forwarding(cut_off), *notes])
+    return _Cause(title=title, remedies=remedies, notes=notes)
 
 
 def _quorum_steps(snapshot: Snapshot, view: DatabaseView, hint: str, addresses: Mapping[str, str]) -> Iterator[str]:
     """Yield the steps for a lost quorum. A host that answers in any way is up, so it is never given up."""
     observer, unknown = snapshot.observer, [member.host for member in view.members_in(MemberState.UNKNOWN)]
-    silent = [host for host in unknown if not _answers(snapshot, host)]
+    silent = [host for host in unknown if host != observer and not is_reachable(snapshot, host)]
     yield f"{hint[:1].upper()}{hint[1:]}"
     idle = [member.host for member in view.members_in(MemberState.ABSENT, MemberState.UNKNOWN)]
     for host in [host for host in idle if host not in silent][:2]:
@@ -196,72 +242,67 @@ def _quorum_steps(snapshot: Snapshot, view: DatabaseView, hint: str, addresses: 
         yield f"Only if they are permanently lost: run `ovenbird db recover` on {observer}"
 
 
-def _host_down(host: str, about: Sequence[Reason], address: str, margin: str) -> Diagnosis:
+def _management_failure(snapshot: Snapshot, hosts: Sequence[str], about: Sequence[Reason]) -> _Cause:
+    title, remedy = management_failure(snapshot.observer, hosts)
+    effects, signs = _split(about, lambda reason: reason.verdict is HealthStatus.DOWN or reason.section == "pacemaker")
+    notes = [_still_forwarding(hosts), _failure_tolerance(snapshot, hosts)]
+    return _Cause(title=title, remedies=[remedy], notes=notes, effects=effects, signs=signs)
+
+
+def _still_forwarding(hosts: Sequence[str]) -> str:
+    return f"cut off, but still answering on the tunnel network: {first_few(hosts)}"
+
+
+def _host_failure(snapshot: Snapshot, host: str, about: Sequence[Reason], address: str, *, is_down: bool) -> _Cause:
+    margin = _failure_tolerance(snapshot, [host])
+    if rejected := next((reason for reason in about if (reason.rule, reason.subject) == (REJECTED, host)), None):
+        title, remedies = rejected.message, [_remedy(rejected)]
+    elif not is_down:
+        title, remedies, margin = f"the agent on {host} is not reporting", _agent_remedies(host), ""
+    elif is_reachable(snapshot, host):
+        title = f"{host} is reachable, but its agent and daemons are not responding"
+        step = f"On {host}, run `systemctl status ovenbird` and check that no firewall blocks it from the other hosts"
+        remedies = [Remedy(step)]
+    else:
+        title, remedies = f"{host} is down or unreachable", _power_remedies(host, address, margin)
+    effects, signs = _split(about, _is_effect)
+    return _Cause(title=title, remedies=remedies, notes=[margin], effects=effects, signs=signs)
+
+
+def _agent_remedies(host: str) -> list[Remedy]:
+    command = "systemctl restart ovenbird"
+    return [
+        Remedy(f"On {host}, run `{command}`; this does not interrupt its workloads or routers", command, host),
+        Remedy(f"Only if its package was removed: install it again, or run `ovenbird host remove {host}`"),
+    ]
+
+
+def _power_remedies(host: str, address: str, margin: str) -> list[Remedy]:
     command = f"ovenbird host replace {host} NEW" if margin else f"ovenbird host remove {host}"
     if margin == _LAST_OF_TWO:
         command = f"ovenbird db recover --without {host}"
-    steps = (
-        f"Run `ping {address}` to check whether it is reachable",
-        f"Power on {host} or repair its network; it rejoins automatically",
-        f"Only if it is permanently lost: run `{command}`",
-    )
-    return _host_diagnosis(about, f"{host} is down or unreachable", steps, margin)
+    return [
+        Remedy(f"Run `ping {address}` to check whether it is reachable"),
+        Remedy(f"Power on {host} or repair its network; it rejoins automatically"),
+        Remedy(f"Only if it is permanently lost: run `{command}`"),
+    ]
 
 
-def is_reachable(snapshot: Snapshot, host: str) -> bool:
-    """Whether a host whose agent does not report has responded to a connection attempt, so it is powered on."""
-    return host in snapshot.contacts and snapshot.contacts[host].reach is not Reach.NO_ANSWER
+def _unrealised(problems: Sequence[Reason]) -> Iterator[_Cause]:
+    """Yield one cause for all declared objects that cannot be realised."""
+    if problems:
+        objects = {reason.subject for reason in problems}
+        what = problems[0].subject if len(objects) == 1 else f"{len(objects)} declared objects"
+        yield _Cause(title=f"{what} cannot be realised", remedies=[_remedy(problems[0])], effects=problems)
 
 
-def _answers(snapshot: Snapshot, host: str) -> bool:
-    return host == snapshot.observer or is_reachable(snapshot, host)
+def _failure_tolerance(snapshot: Snapshot, lost: Sequence[str]) -> str:
+    """Describe how many more central hosts can fail, based on the database with the smallest margin.
 
-
-def _host_isolated(host: str, about: Sequence[Reason], margin: str) -> Diagnosis:
-    steps = (f"On {host}, run `systemctl status ovenbird` and check that no firewall blocks it from the other hosts",)
-    return _host_diagnosis(about, f"{host} is reachable, but its agent and daemons are not responding", steps, margin)
-
-
-def _agent_unresponsive(host: str, about: Sequence[Reason]) -> Diagnosis:
-    steps = (f"On {host}, run `systemctl restart ovenbird`; this does not interrupt its workloads or routers",)
-    return _host_diagnosis(about, f"the agent on {host} is not reporting", steps, "")
-
-
-def _host_diagnosis(about: Sequence[Reason], title: str, steps: tuple[str, ...], margin: str) -> Diagnosis:
-    effects, signs = list[Reason](), list[Reason]()
-    for reason in about:
-        is_effect = reason.section in _EFFECTS or reason.verdict is HealthStatus.DOWN
-        (effects if is_effect else signs).append(reason)
-    # List Pacemaker's reasons first: they say whether another host can take over, and how to make it.
-    effects.sort(key=lambda each: each.section != "pacemaker")
-    urgent = {
-        each.hint: each.remedy for each in effects if each.verdict is HealthStatus.DOWN or each.section == "pacemaker"
-    }
-    notes = (hint for hint, remedy in urgent.items() if not remedy)
-    return Diagnosis(
-        verdict=max((reason.verdict for reason in about), key=SEVERITY.index, default=HealthStatus.DEGRADED),
-        title=title,
-        steps=(*steps, *(hint for hint, remedy in urgent.items() if remedy)),
-        effects=tuple(filter(None, (margin, *_first_messages(effects), *notes))),
-        signs=tuple(_first_messages(signs, MAX_SYMPTOMS)),
-    )
-
-
-def _unrealised(problems: Sequence[Reason]) -> Diagnosis:
-    """Return one diagnosis for all declared objects that cannot be realised."""
-    first = problems[0]
-    objects = dict.fromkeys(reason.subject for reason in problems)
-    what = first.subject if len(objects) == 1 else f"{len(objects)} declared objects"
-    return Diagnosis(
-        verdict=first.verdict,
-        title=f"{what} cannot be realised",
-        steps=_steps(first),
-        effects=tuple(_first_messages(problems)),
-    )
-
-
-def _failure_tolerance(snapshot: Snapshot) -> str:
-    """Describe how many more central hosts can fail, based on the database with the smallest margin."""
+    It is "" if none of the `lost` hosts is central.
+    """
+    if not any(northd.host in lost for northd in snapshot.northds):
+        return ""
     if any(view.is_active_backup for view in snapshot.databases):
         is_pair = all(len(view.members) <= 2 for view in snapshot.databases)
         return _LAST_OF_TWO if is_pair else "the databases stay available while a majority of the central hosts is up"
@@ -284,9 +325,9 @@ def _first_messages(reasons: Sequence[Reason], most: int = MAX_SIMILAR) -> Itera
         yield f"and {more} more of the same kind"
 
 
-def _steps(reason: Reason) -> tuple[str, ...]:
+def _remedy(reason: Reason) -> Remedy:
     if reason.remedy:
-        return (reason.remedy.text,)
+        return reason.remedy
     kind, _, name = reason.subject.partition("/")
     step = _STEPS.get(reason.section, "Run `ovenbird events --since 1h` to see what led to this")
-    return (step.format(subject=f"{kind.lower()} {name}" if name else kind),)
+    return Remedy(step.format(subject=f"{kind.lower()} {name}" if name else kind))

@@ -17,17 +17,32 @@ class Explains:
     anywhere: tuple[str, ...] = ()
 
 
-_NO_TUNNELS = ("chassis.dead", "bfd.", "tunnel.down", "tunnel.unknown", "workload.host_down", "gateway.apart")
-_NO_UPLINK = ("gateway.bad", "gateway.unknown", "gateway.not_learnt", "gateway.yielded", "address.unchecked")
+_IMPACT = ("router.moved", "router.last_gateway", "router.no_gateway", "load_balancer.", "foreign_router.bad_gateway")
+_NO_BFD = ("bfd.", "gateway.apart", "gateway.on_copy", "gateway.held_down", *_IMPACT)
+_NO_TUNNELS = ("chassis.dead", "tunnel.down", "tunnel.unknown", "workload.host_down", "gateway.loss", *_NO_BFD)
+_NO_UPLINK = ("gateway.bad", "gateway.unknown", "gateway.not_learnt", "gateway.yielded", "address.unchecked", *_IMPACT)
 _NO_SERVICE = (*_NO_TUNNELS, *_NO_UPLINK, "chassis.lagging", "chassis.disconnected", "host.unknown", "host.no_flows")
 _NO_SWITCH = (*_NO_SERVICE, "chassis.daemon_dead", "chassis.unregistered", "agent.task_", "host.uplink")
+_NO_MEMBER = ("northd.", "controller.", "gateway.needs_central", "agent.task_")
+
+NEEDS_DATABASES = (
+    "bfd.unknown",
+    "chassis.agent_unknown",
+    "chassis.unknown",
+    "controller.unknown",
+    "northd.unknown",
+    "northd.unknown_active",
+    "router.unknown",
+    "workload.unknown",
+)
+"""The rules for what is unknown whenever a database cannot be read, or has only just returned."""
 
 CAUSES = {
     "database.disk_stalled": Explains(
         ("database.member_unknown", "database.member_missing", "database.copy_", "agent.", "host.unknown", "northd."),
         ("controller.", "chassis.unknown", "chassis.agent_unknown", "router.unknown", "workload.unknown"),
     ),
-    "agent.withholds": Explains(("database.member_missing", "database.disk", "northd.missing", *_NO_SWITCH)),
+    "agent.withholds": Explains(("database.member_missing", "database.disk", *_NO_MEMBER, *_NO_SWITCH)),
     "host.overloaded": Explains(anywhere=("database.member_unknown", "northd.hangs", "northd.unknown")),
     # Agents appear unresponsive while the Ovenbird database rejects writes, or while full-size packets are dropped.
     "database.inconsistent": Explains(),
@@ -40,10 +55,13 @@ CAUSES = {
     "host.no_flows": Explains((*_NO_TUNNELS, *_NO_UPLINK)),
     "host.feature_off": Explains(("address.unchecked",)),
     "host.conntrack_full": Explains(_NO_TUNNELS),
-    "host.tunnel_network": Explains((*_NO_TUNNELS, "gateway.loss")),
+    "host.tunnel_network": Explains(_NO_TUNNELS),
     "host.uplink": Explains(("host.no_upstream", "host.vlan_missing", "address.unchecked")),
     "gateway.bad": Explains(_NO_UPLINK),
-    "gateway.loss": Explains(("bfd.down", "gateway.apart")),
+    "gateway.loss": Explains(_NO_BFD),
+    "chassis.dead": Explains(_NO_TUNNELS),
+    "gateway.apart": Explains(_NO_BFD),
+    "gateway.held_down": Explains(_IMPACT),
 }
 """By rule, deepest first. A reason that an earlier cause explains is no cause itself."""
 _CHECKS = (OVS_VSWITCHD, UPLINK, BRIDGE, FLOWS, OVN_CONTROLLER)
@@ -69,7 +87,7 @@ def explain(reasons: Sequence[Reason], silent: Collection[str]) -> tuple[dict[Re
                 one
                 for one in left
                 if one.rule.startswith(explains.anywhere)
-                or (one.rule.startswith(explains.on_its_host) and not hosts.isdisjoint((one.subject, *one.hosts)))
+                or (one.rule.startswith(explains.on_its_host) and any(map(one.involves, hosts)))
             ]
             for symptom in found[cause]:
                 del left[symptom]

@@ -13,10 +13,10 @@ from functools import cached_property
 
 from ovenbird.model.objects.kinds import FloatingIP
 from ovenbird.plan.objects.gateway_ports import router_of
-from ovenbird.plan.status.advice import is_reachable, unresponsive_hosts
 from ovenbird.plan.status.assessment import Health, gateway_liveness, why_unhealthy
 from ovenbird.plan.status.bfd_sessions import reports_without_tunnels
 from ovenbird.plan.status.observation import RouterView, Snapshot
+from ovenbird.plan.status.reachability import cut_off_hosts, is_reachable, unresponsive_hosts
 from ovenbird.plan.status.reason import HealthStatus, Reason
 from ovenbird.plan.status.rules.gateways import is_gateway_healthy
 from ovenbird.plan.status.rules.load_balancers import LoadBalancerHealth, TargetState
@@ -68,8 +68,10 @@ class Conditions:
     def __init__(self, snapshot: Snapshot, health: Health) -> None:
         self.snapshot = snapshot
         self._live = gateway_liveness(snapshot)
-        self._down = {host for host, is_down in unresponsive_hosts(snapshot, health).items() if is_down}
+        self._down = {host for host, is_down in unresponsive_hosts(snapshot, health.reasons).items() if is_down}
         self._down |= {reason.subject for reason in health.reasons if reason.rule == "chassis.dead"}
+        self.cut_off = frozenset(cut_off_hosts(health.reasons))
+        """The hosts that have lost only the management network."""
         self._about = defaultdict[str, list[Reason]](list)
         self._about_host = defaultdict[str, list[Reason]](list)
         self._healthy: dict[str, bool | None] = {}
@@ -105,6 +107,8 @@ class Conditions:
     def _host(self, name: str, ignored: tuple[str, ...], *, is_drained: bool = False) -> Condition:
         if name in self._down:
             return self._unreachable(name)
+        if name in self.cut_off:
+            return Condition(WARNING, "cut off from the management network")
         found = [_condition_of(reason) for reason in self._about_host.get(name, ()) if reason.section not in ignored]
         if not self.snapshot.is_store_readable:
             found.append(Condition(UNKNOWN, "its report is unavailable"))
@@ -229,6 +233,8 @@ class Conditions:
 
     def _workload_host(self, host: str) -> Condition:
         there = self._workload_hosts[host]
+        if host in self.cut_off:
+            return Condition(UNKNOWN, f"{host} is cut off from the management network")
         if there.state == BAD or host in self.snapshot.running.down:
             return Condition(UNKNOWN, f"{host} is down" if host in self._down else f"{host} is not reporting")
         if self.snapshot.running.unreadable:

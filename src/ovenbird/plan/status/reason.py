@@ -31,6 +31,14 @@ class Finding:
     hint: str = ""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Repair:
+    """A shell command that repairs a fault. An empty host stands for any central host."""
+
+    host: str
+    command: str
+
+
 @dataclass(frozen=True, slots=True)
 class Remedy:
     """What an operator should do. It is always shown as a step."""
@@ -40,6 +48,11 @@ class Remedy:
     """The shell command in `text` that repairs the fault. A command that only shows something is no repair."""
     host: str = ""
     """Where to run it; "" for any central host."""
+
+    @property
+    def repair(self) -> Repair | None:
+        """The command with its host, if there is one."""
+        return Repair(host=self.host, command=self.command) if self.command else None
 
     @classmethod
     def run(cls, host: str, command: str, purpose: str = "") -> Remedy:

@@ -40,7 +40,9 @@ PAUSED_POLL_S = 0.5
 """How often to check whether an operator has started the daemon during a pause, or it is no longer withheld."""
 MONITOR_TIMEOUT_S = 15.0
 """OVS's monitor restarts a crashed child at most every 10 s."""
-_PAUSED = Withheld(why="the cluster is paused", hint="run `ovenbird resume`, or start the daemon yourself")
+_PAUSED = Withheld(
+    why="the cluster is paused", hint="run `ovenbird resume`, or start the daemon yourself", is_paused=True
+)
 
 _log = logging.getLogger(__name__)
 

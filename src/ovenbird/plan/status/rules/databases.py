@@ -132,9 +132,9 @@ def _quorum(database: DatabaseView, observer: str) -> Iterator[Reason]:
             name,
             f"split brain: the members of {name} belong to different Raft clusters: {ids}",
             Remedy(
-                "On each host of the wrong cluster, run `systemctl stop ovenbird 'ovenbird-*_db'`, move the database "
-                f"file and /var/lib/ovenbird/replaced-{name}.cids away, and run `systemctl start ovenbird`; the "
-                "host then joins the other cluster"
+                "On each host of the wrong cluster, run `systemctl stop ovenbird 'ovenbird-*_db.service'`, move the "
+                f"database file and /var/lib/ovenbird/replaced-{name}.cids away, and run `systemctl start ovenbird`; "
+                "the host then joins the other cluster"
             ),
         ).on(*(member.host for member in database.members if member.cid))
 
@@ -200,8 +200,8 @@ def _member_remedy(member: Member) -> Remedy:
         return Remedy(
             f"The server on {host} still answers its own agent: check the network, and the load there with `top`"
         )
-    lead = f"If {host} is reachable and not overloaded, its database server is hung: run"
-    return Remedy.ending_in(lead, "systemctl restart 'ovenbird-*_db'", host)
+    lead = f"If {host} is reachable and not overloaded, its server is hung: run"
+    return Remedy.ending_in(lead, "systemctl restart 'ovenbird-*_db.service'", host)
 
 
 def _stale_members(database: DatabaseView) -> Iterator[Reason]:
@@ -219,9 +219,11 @@ def _stale_members(database: DatabaseView) -> Iterator[Reason]:
             message = f"{counts}: the member at {one.remote} is not a central host of this cluster ({one.state.value})"
             command = f"ovenbird host remove {one.host}"
             hint = f"Run `{command}` to remove that member"
+            remedy = Remedy(hint, command)
             if one.state in (MemberState.LEADER, MemberState.FOLLOWER):
-                hint += ", unless another central host lists its host as central: this one may have missed the change"
-            yield degraded("database.member_undeclared", name, message, Remedy(hint, command)).on(one.host)
+                unless = "unless another central host lists its host as central: this one may have missed the change"
+                remedy = Remedy(f"{hint}, {unless}")
+            yield degraded("database.member_undeclared", name, message, remedy).on(one.host)
 
 
 def _consistency(database: DatabaseView) -> Iterator[Reason]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from itertools import groupby
 
+from ovenbird.model.cluster import Database
 from ovenbird.model.problems import first_few
 from ovenbird.model.reports.facts import HostFacts, State
 from ovenbird.plan.chassis.evidence import DROPS, MOVE, OPENFLOW_VERSION, TLS_KEYS
@@ -51,12 +52,25 @@ def host_rules(snapshot: Snapshot) -> Iterator[Reason]:
 
 def _withheld(snapshot: Snapshot) -> Iterator[Reason]:
     for host, daemons in snapshot.withheld.items():
-        for one in dict.fromkeys(daemons.values()):
-            names = ", ".join(sorted(name for name, other in daemons.items() if other == one))
-            hint = f"On {host}, {one.hint or 'run `journalctl -u ovenbird` for details'}"
+        for withheld in dict.fromkeys(daemons.values()):
+            names = ", ".join(sorted(name for name, other in daemons.items() if other == withheld))
+            remedy = Remedy(f"On {host}, {withheld.hint or 'run `journalctl -u ovenbird` for details'}")
+            if withheld.is_paused:
+                remedy = _end_of_pause(snapshot, host)
             yield degraded(
-                "agent.withholds", host, f"the agent on {host} is not running {names}: {one.why}", Remedy(hint)
+                "agent.withholds", host, f"the agent on {host} is not running {names}: {withheld.why}", remedy
             )
+
+
+def _end_of_pause(snapshot: Snapshot, host: str) -> Remedy:
+    """Return how to end maintenance mode, which is stored in the Ovenbird database."""
+    store = next(view for view in snapshot.databases if view.name == Database.OVENBIRD.short)
+    if store.members_in(MemberState.LEADER, MemberState.FOLLOWER):
+        return Remedy("Run `ovenbird resume`, or start the daemon yourself", "ovenbird resume")
+    stopped = [member.host for member in store.members_in(MemberState.ABSENT)] or [host]
+    command = "systemctl start ovenbird-ovenbird_db"
+    text = f"On {', '.join(stopped)}, run `{command}`; then run `ovenbird resume`, which needs that database"
+    return Remedy(text, command, stopped[0])
 
 
 def _rejected_certificates(snapshot: Snapshot) -> Iterator[Reason]:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
+from ovenbird.model.problems import first_few
 from ovenbird.model.reports.heartbeat import MISSED_HEARTBEAT_S, is_reporting
 from ovenbird.plan.gateways.snapshot import answers_probes
 from ovenbird.plan.status.bfd_sessions import down_by_bfd, reports_without_tunnels
@@ -26,12 +27,17 @@ def without_management(snapshot: Snapshot) -> list[str]:
     ]
 
 
+def management_failure(observer: str, hosts: Sequence[str]) -> tuple[str, Remedy]:
+    """Return the message and the remedy for hosts that the observer reaches on the tunnel network only."""
+    message = f"the management network between {observer} and {first_few(hosts)} has failed; the tunnel network works"
+    hint = "Repair the management network. Do not restart its hosts: they keep forwarding, but follow no changes"
+    return message, Remedy(hint)
+
+
 def network_rules(snapshot: Snapshot) -> Iterator[Reason]:
     """Check the management network, the tunnel network and the bonds."""
     for name in without_management(snapshot):
-        message = f"the management network between {snapshot.observer} and {name} has failed; the tunnel network works"
-        hint = "Repair the management network. Do not restart its hosts: they keep forwarding, but follow no changes"
-        yield degraded(MANAGEMENT, name, message, Remedy(hint))
+        yield degraded(MANAGEMENT, name, *management_failure(snapshot.observer, [name]))
     yield from _tunnel_network(snapshot)
     for name, report in sorted(snapshot.reports.items()):
         for bond, state in report.facts.bonds.items():
