@@ -187,7 +187,7 @@ OTHERS = (
     replace(_hosts("upgrade-26.03", "upgrade", "[trixie"), is_quiet=True),
     replace(_hosts("", "production_layout"), name="lab-site-machines"),
     _hosts("manual", "manual"),
-    _hosts("access", "access machine priority"),
+    _hosts("access", "access debian_service machine priority"),
     _hosts("recovery", "databases reset"),
     _hosts("network", "host_network_address host_network_boot"),
     _hosts("firewall", "host_network_firewall"),

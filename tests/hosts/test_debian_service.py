@@ -1,0 +1,98 @@
+"""On a machine with the package, Ovenbird behaves as an administrator expects of a Debian service."""
+
+import json
+import re
+import time
+
+import pytest
+from tests.hosts.images import root_with_all
+from tests.hosts.machine import Machine
+from tests.hosts.test_package_contents import await_healthy
+from tests.waiting import eventually_sync
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800)]
+AS_USER = ("setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups", "env", "HOME=/nonexistent")
+
+
+@pytest.fixture(scope="module")
+def host(packages, disks, wires):
+    made = Machine("h1", 68, root_with_all("bookworm"), disks / "service", wires, installed=packages("bookworm"))
+    try:
+        made.boot()
+        made.do("ovenbird", "init", "--uplink", "ext=eth1", timeout_s=120)
+        await_healthy(made)
+        yield made
+    finally:
+        made.remove()
+
+
+def pid_of(host, daemon):
+    return host.do("sh", "-c", f"cat /run/*/{daemon}.pid").strip()
+
+
+def test_journal_has_the_priority_of_each_line(host):
+    since = f"--since=@{time.time():.0f}"
+    host.do("systemctl", "kill", "--signal=KILL", "ovenbird-ovn-northd")
+
+    def logged(*options):
+        lines = host.do("journalctl", "--identifier=ovenbird", "--output=cat", "--quiet", since, *options).splitlines()
+        return {(entry["level"], entry["event"]) for entry in map(json.loads, lines)}
+
+    eventually_sync(lambda: ("info", "daemon.started") in logged(), within_s=30, every_s=1)
+    warnings = logged("--priority=warning")
+    assert "daemon.died" in {event for _, event in warnings}
+    assert {level for level, _ in warnings} <= {"warning", "error"}
+    await_healthy(host)
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "status",
+        "get",
+        "host list",
+        "events",
+        "port list",
+        "backup list",
+        "backup create",
+        "db exec ovn-nbctl show",
+        "db export /tmp/export",
+        "init",
+        "host reset --dry-run",
+    ],
+)
+def test_user_without_permission_is_told_to_use_sudo(host, command):
+    done = host.run(*AS_USER, "ovenbird", *command.split())
+    assert not done.ok
+    assert "sudo" in done.stderr, done.stderr
+
+
+def test_status_shows_the_latest_backup_and_its_copy(host):
+    def line():
+        return re.search(r"backups: +(.*)", host.run("ovenbird", "status").stdout)[1]
+
+    assert re.fullmatch("latest: made .* on h1; copied off site: none", line())
+    command = host.path("/etc/ovenbird/backup-command")
+    command.write_text('#!/bin/sh\nexec cp "$1" ~/copied\n')
+    command.chmod(0o700)
+    eventually_sync(lambda: re.search("copied off site: made .* on h1", line()), within_s=30, every_s=1)
+
+
+@pytest.mark.parametrize(("unit", "daemon"), [("openvswitch-switch", "ovs-vswitchd"), ("ovn-host", "ovn-controller")])
+def test_restart_of_debians_unit_fails_and_names_the_command_that_works(host, unit, daemon):
+    before = pid_of(host, daemon)
+    refused = host.run("systemctl", "restart", unit)
+    assert not refused.ok
+    assert f"systemctl status {unit}" in refused.stderr
+    command = re.search("run: (.*)", host.run("systemctl", "status", "--full", unit).stdout)[1]
+    assert pid_of(host, daemon) == before
+    host.do("sh", "-c", command)
+    assert pid_of(host, daemon) != before
+    await_healthy(host)
+    host.do("systemctl", "start", unit)
+
+
+@pytest.mark.destructive
+def test_debians_units_can_be_restarted_again_after_a_removal(host):
+    host.do("dpkg", "--remove", "ovenbird", timeout_s=120)
+    assert host.do("systemctl", "show", "--value", "--property=RefuseManualStop", "openvswitch-switch") == "no\n"
