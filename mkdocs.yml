@@ -153,6 +153,7 @@ nav:
   - Explanation:
       - explanation/architecture.md
       - explanation/failover.md
+      - explanation/ip-probes.md
       - explanation/connection-replication.md
       - explanation/gateway-modes.md
       - Database HA: explanation/database-ha.md

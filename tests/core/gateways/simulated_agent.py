@@ -2,12 +2,14 @@
 
 from dataclasses import replace
 
+from tests.core.gateways.control_room import NEXT_HOP
+
 from ovenbird.host.wire.arp_probe import Target
 from ovenbird.host.wire.next_hops import finding_of
 from ovenbird.model.reports.facts import CheckResult, GatewayHealthReport, State
 from ovenbird.model.reports.loss import LossReport
 from ovenbird.plan.chassis import southbound_path as sb
-from ovenbird.plan.gateway_host import forwarding, pair, peers
+from ovenbird.plan.gateway_host import forwarding, ip_probing, pair, peers
 from ovenbird.plan.gateway_host.forwarding import Tunnels
 from ovenbird.plan.gateway_host.gate import Startup
 from ovenbird.plan.gateway_host.loss import BURST, InboundLoss, TunnelSampler
@@ -42,6 +44,10 @@ class Agent:
         self.sampler = TunnelSampler()
         self.inbound = InboundLoss()
         self.replies = []
+        self.ip_prober = ip_probing.IpProber("ext")
+        self.ip_replies, self.relayed = set(), set()
+        self.source = next(iter(site.routers))
+        self.ping_s = 0
         self.heard = {}
         """Gateway -> its last message, and when that arrived."""
         self.told = None
@@ -58,7 +64,10 @@ class Agent:
     def report(self):
         controller = BAD if self.name in self.site.faults.no_ovn_controller else OK
         return GatewayHealthReport(
-            host={health.OVN_CONTROLLER: controller}, physnets={"ext": self.checks}, loss=self.loss
+            host={health.OVN_CONTROLLER: controller},
+            physnets={"ext": self.checks},
+            loss=self.loss,
+            ip_paths=self.ip_prober.results,
         )
 
     @property
@@ -76,6 +85,9 @@ class Agent:
             self.sample_s = now_s + peers.ROUND_S - 0.01
             self.told = None
             self._sample_loss()
+        if now_s >= self.ping_s:
+            self.ping_s = now_s + ip_probing.ROUND_S + self.site.ip_random.uniform(-1, 1) * ip_probing.JITTER_S
+            self._probe_ip_paths()
         if now_s >= self.probe_s:
             self._probe_next_hops()
             self._tell_peers()
@@ -97,6 +109,29 @@ class Agent:
             if result.state is State.OK and prober.is_doubtful(hop):
                 result = replace(result, missed_probes=DOUBT_MISSES)
             self.checks[name] = result
+
+    def _probe_ip_paths(self):
+        site, prober = self.site, self.ip_prober
+        served = [router for router, address in site.addresses.items() if address in self.decision.answering]
+        if served and self.source not in served:
+            self.source = served[0]
+        is_steady = not (self.decision.reason or self.decision.is_isolated)
+        can_probe = is_steady and self.checks.get(NEXT_HOP, BAD).state is State.OK
+        subject = ip_probing.Subject(targets=("192.0.2.254",), is_active=bool(served), can_probe=can_probe)
+        prober.set_subjects({NEXT_HOP: subject})
+
+        peers = [site.agents[peer].ip_prober for peer in self.messages if peer in site.agents]
+        recovered = {name for peer in peers for name in peer.recovered(site.now_s)}
+        prober.judge(self.ip_replies, self.relayed, recovered, site.now_s)
+        self.ip_replies, self.relayed = set(), set()
+        lossy = {name for peer in peers for name, result in peer.results.items() if result.is_lossy}
+        probes = prober.due(lossy, site.now_s)
+        for probe in site.ip_random.sample(probes, len(probes)):
+            receiver = site.ping(self.name, self.source)
+            if receiver == self.name:
+                self.ip_replies.add(probe.number)
+            elif receiver in self.messages:
+                self.relayed.add(probe.number)
 
     def _sample_loss(self):
         site, name, now_s = self.site, self.name, self.site.now_s

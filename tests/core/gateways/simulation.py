@@ -62,6 +62,11 @@ class Faults:
     underlay: dict = field(default_factory=dict)
     uplink: dict = field(default_factory=dict)
     large_inbound: dict = field(default_factory=dict)
+    ip_out: dict = field(default_factory=dict)
+    ip_in: dict = field(default_factory=dict)
+    """The loss of IP packets only, as behind a filter or with BGP. No probe but the IP probes notices it."""
+    icmp_per_s: float = math.inf
+    """The rate at which the target of the IP probes replies."""
     under_load: float = 0
     """The loss of whichever uplink carries a router."""
     no_carrier: tuple = ()
@@ -84,7 +89,9 @@ class Faults:
     @property
     def are_random(self):
         is_arp_random = self.arp_loss or self.arp_per_s < math.inf
-        return bool(self.underlay or self.uplink or self.large_inbound or self.under_load or is_arp_random)
+        is_ip_random = any(0 < loss < 1 for loss in (*self.ip_out.values(), *self.ip_in.values()))
+        is_probing_random = is_arp_random or is_ip_random or 0 < self.icmp_per_s < math.inf
+        return bool(self.underlay or self.uplink or self.large_inbound or self.under_load or is_probing_random)
 
 
 @dataclass(frozen=True)
@@ -214,6 +221,7 @@ class Sample:
 class Site:
     def __init__(self, seed, *, gateways=2, hops=1, routers=None):
         self.random = random.Random(seed)
+        self.ip_random = random.Random(seed)
         self.numbers = itertools.count(1)
         self.now_s = 0.0
         self.faults = Faults()
@@ -258,7 +266,7 @@ class Site:
         self._queue = []
         self._sent = {}
         self._report_due_s = {}
-        self._arp_tokens = 5.0
+        self._arp_tokens = self._icmp_tokens = 5.0
         self._changed_s = self._decided_s = self._outage_ended_s = 0.0
         self._is_stale = self._has_news = True
         self._experience = None
@@ -332,6 +340,22 @@ class Site:
         self._arp_tokens -= 1
         return True
 
+    def ping(self, sender, router):
+        """Send an IP probe from a router's address. Return the gateway at which the reply arrives, if any."""
+        faults = self.faults
+        receivers = sorted(self._experience[1][router]) if self._experience else ()
+        if not (receivers and self.reaches(sender, NEXT_HOP)):
+            return None
+        if self.ip_random.random() >= math.sqrt(self.uplink(sender)) * (1 - faults.ip_out.get(sender, 0)):
+            return None
+        if faults.icmp_per_s < math.inf:
+            if self._icmp_tokens < 1 or not faults.icmp_per_s:
+                return None
+            self._icmp_tokens -= 1
+        receiver = self.ip_random.choice(receivers)
+        chance = math.sqrt(self.uplink(receiver)) * (1 - faults.ip_in.get(receiver, 0))
+        return receiver if self.reaches(receiver, NEXT_HOP) and self.ip_random.random() < chance else None
+
     # The hosts.
 
     def has_workloads(self, host):
@@ -377,6 +401,7 @@ class Site:
         if not self.reaches(gateway, NEXT_HOP):
             return 0
         outside = self.uplink(gateway) * (1 - self.faults.large_inbound.get(gateway, 0))
+        outside *= (1 - self.faults.ip_out.get(gateway, 0)) * (1 - self.faults.ip_in.get(gateway, 0))
         return outside * self.wire(host, gateway) * self.wire(gateway, host)
 
     def could_deliver(self, router, gateway):
@@ -431,6 +456,8 @@ class Site:
             return STEP_S
         if any(agent.is_busy for agent in self.agents.values()):
             return STEP_S
+        if self.faults.ip_out or self.faults.ip_in or self.faults.icmp_per_s < math.inf:
+            return min(0.2, quiet_s)
         return min(IDLE_S, quiet_s)
 
     def _has_bfd_converged(self):
@@ -444,6 +471,7 @@ class Site:
     def _step(self, step_s):
         self.now_s += step_s
         self._arp_tokens = min(5, self._arp_tokens + self.faults.arp_per_s * step_s)
+        self._icmp_tokens = min(5, self._icmp_tokens + self.faults.icmp_per_s * step_s)
         while self._queue and self._queue[0][0] <= self.now_s:
             heapq.heappop(self._queue)[2]()
         self._run_bfd(skipped_s=step_s - STEP_S)
@@ -531,6 +559,7 @@ class Site:
             content = [chassis.bfd, self.has_sb(host)]
             if agent is not None:
                 content += [agent.checks, agent.loss, agent.state.seen.startup is None, agent.decision.failed_peer]
+                content += [agent.ip_prober.results]
             sent, sent_s = self._sent.get(host, (None, 0))
             if content != sent or self.now_s - sent_s >= HEARTBEAT_S:
                 self._sent[host] = content, self.now_s

@@ -76,6 +76,26 @@ def test_router_leaves_a_gateway_that_loses_its_traffic(breakable, kind, paramet
         assert (lost(site, 200, 0.1), moves(site, settled_s)) == (0, []), "for longer than hold-down and failback delay"
 
 
+@pytest.mark.parametrize(("router", "workload", "target"), [("r1", "vm1", OUTSIDE), ("tenant", "vm4", OUTSIDE_VLAN)])
+def test_router_leaves_a_gateway_whose_uplink_passes_arp_but_no_ip(breakable, router, workload, target):
+    site = breakable
+    active, standby = site.active(router), site.standby(router)
+    node = site.lab.node(active)
+    with site.capture(active, "eth1", "-Q", "in", f"src {target} or (vlan and src {target})") as seen:
+        eventually_sync(lambda: len(seen.matching("echo reply")) > 8, within_s=10 * SLOW)
+    chain = "add table netdev t; add chain netdev t c { type filter hook egress device eth1 priority 0; }"
+    node.run(["nft", f"{chain}; add rule netdev t c ip daddr {target} drop"]).checked()
+    try:
+        assert not ping(site.workload(workload), target)
+        eventually_sync(lambda: site.active(router) == standby, within_s=15 * SLOW, every_s=0.5)
+        eventually_sync(lambda: ping(site.workload(workload), target), within_s=5 * SLOW)
+        eventually_sync(lambda: f"IP probes to {target}" in gateway(site, active)["why"], within_s=5 * SLOW)
+        reasons = [(reason["rule"], reason["subject"]) for reason in site.status()["reasons"]]
+        assert reasons == [("gateway.no_forwarding", active)]
+    finally:
+        node.run(["nft", "delete table netdev t"]).checked()
+
+
 def test_router_leaves_a_gateway_that_has_lost_only_its_vlan(breakable):
     site = breakable
     active, before = site.active("tenant"), {name: site.active(name) for name in ("r1", "r2", "r3")}

@@ -263,3 +263,65 @@ def test_killed_bird_is_restarted_and_routes_return(site: Routed) -> None:
     eventually_sync(lambda: quiet(lambda: site.is_routed_via(site.active("r1"))), within_s=30)
     status = Path(f"/proc/{site.lab.node(active).daemon('bird').pid}/status").read_text()
     assert "0" not in re.search(r"^Uid:(.*)$", status, re.MULTILINE)[1].split(), "BIRD does not run as root"
+
+
+@contextmanager
+def filtered(node: Node, hook: str, rule: str) -> Iterator[None]:
+    """Load a chain of another program, such as Docker or a firewall."""
+    chain = f"add chain inet other c {{ type filter hook {hook} priority 0; }}"
+    node.run(["nft", f"add table inet other; {chain}; add rule inet other c {rule}"]).checked()
+    try:
+        yield
+    finally:
+        node.run(["nft", "delete table inet other"]).checked()
+
+
+def with_both_routers_on_one_gateway(site: Routed) -> tuple[str, str]:
+    """Return the active gateway once its probes are answered, and the standby, which cannot probe."""
+    active = site.active("r1")
+    assert site.cli("gateway", "move", "r2", "--to", active, "--wait").status == 0
+    with site.capture("outside", f"r-{active}", "icmp") as seen:
+        eventually_sync(lambda: len(seen.matching("echo reply")) > 40, within_s=20)
+    return active, other(active)
+
+
+def causes_since(site: Routed, began_s: float) -> list[str]:
+    changes = site.api.get("/v1/gateways/history")["changes"]
+    return sorted(change["cause"] for change in changes if change["at_ms"] > 1000 * began_s)
+
+
+def rules_in_status(site: Routed) -> list[tuple[str, str]]:
+    return [(reason["rule"], reason["subject"]) for reason in site.status()["reasons"]]
+
+
+@pytest.mark.parametrize(
+    ("rule", "within_s"),
+    [("drop", 15), ("numgen random mod 100 < 5 drop", 60)],
+    ids=["everything", "5 percent"],
+)
+def test_routers_leave_a_gateway_whose_host_drops_forwarded_packets(site: Routed, rule: str, within_s: int) -> None:
+    active, standby = with_both_routers_on_one_gateway(site)
+    began_s = time.time()
+    with filtered(site.lab.node(active), "forward", rule):
+        eventually_sync(lambda: site.sent_by(R1) == site.sent_by(R2) == standby, within_s=within_s, every_s=0.2)
+        print(f"moved after {time.time() - began_s:.1f} s")  # noqa: T201 - `pytest -rP` shows it
+        eventually_sync(lambda: quiet(site.flows), within_s=5)
+        eventually_sync(lambda: causes_since(site, began_s) == ["trial", "unfit"], within_s=10)
+        assert rules_in_status(site) == [("gateway.no_forwarding", active)]
+    eventually_sync(lambda: quiet(site.is_healthy), within_s=45, every_s=0.5)
+
+
+def test_upstream_router_that_stops_answering_pings_causes_one_planned_move(site: Routed) -> None:
+    with_both_routers_on_one_gateway(site)
+    neighbors = ", ".join(link.neighbor for link in site.lab.spec.routed_links)
+    with site.traffic() as load:
+        began_s, start_ns = time.time(), time.time_ns()
+        with filtered(site.outside, "input", f"ip daddr {{ {neighbors} }} icmp type echo-request drop"):
+            eventually_sync(lambda: causes_since(site, began_s) == ["trial"], within_s=20, every_s=0.5)
+            eventually_sync(lambda: rules_in_status(site) == [("network.no_reply", "net")], within_s=20, every_s=0.5)
+            site.apply(DECLARED.replace("pool:", f"monitors: [{FAR}], pool:"))
+            eventually_sync(lambda: site.status()["verdict"] == "healthy", within_s=20, every_s=0.5)
+            site.apply(DECLARED)
+        outages = outages_ms(load.stop()[0], start_ns, time.time_ns())
+    assert causes_since(site, began_s) == ["trial"]
+    assert all(outage < site.outage_limit_ms() for outage in outages.values()), outages

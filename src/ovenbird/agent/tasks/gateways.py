@@ -20,6 +20,7 @@ from ovenbird.host.gateways.address_conflicts import AddressProbing
 from ovenbird.host.gateways.announcer import Announcer
 from ovenbird.host.gateways.bridge_rules import BridgeRules
 from ovenbird.host.gateways.health import GatewayHealthChecks
+from ovenbird.host.gateways.ip_probes import IpProbes
 from ovenbird.host.gateways.isolation import watch_isolation
 from ovenbird.host.gateways.neighbors import NeighborSharing
 from ovenbird.host.gateways.next_hops import NextHopConfirmation
@@ -105,6 +106,8 @@ def gateway_tasks(
         "handover": MoveRequests(host, forwarding, marks.client, announcer).run,
         "neighbor-sharing": NeighborSharing(chassis, southbound, gateway_health, layout).run,
     }
+    for physnet in sorted(host.physnets):
+        tasks[f"ip-probes-{physnet}"] = IpProbes(physnet, host, chassis, layout, announcer, gateway_health).run
     if len(gateways) == 2:
         peer = next(each for each in cluster.hosts if each.name in gateways and each.name != host.name)
         tasks["responder"] = partial(run_responder, host, chassis, layout)

@@ -47,8 +47,10 @@ class GatewayHealth:
                 if why := self._reason(gateway, need, unhealthy.get(gateway.name, {})):
                     reasons[gateway.name] = why
 
-        losses = self._view.state.ranking.losses
-        by_port = {port: losses.avoided(port) | by_need[need] for port, need in requirements.items()}
+        ranking = self._view.state.ranking
+        by_port = {port: ranking.losses.avoided(port) | by_need[need] for port, need in requirements.items()}
+        for port, verdict in ranking.ip_paths.by_port(self._view.ports):
+            by_port[port].setdefault(verdict.gateway, verdict.why)
         return {port: reasons for port, reasons in by_port.items() if reasons}
 
     def _reason(self, gateway: Measurements, need: Requirements, reported: Mapping[str, str]) -> str:

@@ -51,6 +51,7 @@ _CAUSE_TEXT = {
     Cause.FAILOVER.value: "{before} became unreachable",
     Cause.UNPAIRED.value: "{before} became unreachable",
     Cause.UNFIT.value: "{before} became unhealthy",
+    Cause.TRIAL.value: "the IP probes of {before} failed, so {after} was tried",
     Cause.FAILBACK.value: "its preferred gateway {after} is healthy again",
     Cause.DRAIN.value: "{before} was drained",
     Cause.MOVE.value: "requested by an operator",

@@ -140,6 +140,7 @@ _DECIDED_BY = {
     "partition": "controller",
     "unpaired": "controller",
     "failback": "controller",
+    "trial": "controller",
     "placed": "controller",
     "drain": "operator",
     "move": "operator",

@@ -87,6 +87,11 @@ class Announcer:
         self._pacers = {physnet: Pacer(chassis.cluster.gateways.arp_frames_per_s) for physnet in host.uplinks}
 
     @property
+    def known(self) -> Mapping[Announcement, Owner]:
+        """The addresses of all routers. The mapping is replaced when they change."""
+        return self._known
+
+    @property
     def active(self) -> dict[Announcement, Owner]:
         """The addresses of the routers that are active here and not muted, distributed floating IPs included."""
         muted = {(address.localnet, address.mac) for address in self._forwarding.decision.rules.muted}

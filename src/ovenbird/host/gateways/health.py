@@ -11,9 +11,10 @@ import logging
 import random
 import secrets
 import time
+from collections.abc import Mapping
 from dataclasses import replace
 from itertools import islice
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.gateways.peers import Peers
@@ -22,12 +23,14 @@ from ovenbird.host.switch.uplinks import bridge_port
 from ovenbird.model.cluster import Host
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import CheckResult, GatewayHealthReport, State
+from ovenbird.model.reports.ip_paths import IpPath
 from ovenbird.model.reports.loss import LossReport
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import Client, Replica
 from ovenbird.plan.gateway_host.forwarding import can_take_over
+from ovenbird.plan.gateway_host.ip_targets import IpTargets, ip_targets
 from ovenbird.plan.gateway_host.next_hops import Upstream
-from ovenbird.plan.gateway_host.peers import Message
+from ovenbird.plan.gateway_host.peers import IpNews, Message
 from ovenbird.plan.gateway_host.probing import TICK_S
 from ovenbird.plan.gateways.health import (
     BRIDGE,
@@ -78,15 +81,17 @@ class GatewayHealthChecks:
             OVS_VSWITCHD: detector_of(chassis.vswitchd_spec),
             OVN_CONTROLLER: detector_of(chassis.controller_spec),
         }
-        self._token = secrets.randbits(32)
+        self.token = secrets.randbits(32)
         frames_per_s = chassis.cluster.gateways.arp_frames_per_s
-        self._uplinks = {
-            name: UplinkProbes(name, host.bridge(name), frames_per_s, self._token) for name in host.uplinks
-        }
+        self._uplinks = {name: UplinkProbes(name, host.bridge(name), frames_per_s, self.token) for name in host.uplinks}
         self._woken = asyncio.Event()
         self.peers = Peers(chassis, layout, self._woken.set)
         self.connected: dict[str, bool | None] = {}
         """Physical network -> whether this gateway reaches it."""
+        self.ip_targets: Mapping[str, Mapping[str, IpTargets]] = {}
+        """Physical network -> the paths to probe with IP packets."""
+        self._ip_paths: dict[str, Mapping[str, IpPath]] = {}
+        self._ip_news: dict[str, IpNews] = {}
         self._loss = LossReport()
         self._found: dict[tuple[str, str], CheckResult] = {}
         """(physical network, or "" for the host; measurement) -> result."""
@@ -109,9 +114,19 @@ class GatewayHealthChecks:
                     neighbors.setdefault(hop.network, {})[hop.address] = mac
                     if hop.is_upstream and ":" not in hop.address:
                         upstream[hop.network] = mac
+        ip_paths = {name: result for results in self._ip_paths.values() for name, result in results.items()}
         return GatewayHealthReport(
-            host=host, physnets=physnets, next_hops=upstream, neighbors=neighbors, loss=self._loss
+            host=host, physnets=physnets, next_hops=upstream, neighbors=neighbors, loss=self._loss, ip_paths=ip_paths
         )
+
+    def note_ip_paths(self, physnet: str, results: Mapping[str, IpPath], news: IpNews) -> None:
+        """Store the results of the IP probes, for the report and for the other gateways."""
+        self._ip_paths[physnet] = results
+        self._ip_news[physnet] = news
+
+    def macs_towards(self, physnet: str, next_hop: str) -> tuple[str, str]:
+        """Return the MAC address of a next hop, and that of the provider bridge. Either is "" while it is unknown."""
+        return self._macs.get(next_hop, ""), self._uplinks[physnet].own_mac
 
     def upstreams(self) -> list[Upstream]:
         """Return the current IPv4 upstream routers of the external networks."""
@@ -211,9 +226,10 @@ class GatewayHealthChecks:
         is_ready = can_take_over(forwarding.seen, forwarding.decision) and self._found["", FLOWS].state is not State.BAD
         down = (peer for peer, is_up in (forwarding.seen.sessions or {}).items() if not is_up)
         message = Message(
-            token=self._token,
+            token=self.token,
             macs={physnet: each.own_mac for physnet, each in self._uplinks.items()},
             probes={physnet: each.prober.experience for physnet, each in self._uplinks.items() if each.own_mac},
+            ip_paths=dict(self._ip_news),
             lossy_hosts=self.peers.sampler.lossy,
             request=forwarding.seen.uplinks.request,
             can_serve=tuple(physnet for physnet, is_up in self.connected.items() if is_up and is_ready),
@@ -246,6 +262,7 @@ class GatewayHealthChecks:
                     (row["kind"], row["name"], read_object(row["spec"])) for row in replica.table("Object").values()
                 ]
                 routers = [spec for kind, _, spec in rows if kind == "Router" and spec.get("routes")]
+                self._set_ip_targets({name: spec for kind, name, spec in rows if kind == "ExternalNetwork"})
                 for physnet, probes in self._uplinks.items():
                     networks = {name: spec for _, name, spec in rows if spec.get("physnet") == physnet}
                     hops = hops_to_probe(networks, routers)
@@ -256,6 +273,13 @@ class GatewayHealthChecks:
                         if key[1] not in hops:
                             del self._found[key]
                             self._chassis.news.set()
+
+    def _set_ip_targets(self, networks: Mapping[str, Mapping[str, Any]]) -> None:
+        neighbors = [neighbor.address for neighbor in self._host.bgp.neighbors] if self._host.bgp else []
+        by_physnet: dict[str, dict[str, IpTargets]] = {}
+        for name, path in ip_targets(networks, dict.fromkeys(self._host.routed, neighbors)).items():
+            by_physnet.setdefault(path.physnet, {})[name] = path
+        self.ip_targets = by_physnet
 
     # Daemons.
 

@@ -15,6 +15,7 @@ from ovenbird.host.wire.packet_socket import (
     ETH_P_ALL,
     HALF,
     MAX_FRAMES,
+    WORD,
     Instruction,
     attach_filter,
     only_if,
@@ -41,15 +42,21 @@ def request(echo: Echo, identifier: int, size: int, request_id: str) -> bytes:
     elif echo.udp:
         protocol, body = socket.IPPROTO_UDP, _datagram(echo, identifier, pseudo, dns_query(request_id, echo.number))
     else:
-        protocol = socket.IPPROTO_ICMPV6 if is_ipv6 else socket.IPPROTO_ICMP
         payload = bytes(size - (IPV6 if is_ipv6 else IPV4) - _ICMP.size)
-        kind = REQUEST6 if is_ipv6 else REQUEST
-
-        def ping(found: int) -> bytes:
-            return _ICMP.pack(kind, 0, found, identifier, echo.number) + payload
-
-        body = _with_checksum(ping, protocol, pseudo if is_ipv6 else b"")
+        protocol, body = echo_body(echo.source, echo.target, identifier, echo.number, payload)
     return frame(echo.to_mac, echo.from_mac, echo.source, echo.target, protocol, body)
+
+
+def echo_body(source: str, target: str, identifier: int, number: int, payload: bytes) -> tuple[int, bytes]:
+    """Return the IP protocol and the ICMP message of an echo request."""
+    is_ipv6 = ":" in target
+    kind = REQUEST6 if is_ipv6 else REQUEST
+
+    def ping(found: int) -> bytes:
+        return _ICMP.pack(kind, 0, found, identifier, number) + payload
+
+    pseudo = packed_addresses(source, target) if is_ipv6 else b""
+    return _icmp(is_ipv6), _with_checksum(ping, _icmp(is_ipv6), pseudo)
 
 
 def dns_query(request_id: str, number: int) -> bytes:
@@ -161,6 +168,13 @@ def arrival_filters(echoes: Sequence[Echo], request_id: str) -> Iterator[tuple[l
             return None if number is None else (number, OPEN)
 
         yield [*_match_protocol(socket.IPPROTO_UDP, is_ipv6), *only_if(HALF, at + 2, port), ACCEPT], read
+
+
+def reply_with_payload(first_word: int, *, is_ipv6: bool) -> list[Instruction]:
+    """Return a filter for the echo replies whose payload starts with these four bytes."""
+    at = ETHERNET + (IPV6 if is_ipv6 else IPV4)
+    kind = only_if(BYTE, at, _ECHO_REPLY6 if is_ipv6 else _ECHO_REPLY)
+    return [*_match_protocol(_icmp(is_ipv6), is_ipv6), *kind, *only_if(WORD, at + _ICMP.size, first_word), ACCEPT]
 
 
 def _match_protocol(protocol: int, is_ipv6: bool) -> list[Instruction]:

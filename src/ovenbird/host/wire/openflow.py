@@ -52,6 +52,8 @@ _EVENT_DELETED, _EVENT_ABBREVIATED = 1, 3
 _ALL_TABLES, _NO_PORT, _NO_BUFFER = 0xFF, 0xFFFF, 0xFFFFFFFF
 NORMAL, THROUGH_TABLES = 0xFFFA, 0xFFF9
 """Output ports for a frame: normal L2 switching, or the bridge's flow tables."""
+LOCAL = 0xFFFE
+"""The bridge's internal port."""
 CONTROLLER = 0xFFFD
 """The input port of a frame that does not come from a port of the bridge."""
 _ETHERNET_DESTINATION = 0x00000206

@@ -61,7 +61,9 @@ Link = str | BondLink
 class PacketSocket:
     """Sends and receives frames on one interface or bond. Raises `OSError` if the interface is missing or down."""
 
-    def __init__(self, link: Link, filter_for: Callable[[bytes], Sequence[Instruction]]) -> None:
+    def __init__(
+        self, link: Link, filter_for: Callable[[bytes], Sequence[Instruction]], *, sees_outgoing: bool = False
+    ) -> None:
         """Open the socket. `filter_for` takes the interface's MAC address.
 
         The socket is bound to all protocols. A single-protocol socket sees frames only after Open vSwitch has consumed
@@ -77,7 +79,7 @@ class PacketSocket:
                 attach_filter(one, filter_for(self.own))
                 one.setsockopt(_SOL_PACKET, _PACKET_AUXDATA, 1)
                 one.setsockopt(socket.SOL_SOCKET, _SO_TIMESTAMPNS, 1)
-                one.setsockopt(_SOL_PACKET, _PACKET_IGNORE_OUTGOING, 1)
+                one.setsockopt(_SOL_PACKET, _PACKET_IGNORE_OUTGOING, not sees_outgoing)
                 one.bind((name, ETH_P_ALL))
             self._current()
         except OSError:

@@ -67,6 +67,9 @@ class Key(NamedTuple):
         return f"{self.kind}/{self.name}"
 
 
+MAX_MONITORS = 4
+
+
 class ExternalNetwork(Spec):
     """A provider network: a physical network, or one VLAN of it, with its upstream router."""
 
@@ -90,6 +93,23 @@ class ExternalNetwork(Spec):
     """IPv6 prefix of the network, for dual stack. Must be a /64."""
     gateway6: NextHop6 | None = None
     """IPv6 address of the upstream router: a link-local address, or an address in `cidr6`."""
+    monitors: tuple[Hop, ...] | None = if_used(None)
+    """Up to four outside addresses that reply to ping. Gateways probe them to verify that they forward IP traffic.
+
+    A gateway works if any address of a family replies. Defaults to the upstream router, or to the BGP neighbors of a
+    routed network. An empty list turns these probes off.
+    """
+
+    @model_validator(mode="after")
+    def _check_monitors(self) -> Self:
+        monitors = self.monitors or ()
+        if len(monitors) > MAX_MONITORS:
+            raise ValueError(f"monitors has {len(monitors)} addresses; list at most {MAX_MONITORS}")
+        for address in monitors:
+            field, gateway = ("gateway6", self.gateway6) if ":" in address else ("gateway", self.gateway)
+            if gateway is None:
+                raise ValueError(f"monitor {address} requires {field}, because the probes are sent through it")
+        return self
 
     @model_validator(mode="after")
     def _check_gateway6(self) -> Self:

@@ -18,6 +18,7 @@ from ovenbird.model.records.bundle import LogReport
 from ovenbird.model.records.requests import FlowCountReport
 from ovenbird.model.reports.address_conflicts import AddressesReport
 from ovenbird.model.reports.connectivity import EchoReport, EndpointReport
+from ovenbird.model.reports.ip_paths import IpPath
 from ovenbird.model.reports.loss import LossReport
 from ovenbird.model.reports.replication import ReplicationReport
 from ovenbird.model.reports.sections import (
@@ -177,6 +178,7 @@ class GatewayHealthReport:
     neighbors: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     """ExternalNetwork -> IP address of a next hop -> its MAC address."""
     loss: LossReport = field(default_factory=LossReport)
+    ip_paths: Mapping[str, IpPath] = field(default_factory=dict)
 
     def by_physnet(self) -> dict[str, dict[str, CheckResult]]:
         """Return the findings for each physical network, including the host-wide ones."""

@@ -9,6 +9,7 @@ from ovenbird.plan.gateway_host.yielding import Offer
 
 ROUND_S = 0.5
 VALID_S = 2.0
+MAX_RELAYED = 48
 POLICED_RATE = 0.15
 """If all gateways miss this many probes, the misses may not be independent: a policer can starve one of them."""
 
@@ -32,6 +33,17 @@ class Experience:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class IpNews:
+    """What a gateway tells the others about its IP probes on one physical network."""
+
+    relayed: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
+    """Another gateway's token -> the numbers of its latest probes whose replies have arrived here."""
+    lossy: tuple[str, ...] = field(default_factory=tuple)
+    recovered: tuple[str, ...] = field(default_factory=tuple)
+    """The paths whose failure has just ended."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Message:
     """One gateway's state. It is sent in every round, and when it changes."""
 
@@ -40,6 +52,7 @@ class Message:
     macs: Mapping[str, str] = field(default_factory=dict)
     """Physical network -> where it receives such frames."""
     probes: Mapping[str, Experience] = field(default_factory=dict)
+    ip_paths: Mapping[str, IpNews] = field(default_factory=dict)
     lossy_hosts: tuple[str, ...] = field(default_factory=tuple)
     request: int = 0
     heard_request: int = 0

@@ -43,6 +43,8 @@ class Cause(Enum):
     REBALANCE = "rebalance"
     DRAIN = "drain"
     UNFIT = "unfit"
+    TRIAL = "trial"
+    """The active gateway's IP probes fail, and only a standby that serves a router can show whether it does better."""
     FAILBACK = "failback"
     """The preferred gateway is healthy again, and the policy allows failback."""
     UNPAIRED = "unpaired"
@@ -51,7 +53,7 @@ class Cause(Enum):
     """OVN moved the router automatically."""
 
 
-PLANNED_CAUSES = frozenset({Cause.MOVE, Cause.REBALANCE, Cause.DRAIN, Cause.FAILBACK})
+PLANNED_CAUSES = frozenset({Cause.MOVE, Cause.REBALANCE, Cause.DRAIN, Cause.FAILBACK, Cause.TRIAL})
 """Causes of a move away from a working gateway. An unhealthy or dead gateway cannot keep forwarding during a move."""
 
 
@@ -138,6 +140,8 @@ class RouterState:
     requested: str = ""
     """The preferred gateway that an operator requested, while that request is pending; otherwise ""."""
     requested_cause: Cause = Cause.MOVE
+    trial: str = ""
+    """The gateway that is being tried with this router (`ovenbird.plan.gateways.ip_paths`); otherwise ""."""
     active: str | None = None
     """The active gateway according to SB; None if it is unknown or there is none."""
     failback: Failback = Failback.DELAYED
@@ -255,6 +259,8 @@ def _choose_first(
         return leader, None
     if router.requested == router.preferred and _may_take_over(router, router.preferred, gateways):
         return router.preferred, router.requested_cause
+    if _is_ready(router, router.trial, gateways) and _fault(router, router.trial, gateways) is Fault.NONE:
+        return router.trial, Cause.TRIAL
     if last_resort := _last_resort(router, gateways):
         return last_resort
     # OVN never moves a gateway router, even if its gateway is dead.

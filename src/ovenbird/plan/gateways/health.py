@@ -223,7 +223,7 @@ def is_impaired(report: GatewayHealthReport) -> bool:
         for what, finding in findings.items():
             if what != OVN_CONTROLLER and (finding.state is State.BAD or finding.unanswered_probes is not None):
                 return True
-    return False
+    return any(path.is_silent and path.has_answered for path in report.ip_paths.values())
 
 
 def is_connected(findings: Mapping[str, CheckResult]) -> bool | None:

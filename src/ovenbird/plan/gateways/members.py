@@ -38,6 +38,7 @@ class Conditions:
     """The result of `senders_by_list`, which is needed only while there are partitions."""
     active: Mapping[str, str | None]
     requests: Mapping[str, Request]
+    trials: Mapping[str, str]
 
 
 def conditions_of(
@@ -58,6 +59,7 @@ def conditions_of(
         senders=senders_by_list(snapshot) if partitions else {},
         active=snapshot.active,
         requests=snapshot.requests,
+        trials=ranking.ip_paths.trials(snapshot.ports),
     )
 
 
@@ -128,6 +130,7 @@ def declared_state(port: DeclaredPort, placement: Placement, conditions: Conditi
         preferred=placement.preferred_gateway(name),
         unhealthy=conditions.unhealthy.get(name, frozenset()),
         faults=conditions.faults.get(name, {}),
+        trial=conditions.trials.get(name, ""),
         active=conditions.active.get(name),
         failback=port.failback,
         delay_s=port.delay_s,
@@ -154,6 +157,7 @@ def foreign_state(port: ForeignPort, order: Sequence[str], conditions: Condition
         preferred=request.gateway if request and request.gateway in listed else listed[0],
         unhealthy=conditions.unhealthy.get(port.name, frozenset()),
         faults=conditions.faults.get(port.name, {}),
+        trial=conditions.trials.get(port.name, ""),
         active=conditions.active.get(port.name),
         count=len(listed),
         mode=MODE,

@@ -140,6 +140,7 @@ def _order_inputs(conditions: Conditions) -> object:
         conditions.unhealthy,
         conditions.faults,
         conditions.requests,
+        conditions.trials,
         _partition_inputs(conditions),
     )
 

@@ -16,6 +16,8 @@ ONE_WAY_PERCENT = 12.0
 """The sender's own full-size probes would show loss of this size."""
 STRAY_PERCENT = 5.0
 """One lost full-size probe is less than this."""
+HEAVY_PERCENT = 10.0
+"""With this loss of round trips, TCP is barely usable, and a BFD session goes down every few minutes."""
 MTU_PERCENT = 90.0
 """If this many full-size packets are lost while small ones pass, the cause is the MTU."""
 ALL = Loss(100.0, 100.0, 100.0)

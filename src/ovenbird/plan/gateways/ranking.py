@@ -18,12 +18,21 @@ from ovenbird.plan.gateways.comparison import NOTHING, Comparison, compare, to_a
 from ovenbird.plan.gateways.failback import Fault, Gateways
 from ovenbird.plan.gateways.health import HealthPolicy, HealthStatuses, Measurements, Requirements, severity
 from ovenbird.plan.gateways.hysteresis import HoldDown
+from ovenbird.plan.gateways.ip_ranking import IpRanking, rank_ip_paths
 from ovenbird.plan.gateways.partition import Pair
-from ovenbird.plan.gateways.path_loss import MTU_PERCENT, Cuts, Path, PathLoss, find_cuts, has_loss, path_loss
+from ovenbird.plan.gateways.path_loss import (
+    HEAVY_PERCENT,
+    MTU_PERCENT,
+    Cuts,
+    Path,
+    PathLoss,
+    find_cuts,
+    has_loss,
+    path_loss,
+)
+from ovenbird.plan.gateways.ports import Ports
 from ovenbird.plan.gateways.snapshot import Snapshot, current_facts, measurements, paths
 
-HEAVY_PERCENT = 10.0
-"""With this loss of round trips, TCP is barely usable, and a BFD session goes down every few minutes."""
 COMPARE_EVERY_S = 0.5
 RECHECK_S = 0.05
 CUT_RECHECK_S = 0.2
@@ -66,6 +75,7 @@ class Ranking:
     measured: Sequence[Measurements] = ()
     checks: HealthStatuses = field(default_factory=dict)
     losses: Losses = field(default_factory=Losses)
+    ip_paths: IpRanking = field(default_factory=IpRanking)
     unhealthy: Mapping[str, frozenset[str]] = field(default_factory=dict)
     """Gateway port -> the gateways to avoid while others are available."""
     faults: Mapping[str, Mapping[str, Fault]] = field(default_factory=dict)
@@ -95,20 +105,41 @@ def rank(before: Ranking, snapshot: Snapshot, gateways: Gateways, now_s: float) 
     checks = health.evaluate(measured, distinct_needs, before.checks, now_s, policy)
     losses = _compare_losses(before.losses, snapshot, measured, checks, gateways, now_s)
 
+    faults = _faults(requirements, checks, losses)
+    ip_paths = rank_ip_paths(before.ip_paths, snapshot, gateways, faults, now_s)
+
     recheck_s = math.inf
     if health.is_waiting(checks, now_s, policy):
         recheck_s = RECHECK_S
-    elif losses.cuts.suspects.keys() - losses.cuts.confirmed:
+    elif losses.cuts.suspects.keys() - losses.cuts.confirmed or ip_paths.is_waiting:
         recheck_s = CUT_RECHECK_S
-    return Ranking(
+    ranking = Ranking(
         measured=measured,
         checks=checks,
         losses=losses,
+        ip_paths=ip_paths,
         unhealthy=_unhealthy(requirements, checks, losses),
-        faults=_faults(requirements, checks, losses),
+        faults=faults,
         reasons=_reasons(requirements, measured, checks, losses),
         recheck_s=recheck_s,
     )
+    return _with_ip_verdicts(ranking, snapshot.ports)
+
+
+def _with_ip_verdicts(ranking: Ranking, ports: Ports) -> Ranking:
+    """Add the gateways that do not pass IP probes as well as another one does."""
+    if not ranking.ip_paths.verdicts:
+        return ranking
+    unhealthy, faults, reasons = dict(ranking.unhealthy), dict(ranking.faults), dict(ranking.reasons)
+    for port, verdict in ranking.ip_paths.by_port(ports):
+        gateway = verdict.gateway
+        unhealthy[port] = unhealthy.get(port, frozenset()) | {gateway}
+        known = faults.get(port, {})
+        if verdict.fault > known.get(gateway, Fault.NONE):
+            faults[port] = {**known, gateway: verdict.fault}
+        for physnet in ports.requirements[port].physnets:
+            reasons.setdefault((gateway, physnet), verdict.why)
+    return replace(ranking, unhealthy=unhealthy, faults=faults, reasons=reasons)
 
 
 def _unhealthy(

@@ -35,6 +35,7 @@ from ovenbird.plan.status.rules.databases import database_rules
 from ovenbird.plan.status.rules.exhaustion import exhaustion_rules, exhaustion_warnings
 from ovenbird.plan.status.rules.gateways import gateway_findings, loss_warnings, unanswered_next_hops
 from ovenbird.plan.status.rules.hosts import host_rules, host_warnings
+from ovenbird.plan.status.rules.ip_paths import ip_path_warnings
 from ovenbird.plan.status.rules.load_balancers import load_balancer_rules, target_warnings
 from ovenbird.plan.status.rules.networks import network_rules
 from ovenbird.plan.status.rules.operations import operation_rules
@@ -428,6 +429,7 @@ RULES: tuple[Callable[[Snapshot], Iterator[Reason]], ...] = (
 WARNING_RULES: tuple[Callable[[Snapshot], Iterable[StatusFinding]], ...] = (
     host_warnings,
     loss_warnings,
+    ip_path_warnings,
     workload_warnings,
     exhaustion_warnings,
     target_warnings,

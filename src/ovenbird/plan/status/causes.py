@@ -20,7 +20,8 @@ class Explains:
 _IMPACT = ("router.moved", "router.last_gateway", "router.no_gateway", "load_balancer.", "foreign_router.bad_gateway")
 _NO_BFD = ("bfd.", "gateway.apart", "gateway.on_copy", "gateway.held_down", *_IMPACT)
 _NO_TUNNELS = ("chassis.dead", "tunnel.down", "tunnel.unknown", "workload.host_down", "gateway.loss", *_NO_BFD)
-_NO_UPLINK = ("gateway.bad", "gateway.unknown", "gateway.not_learnt", "gateway.yielded", "address.unchecked", *_IMPACT)
+_NO_IP = ("gateway.no_forwarding", "gateway.not_learnt", *_IMPACT)
+_NO_UPLINK = ("gateway.bad", "gateway.unknown", "gateway.yielded", "address.unchecked", *_NO_IP)
 _NO_SERVICE = (*_NO_TUNNELS, *_NO_UPLINK, "chassis.lagging", "chassis.disconnected", "host.unknown", "host.no_flows")
 _NO_SWITCH = (*_NO_SERVICE, "chassis.daemon_dead", "chassis.unregistered", "agent.task_", "host.uplink")
 _NO_MEMBER = ("northd.", "controller.", "gateway.needs_central", "agent.task_")
@@ -59,6 +60,7 @@ CAUSES = {
     "host.uplink": Explains(("host.no_upstream", "host.vlan_missing", "address.unchecked")),
     "gateway.bad": Explains(_NO_UPLINK),
     "gateway.loss": Explains(_NO_BFD),
+    "gateway.no_forwarding": Explains(_NO_IP),
     "chassis.dead": Explains(_NO_TUNNELS),
     "gateway.apart": Explains(_NO_BFD),
     "gateway.held_down": Explains(_IMPACT),

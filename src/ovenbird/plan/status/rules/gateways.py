@@ -20,13 +20,18 @@ from ovenbird.plan.gateways.partition import PairFault, parse_partitions
 from ovenbird.plan.gateways.path_loss import MTU_PERCENT, has_loss, is_loss, tunnel_loss, uplink_loss
 from ovenbird.plan.status.observation import Report, Snapshot
 from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Note, Reason, Remedy, StatusFinding, degraded, unknown, warning
+from ovenbird.plan.status.rules.ip_paths import ip_path_findings
 
 
 def gateway_findings(snapshot: Snapshot) -> Iterator[Reason]:
     """Yield the gateways' faults."""
     losses = list(_losses(gateway_reports(snapshot)))
     yield from losses
-    yield from _failed_checks(snapshot, {one.subject for one in losses})
+    lossy = {reason.subject for reason in losses}
+    bad = {gateway.name for gateway in snapshot.fitness if gateway.bad}
+    ip_failures = list(ip_path_findings(snapshot, lossy | bad))
+    yield from ip_failures
+    yield from _failed_checks(snapshot, lossy | {reason.subject for reason in ip_failures})
     yield from _autonomy(snapshot)
     yield from _separated_pairs(snapshot)
     yield from _unlearned_addresses(snapshot)

@@ -1,0 +1,129 @@
+"""What a gateway probes with IP packets, and what it concludes from the replies."""
+
+from collections import Counter
+
+import pytest
+
+from ovenbird.model.objects.kinds import ExternalNetwork
+from ovenbird.plan.gateway_host.announcing import Announcement, Ingress, Owner
+from ovenbird.plan.gateway_host.ip_probing import IpProber, Subject
+from ovenbird.plan.gateway_host.ip_targets import ip_targets, sources_of
+
+PUBLIC = {"physnet": "ext", "cidr": "192.0.2.0/24", "gateway": "192.0.2.254"}
+DUAL_STACK = {**PUBLIC, "cidr6": "2001:db8::/64", "gateway6": "fe80::1"}
+V4, V6 = "next hop of public", "next hop of public by IPv6"
+
+
+def targets_of(spec, neighbors=None):
+    paths = ip_targets({"public": spec}, neighbors or {})
+    return {name: path.addresses for name, path in paths.items()}
+
+
+def test_monitors_replace_the_upstream_router_of_their_family():
+    assert targets_of(DUAL_STACK) == {V4: ("192.0.2.254",), V6: ("fe80::1",)}
+    assert targets_of({**DUAL_STACK, "monitors": ["198.51.100.1"]}) == {V4: ("198.51.100.1",), V6: ("fe80::1",)}
+    assert targets_of({**DUAL_STACK, "monitors": []}) == targets_of({**PUBLIC, "gateway": None}) == {}
+
+
+def test_routed_network_probes_the_bgp_neighbors_and_not_the_host_itself():
+    assert targets_of(PUBLIC, {"ext": ["10.0.0.1", "10.0.1.1"]}) == {V4: ("10.0.0.1", "10.0.1.1")}
+
+
+@pytest.mark.parametrize(
+    ("monitors", "problem"), [(["2001:db8:1::1"], "requires gateway6"), (["198.51.100.1"] * 5, "at most 4")]
+)
+def test_monitors_that_cannot_be_probed_are_rejected(monitors, problem):
+    with pytest.raises(ValueError, match=problem):
+        ExternalNetwork(**PUBLIC, monitors=tuple(monitors))
+
+
+def test_probes_come_from_a_routers_own_address_and_never_from_a_floating_ip():
+    ingress = Ingress(1, 1, "mac")
+    owner = Owner(port="lrp", gateway=ingress, answering=ingress, networks=("192.0.2.1/24",))
+    own, floating = (Announcement("ln", "ext", 0, "mac", address) for address in ("192.0.2.1", "192.0.2.100"))
+    other_vlan = Announcement("ln7", "ext", 7, "mac", "192.0.2.1")
+    paths = ip_targets({"public": DUAL_STACK}, {})
+    assert sources_of(dict.fromkeys((floating, other_vlan, own), owner), paths) == {V4: [own], V6: []}
+
+
+class Gateway:
+    def __init__(self, names=(V4,), targets=("a",)):
+        self.prober, self.now_s = IpProber("ext"), 0.0
+        self.names, self.targets, self.arrived = names, targets, set()
+
+    def run(self, seconds, answers, *, is_active=True, can_probe=True, recovered=()):
+        """Return the probes that were sent. A standby's replies arrive by another gateway."""
+        sent = []
+        for _ in range(2 * seconds):
+            self.now_s += 0.5
+            subject = Subject(targets=self.targets, is_active=is_active, can_probe=can_probe)
+            self.prober.set_subjects(dict.fromkeys(self.names, subject))
+            replies, relayed = (self.arrived, ()) if is_active else ((), self.arrived)
+            self.prober.judge(replies, relayed, recovered, self.now_s)
+            probes = self.prober.due((), self.now_s)
+            self.arrived = {probe.number for probe in probes if answers(probe)}
+            sent += probes
+        return sent
+
+    @property
+    def result(self):
+        return self.prober.results[V4]
+
+
+def everything(_probe):
+    return True
+
+
+def nothing(_probe):
+    return False
+
+
+def test_path_is_silent_after_three_seconds_but_not_after_a_failover_of_the_upstream_router():
+    gateway = Gateway()
+    gateway.run(3, everything)
+    assert gateway.result.is_working
+    gateway.run(2, nothing)
+    gateway.run(3, everything)
+    assert gateway.result.is_working
+    gateway.run(4, nothing)
+    assert gateway.result.is_silent
+
+
+def test_path_works_while_any_monitor_replies():
+    gateway = Gateway(targets=("a", "b"))
+    gateway.run(3, everything)
+    gateway.run(5, lambda probe: probe.target == "b")
+    assert (gateway.result.is_working, gateway.result.target) == (True, "b")
+
+
+def test_silence_that_another_check_explains_does_not_count():
+    gateway = Gateway()
+    gateway.run(3, everything)
+    assert gateway.run(10, nothing, can_probe=False) == []
+    assert not (gateway.result.is_failing or gateway.result.is_working)
+
+
+def test_rate_does_not_grow_with_the_networks_and_all_are_probed():
+    names = [f"next hop of v{number}" for number in range(200)]
+    sent = Gateway(names).run(20, everything)
+    assert len(sent) <= 20 * 30
+    assert Counter(probe.path for probe in sent).keys() == set(names)
+
+
+def test_standby_probes_only_until_its_failure_has_ended():
+    gateway = Gateway()
+    gateway.run(3, everything)
+    gateway.run(4, nothing)
+    assert gateway.run(20, nothing, is_active=False)
+    assert gateway.result.is_silent
+    gateway.run(3, everything, is_active=False)
+    assert not gateway.result.is_failing
+    assert gateway.run(5, everything, is_active=False) == []
+
+
+def test_standby_forgets_a_failure_that_the_active_gateway_has_shared():
+    gateway = Gateway()
+    gateway.run(3, everything)
+    gateway.run(4, nothing)
+    gateway.run(1, nothing, is_active=False, recovered=(V4,))
+    assert not gateway.result.is_failing
