@@ -233,6 +233,39 @@ def test_routers_leave_a_gateway_whose_uplink_is_cut_and_wait_before_they_return
     eventually_sync(lambda: are_as_the_owners_wrote_them(lab), within_s=10)
 
 
+def test_router_leaves_a_gateway_whose_mapped_bridge_is_missing(lab: Lab) -> None:
+    def add_bridge(host: str) -> None:
+        words = "ovs-vsctl add-br br-mapped -- set Bridge br-mapped datapath_type=netdev"
+        lab.node(host).run(words.split()).checked()
+
+    def active() -> str:
+        routers = asked(lab.node("c1"), "gateway", "list")["foreign_routers"]
+        return next((router["active"] for router in routers if router["name"] == "mapped-lr"), "")
+
+    add_bridge("g2")
+    specs = {host: asked(lab.node("c1"), "get", "host", host)["spec"] for host in CHASSIS}
+    for host, spec in specs.items():
+        mappings = (spec.get("bridge_mappings") or {}) | {"mapped": "br-mapped"}
+        apply(lab, "Host", host, spec | {"bridge_mappings": mappings}).checked(subject="apply")
+    manage(lab, is_on=True)
+    await_healthy(lab)  # no router needs the bridge yet
+    router = ROUTER.format(name="mapped-lr", byte=73).replace("outside", "mapped")
+    words = f"""
+    ls-add mapped -- lsp-add mapped mapped-up -- lsp-set-type mapped-up localnet -- lsp-set-addresses mapped-up unknown
+    -- lsp-set-options mapped-up network_name=mapped {router}
+    -- lrp-set-gateway-chassis mapped-lr-gw {CHASSIS["g1"]} 20
+    -- lrp-set-gateway-chassis mapped-lr-gw {CHASSIS["g2"]} 10
+    """
+    nbctl(lab, *words.split())
+    try:
+        eventually_sync(lambda: "br-mapped does not exist" in ovenbird(lab.node("c1"), "status").stdout, within_s=20)
+        eventually_sync(lambda: active() == "g2", within_s=20, every_s=0.5)
+    finally:
+        nbctl(lab, "lr-del", "mapped-lr", "--", "ls-del", "mapped")
+        manage(lab, is_on=False)
+    await_healthy(lab)
+
+
 @pytest.mark.usefixtures("managing")
 def test_drain_outlasts_a_write_by_the_owner_whose_new_values_are_restored_afterwards(lab: Lab) -> None:
     assert "still active" not in run(lab, "gateway", "drain", "g1", "--wait").stderr

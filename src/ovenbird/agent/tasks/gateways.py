@@ -22,6 +22,7 @@ from ovenbird.host.gateways.bridge_rules import BridgeRules
 from ovenbird.host.gateways.health import GatewayHealthChecks
 from ovenbird.host.gateways.ip_probes import IpProbes
 from ovenbird.host.gateways.isolation import watch_isolation
+from ovenbird.host.gateways.mapped_bridges import watch_mapped_bridges
 from ovenbird.host.gateways.neighbors import NeighborSharing
 from ovenbird.host.gateways.next_hops import NextHopConfirmation
 from ovenbird.host.gateways.pair import PeerWatch, run_responder
@@ -108,6 +109,8 @@ def gateway_tasks(
     }
     for physnet in sorted(host.physnets):
         tasks[f"ip-probes-{physnet}"] = IpProbes(physnet, host, chassis, layout, announcer, gateway_health).run
+    if host.bridge_mappings:
+        tasks["mapped-bridges"] = partial(watch_mapped_bridges, host, chassis, announcer, gateway_health)
     if len(gateways) == 2:
         peer = next(each for each in cluster.hosts if each.name in gateways and each.name != host.name)
         tasks["responder"] = partial(run_responder, host, chassis, layout)

@@ -106,7 +106,8 @@ class GatewayHealthChecks:
         physnets: dict[str, dict[str, CheckResult]] = {physnet: {} for physnet in sorted(self._host.physnets)}
         host: dict[str, CheckResult] = {}
         for (physnet, what), finding in sorted(self._found.items()):
-            (physnets[physnet] if physnet else host)[what] = finding
+            results = physnets.setdefault(physnet, {}) if physnet else host
+            results[what] = finding
         upstream, neighbors = {}, dict[str, dict[str, str]]()
         for uplink in self._uplinks.values():
             for name, hop in uplink.hops.items():
@@ -123,6 +124,13 @@ class GatewayHealthChecks:
         """Store the results of the IP probes, for the report and for the other gateways."""
         self._ip_paths[physnet] = results
         self._ip_news[physnet] = news
+
+    def note_mapped_bridge(self, physnet: str, result: CheckResult | None) -> None:
+        """Store the check of another system's bridge; None if no router needs it."""
+        if result is not None:
+            self._note(physnet, BRIDGE, result)
+        elif self._found.pop((physnet, BRIDGE), None) is not None:
+            self._chassis.news.set()
 
     def macs_towards(self, physnet: str, next_hop: str) -> tuple[str, str]:
         """Return the MAC address of a next hop, and that of the provider bridge. Either is "" while it is unknown."""

@@ -20,6 +20,15 @@ def bridge_port(replica: Replica | None, host: Host, physnet: str, interface: st
     return _bridge_check(physnet, host.bridge(physnet), interface)(replica)
 
 
+def mapped_bridge(replica: Replica | None, bridge: str) -> CheckResult:
+    """Check that a bridge which another system manages exists."""
+    if replica is None or not replica.synced:
+        return CheckResult(State.UNKNOWN, "the Open vSwitch database cannot be read")
+    if any(row["name"] == bridge for row in replica.table("Bridge").values()):
+        return CheckResult(State.OK)
+    return CheckResult(State.BAD, f"{bridge} does not exist; create it, or correct the host's `bridge_mappings`")
+
+
 @cache
 def _bridge_check(physnet: str, bridge: str, interface: str) -> Callable[[Replica], CheckResult]:
     return per_version(lambda replica: _bridge(replica, physnet, bridge, interface))

@@ -102,7 +102,8 @@ def measurements(cluster: Cluster, reports: Reports) -> tuple[Measurements, ...]
         if Role.GATEWAY in host.roles:
             report = reports.get(host.name)
             reported = report.facts.fitness.by_physnet() if report is not None else {}
-            physnets = {physnet: reported.get(physnet, {}) for physnet in sorted(host.physnets)}
+            checked = host.physnets.union(reported.keys() & host.bridge_mappings.keys())
+            physnets = {physnet: reported.get(physnet, {}) for physnet in sorted(checked)}
             is_fresh = report is not None and report.is_fresh
             gateways.append(Measurements(name=host.name, is_fresh=is_fresh, physnets=physnets))
     return corroborated(gateways)
