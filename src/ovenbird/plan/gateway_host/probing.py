@@ -176,7 +176,7 @@ class Prober(Generic[Address]):
     def experience(self) -> Experience:
         """What to tell the other gateways."""
         # Next hops that are still undecided come first, because the list is cut off.
-        silent = sorted((hop.state is not State.OK, hop.key) for hop in self.hops.values() if hop.missed)
+        silent = sorted((hop.state is not State.OK, hop.key) for hop in self.hops.values() if self._has_missed(hop))
         latest_results = list(self._results)[-CROSS_CHECKS - 1 :]
         miss_rate = max(self._miss_rate, sum(latest_results) / (CROSS_CHECKS + 1))
         return Experience(
@@ -185,6 +185,10 @@ class Prober(Generic[Address]):
             is_lossy=self._has_gaps or self.slowdown > 1,
             loses_frames=self.loses_frames,
         )
+
+    def _has_missed(self, hop: NextHop[Address]) -> bool:
+        # A full-size probe that was pending when another gateway asked for a cross-check has to stand in for it.
+        return hop.missed > 0 or (hop.lost_full_size and self._is_silent_elsewhere(hop))
 
     @property
     def pause_s(self) -> float:
