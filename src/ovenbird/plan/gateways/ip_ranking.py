@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 
+from ovenbird.model.reports.facts import GatewayHealthReport
 from ovenbird.model.reports.ip_paths import IpPath
 from ovenbird.plan.gateways import ip_paths
 from ovenbird.plan.gateways.failback import Fault, Gateways
@@ -65,7 +66,7 @@ def rank_ip_paths(
     reported = {}
     for gateway, facts in current_facts(snapshot.reports).items():
         if facts.fitness.physnets and gateway not in gateways.dead:
-            reported[gateway] = facts.fitness.ip_paths
+            reported[gateway] = _unexplained(facts.fitness)
     failing = {name for results in reported.values() for name, result in results.items() if result.is_failing}
     path_count = max(map(len, reported.values()), default=0)
 
@@ -86,6 +87,22 @@ def rank_ip_paths(
             fault = _fault(results.get(gateway))
             verdicts.append(Verdict(next_hop=name, gateway=gateway, fault=fault, why=why))
     return IpRanking(states=states, verdicts=tuple(verdicts))
+
+
+def _unexplained(report: GatewayHealthReport) -> dict[str, IpPath]:
+    """Return the results without the loss that the uplink's own probes see too.
+
+    Those also measure the standbys (`comparison`), so a trial would only interfere.
+    """
+    results = dict(report.ip_paths)
+    for name, result in report.ip_paths.items():
+        uplink = report.loss.uplinks.get(result.physnet)
+        if uplink is None or result.loss is None or not result.is_lossy:
+            continue
+        rates = (uplink.path, *uplink.inbound.values())
+        if any(rate is not None and rate.most >= result.loss.least for rate in rates):
+            results[name] = replace(result, loss=None, is_answered=False)
+    return results
 
 
 def _fault(result: IpPath | None) -> Fault:
