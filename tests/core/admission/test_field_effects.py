@@ -23,6 +23,7 @@ from ovenbird.plan.admission.admit import AdmissionContext, admit
 from ovenbird.plan.admission.review.concerns import Site
 from ovenbird.plan.admission.review.rules import stored_concerns
 from ovenbird.plan.capabilities import NB_SCHEMAS, Capabilities
+from ovenbird.plan.gateway_host.ip_targets import ip_targets
 from ovenbird.plan.gateways.ports import router_needs
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.dirty import dirty
@@ -113,6 +114,7 @@ VALUES: dict[str, dict[str, tuple[Any, ...]]] = {
         "mtu": (1400,),
         "cidr6": ("2001:db8:7::/64",),
         "gateway6": ("fe80::1",),
+        "monitors": (["198.51.100.1"],),
     },
     "SecurityGroup": {"log_dropped": BOTH},
     **{
@@ -245,6 +247,8 @@ def effects(inventory: Inventory) -> dict[object, object]:
     found: dict[object, object] = {each.key: compile_object(each.key, inventory, context) for each in inventory}
     found["interface"] = declared_settings("it", inventory, context.underlay_mtu)
     found["zone limits"] = [getattr(each.spec, "max_connections", None) for each in inventory]
+    external = inventory.of_kind("ExternalNetwork")
+    found["IP probes"] = ip_targets({name: network.spec.model_dump() for name, network in external.items()}, {})
     for need in router_needs(inventory):
         gateways = inventory.spec(Router, router_of(need.name)).gateways
         found[need.name] = need, gateways.failback, gateways.failback_delay_s
