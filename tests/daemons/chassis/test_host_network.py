@@ -97,9 +97,21 @@ def on(link: str) -> list[str]:
     return [one["local"] for each in json.loads(sh(f"ip -4 -j address show dev {link}")) for one in each["addr_info"]]
 
 
+async def configure(script: str) -> None:
+    """Run it, and wait for the routes of its IPv6 addresses, which the kernel adds later even without DAD."""
+
+    def has_local_routes() -> bool:
+        links = json.loads(sh("ip -6 -j address show scope global"))
+        addresses = {address["local"] for link in links for address in link["addr_info"] if address}
+        return addresses <= {route["dst"] for route in json.loads(sh("ip -6 -j route show table local"))}
+
+    sh(script)
+    await eventually(has_local_routes, within_s=10)
+
+
 @pytest.mark.parametrize("name", CONFIGURATIONS)
 async def test_everything_moves_and_the_watchdog_restores_it_without_the_agent(host: OneNic, name: str) -> None:
-    sh(CONFIGURATIONS[name])
+    await configure(CONFIGURATIONS[name])
     before, link, sysctls = ip_state(), link_state(), read_sysctls("eth0")
     first = sh("ip route show default").partition("\n")[0]
     await (await host.agent(ext="eth0")).place_own(lambda: None)  # the agent then dies
@@ -122,7 +134,7 @@ async def test_everything_moves_and_the_watchdog_restores_it_without_the_agent(h
 async def test_error_rolls_back_immediately_and_the_move_is_not_retried(
     host: OneNic, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    sh(f"{ONLINK}; ip address add fd00::2/64 dev eth0 valid_lft 900 preferred_lft 800 nodad")
+    await configure(f"{ONLINK}; ip address add fd00::2/64 dev eth0 valid_lft 900 preferred_lft 800 nodad")
     before, link = ip_state(), link_state()
 
     async def fail(*_: object) -> None:
