@@ -107,7 +107,10 @@ def find_cuts(before: Cuts, gateways: Collection[str], reports: Reports, now_s: 
             continue
         since_s, wait_s = before.suspects.get((gateway, host), (now_s, _wait_s(before, (gateway, host))))
         suspects[gateway, host] = since_s, wait_s
-        if now_s - since_s >= (wait_s if host_sees_down(gateway, host) else SLOW_CUT_S):
+        # A gateway that has left the host's groups has no session with it, so the host can neither agree nor deny.
+        has_no_session = host in reports and gateway not in reports[host].bfd_up
+        is_inherited = before.up is None and has_no_session
+        if now_s - since_s >= (wait_s if is_inherited or host_sees_down(gateway, host) else SLOW_CUT_S):
             confirmed.add((gateway, host))
     return Cuts(up=up, suspects=suspects, confirmed=frozenset(confirmed))
 
