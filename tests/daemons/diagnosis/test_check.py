@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import shlex
 import time
 from pathlib import Path
@@ -70,8 +71,9 @@ async def test_weaknesses_of_routers_and_chassis_are_found_until_they_are_repair
         assert "edge\\x1b[31m" in text
         assert before == [(tmp_path / f"{name}.db").read_bytes() for name in ("nb", "sb")]
 
-        nb(text.partition("`ovn-nbctl ")[2].partition("`")[0])  # the hint for the BFD timers
-        nb("lrp-set-gateway-chassis p1 g2 3 -- lr-del 'edge\x1b[31m' -- ha-chassis-group-remove-chassis two gone")
+        for hint in re.findall("`ovn-nbctl ([^`]+)`", text):  # for the unknown chassis, and for the BFD timers
+            nb(hint)
+        nb("lrp-set-gateway-chassis p1 g2 3 -- lr-del 'edge\x1b[31m'")
         nb("ha-chassis-group-add-chassis two g2 1")
         sb(f"chassis-del old -- create Chassis_Private name=g2 nb_cfg={nb_cfg} -- lsp-unbind cr-p1")
         sb("lsp-bind cr-p1 g2")
