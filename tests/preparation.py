@@ -33,7 +33,7 @@ def _pair(release: str) -> object:
 
 
 _HOSTS: Mapping[str, Callable[[str], object]] = {
-    "access databases host_network_address machine priority reset": lambda _: _host("bookworm"),
+    "access databases debian_service host_network_address machine priority reset": lambda _: _host("bookworm"),
     "adoption take_over": lambda _: _host("trixie"),
     "adoption_clouds incus_ovn neutron": lambda _: (build(foreign_routers.RELEASE), foreign_routers.root()),
     "containers": lambda _: _host("trixie", *test_containers.PACKAGES),

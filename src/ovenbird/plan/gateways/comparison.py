@@ -82,7 +82,9 @@ def compare(
         if since_s is None or not (loss.cut_percent or before is None or now_s - since_s >= LASTING_S):
             continue
         if not loss.cut_percent and name != state.moved_from:  # a relapse is for the hold-down to limit
-            if state.moves >= FUTILE_MOVES and loss.percent < CLEARLY * state.moved_percent:
+            # The estimate from a few probes can double by chance, so its lower bound must have risen too.
+            has_doubled = loss.percent >= CLEARLY * state.moved_percent and loss.loss.least > state.moved_percent
+            if state.moves >= FUTILE_MOVES and not has_doubled:
                 state = replace(state, is_futile=True)
                 continue
             most_percent = max(state.moved_percent, loss.percent)
