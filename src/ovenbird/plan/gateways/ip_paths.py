@@ -185,7 +185,8 @@ def _wait_s(failing: IpPath, other: IpPath, standing: Standing, settle_s: float)
             return settle_s
         is_usable = other.is_lossy and other.loss is not None and other.loss.percent < USABLE_PERCENT
         return MEMORY_S if is_usable else math.inf
-    if failing.loss is None or other.loss is None:
+    # Behind a new rate limiter, the other gateway has few samples, so that its earlier ones still hide the loss.
+    if failing.loss is None or other.loss is None or not other.is_answered:
         return math.inf
     # Two gateways never notice the end of a shared loss together.
     has_just_recovered = standing.lossy_s > -math.inf and not other.is_lossy
