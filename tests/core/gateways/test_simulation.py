@@ -230,6 +230,7 @@ ONCE_FAILED = {
     405: "a cut tunnel was forgotten when the other gateway's session flapped",
     445: "a gateway waited for a dead peer",
     476: "a gateway's only tunnel was lossy, and the pair was not separated",
+    482: "a dead gateway's claim hid that a second dead one kept the survivor from serving",
 }
 
 

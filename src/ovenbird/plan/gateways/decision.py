@@ -109,7 +109,7 @@ def decide(before: State, snapshot: Snapshot, now_s: float) -> tuple[State, Deci
     ready, gateways = readiness.observe(before.readiness, snapshot, now_s)
     ranking = rank(before.ranking, snapshot, gateways, now_s)
 
-    chassis = chassis_states(snapshot, _needed_gateways(before.orders, snapshot))
+    chassis = chassis_states(snapshot, _needed_gateways(before.orders, snapshot, gateways.dead))
     pairs = partition.evaluate(
         chassis,
         before.pairs,
@@ -146,13 +146,14 @@ def decide(before: State, snapshot: Snapshot, now_s: float) -> tuple[State, Deci
     return state, Decision(promotions=promotions, events=events, needs_confirmation=needs_confirmation)
 
 
-def _needed_gateways(ordered: Orders, snapshot: Snapshot) -> set[str]:
+def _needed_gateways(ordered: Orders, snapshot: Snapshot, dead: frozenset[str]) -> set[str]:
     """Return the gateways that a router is active on, and the members of the routers that are active nowhere."""
     needed = set()
     for port, active in snapshot.active.items():
         if active:
             needed.add(active)
-        else:
+        # SB keeps the claim of a dead gateway that has left the group until another one takes over.
+        if not active or (active in dead and active not in ordered.order_of(port)):
             needed.update(ordered.order_of(port))
     return needed
 

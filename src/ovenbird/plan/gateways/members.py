@@ -97,6 +97,8 @@ def _allowed(port: str, candidates: Sequence[str], members: Sequence[str], condi
     # A gateway that has returned may get a router before the hold-down of its pair has ended. Its claim is not stale.
     if active in conditions.gateways.seen_by:
         active = ""
+    elif active in conditions.gateways.dead and active not in members:
+        active = None  # its successor has not taken over, because another dead member is in the way
     return allowed_members(candidates, members, active, conditions.partitions, unhealthy, senders)
 
 
