@@ -22,6 +22,8 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from typing import TypeVar
 
+from ovenbird.plan.gateways.hysteresis import held_since
+
 ALONE_S = 1.0
 """How long all tunnels must be down."""
 FAILS_S = 1.0
@@ -110,9 +112,9 @@ def evaluate(
     `works` is whether ovn-controller works, or None if unknown. `fresh` is whether it uses the SB members rather than
     the local copy. `is_shared` is the result of `are_all_isolated`.
     """
-    alone_since_s = _since(before.alone_since_s, is_isolated(sessions), now_s)
-    works_since_s = _since(before.works_since_s, bool(works), now_s)
-    fails_since_s = _since(before.fails_since_s, works is False, now_s)
+    alone_since_s = held_since(before.alone_since_s, is_isolated(sessions), now_s)
+    works_since_s = held_since(before.works_since_s, bool(works), now_s)
+    fails_since_s = held_since(before.fails_since_s, works is False, now_s)
     # An ovn-controller that fails cannot release the routers that the other gateways have taken over.
     blocked = before.blocked
     if alone_since_s is None or _has_lasted(WORKS_S, works_since_s, now_s):
@@ -159,9 +161,9 @@ def _evaluate_recovery(
     state: Isolation, sessions: Mapping[str, bool | None], gateways: Collection[str], fresh: bool, now_s: float
 ) -> Isolation:
     """Decide whether a recovering gateway can trust its view of the other gateways again."""
-    back_since_s = _since(state.back_since_s, True, now_s)
+    back_since_s = held_since(state.back_since_s, True, now_s)
     sees_all_gateways = all(is_up for peer, is_up in sessions.items() if peer in gateways and peer not in state.absent)
-    settled_since_s = _since(state.settled_since_s, fresh and sees_all_gateways, now_s)
+    settled_since_s = held_since(state.settled_since_s, fresh and sees_all_gateways, now_s)
     # Another gateway may really be dead, and then its routers must not stay muted here.
     is_overdue = _has_lasted(MAX_RECOVERY_S, back_since_s, now_s)
     if _has_lasted(SETTLED_S, settled_since_s, now_s) or is_overdue or not sessions:
@@ -192,13 +194,6 @@ def stale_addresses(
     if works:
         return {}
     return {address: before_s.get(address, now_s) for address in served if address in elsewhere}
-
-
-def _since(before_s: float | None, holds: bool, now_s: float) -> float | None:
-    """Return since when a condition has held without interruption, or None if it does not hold."""
-    if not holds:
-        return None
-    return now_s if before_s is None else before_s
 
 
 def _has_lasted(duration_s: float, since_s: float | None, now_s: float) -> bool:

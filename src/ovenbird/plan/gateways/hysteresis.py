@@ -8,6 +8,13 @@ from dataclasses import dataclass
 from ovenbird.model.cluster import GatewaySettings
 
 
+def held_since(before_s: float | None, holds: bool, now_s: float) -> float | None:
+    """Return since when a condition has held without interruption, or None if it does not hold."""
+    if not holds:
+        return None
+    return now_s if before_s is None else before_s
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HoldDown:
     """The hold-down parameters, in seconds. Times are from any monotonic clock."""

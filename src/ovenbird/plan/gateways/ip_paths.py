@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 
 from ovenbird.model.reports.ip_paths import IpPath, describe_failure
 from ovenbird.plan.gateways.comparison import CLEARLY, LASTING_S, MEMORY_S
-from ovenbird.plan.gateways.hysteresis import HoldDown
+from ovenbird.plan.gateways.hysteresis import HoldDown, held_since
 
 SETTLE_S = 1.0
 """Gateways do not notice the end of a shared outage at the same moment. Paths that take turns add to this."""
@@ -119,7 +119,7 @@ def evaluate(
     has_ended = not is_failing and any(result.is_working for result in compared.values())
     state = PathState(
         standings={gateway: standing for gateway, standing in standings.items() if standing != _CLEAN},
-        failing_since_s=_since(before.failing_since_s, is_failing, now_s),
+        failing_since_s=held_since(before.failing_since_s, is_failing, now_s),
         trial=trial,
         tried=frozenset() if has_ended else before.tried,
         futile_s=tuple(at_s for at_s in before.futile_s if now_s - at_s < LOSS_TRIAL_EVERY_S),
@@ -127,12 +127,6 @@ def evaluate(
     if trial is not None:
         return _with_trial_result(state, trial, compared, now_s)
     return _with_new_trial(state, results, find_trial, now_s, hold_down)
-
-
-def _since(since_s: float | None, holds: bool, now_s: float) -> float | None:
-    if not holds:
-        return None
-    return now_s if since_s is None else since_s
 
 
 def _aged(own: Standing, result: IpPath | None, now_s: float, hold_down: HoldDown) -> Standing:
@@ -143,13 +137,13 @@ def _aged(own: Standing, result: IpPath | None, now_s: float, hold_down: HoldDow
         own = replace(own, lossy_s=-math.inf)
 
     is_proving_itself = own.failures > 0 and result is not None and result.is_active and not result.is_failing
-    working_since_s = _since(own.working_since_s, is_proving_itself, now_s)
+    working_since_s = held_since(own.working_since_s, is_proving_itself, now_s)
     own = replace(own, working_since_s=working_since_s)
     if working_since_s is not None and now_s - working_since_s >= PROVEN_S:
         own = replace(own, failures=0, working_since_s=None)
 
     has_recovered = bool(own.why) and result is not None and not result.is_failing
-    recovered_since_s = _since(own.recovered_since_s, has_recovered, now_s)
+    recovered_since_s = held_since(own.recovered_since_s, has_recovered, now_s)
     hold_down_s = min(LONGEST_HOLD_DOWN_S, hold_down.first_s * RELAPSE_FACTOR ** max(0, own.failures - 1))
     if recovered_since_s is not None and now_s - recovered_since_s >= hold_down_s:
         return replace(own, why="", recovered_since_s=None)
@@ -167,7 +161,7 @@ def _compared(
     better = [other for other, wait_s in waits_s.items() if wait_s < math.inf]
     # A gateway that is still avoided may have become the only one that works.
     is_news = bool(better) and (not own.why or all(standings[other].why for other in better))
-    since_s = _since(own.worse_since_s, is_news, now_s)
+    since_s = held_since(own.worse_since_s, is_news, now_s)
     if since_s is None or now_s - since_s < min(waits_s.values()):
         return {gateway: replace(own, worse_since_s=since_s)}
 

@@ -13,9 +13,8 @@ from ovenbird.plan.gateways.failback import Fault, Gateways
 from ovenbird.plan.gateways.hysteresis import HoldDown
 from ovenbird.plan.gateways.ip_paths import NOTHING, PathState
 from ovenbird.plan.gateways.path_loss import HEAVY_PERCENT
-from ovenbird.plan.gateways.placement import is_eligible
 from ovenbird.plan.gateways.ports import Ports
-from ovenbird.plan.gateways.snapshot import Snapshot, current_facts, gateway_hosts
+from ovenbird.plan.gateways.snapshot import Snapshot, current_facts, eligible_gateways, gateway_hosts
 
 FaultsByPort = Mapping[str, Mapping[str, Fault]]
 
@@ -137,15 +136,10 @@ def _find_trial(
     for port, need in ports.requirements.items():
         if snapshot.active.get(port) != failing or next_hop not in need.next_hops or port in gateways.stalled:
             continue
-        if port in ports.declared:
-            is_pinned = ports.declared[port].need.pinned
-            eligible = {host.name for host in hosts if is_eligible(host, ports.declared[port].need)}
-        else:
-            is_pinned = False
-            eligible = set(ports.foreign[port].gateways.owner_order)
+        is_pinned = port in ports.declared and ports.declared[port].need.pinned
         if is_pinned and not has_stopped:
             continue
-        usable = eligible.intersection(ready).difference(faults.get(port, ()))
+        usable = eligible_gateways(ports, port, hosts).intersection(ready).difference(faults.get(port, ()))
         size = len(ports.groups[port])
         choices += [(standby in gateways.drained, is_pinned, size, port, standby) for standby in usable]
     return min(choices)[-2:] if choices else None

@@ -98,7 +98,7 @@ def _allowed(port: str, candidates: Sequence[str], members: Sequence[str], condi
     if active in conditions.gateways.seen_by:
         active = ""
     elif active in conditions.gateways.dead and active not in members:
-        active = None  # its successor has not taken over, because another dead member is in the way
+        active = None  # its successor considers itself isolated while the group has another dead member
     return allowed_members(candidates, members, active, conditions.partitions, unhealthy, senders)
 
 

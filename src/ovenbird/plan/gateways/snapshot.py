@@ -210,6 +210,13 @@ def senders_by_list(snapshot: Snapshot) -> dict[str, frozenset[str]]:
     return {port: frozenset(by_first_port[group[0]]) for port, group in groups.items()}
 
 
+def eligible_gateways(ports: Ports, port: str, hosts: Collection[Gateway]) -> frozenset[str]:
+    """Return the gateways that may serve a port. For a foreign one, those are the ones that its owner has listed."""
+    if port in ports.declared:
+        return frozenset(host.name for host in hosts if is_eligible(host, ports.declared[port].need))
+    return frozenset(ports.foreign[port].gateways.owner_order)
+
+
 def paths(snapshot: Snapshot) -> dict[str, Path]:
     """Return the path of each managed gateway port. Ports that move together share one."""
     ports = snapshot.ports
@@ -217,16 +224,10 @@ def paths(snapshot: Snapshot) -> dict[str, Path]:
     senders = snapshot.senders()
     by_first_port: dict[str, Path] = {}
     for name, requirements in ports.requirements.items():
-        if name in ports.declared:
-            port = ports.declared[name]
-            eligible = frozenset(host.name for host in hosts if is_eligible(host, port.need))
-            vlans = port.vlans
-        else:
-            eligible = frozenset(ports.foreign[name].gateways.owner_order)
-            vlans = frozenset()
+        vlans = ports.declared[name].vlans if name in ports.declared else frozenset()
         path = Path(
             need=requirements,
-            gateways=eligible,
+            gateways=eligible_gateways(ports, name, hosts),
             senders=senders.get(name, frozenset()),
             vlans=vlans,
             macs=frozenset({ports.rows[name].mac}),
