@@ -258,7 +258,7 @@ def _host_failure(snapshot: Snapshot, host: str, about: Sequence[Reason], addres
     if rejected := next((reason for reason in about if (reason.rule, reason.subject) == (REJECTED, host)), None):
         title, remedies = rejected.message, [_remedy(rejected)]
     elif not is_down:
-        title, remedies, margin = f"the agent on {host} is not reporting", _agent_remedies(host), ""
+        title, remedies, margin = f"the agent on {host} is not reporting", _agent_remedies(snapshot, host), ""
     elif is_reachable(snapshot, host):
         title = f"{host} is reachable, but its agent and daemons are not responding"
         step = f"On {host}, run `systemctl status ovenbird` and check that no firewall blocks it from the other hosts"
@@ -269,8 +269,14 @@ def _host_failure(snapshot: Snapshot, host: str, about: Sequence[Reason], addres
     return _Cause(title=title, remedies=remedies, notes=[margin], effects=effects, signs=signs)
 
 
-def _agent_remedies(host: str) -> list[Remedy]:
+def _agent_remedies(snapshot: Snapshot, host: str) -> list[Remedy]:
     command = "systemctl restart ovenbird"
+    if host in snapshot.contacts and not is_reachable(snapshot, host):
+        # Without its agent, the host would refuse the connection. A restart does not help against dropped packets.
+        return [
+            Remedy(f"Check the firewalls between {host} and the central hosts: it does not answer {snapshot.observer}"),
+            Remedy(f"If they meet `ovenbird docs requirements#firewall-ports`, run `{command}` on {host}"),
+        ]
     return [
         Remedy(f"On {host}, run `{command}`; this does not interrupt its workloads or routers", command, host),
         Remedy(f"Only if its package was removed: install it again, or run `ovenbird host remove {host}`"),

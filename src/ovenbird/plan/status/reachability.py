@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ovenbird.model.reports.heartbeat import HEARTBEAT_DUE_S, is_reporting
+from ovenbird.model.reports.heartbeat import HEARTBEAT_DUE_S, is_reporting, is_silent
 from ovenbird.plan.status.bfd_sessions import reports_without_tunnels
 from ovenbird.plan.status.observation import MemberState, Reach, Snapshot
 from ovenbird.plan.status.reason import Reason
@@ -38,6 +38,11 @@ def unresponsive_hosts(snapshot: Snapshot, reasons: Sequence[Reason]) -> dict[st
     for reason in reasons:
         if reason.rule in ("chassis.agent_silent", REJECTED):
             hosts.setdefault(reason.subject, _is_unreachable(snapshot, reason.subject))
+    for northd in snapshot.northds:
+        # A central host that is no chassis has no rule of its own for its agent.
+        is_agent_silent = northd.age_s is not None and is_silent(northd.age_s)
+        if is_agent_silent and any(reason.involves(northd.host) for reason in reasons):
+            hosts.setdefault(northd.host, False)
     for host in cut_off_hosts(reasons):
         hosts.pop(host, None)
     return hosts
