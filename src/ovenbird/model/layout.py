@@ -244,7 +244,7 @@ class Layout:
 
     @property
     def databases_held(self) -> Path:
-        """The reason why this host's replica must not be promoted; empty if it may be."""
+        """The reason why this host's replica must not be promoted, as JSON; empty if it may be."""
         return self.root / "run/ovenbird/databases-held"
 
     @property

@@ -158,7 +158,7 @@ def test_four_central_hosts_are_a_warning_and_unsafe_findings_come_first():
 def test_commands_in_hints_are_shell_quoted():
     port = GatewayPort(name="old; reboot", router="theirs", redirect_chassis="$(id)")
     (finding,) = findings(replace(SAFE, ports=(port,)))
-    assert shlex.split(finding.hint)[:4] == ["ovn-nbctl", "lrp-set-gateway-chassis", "old; reboot", "$(id)"]
+    assert shlex.split(finding.repair.command)[3:7] == ["ovn-nbctl", "lrp-set-gateway-chassis", "old; reboot", "$(id)"]
     both = replace(PORT, name="a b", has_gateway_chassis=True)
     (finding,) = findings(replace(SAFE, ports=(both,)))
-    assert shlex.split(finding.hint) == ["ovn-nbctl", "clear", "lrp", "a b", "gateway_chassis"]
+    assert shlex.split(finding.repair.command)[4:] == ["clear", "Logical_Router_Port", "a b", "gateway_chassis"]

@@ -15,7 +15,7 @@ from ovenbird.model.reports.facts import (
 from ovenbird.model.reports.loss import NO_LOSS, Loss, LossReport, UplinkLoss
 from ovenbird.model.reports.sections import TunnelFault, TunnelsReport
 from ovenbird.plan.gateways.health import Requirements
-from ovenbird.plan.gateways.path_loss import Cuts, Path, PathLoss, find_cuts, has_loss, is_loss, loss_rates, path_loss
+from ovenbird.plan.gateways.path_loss import Cuts, Path, PathLoss, find_cuts, has_loss, loss_rates, path_loss
 
 MAC, HOP = "0a:00:00:00:00:01", "next hop of public"
 PATH = Path(
@@ -76,7 +76,6 @@ def test_loss_is_measured_and_described(facts, expected):
     other = replace(gateway(), vlans={"ext:7": True, "ext:8": False})
     assert path_loss("g1", PATH, {"g1": facts, "g2": other}, ()) == expected
     assert has_loss(facts)
-    assert is_loss(expected.why)
 
 
 def test_losses_of_all_parts_of_the_path_add_up():
@@ -111,7 +110,6 @@ def test_report_without_lasting_loss_needs_no_comparison():
     brief = replace(gateway(Loss(20, 0, 40)), vlans={"ext:7": True})
     assert not has_loss(claiming(brief, ClaimState.ANSWERED))
     assert has_loss(gateway(inbound={"g2": lossy(20)}))
-    assert not is_loss("uplink: eth1 has no carrier")
 
 
 def test_gateway_without_enough_samples_is_not_known_to_be_clean():

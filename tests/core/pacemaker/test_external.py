@@ -14,7 +14,7 @@ from ovenbird.plan.pacemaker.site import RISK
 
 REPORT = PacemakerReport(
     has_quorum=True, online=("h1",), offline=("h2",), unclean=(), standby=(), promoted=(), address_at="",
-    is_fencing=True, failed_fencing="", in_maintenance=False, failures=(),
+    is_fencing=True, failed_fencing=None, in_maintenance=False, failures=(),
 )  # fmt: skip
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ovenbird.plan.pacemaker.report import Failure, read_missing_votes, read_report
+from ovenbird.plan.pacemaker.report import FailedFencing, Failure, read_missing_votes, read_report
 
 ANSWER = """<pacemaker-result api-version="2.25" request="crm_mon -1 --output-as=xml">
   <summary>
@@ -49,7 +49,9 @@ def test_active_host_and_failures_are_parsed():
     assert report.is_fencing
     assert report.idle_fences == ("fence-h1",)
     assert not report.in_maintenance
-    assert report.failed_fencing == "h1 at 2026-12-21 23:00:32Z: No route to host"
+    assert report.failed_fencing == FailedFencing(
+        host="h1", completed="2026-12-21 23:00:32Z", reason="No route to host"
+    )
     assert report.failures == (
         Failure(what="ovenbird-databases_monitor_5000", host="h1", reason="no answer"),
         Failure(what="ovenbird-databases_start_0", host="h1", reason="not installed"),

@@ -14,6 +14,8 @@ from tests.core.status.test_pacemaker import FINE
 
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.reports.facts import Withheld
+from ovenbird.plan.pacemaker.promotion import PromotionBlocker
+from ovenbird.plan.pacemaker.report import FailedFencing
 from ovenbird.plan.status.advice import MAX_SIMILAR, Diagnosis, advise
 from ovenbird.plan.status.assessment import evaluate_health
 from ovenbird.plan.status.conditions import Conditions
@@ -58,7 +60,7 @@ def test_central_host_whose_agent_still_reports_is_not_called_down():
 def test_diagnosis_warns_that_a_failed_host_may_have_newer_data():
     """An operator who misses this warning loses the changes that only that host has."""
     views = tuple(
-        replace(database(name, (A, U)), is_active_backup=True, promotion_blocker="c2 may have newer data")
+        replace(database(name, (A, U)), is_active_backup=True, promotion_blocker=PromotionBlocker.waiting_for(["c2"]))
         for name in ("nb", "sb", "ovenbird")
     )
     northds = (healthy().northds[0], Northd(host="c2", why="silent"))
@@ -69,7 +71,7 @@ def test_diagnosis_warns_that_a_failed_host_may_have_newer_data():
 
 def test_standby_whose_peer_was_reinstalled_suggests_recovery():
     views = tuple(
-        replace(database(name, (D, A)), is_active_backup=True, promotion_blocker="c2 may have newer data")
+        replace(database(name, (D, A)), is_active_backup=True, promotion_blocker=PromotionBlocker.waiting_for(["c2"]))
         for name in ("nb", "sb", "ovenbird")
     )
     (diagnosis, *_) = diagnoses(healthy(databases=views))
@@ -149,7 +151,12 @@ def test_fencing_failure_is_listed_before_its_consequences():
         )
         for view in base.databases
     )
-    report = replace(FINE, online=("c1",), offline=("c2",), failed_fencing="c2 at noon: no route")
+    report = replace(
+        FINE,
+        online=("c1",),
+        offline=("c2",),
+        failed_fencing=FailedFencing(host="c2", completed="noon", reason="no route"),
+    )
     northds = tuple(replace(one, age_s=99.0) for one in base.northds[:2])
     found = diagnoses(replace(base, databases=views, pacemaker=report, northds=northds))
     diagnosis = next(each for each in found if each.title == "c2 is down or unreachable")
@@ -172,6 +179,13 @@ def test_unresponsive_host_is_diagnosed_by_a_connection_attempt(reach: Reach, ti
 def test_unresponsive_host_with_bfd_up_is_not_called_down() -> None:
     seen = replace(chassis("n1", heartbeat_age_s=60.0), contacts={"n1": Contact(reach=Reach.NO_ANSWER)})
     assert [one.title for one in diagnoses(seen)] == ["the agent on n1 is not reporting"]
+    assert diagnoses(seen)[0].repair is None, "a restart of the agent does not help against dropped packets"
+
+
+def test_silent_agent_of_a_dedicated_central_host_is_named_with_its_repair() -> None:
+    (diagnosis,) = diagnoses(healthy(northds=(*healthy().northds[:2], Northd(host="c3", age_s=20.0))))
+    assert diagnosis.title == "the agent on c3 is not reporting"
+    assert (diagnosis.repair.host, diagnosis.repair.command) == ("c3", "systemctl restart ovenbird")
 
 
 def cut_off(states, *names: str) -> Snapshot:

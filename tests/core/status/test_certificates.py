@@ -113,6 +113,6 @@ def test_host_awaiting_its_first_certificate_gets_no_rejoin_hint():
         "h1": CertificateReport(trouble="cannot be read"),
         "h2": CertificateReport(host="h2", trouble="files differ"),
     }
-    hints = {host: hint for _, host, _, hint in certificate_problems(reports, NOW_S)}
+    hints = {host: remedy.text for _, host, _, remedy in certificate_problems(reports, NOW_S)}
     assert "`ovenbird join TOKEN` on h1" in hints["h1"]
     assert hints["h2"] == ""

@@ -6,13 +6,13 @@ from dataclasses import replace
 
 import pytest
 
-from ovenbird.plan.pacemaker.report import PacemakerReport, read_witness_votes
+from ovenbird.plan.pacemaker.report import FailedFencing, PacemakerReport, read_witness_votes
 from ovenbird.plan.status.observation import DatabaseView, Member, MemberState, Snapshot
 from ovenbird.plan.status.rules.active_backup import pacemaker_rules
 
 FINE = PacemakerReport(
     has_quorum=True, online=("h1", "h2"), offline=(), unclean=(), standby=(), promoted=("h1",), address_at="h1",
-    is_fencing=False, failed_fencing="", in_maintenance=False, failures=(),
+    is_fencing=False, failed_fencing=None, in_maintenance=False, failures=(),
 )  # fmt: skip
 
 
@@ -29,8 +29,16 @@ def rules(report: PacemakerReport | None, *, answers: bool) -> list[str]:
         (replace(FINE, missing_votes=1), ["pacemaker.no_witness"]),
         (replace(FINE, missing_votes=1, online=("h1",), offline=("h2",)), []),
         (replace(FINE, in_maintenance=True, standby=("h2",)), ["pacemaker.maintenance", "pacemaker.standby"]),
-        (replace(FINE, failed_fencing="h2 at noon: no route", offline=("h2",)), ["pacemaker.fence_failed"]),
-        (replace(FINE, failed_fencing="h2 at noon: no route"), []),  # h2 is online again
+        (
+            replace(
+                FINE, failed_fencing=FailedFencing(host="h2", completed="noon", reason="no route"), offline=("h2",)
+            ),
+            ["pacemaker.fence_failed"],
+        ),
+        (
+            replace(FINE, failed_fencing=FailedFencing(host="h2", completed="noon", reason="no route")),
+            [],
+        ),  # h2 is online again
         (replace(FINE, is_fencing=True, idle_fences=("fence-h2",)), ["pacemaker.no_fence"]),
         (
             replace(FINE, is_fencing=True, idle_fences=("fence-h1",), offline=("h2",)),

@@ -7,6 +7,7 @@ import time
 
 import pytest
 from tests.lab.cluster.site import FULL, SPACING_MS, VLAN, Site, ping
+from tests.lab.guest_events import shell
 from tests.waiting import eventually_sync
 
 from ovenbird.model.cluster import Database
@@ -110,7 +111,7 @@ def test_unsafe_foreign_rows_are_reported_with_the_reason(site: Site) -> None:
         wrong = "UNSAFE  foreign (foreign-wrong): its gateway list includes nobody, which is not a chassis in SB"
         assert wrong in done.out
         # The suggested command repairs it: the port gets a gateway list that OVN follows, and the obsolete key is gone.
-        nbctl(site, seen[OLD]["hint"].removeprefix("ovn-nbctl "))
+        shell(site.central(), seen[OLD]["repair"]["command"])
         eventually_sync(lambda: site.bound_to("cr-foreign-old") == "g1", within_s=20)
         assert OLD not in found(site)
         assert [row["options"] for row in site.nb("Logical_Router_Port", "options", where=["name=foreign-old"])] == [{}]

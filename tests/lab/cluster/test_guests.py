@@ -138,7 +138,7 @@ def test_status_reports_duplicate_claims_unknown_ports_and_wrong_mac_addresses(
         unplug(site, "n2")
         other_mac = declared().replace(MAC, "52:54:00:00:00:71")
         assert site.cli("apply", "-f", "-", "--force", given=other_mac).status == 0
-        wrong = f"the guest of Port/guest on n1 uses the MAC address {MAC} instead of the port's"
+        wrong = f"Port/guest on n1: the guest uses the MAC address {MAC} instead of the port's"
         eventually_sync(lambda: wrong in site.cli("status").out, within_s=30, every_s=1)
     finally:
         site.lab.node("n1").run(

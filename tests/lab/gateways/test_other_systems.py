@@ -39,6 +39,15 @@ ovsdb-server old.db -voff --remote=punix:/run/old.sock --unixctl=/run/old.ctl \\
   --run='ovn-nbctl --db=unix:/run/old.sock {" ".join(OLD_ROWS.split())}'
 ovenbird db import old.db 2>&1
 """
+BOTH_FORMS = """
+ovn-nbctl lr-add both -- lrp-add both both-out 0a:00:00:00:78:01 10.78.1.1/24 -- lrp-set-gateway-chassis both-out g1
+ovn-nbctl --id=@member create HA_Chassis chassis_name=g1 \\
+    -- --id=@group create HA_Chassis_Group name=both ha_chassis=@member \\
+    -- set Logical_Router_Port both-out ha_chassis_group=@group
+"""
+REDIRECT_CHASSIS = """
+ovn-nbctl lr-add elder -- lrp-add elder elder-out 0a:00:00:00:78:02 10.78.2.1/24 options:redirect-chassis=g1
+"""
 NEW_GATEWAYS = """
 ovn-nbctl lrp-set-gateway-chassis edge-gw g1 20 -- lrp-set-gateway-chassis edge-gw g2 10
 ovn-nbctl ha-chassis-group-add-chassis net1 g1 20 -- ha-chassis-group-add-chassis net1 g2 10
@@ -59,12 +68,14 @@ def site(shared_lab: Lab) -> Site:
     return Site(shared_lab)
 
 
-def hints(site: Site, rule: str) -> list[str]:
-    return [finding["hint"] for finding in site.cli("check", "-o", "json").json["findings"] if finding["rule"] == rule]
+def findings(site: Site, rule: str) -> list[dict]:
+    return [finding for finding in site.cli("check", "-o", "json").json["findings"] if finding["rule"] == rule]
 
 
-def command_in(hint: str) -> str:
-    return re.findall("`(.*?)`", hint)[0]
+def run_repair(site: Site, finding: dict) -> None:
+    repair = finding["repair"]
+    assert repair["command"] in finding["hint"]
+    shell(site.lab.node(repair["host"] or "c1"), repair["command"])
 
 
 def await_healthy(site: Site) -> None:
@@ -82,11 +93,11 @@ def test_imported_rows_work_after_the_printed_advice(site: Site) -> None:
     shell(site.central(), NEW_GATEWAYS)
     eventually_sync(lambda: '"foreign"' in site.cli("gateway", "list", "-o", "json").out, within_s=60, every_s=1)
     await_healthy(site)
-    removals = hints(site, "gateway.unknown_chassis")
+    removals = findings(site, "gateway.unknown_chassis")
     assert len(removals) == 3
-    for hint in removals:
-        shell(site.central(), command_in(hint))
-    assert hints(site, "gateway.unknown_chassis") == []
+    for finding in removals:
+        run_repair(site, finding)
+    assert findings(site, "gateway.unknown_chassis") == []
     for address in ("172.16.0.30", "172.16.0.31"):
         eventually_sync(lambda address=address: ping(site.outside, address), within_s=30)
 
@@ -106,7 +117,7 @@ def test_router_on_another_systems_bridge_answers_after_a_repair_of_the_mappings
     shell(g2, "ovs-vsctl set Open . external_ids:ovn-bridge-mappings=ownbr0:br-own")
     eventually_sync(lambda: "ext:br-ext" in shell(g2, "ovs-vsctl get Open . external_ids"), within_s=30)
     assert ping(g2, "10.10.10.40")
-    assert hints(site, "gateway.unmapped") == []
+    assert findings(site, "gateway.unmapped") == []
     shell(site.central(), "ovn-nbctl lr-del theirs -- ls-del theirs-out")
 
 
@@ -115,10 +126,12 @@ def test_router_on_another_systems_bridge_answers_after_a_repair_of_the_mappings
     [
         ("g1", "ovs-vsctl set Open . external_ids:ovn-enable-flow-based-tunnels=true", "tunnels.flow_based"),
         ("c1", "ovn-nbctl set NB_Global . options:enable_chassis_nb_cfg_update=false", "chassis.no_confirmations"),
+        ("c1", BOTH_FORMS, "obsolete.both_forms"),
+        ("c1", REDIRECT_CHASSIS, "obsolete.redirect_chassis"),
     ],
 )
-def test_check_reports_a_setting_of_newer_ovn_with_the_command_that_removes_it(site, host, command, rule) -> None:
+def test_check_reports_a_harmful_setting_with_the_command_that_removes_it(site, host, command, rule) -> None:
     shell(site.lab.node(host), command)
-    (hint,) = eventually_sync(lambda: hints(site, rule), within_s=30, every_s=1)
-    shell(site.lab.node(host), command_in(hint))
-    eventually_sync(lambda: not hints(site, rule), within_s=30, every_s=1)
+    (finding,) = eventually_sync(lambda: findings(site, rule), within_s=30, every_s=1)
+    run_repair(site, finding)
+    eventually_sync(lambda: not findings(site, rule), within_s=30, every_s=1)

@@ -119,6 +119,7 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
                 "subject": one.subject,
                 "message": one.message,
                 "hint": one.hint,
+                "repair": one.repair,
             }
             for one in (*findings(topology), *limits, *object_findings(site), *_foreign_findings(service))
         ],

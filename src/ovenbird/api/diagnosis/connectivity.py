@@ -186,23 +186,21 @@ class Connectivity:
 def _failure_reason(ping: Ping, traced: Trace) -> schemas.DropReason:
     """Return why a probe got no reply, or what the user should check."""
     found = traced["why"]
-    notes = [note for hop in traced["hops"] for note in hop["notes"]]
+    hops = traced["hops"]
     if found is not None and found["rule"] == "not_learnt":  # although real packets have triggered ARP or ND
-        asked = next(
-            (note for note in reversed(notes) if note.startswith("next hop ")), f"next hop {ping.target.address}"
-        )
+        next_hop = next((hop["next_hop"] for hop in reversed(hops) if hop["next_hop"]), ping.target.address)
         return {
             "rule": "no_next_hop",
-            "message": f"{asked} does not answer ARP or neighbor solicitations",
+            "message": f"next hop {next_hop} does not answer ARP or neighbor solicitations",
             "hint": "check that it is connected and running",
         }
     if found is not None:
         return found
     hint = "check the return path too: run `ovenbird trace` with the endpoints swapped"
-    is_translated = any(note.startswith("sender becomes") for note in notes)
+    is_translated = any(hop["translates_source"] for hop in hops)
     if (
         traced["verdict"] is TraceResult.ARRIVES
-        and any(note.startswith("receiver becomes") for note in notes)
+        and any(hop["translates_destination"] for hop in hops)
         and not is_translated
     ):
         message = (

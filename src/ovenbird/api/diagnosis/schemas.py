@@ -10,6 +10,7 @@ from ovenbird.api.http.replies import Body, DryRun, Query
 from ovenbird.model.replies import FromTo, Reply
 from ovenbird.plan.diagnosis.topology import Severity
 from ovenbird.plan.status.failure_impact import Consequence
+from ovenbird.plan.status.reason import Repair
 from ovenbird.plan.trace.path import TraceResult
 
 PortNumber = Annotated[int, Field(ge=0, le=65535)]
@@ -68,6 +69,10 @@ class Hop(Reply):
     object: str
     host: str
     notes: list[str]
+    next_hop: str
+    """The address to which a router forwards the packet; empty if the destination is connected."""
+    translates_source: bool
+    translates_destination: bool
 
 
 class Trace(Reply, FromTo):
@@ -130,6 +135,7 @@ class Finding(Reply):
     subject: str
     message: str
     hint: str
+    repair: Repair | None
 
 
 class Findings(Reply):

@@ -129,7 +129,17 @@ class Tracer:
             "protocol": str(protocol),
             "verdict": path.verdict,
             "why": reason_json(path.why) if path.why else None,
-            "hops": [{"object": hop.name, "host": hop.host, "notes": list(hop.notes)} for hop in path.hops],
+            "hops": [
+                {
+                    "object": hop.name,
+                    "host": hop.host,
+                    "notes": list(hop.notes),
+                    "next_hop": hop.next_hop,
+                    "translates_source": hop.translates_source,
+                    "translates_destination": hop.translates_destination,
+                }
+                for hop in path.hops
+            ],
             "warnings": [*warnings, *self._warnings(path.hops)],
         }
         return found if raw is None else {**found, "raw": raw.splitlines()}

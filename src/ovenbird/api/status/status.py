@@ -406,7 +406,10 @@ class StatusReporter:
                 unfit = active_report.unfit.get(sight.name, {}).get(physnet, "") if active_report else None
                 if (sight.is_fresh and bad) or unfit:
                     failed = tuple(bad) if sight.is_fresh else ()
-                    yield GatewayHealthView(name=sight.name, physnet=physnet, bad=failed, unfit=unfit)
+                    is_lossy = active_report is not None and sight.name in active_report.lossy
+                    yield GatewayHealthView(
+                        name=sight.name, physnet=physnet, bad=failed, unfit=unfit, is_avoided_for_loss=is_lossy
+                    )
 
     def _autonomy(self, fresh: dict[str, Node]) -> Iterable[Autonomy]:
         for host in self._service.cluster.hosts:

@@ -22,6 +22,7 @@ from typing import Any, Protocol
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird.model.layout import Layout
+from ovenbird.model.lenient_json import to_json
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.pacemaker.promotion import (
     PromotionDecision,
@@ -329,8 +330,8 @@ class Promotion:
 
     async def _publish(self, step: PromotionDecision, *, is_lost: bool) -> None:
         last, self._step = None if is_lost else self._step, step
-        if last is None or last.why != step.why:
-            write_atomically(self._layout.databases_held, step.why)
+        if last is None or last.blocker != step.blocker:
+            write_atomically(self._layout.databases_held, json.dumps(to_json(step.blocker)) if step.blocker else "")
         try:
             if last is None or last.status != step.status:
                 await self._peers.publish(step.status)

@@ -9,24 +9,28 @@ from ovenbird.controller.store.state import DeclaredState
 from ovenbird.model.objects.kinds import Key
 from ovenbird.model.reports.facts import ActiveControllerReport, UnrealisedReport
 from ovenbird.model.reports.heartbeat import is_silent
+from ovenbird.plan.gateways.ranking import Ranking
 
 MAX_PROBLEMS = 20
 """Limits the size of the host report, which is written with every heartbeat."""
 
 
 def report_of(
-    epoch: int, problems: Mapping[Key, tuple[ObjectProblem, ...]], unfit: Mapping[tuple[str, str], str]
+    epoch: int, problems: Mapping[Key, tuple[ObjectProblem, ...]], ranking: Ranking
 ) -> ActiveControllerReport:
-    """Build the active controller's report. `unfit` has the failed health checks by gateway and physical network."""
+    """Build the active controller's report."""
     found = [
         UnrealisedReport(object=str(key), code=problem.code, detail=problem.detail)
         for key, object_problems in problems.items()
         for problem in object_problems
     ]
     by_gateway: dict[str, dict[str, str]] = {}
-    for (gateway, physnet), why in unfit.items():
+    for (gateway, physnet), why in ranking.reasons.items():
         by_gateway.setdefault(gateway, {})[physnet] = why
-    return ActiveControllerReport(epoch=epoch, problems=tuple(found[:MAX_PROBLEMS]), unfit=by_gateway)
+    lossy = {gateway for port in ranking.losses.ports for gateway in ranking.losses.avoided(port)}
+    return ActiveControllerReport(
+        epoch=epoch, problems=tuple(found[:MAX_PROBLEMS]), unfit=by_gateway, lossy=tuple(sorted(lossy))
+    )
 
 
 def read_active_report(state: DeclaredState, now_s: float) -> ActiveControllerReport | None:

@@ -484,6 +484,6 @@ class HostAddresses:
         """Return the preflight blockers, if any. An uplink that was added later has not had a preflight check."""
         cluster = replace(self.cluster, datapath=self._datapath.value)
         findings = await asyncio.to_thread(check_host, self.host, cluster, is_new=True)
-        lockouts = [each for each in findings if each.severity is Severity.LOCKOUT and bridge in each.message]
+        lockouts = [each for each in findings if each.severity is Severity.LOCKOUT and bridge in each.bridges]
         problems = await find_obstacles(state, interface, bridge, in_userspace=self._in_userspace)
         return "; ".join([each.render() for each in lockouts] + [each.render() for each in problems])

@@ -290,6 +290,8 @@ class ActiveControllerReport:
     """Limited to the first few."""
     unfit: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     """Gateway -> physical network -> why the gateway is unhealthy there and is used only as a last resort."""
+    lossy: tuple[str, ...] = field(default_factory=tuple)
+    """The gateways that routers avoid because they lose packets."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

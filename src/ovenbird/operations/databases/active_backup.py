@@ -17,9 +17,12 @@ from ovenbird.controller.store.records import NodeRecord
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Refused, Timeout
 from ovenbird.model.layout import Layout
+from ovenbird.model.lenient_json import from_json
 from ovenbird.model.replies import Maintained, MaintenanceStep, MemberLists
 from ovenbird.model.reports.facts import MEMBER, MemberReport
 from ovenbird.model.reports.heartbeat import is_reporting
+from ovenbird.model.untrusted_json import read_object
+from ovenbird.plan.pacemaker.promotion import PromotionBlocker
 from ovenbird.plan.pacemaker.resources import CLONE, promotion_ban
 from ovenbird.plan.status.observation import DatabaseView, Member, MemberState
 from ovenbird.process.command import run
@@ -35,8 +38,7 @@ def with_replicas(
     views: tuple[DatabaseView, ...], nodes: Iterable[NodeRecord], layout: Layout, now_s: float
 ) -> tuple[DatabaseView, ...]:
     """Return the database views with the state of each replica filled in from the host reports."""
-    held = layout.databases_held
-    why = held.read_text("utf-8") if held.exists() else "its agent has no information about the other hosts"
+    blocker = _read_blocker(layout)
     fresh = {node.name: node.facts.databases for node in nodes if is_reporting(node.age_s(now_s))}
 
     def seen(view: DatabaseView, member: Member) -> Member:
@@ -45,10 +47,21 @@ def with_replicas(
 
     return tuple(
         replace(
-            view, is_active_backup=True, promotion_blocker=why, members=tuple(seen(view, one) for one in view.members)
+            view,
+            is_active_backup=True,
+            promotion_blocker=blocker,
+            members=tuple(seen(view, one) for one in view.members),
         )
         for view in views
     )
+
+
+def _read_blocker(layout: Layout) -> PromotionBlocker | None:
+    if not layout.databases_held.exists():
+        return PromotionBlocker(why="its agent has no information about the other hosts")
+    if not (text := layout.databases_held.read_text("utf-8")):
+        return None
+    return from_json(PromotionBlocker, read_object(text) or {"why": text})  # an older agent wrote only the sentence
 
 
 def _replica_member(member: Member, report: MemberReport) -> Member:

@@ -17,6 +17,7 @@ from ovenbird.plan.diagnosis import topology
 from ovenbird.plan.diagnosis.topology import ChassisView, GatewayPort, SwitchView, Topology, Weakness, unsafe, warning
 from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.objects.rows import VACANT
+from ovenbird.plan.status.reason import Remedy
 
 STALE_S = 60.0
 """A chassis is stale if it has not acknowledged a sequence number (`nb_cfg`) that has been in SB for this long."""
@@ -191,10 +192,11 @@ def _timers(nb: Northbound) -> Iterator[Weakness]:
         mult=option("mult", DEFAULT_BFD.mult),
     ).detect_ms
     good = Timers.NORMAL.bfd
-    hint = (
-        f"for {good.detect_ms} ms, run `ovn-nbctl set NB_Global . options:bfd-min-rx={good.min_rx_ms} "
-        f"options:bfd-min-tx={good.min_tx_ms} options:bfd-mult={good.mult}`"
+    command = (
+        f"ovn-nbctl set NB_Global . options:bfd-min-rx={good.min_rx_ms} options:bfd-min-tx={good.min_tx_ms} "
+        f"options:bfd-mult={good.mult}"
     )
+    hint = Remedy.ending_in(f"for {good.detect_ms} ms, run", command)
     if detect_ms > Timers.CONSERVATIVE.bfd.detect_ms:
         yield warning("bfd.slow", "NB_Global", f"BFD needs {detect_ms} ms to detect the failure of a gateway", hint)
     elif detect_ms < Timers.FAST.bfd.detect_ms:

@@ -32,7 +32,7 @@ Unknown state produces no finding. Current failures do not belong here: see `ove
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from enum import Enum
 from shlex import quote
 
@@ -46,7 +46,8 @@ from ovenbird.plan.objects.rows import VACANT
 from ovenbird.plan.operations.rbac import access_blockers
 from ovenbird.plan.status.certificates import certificate_problems
 from ovenbird.plan.status.observation import DatabaseView
-from ovenbird.plan.status.reason import Finding
+from ovenbird.plan.status.reason import Finding, Remedy, Repair
+from ovenbird.plan.status.rules.databases import stale_member_remedy
 
 
 class Severity(Enum):
@@ -64,8 +65,10 @@ class Weakness(Finding):
 
     severity: Severity
     subject: str
+    repair: Repair | None = None
+    """Set if the hint has one command that removes the weakness."""
 
-    def to_json(self) -> dict[str, str]:
+    def to_json(self) -> dict[str, object]:
         """Return the finding as the API and the CLI show it."""
         return {
             "severity": self.severity.value,
@@ -73,6 +76,7 @@ class Weakness(Finding):
             "subject": self.subject,
             "message": self.message,
             "hint": self.hint,
+            "repair": asdict(self.repair) if self.repair else None,
         }
 
 
@@ -148,14 +152,19 @@ def worst_first(found: Iterable[Weakness]) -> tuple[Weakness, ...]:
     return tuple(sorted(found, key=lambda one: (one.severity is not Severity.UNSAFE, one.rule, one.subject)))
 
 
-def unsafe(rule: str, subject: str, message: str, hint: str = "") -> Weakness:
+def unsafe(rule: str, subject: str, message: str, hint: str | Remedy = "") -> Weakness:
     """Return a finding with the severity UNSAFE."""
-    return Weakness(severity=Severity.UNSAFE, rule=rule, subject=subject, message=message, hint=hint)
+    return _weakness(Severity.UNSAFE, rule, subject, message, hint)
 
 
-def warning(rule: str, subject: str, message: str, hint: str = "") -> Weakness:
+def warning(rule: str, subject: str, message: str, hint: str | Remedy = "") -> Weakness:
     """Return a finding with the severity WARNING."""
-    return Weakness(severity=Severity.WARNING, rule=rule, subject=subject, message=message, hint=hint)
+    return _weakness(Severity.WARNING, rule, subject, message, hint)
+
+
+def _weakness(severity: Severity, rule: str, subject: str, message: str, hint: str | Remedy) -> Weakness:
+    remedy = Remedy(hint) if isinstance(hint, str) else hint
+    return Weakness(rule, message, remedy.text, severity=severity, subject=subject, repair=remedy.repair)
 
 
 def database_rules(topology: Topology) -> Iterator[Weakness]:
@@ -185,8 +194,7 @@ def member_rules(topology: Topology) -> Iterator[Weakness]:
                 f"it has {len(view.voters)} members, so quorum needs {view.quorum}; {names} is permanently lost "
                 "or not a central host of this cluster"
             )
-            hint = f"check with `ovenbird db members`, then run `ovenbird host remove {view.stale_members[0].host}`"
-            yield unsafe("database.dead_member", view.name, message, hint)
+            yield unsafe("database.dead_member", view.name, message, stale_member_remedy(view.stale_members[0]))
 
 
 def gateway_rules(topology: Topology) -> Iterator[Weakness]:
@@ -216,11 +224,11 @@ def gateway_rules(topology: Topology) -> Iterator[Weakness]:
             message = f"only {hosts[0]} has an uplink to {physnet}, so there is no standby; {shown}"
             yield unsafe("gateway.single", physnet, message, hint)
         elif len(ready := [name for name in hosts if name not in topology.drained]) < 2:
-            drained = ", ".join(name for name in hosts if name in topology.drained)
-            message = f"{drained} drained, so {'only ' + ready[0] if ready else 'no gateway'} remains; {shown}"
-            yield unsafe(
-                "gateway.drained", physnet, message, f"run `ovenbird gateway undrain {drained.split(', ')[0]}`"
-            )
+            drained = [name for name in hosts if name in topology.drained]
+            remaining = f"only {ready[0]}" if ready else "no gateway"
+            message = f"{', '.join(drained)} drained, so {remaining} remains; {shown}"
+            remedy = Remedy.ending_in("run", f"ovenbird gateway undrain {drained[0]}")
+            yield unsafe("gateway.drained", physnet, message, remedy)
 
 
 def gateway_list_rules(topology: Topology) -> Iterator[Weakness]:
@@ -233,10 +241,11 @@ def gateway_list_rules(topology: Topology) -> Iterator[Weakness]:
             for name in port.listed:
                 if name not in chassis and not name.startswith(VACANT):
                     message = f"its gateway list includes {name}, which is not a chassis in SB"
-                    hint = f"chassis in SB: {', '.join(sorted(chassis)) or 'none'}"
+                    remedy = Remedy(f"chassis in SB: {', '.join(sorted(chassis)) or 'none'}")
                     if not topology.cluster.host(name):
-                        hint = f"if it is gone, run `{_removal_command(port, name, topology.cluster)}`; {hint}"
-                    yield unsafe("gateway.unknown_chassis", subject, message, hint)
+                        command = _removal_command(port, name, topology.cluster)
+                        remedy = Remedy(f"if it is gone, run `{command}`; {remedy.text}", command)
+                    yield unsafe("gateway.unknown_chassis", subject, message, remedy)
         for one in known:
             for physnet in sorted(port.physnets - one.mappings.keys()):
                 message = f"its gateway {one.name} has no bridge mapping for {physnet} and would drop all traffic"
@@ -252,9 +261,14 @@ def gateway_list_rules(topology: Topology) -> Iterator[Weakness]:
             yield unsafe("gateway.encapsulation", subject, message, "correct ovn-encap-type on those hosts")
 
 
+def _nbctl(cluster: Cluster) -> str:
+    """Return the command that reaches the leader of NB. An inspected OVN has a cluster without hosts."""
+    return "ovenbird db exec ovn-nbctl" if cluster.hosts else "ovn-nbctl"
+
+
 def _removal_command(port: GatewayPort, chassis: str, cluster: Cluster) -> str:
-    """Return the command that takes a chassis out of a gateway list. An inspected OVN has a cluster without hosts."""
-    tool = "ovenbird db exec ovn-nbctl" if cluster.hosts else "ovn-nbctl"
+    """Return the command that takes a chassis out of a gateway list."""
+    tool = _nbctl(cluster)
     if port.has_group:
         return f"{tool} ha-chassis-group-remove-chassis {quote(port.group)} {quote(chassis)}"
     return f"{tool} lrp-del-gateway-chassis {quote(port.name)} {quote(chassis)}"
@@ -262,6 +276,7 @@ def _removal_command(port: GatewayPort, chassis: str, cluster: Cluster) -> str:
 
 def obsolete_rules(topology: Topology) -> Iterator[Weakness]:
     """Check for gateway settings on router ports that OVN ignores."""
+    tool = _nbctl(topology.cluster)
     for port in topology.ports or ():
         subject, name = f"{port.router} ({port.name})", quote(port.name)
         if port.redirect_chassis:
@@ -269,11 +284,12 @@ def obsolete_rules(topology: Topology) -> Iterator[Weakness]:
             if not port.listed:
                 message += ": this port has no gateway"
             instead = "" if port.listed else f"lrp-set-gateway-chassis {name} {quote(port.redirect_chassis)} -- "
-            hint = f"ovn-nbctl {instead}remove Logical_Router_Port {name} options redirect-chassis"
-            yield unsafe("obsolete.redirect_chassis", subject, message, hint)
+            command = f"{tool} {instead}remove Logical_Router_Port {name} options redirect-chassis"
+            yield unsafe("obsolete.redirect_chassis", subject, message, Remedy(command, command))
         if port.has_group and port.has_gateway_chassis:
             message = "it has both gateway_chassis and ha_chassis_group: OVN uses the group and ignores gateway_chassis"
-            yield unsafe("obsolete.both_forms", subject, message, f"ovn-nbctl clear lrp {name} gateway_chassis")
+            command = f"{tool} clear Logical_Router_Port {name} gateway_chassis"
+            yield unsafe("obsolete.both_forms", subject, message, Remedy(command, command))
         if port.pinned_to and port.listed:
             message = (
                 f"its router has options:chassis={port.pinned_to}, so ovn-northd skips ports that have a gateway list"
@@ -353,8 +369,8 @@ def access_rules(topology: Topology) -> Iterator[Weakness]:
     """Check that only hosts can write to the databases, and only their own rows."""
     if plain := ", ".join(topology.cluster.unencrypted):
         message = f"the databases on {plain} still use plain TCP: anyone who can reach them has full write access"
-        hint = "run `ovenbird cert encrypt` on a central host to resume the migration"
-        yield unsafe("encryption.unfinished", topology.cluster.name, message, hint)
+        remedy = Remedy.run("", "ovenbird cert encrypt", "to resume the migration")
+        yield unsafe("encryption.unfinished", topology.cluster.name, message, remedy)
     why = ", ".join(access_blockers(topology.cluster.access, topology.access))
     if why and topology.cluster.access is not Access.BY_ROLE:
         message = f"every host still has write access to all databases, because {why}"

@@ -39,6 +39,8 @@ class FirewallProblem:
     commands: tuple[str, ...] = ()
     hint: str = ""
     is_outgoing: bool = False
+    bridges: tuple[str, ...] = ()
+    """The bridges to which addresses will move, if that causes the problem."""
 
     def render(self) -> str:
         """Return the problem and its remedy in one line."""
@@ -101,7 +103,8 @@ def _unbound(
     if lost:
         message += f": that would lock out TCP {', '.join(port_ranges(set[int]().union(*lost.values())))}"
     hint = "" if commands else "give the bridge the same rules as the interface, in the same order"
-    return FirewallProblem(Severity.LOCKOUT if lost else Severity.BLOCKER, message, commands, hint)
+    severity = Severity.LOCKOUT if lost else Severity.BLOCKER
+    return FirewallProblem(severity, message, commands, hint, bridges=tuple(bridges.values()))
 
 
 def _locked_out_ports(ruleset: Ruleset, move: Move, listening: Collection[int]) -> set[int]:

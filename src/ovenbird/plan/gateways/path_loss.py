@@ -164,11 +164,6 @@ def path_loss(gateway: str, path: Path, gateways: Reports, cuts: Collection[Link
     return PathLoss(cut_percent=cut_percent, loss=total, is_measured=is_measured, why="; ".join(reasons))
 
 
-def is_loss(why: str) -> bool:
-    """Return whether the reason for avoiding a gateway is a `PathLoss.why`, not a failed check."""
-    return why.startswith("its ")
-
-
 def _unlearned(facts: HostFacts, path: Path) -> Iterator[tuple[Loss, str]]:
     is_policed = any(uplink.slowdown > 1 for uplink in facts.fitness.loss.uplinks.values())
     for mac in sorted(path.macs & facts.outside.claims.keys()):

@@ -21,8 +21,6 @@ from ovenbird.model.errors import Refused, UserError
 ACTIVE_SCORE = 100
 """Promotion score of the last active host, which may have changes that were not replicated."""
 SUCCESSOR_SCORE = 50
-MAY_BE_NEWER = " may have newer data"
-NOT_DECLARED = "is active, but is not a central host in this host's configuration"
 _ACTIVE, _IN_SYNC = "acts", "in-sync"
 
 
@@ -93,6 +91,22 @@ class PromotionState:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class PromotionBlocker:
+    """Why a replica must not be active."""
+
+    why: str
+    newer_hosts: tuple[str, ...] = ()
+    """The absent hosts that may have newer data."""
+    is_active_undeclared: bool = False
+    """Whether the active host is missing from this host's configuration."""
+
+    @classmethod
+    def waiting_for(cls, hosts: Collection[str]) -> PromotionBlocker:
+        """Return the blocker for absent hosts that may have newer data."""
+        return cls(why=f"{_names(hosts)} may have newer data", newer_hosts=tuple(sorted(hosts)))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class PromotionDecision:
     """The decision for one host."""
 
@@ -104,15 +118,20 @@ class PromotionDecision:
     """Whether this replica was in sync until now, or until the active host left. Pass it to the next decision."""
     score: int | None = None
     """The score with which this replica may become or stay active; None: it must not."""
-    why: str = ""
-    """Why it must not be active."""
+    blocker: PromotionBlocker | None = None
+
+    @property
+    def why(self) -> str:
+        """Why it must not be active; "" if it may be."""
+        return self.blocker.why if self.blocker else ""
 
 
 def decide_promotion(seen: PromotionState, *, was_successor: bool) -> PromotionDecision:
     """Return the decision for a host. `was_successor` is `is_successor` of the previous decision."""
     decision = _by_data(seen, was_successor=was_successor)
     if seen.better_connected and decision.score is not None:
-        return replace(decision, score=None, why=f"it has lost the management network, unlike {seen.better_connected}")
+        why = f"it has lost the management network, unlike {seen.better_connected}"
+        return replace(decision, score=None, blocker=PromotionBlocker(why=why))
     return decision
 
 
@@ -126,16 +145,19 @@ def _by_data(seen: PromotionState, *, was_successor: bool) -> PromotionDecision:
         return PromotionDecision(status=ReplicaStatus(term=_updated_record(seen), is_active=True), score=ACTIVE_SCORE)
     record = latest_term({**seen.others, seen.host: ReplicaStatus(term=seen.record)})
     if strangers := sorted(host for host in seen.undeclared if seen.others[host].is_active):
-        return PromotionDecision(status=ReplicaStatus(term=seen.record), why=f"{strangers[0]} {NOT_DECLARED}")
+        why = f"{strangers[0]} is active, but is not a central host in this host's configuration"
+        undeclared = PromotionBlocker(why=why, is_active_undeclared=True)
+        return PromotionDecision(status=ReplicaStatus(term=seen.record), blocker=undeclared)
     follow = max((one.term.number for one in seen.others.values() if one.is_active), default=0)
     in_sync = bool(follow) and follow == seen.followed == record.number and seen.replicates
     is_successor = in_sync or (was_successor and not follow and seen.has_majority)
     standing = ReplicaStatus(term=record, in_sync=in_sync)
-    why = _promotion_blocker(seen.host, record, seen.others, is_heir=is_successor)
+    blocker = _promotion_blocker(seen.host, record, seen.others, is_heir=is_successor)
     if ahead := _ahead_of_last_active(record, seen.revisions):
-        why = "" if ahead == seen.host else f"{ahead} has newer data than {record.active}, whose disk was reverted"
-    score = None if why else ACTIVE_SCORE if seen.host == record.active else SUCCESSOR_SCORE
-    return PromotionDecision(status=standing, follow=follow, is_successor=is_successor, score=score, why=why)
+        why = f"{ahead} has newer data than {record.active}, whose disk was reverted"
+        blocker = None if ahead == seen.host else PromotionBlocker(why=why)
+    score = None if blocker else ACTIVE_SCORE if seen.host == record.active else SUCCESSOR_SCORE
+    return PromotionDecision(status=standing, follow=follow, is_successor=is_successor, score=score, blocker=blocker)
 
 
 def force_promotion(host: str, record: Term, others: Mapping[str, ReplicaStatus], gone: Collection[str]) -> Term:
@@ -195,17 +217,19 @@ def _ahead_of_last_active(record: Term, revisions: Mapping[str, tuple[int, int]]
     return newest if record.active in of_term and of_term[newest] > of_term[record.active] else ""
 
 
-def _promotion_blocker(host: str, record: Term, there: Mapping[str, ReplicaStatus], *, is_heir: bool) -> str:
+def _promotion_blocker(
+    host: str, record: Term, there: Mapping[str, ReplicaStatus], *, is_heir: bool
+) -> PromotionBlocker | None:
     if not record.number:
-        return "no host has ever been active"
+        return PromotionBlocker(why="no host has ever been active")
     if host not in record.successors:
-        return f"its replica is not in sync: the latest data was on {_names(record.successors)}"
+        return PromotionBlocker(why=f"its replica is not in sync: the latest data was on {_names(record.successors)}")
     if is_heir:
-        return ""
+        return None
     if host != record.active:
-        return record.active + MAY_BE_NEWER
+        return PromotionBlocker.waiting_for([record.active])
     away = record.successors - there.keys() - {host}
-    return _names(away) + MAY_BE_NEWER if away else ""
+    return PromotionBlocker.waiting_for(away) if away else None
 
 
 def _names(hosts: Iterable[str]) -> str:

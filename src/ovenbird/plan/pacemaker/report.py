@@ -21,6 +21,16 @@ class Failure:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class FailedFencing:
+    """A failed attempt to fence a host."""
+
+    host: str
+    completed: str
+    """The time, as Pacemaker prints it."""
+    reason: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class PacemakerReport:
     """Pacemaker's view of its nodes and of the databases, from one host."""
 
@@ -37,8 +47,8 @@ class PacemakerReport:
     """The host that has the virtual IP, or ""."""
     is_fencing: bool
     """Whether fencing is enabled."""
-    failed_fencing: str
-    """Host, time and reason of the last fencing attempt if it failed, otherwise ""."""
+    failed_fencing: FailedFencing | None
+    """The last fencing attempt, if it failed."""
     in_maintenance: bool
     """Whether Pacemaker is in maintenance mode."""
     failures: tuple[Failure, ...]
@@ -114,14 +124,14 @@ def _promoted(root: Element) -> Iterator[str]:
             yield from (node.get("name", "") for node in each.iter("node"))
 
 
-def _failed_fencing(root: Element) -> str:
-    """Describe the last finished fencing attempt if it failed.
+def _failed_fencing(root: Element) -> FailedFencing | None:
+    """Return the last finished fencing attempt if it failed.
 
     Events are listed newest first, and Pacemaker retries.
     """
     events = (event for event in root.findall("fence_history/fence_event") if event.get("status") != "pending")
     event = next(events, None)
     if event is None or event.get("status") != "failed":
-        return ""
+        return None
     reason = event.get("exit-reason") or "the fencing device failed"
-    return f"{event.get('target')} at {event.get('completed')}: {reason}"
+    return FailedFencing(host=event.get("target", ""), completed=event.get("completed", ""), reason=reason)

@@ -378,12 +378,8 @@ def standbys(router: RouterView, live: Mapping[str, bool | None]) -> list[str]:
 
 def certificate_rules(snapshot: Snapshot) -> Iterator[Reason]:
     """Check the hosts' certificates."""
-    yield from (
-        degraded(rule, subject, message, Remedy(hint))
-        for rule, subject, message, hint in certificate_problems(
-            snapshot.certificates, snapshot.at_s, snapshot.manual_tls_dir
-        )
-    )
+    for problem in certificate_problems(snapshot.certificates, snapshot.at_s, snapshot.manual_tls_dir):
+        yield degraded(*problem)
 
 
 def client_rules(snapshot: Snapshot) -> Iterator[Reason]:

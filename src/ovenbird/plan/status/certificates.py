@@ -13,6 +13,7 @@ from ovenbird.model.records.marks import OLD_RENEWALS_MARK, RENEWAL_MARK
 from ovenbird.model.reports.facts import CertificateReport
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.plan.operations.ca_rotation import CaRotation
+from ovenbird.plan.status.reason import Remedy
 
 DAY_S = 86400
 WARN_S = 60 * DAY_S
@@ -82,25 +83,27 @@ def replace_ca_hint(host: str) -> str:
 
 def certificate_problems(
     certificates: Mapping[str, CertificateReport], now_s: float, own_keys: str = ""
-) -> Iterator[tuple[str, str, str, str]]:
-    """Yield the rule, host, message and hint for each certificate that needs an operator's attention.
+) -> Iterator[tuple[str, str, str, Remedy]]:
+    """Yield the rule, host, message and remedy for each certificate that needs an operator's attention.
 
     `own_keys` is the key directory if the operator issues and renews the certificates manually.
     """
     for host, one in sorted(certificates.items()):
         by_hand = f"install a new key and certificate in {own_keys} on {host}" if own_keys else ""
+        replacement = Remedy(by_hand or rejoin_hint(host))
         if not one.serial:
             waits = bool(one.host)  # for its first certificate; its message includes the hint
-            yield "certificate.unusable", host, f"{host}: {one.trouble}", "" if waits else by_hand or rejoin_hint(host)
+            yield "certificate.unusable", host, f"{host}: {one.trouble}", Remedy("") if waits else replacement
         elif remaining_validity_s(one, now_s) < 0:
             message = f"the certificate of {host} {describe_expiry(one, now_s)}: other hosts reject its connections"
-            yield "certificate.ended", host, message, by_hand or rejoin_hint(host)
+            yield "certificate.ended", host, message, replacement
         elif one.host != host and not own_keys:
-            yield "certificate.other_host", host, f"{host} is using the certificate of {one.host}", rejoin_hint(host)
+            yield "certificate.other_host", host, f"{host} is using the certificate of {one.host}", replacement
         elif is_renewal_overdue(one, now_s):
             why = f", and renewal has failed: {one.trouble}" if one.trouble else ""
             message = f"the certificate of {host} {describe_expiry(one, now_s)}{why}"
-            yield "certificate.ending", host, message, by_hand or f"Run `ovenbird cert renew {host}`"
+            renewal = Remedy.ending_in("Run", f"ovenbird cert renew {host}")
+            yield "certificate.ending", host, message, replacement if own_keys else renewal
 
 
 def is_renewal_overdue(certificate: CertificateReport, now_s: float) -> bool:

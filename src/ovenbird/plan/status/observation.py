@@ -14,6 +14,7 @@ from ovenbird.model.cluster import Host
 from ovenbird.model.records.operations import Operation
 from ovenbird.model.reports.facts import CertificateReport, HostFacts, NorthdState, Withheld
 from ovenbird.model.reports.load_balancers import Exclusion, Listener, TargetView
+from ovenbird.plan.pacemaker.promotion import PromotionBlocker
 from ovenbird.plan.pacemaker.report import PacemakerReport
 from ovenbird.plan.raft.quorum import majority
 from ovenbird.plan.status.clients import Need
@@ -95,7 +96,7 @@ class DatabaseView:
     """The members in the Raft configuration, including failed ones, which count toward quorum. None: unknown."""
     is_active_backup: bool = False
     """Whether one host is active and the others replicate it, in which case no majority is needed."""
-    promotion_blocker: str = ""
+    promotion_blocker: PromotionBlocker | None = None
     """In active-backup mode: why the observer's own replica must not be promoted."""
     inconsistent: tuple[str, ...] = ()
     """Hosts whose members are known to be inconsistent."""
@@ -219,6 +220,7 @@ class GatewayHealthView:
     """The failed checks, each with its evidence. A cause comes before its consequences."""
     unfit: str | None = ""
     """Why it has the lowest priority on that network; "" if it does not, None if the controller is elsewhere."""
+    is_avoided_for_loss: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -49,6 +49,9 @@ class Hop:
     """The SB logical port whose chassis processes this hop; "" if the hop is distributed."""
     host: str = ""
     notes: tuple[str, ...] = ()
+    next_hop: str = ""
+    translates_source: bool = False
+    translates_destination: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,7 +134,20 @@ def _enter(hops: list[Hop], step: Step, places: Bindings, view: InventoryView) -
     if step.is_router_table and not bound:  # the ports of a gateway router are bound directly
         bound = [port for port in (step.outport, step.inport) if places.chassis.get(port)]
     notes = tuple(note for note in _notes(step, view) if note not in hop.notes)
-    hops[-1] = replace(hop, binding=bound[0] if bound else hop.binding, notes=hop.notes + notes)
+    next_hops = _next_hops(step)
+    hops[-1] = replace(
+        hop,
+        binding=bound[0] if bound else hop.binding,
+        notes=hop.notes + notes,
+        next_hop=next_hops[-1] if next_hops else hop.next_hop,
+        translates_source=hop.translates_source or any(is_source for is_source, _ in rewrites(step)),
+        translates_destination=hop.translates_destination or any(not is_source for is_source, _ in rewrites(step)),
+    )
+
+
+def _next_hops(step: Step) -> list[str]:
+    is_routing = step.table.startswith(("lr_in_ip_routing", "lr_in_policy"))
+    return list(routed_via(step)) if is_routing and "__transit" not in step.action_text else []
 
 
 def _object(step: Step, view: InventoryView) -> str:
@@ -148,8 +164,7 @@ def _notes(step: Step, view: InventoryView) -> Iterator[str]:
     """Yield notes for the user about what a table does to the packet."""
     if "_acl" in step.table and "@sg_" in step.match and (rule := allowed_by(step, view)):
         yield rule
-    if step.table.startswith(("lr_in_ip_routing", "lr_in_policy")) and "__transit" not in step.action_text:
-        yield from (f"next hop {hop}" for hop in routed_via(step))
+    yield from (f"next hop {hop}" for hop in _next_hops(step))
     if targets := backends(step):
         yield f"balanced to {','.join(targets)}"
     for is_source, address in rewrites(step):

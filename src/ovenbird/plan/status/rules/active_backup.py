@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ovenbird.plan.pacemaker.promotion import MAY_BE_NEWER, NOT_DECLARED
+from ovenbird.plan.pacemaker.promotion import PromotionBlocker
 from ovenbird.plan.pacemaker.report import PacemakerReport
 from ovenbird.plan.status.observation import DatabaseView, MemberState, Snapshot
 from ovenbird.plan.status.reason import Reason, Remedy, because, degraded, down
@@ -41,9 +41,9 @@ def pacemaker_rules(snapshot: Snapshot) -> Iterator[Reason]:
         command = f"crm_standby --node {host} --delete"
         message = f"{host} is in Pacemaker standby mode, so it cannot take over"
         yield degraded("pacemaker.standby", host, message, Remedy(f"Run `{command}` to leave standby mode", command))
-    host, _, why = report.failed_fencing.partition(" at ")
-    if host in report.offline:
-        message = f"fencing {host} failed ({why}): no host can take over from it"
+    if (fencing := report.failed_fencing) and fencing.host in report.offline:
+        host = fencing.host
+        message = f"fencing {host} failed ({fencing.completed}: {fencing.reason}): no host can take over from it"
         hint = (
             f"Make sure that {host} is powered off, then run `stonith_admin --confirm {host}` on {observer} to "
             "allow failover"
@@ -111,15 +111,16 @@ def replica_rules(database: DatabaseView, observer: str) -> Iterator[Reason]:
             yield degraded("database.copy_late", name, message, Remedy(hint)).on(one.host)
 
 
-def _promotion_hint(observer: str, blocker: str) -> str:
-    if blocker.endswith(NOT_DECLARED):
-        return f"On {observer}, run `ovenbird host reset --force` and `ovenbird join TOKEN` if this persists: {blocker}"
-    if blocker.endswith(MAY_BE_NEWER):
-        without = " ".join(f"--without {host}" for host in blocker.removesuffix(MAY_BE_NEWER).split(", "))
+def _promotion_hint(observer: str, blocker: PromotionBlocker | None) -> str:
+    if blocker is None:
+        return "Run `crm_mon -1` to see why Pacemaker has not promoted a host"
+    why = blocker.why
+    if blocker.is_active_undeclared:
+        return f"On {observer}, run `ovenbird host reset --force` and `ovenbird join TOKEN` if this persists: {why}"
+    if blocker.newer_hosts:
+        without = " ".join(f"--without {host}" for host in blocker.newer_hosts)
         return (
-            f"{observer} cannot be promoted: {blocker}, and must start first. Only if that data is permanently lost: "
+            f"{observer} cannot be promoted: {why}, and must start first. Only if that data is permanently lost: "
             f"run `ovenbird db recover {without}` on {observer}"
         )
-    if blocker:
-        return f"{observer} cannot be promoted: {blocker}"
-    return "Run `crm_mon -1` to see why Pacemaker has not promoted a host"
+    return f"{observer} cannot be promoted: {why}"

@@ -204,25 +204,31 @@ def _member_remedy(member: Member) -> Remedy:
     return Remedy.ending_in(lead, "systemctl restart 'ovenbird-*_db.service'", host)
 
 
+def stale_member_remedy(member: Member) -> Remedy:
+    """Return how to take a stale member out of the Raft configuration."""
+    if member.state is MemberState.GONE:
+        # Use the server ID: after the automatic removal, the host name would refer to the live member.
+        lead = "With quorum it is removed automatically within seconds; if not, run"
+        return Remedy.ending_in(lead, f"ovenbird host remove {member.sid}")
+    command = f"ovenbird host remove {member.host}"
+    hint = f"Run `{command}` to remove that member"
+    if member.state in (MemberState.LEADER, MemberState.FOLLOWER):
+        unless = "unless another central host lists its host as central: this one may have missed the change"
+        return Remedy(f"{hint}, {unless}")
+    return Remedy(hint, command)
+
+
 def _stale_members(database: DatabaseView) -> Iterator[Reason]:
     """Report members that are still in the Raft configuration but should not be."""
     name, size = database.name, len(database.voters)
     counts = f"{name} has {size} members, so quorum needs {majority(size)}"
     for one in database.stale_members:
+        remedy = stale_member_remedy(one)
         if one.state is MemberState.GONE:
             message = f"{counts}: the former member {one.sid} on {one.host} is permanently lost"
-            # Use the server ID: after the automatic removal, the host name would refer to the live member.
-            lead = "With quorum it is removed automatically within seconds; if not, run"
-            remedy = Remedy.ending_in(lead, f"ovenbird host remove {one.sid}")
             yield degraded("database.member_gone", name, message, remedy).on(one.host)
         else:
             message = f"{counts}: the member at {one.remote} is not a central host of this cluster ({one.state.value})"
-            command = f"ovenbird host remove {one.host}"
-            hint = f"Run `{command}` to remove that member"
-            remedy = Remedy(hint, command)
-            if one.state in (MemberState.LEADER, MemberState.FOLLOWER):
-                unless = "unless another central host lists its host as central: this one may have missed the change"
-                remedy = Remedy(f"{hint}, {unless}")
             yield degraded("database.member_undeclared", name, message, remedy).on(one.host)
 
 

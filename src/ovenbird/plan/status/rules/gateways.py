@@ -17,7 +17,7 @@ from ovenbird.plan.chassis.evidence import OPENFLOW_VERSION
 from ovenbird.plan.gateways import bfd
 from ovenbird.plan.gateways.failback import Cause
 from ovenbird.plan.gateways.partition import PairFault, parse_partitions
-from ovenbird.plan.gateways.path_loss import MTU_PERCENT, has_loss, is_loss, tunnel_loss, uplink_loss
+from ovenbird.plan.gateways.path_loss import MTU_PERCENT, has_loss, tunnel_loss, uplink_loss
 from ovenbird.plan.status.observation import Report, Snapshot
 from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Note, Reason, Remedy, StatusFinding, degraded, unknown, warning
 from ovenbird.plan.status.rules.ip_paths import ip_path_findings
@@ -135,7 +135,7 @@ def _failed_checks(snapshot: Snapshot, lossy: Collection[str]) -> Iterator[Reaso
         if not gateway.unfit or gateway.bad or gateway.name in lossy:
             continue
         facts = snapshot.reports[gateway.name].facts if gateway.name in snapshot.reports else NO_FACTS
-        if is_loss(gateway.unfit) and (False in facts.bfd_up.values() or has_loss(facts)):
+        if gateway.is_avoided_for_loss and (False in facts.bfd_up.values() or has_loss(facts)):
             yield degraded("gateway.loss", gateway.name, f"routers avoid gateway {gateway.name}: {gateway.unfit}")
         else:
             message = f"gateway {place} has recovered and is in hold-down; the failure was: {gateway.unfit}"

@@ -52,7 +52,7 @@ def workload_warnings(snapshot: Snapshot) -> Iterator[StatusFinding]:
             message = f"a guest on {host} has no network: it is plugged in as {port}, but no Port has that name"
             yield warning("workload.no_port", port, message)
         elif workload.fault is Fault.WRONG_MAC:
-            message = f"the guest of Port/{port} on {host} {workload.detail.removeprefix('the guest ')}"
+            message = f"Port/{port} on {host}: {workload.detail}"
             yield warning("workload.wrong_mac", port, message, Remedy(workload.hint))
 
 
