@@ -130,6 +130,8 @@ _ROUTING_CASES = """
 """
 """The tests of packets. Those of the control plane do not depend on the datapath."""
 _WORKLOAD_CASES = "test_floods.py test_migration.py test_path_mtu.py physical_machine trunked"
+_LAYOUT = _files("hosts", "production_layout")
+_LAYOUT_RECOVERY = (f"{_LAYOUT[0]}::test_recovery",)
 INDEPENDENT = _files("hosts", "host_network_managers")
 """Their tests share no machine and wait for DHCP leases to expire, so several run at a time."""
 
@@ -163,6 +165,7 @@ OTHERS = (
     Shard(name="lab-databases", paths=_DATABASES),
     Shard(name="lab-faults", paths=_LABS),
     Shard(name="lab-repairs", paths=_REPAIRS),
+    Shard(name="lab-problems", paths=_files("lab/cluster", "one_problem")),
     Shard(name="lab-active-active", paths=_files("lab", "gateways/active_active gateways/active_active_upgrade")),
     Shard(name="lab-site", paths=_files("lab/site", "networks bonds")),
     Shard(name="lab-site-balancers", paths=_files("lab/site", "unreachable_targets")),
@@ -185,7 +188,8 @@ OTHERS = (
     _hosts("install", "fencing_packages other_systems pacemaker_commands package_upgrade take_over wheel"),
     replace(_hosts("upgrade", "upgrade", "[bookworm"), is_quiet=True),
     replace(_hosts("upgrade-26.03", "upgrade", "[trixie"), is_quiet=True),
-    replace(_hosts("", "production_layout"), name="lab-site-machines"),
+    Shard(name="lab-site-machines", paths=_LAYOUT, excluded=_LAYOUT_RECOVERY, packages=HOST_PACKAGES + CI_PACKAGES),
+    replace(_hosts("", "production_layout", "::test_recovery"), name="lab-site-recovery"),
     _hosts("manual", "manual"),
     _hosts("access", "access debian_service machine priority"),
     _hosts("recovery", "databases reset"),

@@ -21,7 +21,7 @@ from tests.waiting import eventually_sync
 RELEASE = "trixie"
 _PACKAGES = (
     *("python3-neutron", "neutron-common", "python3-pymysql", "mariadb-server", "haproxy", "iptables"),
-    *("incus-base", "busybox-static", "curl"),
+    *("incus-base", "dnsmasq-base", "busybox-static", "curl"),
 )
 MASKED = ("mariadb", "haproxy")
 """Services of the image that the hosts of a cluster do not need."""

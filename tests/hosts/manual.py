@@ -113,12 +113,19 @@ class Site:
         shutil.copy(self[source].path("/root/copied.tar"), self[target].path("/root/copied.tar"))
         self[target].do("tar", "--extract", "--file=/root/copied.tar", "--directory=/")
 
+    def adapted(self, command: str, _host: str) -> str:
+        """Return a command with the changes that the manual prescribes for this kind of site."""
+        return command
+
     def _run(self, command: Command) -> None:
         text = re.sub(rf"\b({'|'.join(PLACEHOLDERS)})\b", lambda found: self._values[found[1]], command.text)
         began_s = time.monotonic()
-        words = ("sh", "-c", f"cd /root && {text}")
+
+        def run_on(host: str):
+            return self[host].run("sh", "-c", f"cd /root && {self.adapted(text, host)}", timeout_s=1200)
+
         with ThreadPoolExecutor() as pool:
-            results = list(pool.map(lambda host: self[host].run(*words, timeout_s=1200), command.hosts))
+            results = list(pool.map(run_on, command.hosts))
         for host, result in zip(command.hosts, results, strict=True):
             output = result.stdout + result.stderr
             print(f"{host}# {command.text}    [{time.monotonic() - began_s:.0f} s]\n{output[-2000:]}")  # noqa: T201

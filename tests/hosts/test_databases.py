@@ -65,7 +65,7 @@ def test_host_with_a_new_disk_rejoins(site: Trio) -> None:
 
 def test_host_that_loses_its_databases_twice_rejoins_automatically(site: Trio) -> None:
     before, lost = site.declared(), site.all[1]
-    lose = f"systemctl stop ovenbird 'ovenbird-*_db'; rm {FILES}"
+    lose = f"systemctl stop ovenbird 'ovenbird-*_db.service'; rm {FILES}"
     lost.do("sh", "-c", lose)
     lost.do("systemctl", "start", "ovenbird")
     eventually_sync(lambda: lost.run("sh", "-c", f"ls {FILES}").stdout, within_s=60)

@@ -17,6 +17,10 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600), pytest.mark.usefixture
 
 PAGE = "how-to/incus.md"
 FORWARD = "172.16.0.60"
+OWN_BRIDGE = (
+    "ipv4.address=10.10.10.1/24 ipv4.dhcp.ranges=10.10.10.2-10.10.10.199 ipv4.ovn.ranges=10.10.10.200-10.10.10.254 "
+    "ipv6.address=none"
+)
 THIRD_MEMBER = """
 switch=$(ovenbird db exec ovn-nbctl ls-list | grep -o 'incus-net[0-9]*-ls-int')
 ovenbird db exec ovn-nbctl lsp-add $switch third
@@ -91,6 +95,33 @@ def test_restart_of_incus_does_not_undo_a_drain(site: Site, wires: Wires) -> Non
 @pytest.mark.usefixtures("third_chassis")
 def test_reboot(site: Site, wires: Wires) -> None:
     foreign_routers.reboot(site, wires, FORWARD)
+
+
+def test_bridge_of_incus_works_as_the_uplink(site: Site) -> None:
+    """Each member has a bridge of its own with the same address, so the gateway's bridge answers."""
+    for member in ("h2", "h3"):
+        incus(site, f"network create own --type=bridge --target {member}")
+    incus(site, f"network create own --type=bridge {OWN_BRIDGE}")
+    incus(
+        site, "network create behind --type=ovn network=own ipv4.address=10.61.0.1/24 ipv4.nat=true ipv6.address=none"
+    )
+    incus(site, "launch small c2 --network behind --target h3")
+
+    def reaches_the_bridge() -> str:
+        return incus(site, "exec c2 -- /bin/busybox ping -c1 -W1 10.10.10.1")
+
+    eventually_sync(reaches_the_bridge, within_s=60, every_s=1)
+    for member in ("h2", "h3"):
+        site[member].do("systemctl", "restart", "ovenbird")
+    site.await_verdict("healthy")
+    site.follow(PAGE, "Verification")
+    for member in ("h2", "h3"):
+        assert "own:incusovn" in site[member].do("ovs-vsctl", "get", "open", ".", "external_ids:ovn-bridge-mappings")
+    assert reaches_the_bridge()
+
+    for command in ("delete --force c2", "network delete behind", "network delete own"):
+        incus(site, command)
+    site.await_verdict("healthy")
 
 
 def test_ca_rotation_waits_for_incus(site: Site) -> None:

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import pytest
 from tests.lab.cluster.site import Site, ping, quiet
-from tests.lab.hosts.test_join import enter
+from tests.lab.hosts.test_join import enter, ovenbird
 from tests.lab.hosts.test_one_card import DECLARED, FLOATING, OUTSIDE
-from tests.lab.labs import Topology
+from tests.lab.labs import Topology, await_healthy
+from tests.lab.site.layout import host_with
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.lab import Lab
@@ -55,3 +56,17 @@ def test_workloads_and_the_upstream_host_reach_each_other(site: Site) -> None:
         assert site.cli("port", "attach", port, "--node", "h1", "--wait").status == 0
     eventually_sync(lambda: ping(host.workload("vm1"), OUTSIDE), within_s=60)
     assert ping(site.outside, FLOATING)
+
+
+def test_init_and_plan_refuse_a_bond_member_and_name_its_bond(lab: Lab) -> None:
+    site, host = Site(lab), lab.node("h1")
+    batch(host, BOND)
+    refused = ovenbird(host, "init", "--address", "10.99.0.1", "--uplink", "ext=eth1")
+    assert not refused.ok
+    assert "use bond0 as the uplink" in refused.stderr
+
+    enter(host, "init", "--address", "10.99.0.1", "--uplink", "ext=bond0")
+    await_healthy(lab)
+    planned = site.cli("plan", "-f", "-", given=host_with(site, "h1", uplinks={"ext": "eth1"}))
+    assert planned.status != 0
+    assert "use bond0 as the uplink" in planned.err

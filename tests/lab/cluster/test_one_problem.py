@@ -1,0 +1,129 @@
+"""Each kind of lab fault is one problem in the status, and the repair that the status prints works.
+
+Labs have no systemd, so tests/hosts/test_production_layout.py runs the repairs that need `systemctl`.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from dataclasses import dataclass, field
+
+import pytest
+from tests.lab.cluster.site import FULL, Site
+from tests.lab.guest_events import shell
+from tests.waiting import eventually_sync
+
+from ovenbird.plan.status.reason import UNKNOWN_GRACE_S
+from ovenbird_lab.drill.run.fault import make_fault
+from ovenbird_lab.lab.faults import KINDS
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(600), pytest.mark.topology(FULL)]
+SETTLED_S = UNKNOWN_GRACE_S + 7
+"""By then, everything that a fault makes unknown is a reason too."""
+RESTART_AGENT = "systemctl restart ovenbird"
+
+
+@dataclass(frozen=True)
+class Case:
+    kind: str
+    host: str
+    parameters: dict[str, object] = field(default_factory=dict)
+    title: str = ""
+    """A pattern for the problem's title."""
+    repair: str = ""
+
+    def __str__(self) -> str:
+        return "-".join(map(str, (self.kind, self.host, *self.parameters.values())))
+
+    def inject(self, site: Site) -> None:
+        fault = make_fault(site.lab, self.kind, [self.host], **self.parameters)
+        if obstacle := fault.available():
+            pytest.skip(obstacle)
+        fault.inject()
+
+
+LASTING = (
+    Case("kill", "g1", {"daemon": "agent"}, "the agent on g1 is not reporting", RESTART_AGENT),
+    Case("stop", "c3", {"daemon": "agent"}, "the agent on c3 is not reporting", RESTART_AGENT),
+    Case("stand-still", "n1", title="n1 is"),
+    Case("power-off", "g1", title="g1 is down"),
+    Case("link-down", "g1", {"interface": "eth1"}, "g1.*no carrier"),
+    Case("link-flap", "g2", {"interface": "eth1", "times": 30}, "g2"),
+    Case("partition", "g1", {"plane": "data"}, "g1"),
+    Case("partition", "n1", {"plane": "control"}, "n1"),
+    Case("loss", "g1", {"plane": "data", "percent": 20}, "g1"),
+    Case("next-hop-cut", "g2", title="g2.*next hop"),
+    Case("uplink-loss", "g1", title="g1"),
+    Case("disk-full", "c3", title="c3"),
+    Case("disk-stall", "c3", title="the database disk on c3"),
+    Case("raft-failpoint", "c3", {"daemon": "ovnnb_db", "scenario": "stop-raft-rpc"}, "c3"),
+    Case("disk-replaced", "c3", title="c3 is down"),
+)
+TOLERATED = (
+    Case("exit", "n1", {"daemon": "ovs-vswitchd"}),
+    Case("stop", "g2", {"daemon": "ovn-controller"}),
+    Case("crash-loop", "n2", {"daemon": "ovn-controller", "times": 4}),
+    Case("flows-lost", "g1"),
+    Case("db-damage", "c3", {"daemon": "ovnnb_db"}),
+    Case("rate", "n1"),
+    Case("delay", "n1"),
+    Case("arp-policer", "g1"),
+    Case("clock-jump", "n2"),
+    Case("cpu-load", "n1", {"processes": 1}),
+    Case("cpu-quota", "n1"),
+    Case("drain", "g1"),
+)
+"""The cluster repairs or withstands these, so the status may show no problem at all."""
+PROCEDURES = {"rebalance", "move-leader", "recover", "backup", "restore", "central-role", "new-address"}
+"""Kinds with which a drill acts as the operator. Nothing is broken when they have finished."""
+
+
+def settled_problems(site: Site, title: str) -> list[dict]:
+    """Return the problems once one of them has the title and all symptoms have had time to appear."""
+    began_s, history = time.monotonic(), []
+
+    def settled_status() -> dict:
+        status, elapsed_s = site.status(), time.monotonic() - began_s
+        titles = [problem["title"] for problem in status["matters"]]
+        if [titles] != history[-1:]:
+            history.append(titles)
+            rules = sorted({f"{reason['rule']}({reason['subject']})" for reason in status["reasons"]})
+            print(f"{elapsed_s:.0f} s: {titles}, from {' '.join(rules)}")  # noqa: T201 - shown after a failure
+        assert elapsed_s > SETTLED_S
+        assert re.search(title, "\n".join(titles)), titles
+        return status
+
+    return eventually_sync(settled_status, within_s=60, every_s=2)["matters"]
+
+
+def run_repair(site: Site, problem: dict) -> None:
+    if not (repair := problem["repair"]):
+        return
+    assert f"`{repair['command']}`" in " ".join(problem["steps"])
+    if not repair["command"].startswith("systemctl"):
+        shell(site.lab.node(repair["host"] or "c1"), repair["command"])
+        site.settled()
+
+
+def test_every_kind_of_fault_has_a_case() -> None:
+    assert {case.kind for case in (*LASTING, *TOLERATED)} == KINDS.keys() - PROCEDURES
+
+
+@pytest.mark.parametrize("case", LASTING, ids=str)
+def test_lasting_fault_is_one_problem(breakable: Site, case: Case) -> None:
+    case.inject(breakable)
+    problems = settled_problems(breakable, case.title)
+    assert len(problems) == 1, problems
+    assert problems[0]["repair"] == ({"host": case.host, "command": case.repair} if case.repair else None)
+    run_repair(breakable, problems[0])
+
+
+@pytest.mark.parametrize("case", TOLERATED, ids=str)
+def test_tolerated_fault_is_at_most_one_problem(breakable: Site, case: Case) -> None:
+    case.inject(breakable)
+    problems = settled_problems(breakable, case.title)
+    assert len(problems) <= 1, problems
+    for problem in problems:
+        assert case.host in problem["title"]
+        run_repair(breakable, problem)
