@@ -235,6 +235,14 @@ def test_resume_is_advised_only_if_its_database_works(states, command):
     assert diagnosis.repair.command == command
 
 
+def test_full_disk_is_one_diagnosis_that_names_both_directories():
+    directories = {"ovenbird_db": "/var/lib/ovenbird", "ovnnb_db": "/var/lib/ovn"}
+    withheld = {name: Withheld(why=f"{path} is full", hint=f"free {path}") for name, path in directories.items()}
+    (diagnosis,) = diagnoses(healthy(withheld={"c3": withheld}))
+    assert "/var/lib/ovenbird is full" in diagnosis.title
+    assert "/var/lib/ovn is full" in diagnosis.effects[0]
+
+
 @pytest.mark.parametrize("rule", TRIGGERS)
 def test_repair_is_printed_and_gives_up_nothing(rule):
     for diagnosis in diagnoses(TRIGGERS[rule][0]):

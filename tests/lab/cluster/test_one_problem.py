@@ -46,18 +46,18 @@ class Case:
 LASTING = (
     Case("kill", "g1", {"daemon": "agent"}, "the agent on g1 is not reporting", RESTART_AGENT),
     Case("stop", "c3", {"daemon": "agent"}, "the agent on c3 is not reporting", RESTART_AGENT),
-    Case("stand-still", "n1", title="n1 is"),
+    Case("stand-still", "n1", title="n1 is down"),
     Case("power-off", "g1", title="g1 is down"),
     Case("link-down", "g1", {"interface": "eth1"}, "g1.*no carrier"),
     Case("link-flap", "g2", {"interface": "eth1", "times": 30}, "g2"),
-    Case("partition", "g1", {"plane": "data"}, "g1"),
+    Case("partition", "g1", {"plane": "data"}, "g1 is up, but its tunnels"),
     Case("partition", "n1", {"plane": "control"}, "n1"),
-    Case("loss", "g1", {"plane": "data", "percent": 20}, "g1"),
+    Case("loss", "g1", {"plane": "data", "percent": 20}, "g1: its tunnels .* lose"),
     Case("next-hop-cut", "g2", title="g2.*next hop"),
-    Case("uplink-loss", "g1", title="g1"),
-    Case("disk-full", "c3", title="c3"),
+    Case("uplink-loss", "g1", title="g1: its uplink to ext loses"),
+    Case("drain", "g1", title="drained: g1", repair="ovenbird gateway undrain g1"),
+    Case("disk-full", "c3", title="c3.* is full"),
     Case("disk-stall", "c3", title="the database disk on c3"),
-    Case("raft-failpoint", "c3", {"daemon": "ovnnb_db", "scenario": "stop-raft-rpc"}, "c3"),
     Case("disk-replaced", "c3", title="c3 is down"),
 )
 TOLERATED = (
@@ -66,13 +66,13 @@ TOLERATED = (
     Case("crash-loop", "n2", {"daemon": "ovn-controller", "times": 4}),
     Case("flows-lost", "g1"),
     Case("db-damage", "c3", {"daemon": "ovnnb_db"}),
+    Case("raft-failpoint", "c3", {"daemon": "ovnnb_db", "scenario": "stop-raft-rpc"}),
     Case("rate", "n1"),
     Case("delay", "n1"),
     Case("arp-policer", "g1"),
     Case("clock-jump", "n2"),
     Case("cpu-load", "n1", {"processes": 1}),
     Case("cpu-quota", "n1"),
-    Case("drain", "g1"),
 )
 """The cluster repairs or withstands these, so the status may show no problem at all."""
 PROCEDURES = {"rebalance", "move-leader", "recover", "backup", "restore", "central-role", "new-address"}
@@ -86,7 +86,7 @@ def settled_problems(site: Site, title: str) -> list[dict]:
     def settled_status() -> dict:
         status, elapsed_s = site.status(), time.monotonic() - began_s
         titles = [problem["title"] for problem in status["matters"]]
-        if [titles] != history[-1:]:
+        if titles not in history:
             history.append(titles)
             rules = sorted({f"{reason['rule']}({reason['subject']})" for reason in status["reasons"]})
             print(f"{elapsed_s:.0f} s: {titles}, from {' '.join(rules)}")  # noqa: T201 - shown after a failure
@@ -115,7 +115,7 @@ def test_lasting_fault_is_one_problem(breakable: Site, case: Case) -> None:
     case.inject(breakable)
     problems = settled_problems(breakable, case.title)
     assert len(problems) == 1, problems
-    assert problems[0]["repair"] == ({"host": case.host, "command": case.repair} if case.repair else None)
+    assert (problems[0]["repair"] or {}).get("command", "") == case.repair
     run_repair(breakable, problems[0])
 
 

@@ -119,6 +119,8 @@ def _involves_any(hosts: Sequence[str]) -> Callable[[Reason], bool]:
 
 
 def _is_effect(reason: Reason) -> bool:
+    if reason.rule == _WITHHOLDS:
+        return True  # it names further daemons and directories
     return reason.verdict is HealthStatus.DOWN or (reason.section in _EFFECTS and not reason.is_unknown)
 
 

@@ -43,7 +43,9 @@ CAUSES = {
         ("database.member_unknown", "database.member_missing", "database.copy_", "agent.", "host.unknown", "northd."),
         ("controller.", "chassis.unknown", "chassis.agent_unknown", "router.unknown", "workload.unknown"),
     ),
-    "agent.withholds": Explains(("database.member_missing", "database.disk", *_NO_MEMBER, *_NO_SWITCH)),
+    "agent.withholds": Explains(
+        ("agent.withholds", "database.member_missing", "database.disk", *_NO_MEMBER, *_NO_SWITCH)
+    ),
     "host.overloaded": Explains(anywhere=("database.member_unknown", "northd.hangs", "northd.unknown")),
     # Agents appear unresponsive while the Ovenbird database rejects writes, or while full-size packets are dropped.
     "database.inconsistent": Explains(),
