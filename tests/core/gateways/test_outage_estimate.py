@@ -74,9 +74,16 @@ def test_hung_controller_causes_no_outage_apart_from_the_move() -> None:
 def test_planned_move_outage_starts_when_the_old_gateway_releases(cause: str) -> None:
     assert seen(cause, ANSWERED, released_ms=AT_MS - 25).outage_ms == 13
     assert seen(cause, ANSWERED, released_ms=AT_MS + 100).outage_ms == 0
-    assert seen(cause, ANSWERED).outage_ms == 8
-    assert seen(cause, ANSWERED, released_ms=AT_MS - 60_000).outage_ms == 8
     assert seen(cause, ANSWERED, released_ms=AT_MS - 25).detected_ms is None
+
+
+@pytest.mark.parametrize("cause", ["move", "drain", "rebalance", "failback"])
+def test_wait_for_the_reply_is_no_outage_while_the_old_gateway_may_forward(cause: str) -> None:
+    late = {**ANSWERED, "answered_ms": 3537}
+    unreported = seen(cause, late)  # the old gateway still has the router, or has shut down after its drain
+    assert (unreported.outage_ms, unreported.outside_ms) == (None, 3537)
+    assert seen(cause, late, released_ms=AT_MS - 60_000).outage_ms is None
+    assert merge_estimates(unreported, seen(cause, late, released_ms=late["taken_ms"] + 3500)).outage_ms == 37
 
 
 def test_gateway_that_never_released_the_router_needs_no_new_confirmation() -> None:

@@ -160,6 +160,7 @@ def test_killed_gateway_does_not_preempt_and_its_failback_causes_no_outage(site:
     assert away_s >= 4.0, "the failback delay is 5 s"
     assert gap_ms < PLANNED_LIMIT_MS
     eventually_sync(lambda: all(one["outside"] == "answered" for one in history(site)[:2]), within_s=30)
+    eventually_sync(lambda: history(site)[0]["outage_ms"] is not None, within_s=15)
     planned, lost = history(site)[:2]
     # The agent reports the dead switch, and the peers report BFD down. Whichever comes first becomes the cause.
     assert planned["cause"] == "failback"

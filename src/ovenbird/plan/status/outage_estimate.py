@@ -193,7 +193,9 @@ def _until_claim(seen: FailoverEvidence, claim: ClaimReport, taken_ms: int) -> t
         after_ms = taken_ms - seen.released_ms
         offset = f"{after_ms} ms before" if after_ms >= 0 else f"{-after_ms} ms after"
         return None, after_ms, f"{seen.before} released the port {offset} the claim, assuming synchronized clocks"
-    if seen.cause == PREEMPTED:
+    if seen.cause != Cause.UNFIT.value:
+        # In a planned move, the old gateway forwards for up to seconds after the claim, and the new one holds back its
+        # announcements meanwhile. The time until the reply is then no outage.
         return None, None, f"{seen.before} did not report when it released the port"
     return None, 0, f"{seen.before} did not report when it released the port; assuming the time of the claim"
 
