@@ -33,6 +33,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 FAILOVER_S = 2.4
 RECOVERY = "troubleshooting/disaster-recovery.md"
 UPDATE = "how-to/update-open-vswitch.md"
+PAUSE = "ovenbird pause --reason test"
+"""Keeps the agent from repairing a daemon by itself."""
 MANAGEMENT_PORTS = ("under1", "under2", "under3")
 
 
@@ -123,6 +125,7 @@ def test_web_ui_shows_a_lost_management_network_as_one_problem(site: Site, wires
             assert only_problem(site, "h3", "the management network")
             window.picture(tmp_path / "web-ui.png")
             assert "down" not in window.text("#hosts")
+            assert not window.run("return document.querySelectorAll('#picture svg .broken').length")
         finally:
             server.terminate()
             set_ports(wires, "up", *MANAGEMENT_PORTS)
@@ -134,15 +137,15 @@ def test_web_ui_shows_a_lost_management_network_as_one_problem(site: Site, wires
         pytest.param("systemctl stop ovenbird", "systemctl restart ovenbird", id="stopped-agent"),
         pytest.param("systemctl kill --signal=STOP ovenbird", "systemctl restart ovenbird", id="hung-agent"),
         pytest.param(
-            "ovenbird pause; systemctl kill --signal=STOP ovenbird-ovnnb_db",  # without the pause, the agent repairs it
+            f"{PAUSE}; systemctl kill --signal=STOP ovenbird-ovnnb_db",
             "systemctl restart 'ovenbird-*_db.service'",
             id="hung-database",
         ),
-        pytest.param("ovenbird pause; systemctl stop ovenbird-ovn-northd", "ovenbird resume", id="paused"),
+        pytest.param(f"{PAUSE}; systemctl stop ovenbird-ovn-northd", "ovenbird resume", id="paused"),
     ],
 )
 def test_printed_repair_works(site: Site, fault: str, command: str) -> None:
-    site.await_verdict("healthy")
+    site.await_verdict("healthy", host="h2")
     site["h2"].do("sh", "-ec", fault)
     repair = only_problem(site, "h1", f"`{command}`")["repair"]
     assert repair["command"] == command

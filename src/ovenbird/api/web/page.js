@@ -191,7 +191,7 @@ function box(node, {x, y}, lit) {
     mouseenter: lit, focus: lit, click: choose, keydown: onKey},
   svg("title", {}, `${node.name}: ${node.note}`), svg("rect", {x, y, width: BOX_WIDTH, height: BOX_HEIGHT, rx: 6}),
   svg("text", {class: "sign", x: x + 9, y: y + 26}, SIGNS[node.state]),
-  svg("text", {class: "name", x: x + 28, y: y + 18}, short(node.name, 22)), svg("text", {class: "note", x: x + 28, y: y + 33}, short(node.note, 30)));
+  svg("text", {class: "name", x: x + 28, y: y + 18}, short(node.name, 22)), svg("text", {class: "note", x: x + 28, y: y + 33}, short(node.note, 27)));
 }
 
 /** Highlight everything on a node's paths to the external networks and to the workloads. */

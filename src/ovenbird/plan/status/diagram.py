@@ -14,7 +14,7 @@ from ovenbird.model.cluster import Host, Role
 from ovenbird.model.objects.kinds import ExternalNetwork, Network, Port
 from ovenbird.plan.objects.gateway_ports import router_of
 from ovenbird.plan.objects.inventory import InventoryView
-from ovenbird.plan.status.conditions import BAD, DRAINED, HEALTHY, UNKNOWN, WORST_FIRST, Conditions, worst_of
+from ovenbird.plan.status.conditions import BAD, DRAINED, HEALTHY, WORST_FIRST, Conditions, worst_of
 from ovenbird.plan.workloads.inventory import Workload
 
 MAX_NODES = 16
@@ -79,7 +79,7 @@ def draw(conditions: Conditions, hosts: Sequence[Host], view: InventoryView) -> 
         *_gateway_links(conditions),
         *(Link(f"router {each.router}", f"network {name}", "joins") for name, each in _specs(view) if each.router),
         *(
-            Link(f"network {node.id.split()[1]}", node.id, "broken" if node.state in (BAD, UNKNOWN) else "joins")
+            Link(f"network {node.id.split()[1]}", node.id, "broken" if node.state == BAD else "joins")
             for node in layers[4].nodes
         ),
         *(Link(f"gateway {one}", f"gateway {other}", "broken") for one, other in conditions.broken_tunnels()),
