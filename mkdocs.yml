@@ -77,6 +77,7 @@ nav:
       - how-to/users.md
       - Certificates: how-to/certificates.md
       - Enable TLS: how-to/enable-tls.md
+      - Encrypt the tunnels: how-to/encrypt-tunnels.md
       - Two-node HA: how-to/two-hosts.md
       - how-to/fencing.md
       - Convert the databases: how-to/convert-databases.md
@@ -119,6 +120,7 @@ nav:
           - OvenbirdMemberDown: runbooks/OvenbirdMemberDown.md
           - OvenbirdNoLeader: runbooks/OvenbirdNoLeader.md
           - OvenbirdNoStandby: runbooks/OvenbirdNoStandby.md
+          - OvenbirdNoTunnelKeys: runbooks/OvenbirdNoTunnelKeys.md
           - OvenbirdNorthdNotActive: runbooks/OvenbirdNorthdNotActive.md
           - OvenbirdNotRealised: runbooks/OvenbirdNotRealised.md
           - OvenbirdPaused: runbooks/OvenbirdPaused.md

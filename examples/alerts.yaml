@@ -124,7 +124,7 @@ groups:
           max without (instance) (
             ovenbird_reasons{
               rule=~"(tunnel|address|workload)[.].*|foreign_router.bad_gateway|gateway.(not_learnt|loss)|host.(no_flows|uplink|no_upstream|move_given_up|vlan_missing|switch_limit|switch_setting)",
-              rule!="workload.host_down"
+              rule!~"workload.host_down|tunnel.no_keys"
             }
             unless ovenbird_reasons_unknown
           ) > 0
@@ -134,6 +134,15 @@ groups:
           summary: "Workloads are losing traffic ({{ $labels.rule }}). Run `ovenbird status` to see the affected hosts, addresses or ports."
           description: "The hosts are up, but the data path has a fault that no failover repairs."
           page: docs/runbooks/OvenbirdDataPath.md
+
+      - alert: OvenbirdNoTunnelKeys
+        expr: max without (instance) (ovenbird_ipsec_keys_missing) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.host }} and {{ $labels.peer }} have no IPsec keys: {{ $labels.reason }}. Run `ovenbird status`."
+          description: "No traffic passes between these hosts, because their tunnel never falls back to plaintext."
+          page: docs/runbooks/OvenbirdNoTunnelKeys.md
 
       - alert: OvenbirdLoadBalancerDown
         expr: max without (instance) (ovenbird_load_balancer_down{cause="cluster"}) == 1

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from tests.cache import CHECKOUT
-from tests.hosts import foreign_routers, test_containers, test_fencing_packages, test_guests
+from tests.hosts import foreign_routers, test_containers, test_fencing_packages, test_guests, test_ipsec
 from tests.hosts.checkout import root_with_tools, wheels
 from tests.hosts.debs import SUFFIXES, build, of_commit
 from tests.hosts.images import root_of, root_to_upgrade, root_with, root_with_all, root_with_file, root_with_ifupdown
@@ -45,6 +45,7 @@ _HOSTS: Mapping[str, Callable[[str], object]] = {
     "host_network_boot": lambda _: (_host("bookworm"), _host("trixie", *test_guests.PACKAGES), root_with_ifupdown()),
     "host_network_firewall": lambda release: [_host(release, *SSH_ON_ETH0, *more) for more in ((), PACEMAKER)],
     "host_network_managers": lambda release: [_host(release, *one.packages) for one in MANAGERS.values()],
+    "ipsec": lambda _: [_host(release, *further) for release, further in test_ipsec.INSTALLED.items()],
     "other_systems wheel": lambda _: (_host("bookworm"), wheels("bookworm")),
     "pacemaker_commands": lambda _: root_with("bookworm", *PACEMAKER_TOOLS),
     "package": lambda release: (build(release), root_of(release)),

@@ -11,6 +11,8 @@ from dataclasses import dataclass, replace
 
 from tests.kernel import uml_kernel
 
+from ovenbird.host.ipsec.checks import PACKAGES as STRONGSWAN
+
 _PACEMAKER = ("corosync", "pacemaker", "pacemaker-cli-utils", "resource-agents")
 CI_PACKAGES = ("prometheus", "chromium", "chromium-driver", *_PACEMAKER)
 _MACHINES = ("debootstrap", "systemd-container")
@@ -119,6 +121,7 @@ _LABS = _files(
 )
 _DRIFT, _EXHAUSTION = _files("lab", "drift/drift"), _files("lab", "drift/exhaustion")
 _DIFFERENTIAL = ("tests/lab/differential/",)
+_IPSEC = ("tests/kernel/ipsec/",)
 _DRILLS = _files("lab", "drill/catalogue")
 _QUIET = ("tests/lab/cluster/", *_files("lab", "drill/drills drill/live drill/observed"))
 _FILTERING = "load_balancer_targets conntrack fragments qos rule_protocols security_groups"
@@ -194,6 +197,7 @@ OTHERS = (
     _hosts("access", "access debian_service machine priority"),
     _hosts("recovery", "databases reset"),
     _hosts("network", "host_network_address host_network_boot"),
+    _hosts("ipsec", "ipsec"),
     _hosts("firewall", "host_network_firewall"),
     replace(_hosts("ifupdown", "host_network_managers", "[ifupdown"), is_mostly_idle=True),
     replace(_hosts("network-managers", "host_network_managers", "[networkd", "[netplan", "[nm-"), is_mostly_idle=True),
@@ -209,7 +213,8 @@ OTHERS = (
     _hosts("incus", "incus_ovn"),
     _hosts("adopt-neutron", "adoption_clouds", "[neutron"),
     _hosts("adopt-incus", "adoption_clouds", "[incus"),
-    Shard(name="kernel", paths=("tests/kernel/",), packages=uml_kernel.PACKAGES, is_in_guest=True),
+    Shard(name="kernel", paths=("tests/kernel/",), excluded=_IPSEC, packages=uml_kernel.PACKAGES, is_in_guest=True),
+    Shard(name="kernel-ipsec", paths=_IPSEC, packages=(*uml_kernel.PACKAGES, *STRONGSWAN), is_in_guest=True),
     _kernel("balancers", _files("lab", "workloads/internal_load_balancers")),
     _kernel("replication", _files("lab", "gateways/replication gateways/active_active")),
     _kernel("filtering", _files("lab/cluster", _FILTERING)),

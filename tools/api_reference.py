@@ -39,7 +39,7 @@ SECTIONS = {
     "Hosts and databases": "hosts databases",
     "Operations": "operations",
     "Maintenance and upgrades": "pause losses upgrade",
-    "Certificates and TLS": "certificates encryption",
+    "Certificates and TLS": "certificates encryption ipsec",
     "Clients of NB and SB": "clients",
     "Users": "access context",
     "Join endpoints": "trusted authority join certificate witness peers membership leave",

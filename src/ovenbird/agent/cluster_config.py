@@ -5,7 +5,7 @@ watches the database, and returns after it has saved a change that needs a resta
 Raft members are applied in place.
 
 A host that only computes does not monitor the other such hosts (ADR 0044). Its copy has them as of the last change that
-concerned it.
+concerned it. With IPsec, every host concerns it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from ovenbird.agent.clients import is_one_of_many
 from ovenbird.agent.hosts.removal import ask_other_centrals
 from ovenbird.agent.rbac import read_access
 from ovenbird.install.encryption import uses_cluster_file
-from ovenbird.model.cluster import KEY_FILES, Cluster
+from ovenbird.model.cluster import KEY_FILES, Cluster, IpsecStage
 from ovenbird.model.errors import OvenbirdError, UserError
 from ovenbird.model.input.text import decoded
 from ovenbird.model.layout import Layout
@@ -79,6 +79,9 @@ def read_cluster_config(layout: Layout, given: Path | None = None) -> ClusterFil
         hint = "run the command with sudo" if isinstance(error, PermissionError) else ""
         raise UserError(message, subject=str(path), hint=hint) from error
     found = parse_cluster(text, file=str(path))
+    if found.cluster.ipsec is not IpsecStage.OFF and not declared:
+        hint = "remove it, then see `ovenbird docs encrypt-tunnels`"
+        raise UserError("'ipsec' cannot be set in a cluster file", subject=str(path), hint=hint)
     cluster = replace(found.cluster, declared=declared, uuid=read_cluster_uuid(layout))
     return replace(
         found, cluster=replace(cluster, access=read_access(layout)) if cluster.has_host_identities else cluster
@@ -177,7 +180,7 @@ class ConfigWatcher:
         if self._needs_restart(found):
             _log.warning(CONFIG_CHANGED, extra={"hosts": [host.name for host in found.hosts]})
             return True
-        self._cluster = replace(self._cluster, hosts=found.hosts)
+        self._cluster = replace(self._cluster, hosts=found.hosts, ipsec=found.ipsec)
         self._follow(self._cluster)
         return False
 
@@ -200,7 +203,7 @@ class ConfigWatcher:
                     if self._save_if_changed(found):
                         return
                     seen = self._concerning(replica)
-                    if shared := _shared_hosts(_shared_mark(replica)):
+                    if shared := _shared_hosts(self._shared_mark(replica)):
                         replica.set_where(_where({self._host, *shared}))
                     continue
                 replica.set_where(everything)
@@ -208,9 +211,14 @@ class ConfigWatcher:
                     self.has_host, self.is_name_free = False, True
                     return
 
+    def _shared_mark(self, replica: Replica) -> str:
+        if self._cluster.ipsec is not IpsecStage.OFF or not replica.has("Cluster", "marks"):
+            return ""
+        return all_marks(replica.table("Cluster").values(), ()).get(SHARED_HOSTS_MARK, "")
+
     def _concerning(self, replica: Replica) -> tuple[str, set[tuple[str, str]]]:
         """Return the part of the replica that concerns this host, which is the same under any of its conditions."""
-        mark = _shared_mark(replica)
+        mark = self._shared_mark(replica)
         shared, rows = _shared_hosts(mark), replica.table("Object").values()
         return mark, {
             (row.uuid, row["spec"])
@@ -274,11 +282,6 @@ def _where(hosts: Collection[str], *kinds: str) -> dict[str, list[Condition]]:
     """Return the monitor conditions for the cluster's settings, some hosts, and all objects of some kinds."""
     by_kind: list[Condition] = [("kind", "==", kind) for kind in ("Cluster", *kinds)]
     return {"Object": [*by_kind, *(("_uuid", "==", _host_uuid(name)) for name in sorted(hosts))]}
-
-
-def _shared_mark(replica: Replica) -> str:
-    rows = replica.table("Cluster").values() if replica.has("Cluster", "marks") else ()
-    return all_marks(rows, ()).get(SHARED_HOSTS_MARK, "")
 
 
 def _shared_hosts(mark: str) -> frozenset[str]:

@@ -24,6 +24,7 @@ from ovenbird.agent.hosts.removal import ask_other_centrals
 from ovenbird.agent.hosts.shutdown import Shutdown
 from ovenbird.agent.identity import check_address
 from ovenbird.agent.status.hung_peers import HungPeers
+from ovenbird.agent.tasks.ipsec import IpsecTask
 from ovenbird.central.active_backup.management import watch_management
 from ovenbird.central.active_backup.tier import ActiveBackupTier
 from ovenbird.central.backups.backups import Backups
@@ -98,6 +99,7 @@ class Agent:
         """The marks that this host monitors (`model.records.marks`)."""
         self.chassis: Chassis | None = None
         self.southbound: Southbound | None = None
+        self._ipsec: IpsecTask | None = None
         self._sb_client = agent_client(cluster, host, Database.SB)
         """Shared by the tasks of a chassis, because each connection costs the servers time."""
         self._service: ControllerService | None = None
@@ -215,7 +217,7 @@ class Agent:
         client.set_remotes(cluster.remotes(Database.OVENBIRD))
         self._sb_client.set_remotes(cluster.remotes(Database.SB))
         tier = self.tier.port_filter if isinstance(self.tier, ActiveBackupTier) else self.tier
-        for part in (self.chassis, self.southbound, tier, self._service):
+        for part in (self.chassis, self._ipsec, self.southbound, tier, self._service):
             if part is not None:
                 part.follow_hosts(cluster)
         for reader in (self.access, self._certificate):
@@ -257,6 +259,8 @@ class Agent:
 
     def _add_chassis(self, chassis: Chassis) -> None:
         self.chassis = chassis
+        self._ipsec = IpsecTask(self._host, chassis, self._layout)
+        self._add("ipsec", self._ipsec.run)
         self._add("conf-db", chassis.run_database)
         self._add("switch", chassis.run_switch)
         self._add("pause-exception", chassis.run_pause_exception)
@@ -342,6 +346,7 @@ class Agent:
             facts = requests.add_responses(facts)
             for section in sections:
                 facts = section.add_facts(facts)
+            facts = self._ipsec.add_facts(facts) if self._ipsec else facts
             active = self._service.active_report() if self._service and self._service.leadership.is_leader else None
             facts = replace(facts, acting=active, certificate=certificate.report, repairs=collector.latest())
             return own_health.add_facts(facts)

@@ -40,6 +40,7 @@ from ovenbird.api.http.boundary import JsonResponse, on_http_exception
 from ovenbird.api.http.calls import Call, Permission
 from ovenbird.api.http.connections import USER
 from ovenbird.api.http.replies import DryRunOnly, Empty
+from ovenbird.api.ipsec.routes import ipsec_routes
 from ovenbird.api.monitoring.monitors import Monitors, monitor_routes
 from ovenbird.api.monitoring.web_ui import WebUi, web_ui_calls
 from ovenbird.api.objects.address_conflicts import FreeAddresses
@@ -328,6 +329,7 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
         *upgrade_calls(service, layout),
         *certificate_routes(service, layout),
         *conversion_routes(service, layout),
+        *ipsec_routes(service, layout),
         *host_routes(service, layout),
         *maintenance_routes(service, layout),
         *access_calls(service),

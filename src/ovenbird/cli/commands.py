@@ -74,6 +74,7 @@ SECTIONS: dict[str, dict[str, Entry]] = {
         "access": Entry("ovenbird.cli.access.users:access", "Grant, list and revoke remote access for users."),
         "client": Entry("ovenbird.cli.access.clients:client", "Connect Neutron, Incus or another system to NB and SB."),
         "cert": Entry("ovenbird.cli.access.certificates:cert", "Manage host certificates, the CA and TLS."),
+        "ipsec": Entry("ovenbird.cli.ipsec.commands:ipsec", "Turn the encryption of tunnels on or off."),
     },
     "Labs and failure drills": {
         "lab": Entry("ovenbird_lab.cli.lab:lab", "Run a whole cluster on this machine."),

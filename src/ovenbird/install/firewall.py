@@ -13,12 +13,12 @@ from typing import Any
 
 from ovenbird.install.host_network import future_bridges
 from ovenbird.install.programs import output_of
-from ovenbird.model.cluster import Cluster, Host
+from ovenbird.model.cluster import Cluster, Host, IpsecStage
 from ovenbird.plan.firewall.findings import Attachment, FirewallProblem, Move, Severity, findings
 from ovenbird.plan.firewall.frontends import Firewall, Firewalld, Ufw
 from ovenbird.plan.firewall.iptables import parse_iptables
 from ovenbird.plan.firewall.nftables import parse_nftables
-from ovenbird.plan.firewall.ports import GENEVE, SERVICES, TUNNEL_SERVICES, Group, groups_of
+from ovenbird.plan.firewall.ports import GENEVE, IPSEC_SERVICES, SERVICES, TUNNEL_SERVICES, Group, groups_of
 from ovenbird.plan.firewall.ruleset import Ruleset
 
 
@@ -41,9 +41,11 @@ def check_host(host: Host, cluster: Cluster, *, is_new: bool) -> list[FirewallPr
     if is_new:
         moves = tuple(_moves(host, (tunnels or own).interface, cluster.datapath))
         own = replace(own, moves=moves, listening=frozenset(_listening()))
-    separate = []
-    if tunnels is not None:
-        separate = [replace(tunnels, services=TUNNEL_SERVICES, moves=own.moves, listening=own.listening)]
+    separate, ipsec = [], IPSEC_SERVICES if cluster.ipsec is not IpsecStage.OFF else ()
+    if tunnels is None:
+        own = replace(own, services=SERVICES + ipsec)
+    else:
+        separate = [replace(tunnels, services=TUNNEL_SERVICES + ipsec, moves=own.moves, listening=own.listening)]
         own = replace(own, services=tuple(one for one in SERVICES if one is not GENEVE))
     if cluster.is_active_backup and not cluster.load_balancer:
         own = replace(own, virtual_ip=next(_ipv4([cluster.address]), None))

@@ -14,7 +14,7 @@ from uuid import uuid4
 from ovenbird.install.encryption import uses_cluster_file
 from ovenbird.install.host_network import is_userspace
 from ovenbird.install.this_host import ThisHost, host_problems
-from ovenbird.model.cluster import KEY_FILES, Access, Cluster, Role
+from ovenbird.model.cluster import ESP_OVERHEAD_BYTES, KEY_FILES, Access, Cluster, Role
 from ovenbird.model.errors import Problem, Refused, UserError, older_hosts_error, preflight_error
 from ovenbird.model.layout import Layout
 from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
@@ -73,6 +73,8 @@ def first_cluster(
         raise preflight_error(problems)
     own = host.with_roles(roles)
     cluster = Cluster(name=name, hosts=(own,), underlay_mtu=min(host.mtu, 9216), tls=str(layout.keys), **backups or {})
+    if cluster.ipsec.encrypts:
+        cluster = replace(cluster, underlay_mtu=cluster.underlay_mtu - ESP_OVERHEAD_BYTES)
     try:
         return parse_cluster(render_cluster(cluster)).cluster  # validates it like any other configuration
     except UserError as error:

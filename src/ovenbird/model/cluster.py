@@ -42,6 +42,10 @@ REPLICATION_PORT = 6665
 """TCP port on which a gateway receives the connections of other gateways."""
 MIGRATION_PORT = 6666
 """TCP port on which the source of a live migration serves the guest's connections."""
+IKE_PORT = 6668
+"""UDP port on which chassis negotiate the keys of their tunnels. Port 500 stays free for the host's own IKE daemon."""
+ESP_OVERHEAD_BYTES = 37
+"""The most that ESP with AES-GCM adds in transport mode: header 8, IV 8, padding 3, trailer 2 and ICV 16."""
 KEY_FILES = ("ca.pem", "host.pem", "host-key.pem")
 """The CA certificate, the host certificate, and the host's private key."""
 SB_PROBE_MS = 5000
@@ -70,6 +74,27 @@ class Access(Enum):
     """Like SHARED, but central hosts already connect through their dedicated ports."""
     BY_ROLE = "by-role"
     """RBAC: other hosts may write only their own rows and cannot reach the ports of central hosts."""
+
+
+class IpsecStage(Enum):
+    """How far the tunnels are encrypted. A cluster passes through these in order, in either direction."""
+
+    OFF = "off"
+    KEYS = "keys"
+    """Hosts negotiate keys and accept encrypted packets, but send plaintext."""
+    SENDING = "sending"
+    """Hosts send only encrypted packets, but still accept plaintext."""
+    ON = "on"
+
+    @property
+    def encrypts(self) -> bool:
+        """Whether a host must not send plaintext."""
+        return self in (IpsecStage.SENDING, IpsecStage.ON)
+
+    @property
+    def overhead_bytes(self) -> int:
+        """The room that the underlay must have for ESP."""
+        return 0 if self is IpsecStage.OFF else ESP_OVERHEAD_BYTES
 
 
 class Database(Enum):
@@ -335,6 +360,12 @@ class Cluster:
     """Whether the controller sets the gateway priorities of routers that other systems created."""
     connection_replication: str = "planned"
     """When gateways copy connections to each other: before "planned" moves, "continuous" too, or "off"."""
+    ipsec: IpsecStage = IpsecStage.OFF
+
+    @property
+    def wire_mtu(self) -> int:
+        """The MTU that the underlay must have. `underlay_mtu` does not include ESP."""
+        return self.underlay_mtu + self.ipsec.overhead_bytes
 
     @property
     def replicates_connections(self) -> bool:
@@ -389,11 +420,11 @@ class Cluster:
     def fixed_part(self, own: str) -> Cluster:
         """Return the part of the configuration whose change restarts the tasks of one host's agent.
 
-        That is the settings, the host itself, the gateways, and the central hosts of Pacemaker.
+        That is the settings except `ipsec`, the host itself, the gateways, and the central hosts of Pacemaker.
         """
         fixed = {Role.GATEWAY, Role.CENTRAL} if self.is_active_backup else {Role.GATEWAY}
         hosts = (host if host.name == own else replace(host, roles=host.roles & fixed) for host in self.hosts)
-        return replace(self, hosts=tuple(host for host in hosts if host.roles))
+        return replace(self, hosts=tuple(host for host in hosts if host.roles), ipsec=IpsecStage.OFF)
 
     def host(self, name: str) -> Host | None:
         """Return the host with this name, or None."""

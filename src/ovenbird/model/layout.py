@@ -179,6 +179,21 @@ class Layout:
         return self.root / "run/ovenbird"
 
     @property
+    def charon_run(self) -> Path:
+        """The stem of the IKE daemon's `.conf`, `.vici` and `.pid`."""
+        return self.root / "run/ovenbird/charon"
+
+    @property
+    def charon_log(self) -> Path:
+        """The IKE daemon's log on a host without systemd."""
+        return self.root / "var/log/ovenbird/charon.log"
+
+    @property
+    def ipsec_policies(self) -> Path:
+        """Exists while this host uses IPsec. `packaging/open-vswitch` gives it to `ip -batch` at boot."""
+        return self.state_dir / "ipsec-policies"
+
+    @property
     def bird_log(self) -> Path:
         """BIRD's log."""
         return self.root / "var/log/ovenbird/bird.log"

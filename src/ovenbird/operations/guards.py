@@ -6,6 +6,7 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.proposals import Guard
 from ovenbird.model.records.operations import Activity
 from ovenbird.operations.records import Records
+from ovenbird.plan.ipsec.stages import check_same_stage
 from ovenbird.plan.objects.change import Admission
 from ovenbird.plan.operations.conflicts import changes_centrals
 
@@ -17,6 +18,7 @@ def without_conflicts(service: ControllerService, guard: Guard | None, activity:
     """
 
     def check(admission: Admission) -> None:
+        check_same_stage(admission.effective)
         if activity is not None:
             Records(service).check_conflicts(activity)
         elif any(one.old and one.new and changes_centrals(one.old.spec, one.new.spec) for one in admission.effective):

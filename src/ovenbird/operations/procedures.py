@@ -15,6 +15,7 @@ from ovenbird.operations.databases.worker import Worker
 from ovenbird.operations.hosts.removal import HostRemoval
 from ovenbird.operations.hosts.replacement import HostReplacement
 from ovenbird.operations.hosts.upgrade import HostUpgrade
+from ovenbird.operations.ipsec.procedure import SwitchIpsec
 from ovenbird.operations.runner import Procedure, Runner
 
 PROCEDURES: dict[Kind, type[Procedure]] = {
@@ -26,6 +27,8 @@ PROCEDURES: dict[Kind, type[Procedure]] = {
     Kind.MOVE_LEADER: Maintenance,
     Kind.REMOVE_HOST: HostRemoval,
     Kind.REPLACE_HOST: HostReplacement,
+    Kind.ENABLE_IPSEC: SwitchIpsec,
+    Kind.DISABLE_IPSEC: SwitchIpsec,
 }
 
 

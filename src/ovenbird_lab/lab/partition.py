@@ -146,7 +146,7 @@ def _matches(plane: Plane) -> tuple[str, ...]:
         "all": ("",),
         # Match both ports, to cover connections that either side has opened.
         "control": (f"tcp dport {{ {ports} }} ", f"tcp sport {{ {ports} }} "),
-        "data": (f"udp dport {TUNNEL_PORT} ",),
+        "data": (f"udp dport {TUNNEL_PORT} ", "ip protocol esp "),
     }[plane]
 
 

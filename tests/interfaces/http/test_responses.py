@@ -55,6 +55,7 @@ FREE_FORM = {
 ELSEWHERE = {
     "POST /v1/certificates/own-authority",  # tests/lab/access/test_certificates.py
     "POST /v1/certificates/rotate-authority",  # the same code builds its response
+    "POST /v1/ipsec/enable",  # tests/kernel/ipsec; the same code builds the response of `disable`
     "POST /v1/logs",  # tests/interfaces/operations/test_host_requests.py; the response is empty
     "POST /v1/witness",  # it succeeds only on whole machines, so mypy checks the handler's return type instead
 }
@@ -195,6 +196,7 @@ def test_responses_match_their_schemas(tmp_path: Path) -> None:
     with checking_responses() as contract, joinable(tmp_path) as site:
         site.api.post("/v1/databases", {"databases": "raft", "dry_run": True})
         site.api.post("/v1/encryption", {"dry_run": True})
+        site.api.post("/v1/ipsec/disable", {})
         site.api.post("/v1/restore/hosts", {"rows": {}, "dry_run": True})
         use_hosts(site)
         use_objects(site.api)

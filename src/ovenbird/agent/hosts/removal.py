@@ -78,6 +78,10 @@ async def stop_forwarding(cluster: Cluster, layout: Layout, *, deletes_chassis: 
 
     await stop_leftover(layout)
     await withdraw(cluster, layout, deletes_chassis=deletes_chassis)
+    if layout.ipsec_policies.exists():
+        from ovenbird.host.ipsec.tunnels import remove_ipsec  # noqa: PLC0415
+
+        await remove_ipsec(layout)
 
 
 async def _delete_host_report(cluster: Cluster, host: Host) -> None:

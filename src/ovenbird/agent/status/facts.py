@@ -99,6 +99,7 @@ async def gather_facts(
         leaving=leaving,
         reads_tunnel_address=True,
         reads_router_failover=True,
+        reads_ipsec=True,
         withheld=dict(withheld),
         no_priority=missing_priority({name: one.pid for name, one in daemons.items() if one.pid}) or None,
         packages=PackagesReport(

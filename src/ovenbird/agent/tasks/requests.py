@@ -20,11 +20,19 @@ from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.model.records.bundle import MAX_PACKED_CHARS, PATH, LogReport, LogRequest, pack
 from ovenbird.model.records.identity import as_uuid
-from ovenbird.model.records.marks import ECHOES_MARK, ENDPOINTS_MARK, FLOW_COUNTS_MARK, LOGS_MARK, UUID_MARK
+from ovenbird.model.records.marks import (
+    ECHOES_MARK,
+    ENDPOINTS_MARK,
+    FLOW_COUNTS_MARK,
+    IPSEC_CHECK_MARK,
+    LOGS_MARK,
+    UUID_MARK,
+)
 from ovenbird.model.records.pause import current_pause
 from ovenbird.model.redaction import redacted
 from ovenbird.model.reports.connectivity import EndpointReport, EndpointRequest
 from ovenbird.model.reports.facts import HostFacts
+from ovenbird.model.reports.ipsec import IpsecCheckReport, IpsecCheckRequest
 from ovenbird.plan.firewall.findings import Severity
 from ovenbird.process.agent_state import repair_pause
 from ovenbird.process.command import run
@@ -109,6 +117,19 @@ class EndpointCheck(RequestHandler[EndpointRequest, EndpointReport]):
         return EndpointReport(id=request.id, trouble="; ".join(one.render() for one in blockers))
 
 
+class IpsecCheck(RequestHandler[IpsecCheckRequest, IpsecCheckReport]):
+    """Checks whether one host could encrypt its tunnels."""
+
+    def __init__(self, node: str, news: asyncio.Event) -> None:
+        super().__init__(IpsecCheckRequest, news)
+        self._node = node
+
+    async def _execute(self, request: IpsecCheckRequest) -> IpsecCheckReport | None:
+        from ovenbird.host.ipsec import checks  # noqa: PLC0415 - rarely needed
+
+        return await checks.check_host(self._node, request) if self._node in request.endpoints else None
+
+
 PAUSED = "agent.paused"
 RESUMED = "agent.resumed"
 
@@ -134,10 +155,13 @@ class ClusterRequests:
         self._counting = FlowCounter(chassis, layout) if chassis is not None else None
         self._log_sending = LogSender(node, cluster, layout, news)
         self._endpoint = EndpointCheck(node, cluster, news)
+        self._ipsec = IpsecCheck(node, news)
 
     def add_responses(self, facts: HostFacts) -> HostFacts:
         """Return the host report with the responses to the requests added."""
-        facts = replace(facts, logs=self._log_sending.report, endpoint=self._endpoint.report)
+        facts = replace(
+            facts, logs=self._log_sending.report, endpoint=self._endpoint.report, ipsec_check=self._ipsec.report
+        )
         if self._echoing is None or self._counting is None:
             return facts
         return replace(facts, echoes=self._echoing.report, flow_counts=self._counting.report)
@@ -149,6 +173,7 @@ class ClusterRequests:
             FLOW_COUNTS_MARK: self._counting,
             LOGS_MARK: self._log_sending,
             ENDPOINTS_MARK: self._endpoint,
+            IPSEC_CHECK_MARK: self._ipsec,
         }
         handlers: Mapping[str, RequestHandler[Any, Any]] = {
             mark: each for mark, each in wanted.items() if each is not None

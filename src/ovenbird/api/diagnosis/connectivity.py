@@ -31,11 +31,13 @@ from ovenbird.plan.diagnosis.connectivity import (
     Ping,
     crossings,
     find_failing_tunnel,
+    find_missing_keys,
     ping_to,
     pings_of,
     sample_ports,
 )
 from ovenbird.plan.objects.mtu import CompileContext
+from ovenbird.plan.status.rules.ipsec import no_keys_reasons, pairs_without_keys
 from ovenbird.plan.trace.endpoints import Endpoint, resolve_target
 from ovenbird.plan.trace.flow import DropReason, Protocol
 from ovenbird.plan.trace.path import TraceResult
@@ -88,7 +90,12 @@ class Connectivity:
             "workloads": len(ports),
             "attached": len(places),
             "left_out": {} if named else _unattached(attachments),
+            "without_keys": [reason.message for reason in no_keys_reasons(self._keyless_pairs())],
         }
+
+    def _keyless_pairs(self) -> dict[Crossing, str]:
+        nodes = self._service.store.nodes()
+        return pairs_without_keys({node.name: node.facts for node in nodes if is_reporting(node.age_s(time.time()))})
 
     async def _pings(self, ports: Sequence[str], places: Mapping[str, str], protocol: Protocol, to: str) -> list[Ping]:
         """Return the probes to send; only to `to` if it is given. Raises UserError if no port can send to it."""
@@ -132,9 +139,11 @@ class Connectivity:
             if (ping := pings[at]).about in ("network", "router"):  # these go directly to the destination host
                 crossed[at] = crossings([("", ping.host), ("", places.get(ping.receiver, ""))])
         path_mtus = await self._probe({each for some in crossed.values() for each in some})
+        cluster, keyless = self._service.cluster, self._keyless_pairs()
         for at, some in crossed.items():
             is_small = answers[at]["state"] == "small"
-            if stop := find_failing_tunnel(some, path_mtus, self._service.cluster.underlay_mtu, is_small=is_small):
+            failing = find_failing_tunnel(some, path_mtus, cluster.underlay_mtu, is_small=is_small, ipsec=cluster.ipsec)
+            if stop := find_missing_keys(some, keyless) or failing:
                 answers[at].update({"state": "small" if is_small else "silent", "why": reason_json(stop)})
 
     async def _trace(self, ping: Ping, answer: ProbeResult) -> list[Crossing]:

@@ -105,6 +105,8 @@ class ProbeResults(Reply):
     pings: list[ProbeResult]
     workloads: int
     attached: int
+    without_keys: list[str]
+    """The hosts that have no IPsec keys with each other, and why."""
     left_out: dict[str, str]
     """The reason for each port that was not tested."""
 

@@ -55,7 +55,7 @@ async def check_endpoints(
 
 async def _ask(service: ControllerService, changed: Mapping[str, str]) -> dict[str, str]:
     current_requester.set(None)
-    peers, mtu = tunnel_peers(service, changed), service.cluster.underlay_mtu
+    peers, mtu = tunnel_peers(service, changed), service.cluster.wire_mtu
     request = partial(EndpointRequest, endpoints=changed, peers=peers, underlay_mtu=mtu)
     reports = await request_from_hosts(
         service.store, CHECK, request, changed, lambda facts: facts.endpoint, timeout_s=RESPONSE_TIMEOUT_S

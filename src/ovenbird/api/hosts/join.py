@@ -161,7 +161,8 @@ class JoinEndpoint:
         return {
             "certificate": signing_ca(cluster).certificate,
             "time_s": time.time(),
-            "underlay_mtu": cluster.underlay_mtu,
+            "underlay_mtu": cluster.wire_mtu,
+            "ipsec": cluster.ipsec.value,
             "databases": cluster.databases,
             "datapath": cluster.datapath,
             "needs_central": self._service.store.synced and Role.CENTRAL.value in self._default_roles({}),

@@ -120,6 +120,8 @@ class Authority(Reply):
     certificate: str
     time_s: float
     underlay_mtu: int
+    """The MTU that the host needs, including the overhead of IPsec."""
+    ipsec: str
     databases: str
     datapath: str
     needs_central: bool

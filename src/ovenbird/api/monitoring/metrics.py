@@ -17,6 +17,7 @@ from prometheus_client.registry import Collector
 
 from ovenbird import __version__
 from ovenbird.api.monitoring.local_stats import LocalStats
+from ovenbird.model.cluster import IpsecStage
 from ovenbird.model.reports.facts import HostFacts, NorthdState
 from ovenbird.model.reports.heartbeat import is_reporting
 from ovenbird.plan.gateways.path_loss import loss_rates
@@ -24,6 +25,7 @@ from ovenbird.plan.status.assessment import SEVERITY, Health, active_controller
 from ovenbird.plan.status.conditions import Conditions
 from ovenbird.plan.status.observation import DatabaseView, MemberState, Snapshot
 from ovenbird.plan.status.rules.gateways import gateway_reports
+from ovenbird.plan.status.rules.ipsec import keyless_pairs
 from ovenbird.plan.status.rules.load_balancers import TargetState, load_balancer_health
 from ovenbird.plan.workloads.inventory import State
 
@@ -56,6 +58,7 @@ class CentralCollector(Collector):
         yield from _daemons(self.snapshot)
         yield from _progress(self.snapshot)
         yield from _hosts(self.snapshot)
+        yield from _ipsec(self.snapshot)
         conditions = Conditions(self.snapshot, self.health)
         yield from _gateways(conditions)
         yield from _routers(conditions, self.failovers)
@@ -202,6 +205,12 @@ def _hosts(snapshot: Snapshot) -> Iterator[Metric]:
         if one.up is not None and is_reporting(one.age_s) and one.peer in silent_s
     ]
     yield _bfd(sessions)
+
+
+def _ipsec(snapshot: Snapshot) -> Iterator[Metric]:
+    yield _scalar("ipsec_enabled", "Whether tunnels must be encrypted", snapshot.ipsec is IpsecStage.ON)
+    pairs = [((*pair, why), 1) for pair, why in keyless_pairs(snapshot).items()]
+    yield _gauge("ipsec_keys_missing", "Pairs of hosts that have no IPsec keys", ("host", "peer", "reason"), pairs)
 
 
 def _bfd(sessions: Samples) -> Metric:

@@ -77,6 +77,7 @@ def render_status(
             {"host": one.host, "peer": one.peer, "up": one.up, "age_s": round(one.age_s, 1)} for one in snapshot.bfd
         ],
         "bfd_detect_ms": snapshot.bfd_detect_ms,
+        "ipsec": snapshot.ipsec.value,
         "routers": _routers(snapshot, health, latest),
         "fitness": list(snapshot.fitness),
         "autonomy": {

@@ -209,6 +209,8 @@ class Status(StatusSummary):
     chassis: list[ChassisStatus]
     bfd: list[BfdSession]
     bfd_detect_ms: int
+    ipsec: str
+    """The Cluster's `ipsec`."""
     routers: list[RouterStatus] | None
     fitness: list[GatewayHealthView]
     autonomy: Autonomy

@@ -51,6 +51,7 @@ from ovenbird.model.reports.heartbeat import REPORT_VALID_S, is_reporting, is_si
 from ovenbird.operations.access.certificates import reported_certificates
 from ovenbird.operations.access.clients import client_needs
 from ovenbird.operations.databases.active_backup import with_replicas
+from ovenbird.operations.ipsec.procedure import may_be_switching
 from ovenbird.operations.records import Records
 from ovenbird.ovsdb import DeadlineExceeded, OvsdbError, unixctl
 from ovenbird.pacemaker.status import StatusCache
@@ -202,6 +203,8 @@ class StatusReporter:
             duplicated=frozenset(name for name, node in nodes.items() if node.is_duplicated),
             second_cluster=service.installations.second_cluster,
             underlay_mtu=service.cluster.underlay_mtu,
+            ipsec=service.cluster.ipsec,
+            is_switching_ipsec=may_be_switching(service),
             reports=reports,
             learned=learned,
             cut_off=tuple(cut_off_floating_ips(reports, running, service.store.inventory)),

@@ -90,6 +90,8 @@ def connectivity(
         say(f"tested {answer['workloads']} of {answer['attached']} workloads; name other ports to test them")
     for port, why in answer["left_out"].items():
         say(f"Port/{port} was not tested: {why or 'its host has not attached it yet'}")
+    for message in answer.get("without_keys", ()):
+        say(message)
     states = {"unknown"} if answer["left_out"] else set()
     states |= {ping["state"] for ping in answer["pings"]}
     ctx.exit(Degraded.exit_status if states & set(FAILED) else Unavailable.exit_status if "unknown" in states else 0)

@@ -121,6 +121,7 @@ def host_options(function: Any) -> Any:
     is_flag=True,
     help="With active-backup: print the equivalent pcs and crm commands without changing anything.",
 )
+@click.option("--ipsec", is_flag=True, help="Encrypt the tunnels between hosts; see `ovenbird docs encrypt-tunnels`.")
 @ca_options
 @host_options
 @output_option
@@ -131,6 +132,7 @@ def init(
     load_balancer: bool,
     accept_risk: str | None,
     prints: bool,
+    ipsec: bool,
     ca_cert: Path | None,
     ca_key: Path | None,
     uplinks: dict[str, str],
@@ -163,7 +165,7 @@ def init(
     layout, own_ca = Layout(), _external_ca(ca_cert, ca_key)
     preflight = _preflight(ignore_firewall=ignore_firewall or prints)
     cluster, missing = known_cluster(layout), missing_setup()
-    is_new = cluster is None
+    is_new, encryption = cluster is None, _ipsec_settings(cluster, adopt=adopt) if ipsec else {}
     active_backup = {
         "databases": databases, "address": address, "load_balancer": load_balancer, "accepted_risk": accept_risk or ""
     }  # fmt: skip
@@ -173,7 +175,7 @@ def init(
             _own_address(databases, address, host_address),
         )
         host = detected_host(name, own_address, option, tunnel_address, uplinks, chassis, adopter)
-        settings = (active_backup if databases != "raft" else {}) | new_cluster_settings()
+        settings = (active_backup if databases != "raft" else {}) | new_cluster_settings() | encryption
         if adopter is not None:
             host, roles = adopter.first_host(host, roles, databases)
             settings = adopter.cluster_settings
@@ -276,6 +278,15 @@ def join(
         cluster = _rejoin(cluster, client, layout, needs_certificate=is_new, dry_run=dry_run)
     is_new |= finish_adoption(layout, lambda: greeting or client.verify_cluster(), dry_run=dry_run)
     _finish(cluster, join_token.host, changed=is_new or bool(missing), dry_run=dry_run, output=output)
+
+
+def _ipsec_settings(existing: Cluster | None, *, adopt: bool) -> dict[str, Any]:
+    from ovenbird.model.cluster import IpsecStage
+
+    if adopt or (existing is not None and existing.ipsec is not IpsecStage.ON):
+        hint = "omit it, and run `ovenbird ipsec enable` once all hosts have joined"
+        raise UserError("--ipsec cannot encrypt the tunnels of a running network", hint=hint)
+    return {"ipsec": IpsecStage.ON}
 
 
 def _show_joinable(host: ThisHost, cluster: str, output: str) -> None:

@@ -9,13 +9,14 @@ from dataclasses import replace
 from typing import Any
 
 from ovenbird.cli.shell.output import say
+from ovenbird.host.ipsec.checks import system_problems
 from ovenbird.install import programs
 from ovenbird.install.firewall import check_host, check_witness
-from ovenbird.install.host_network import move_problems
+from ovenbird.install.host_network import is_userspace, move_problems
 from ovenbird.install.join import check_joinable, first_cluster, uses_tunnel_network
 from ovenbird.install.system_setup import installs_packages, is_tested, os_release
 from ovenbird.install.this_host import ThisHost, detect_host
-from ovenbird.model.cluster import Cluster, Host, Role
+from ovenbird.model.cluster import Cluster, Host, IpsecStage, Role
 from ovenbird.model.errors import Problem, Unavailable, UserError, preflight_error
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.connectivity import Peer
@@ -24,6 +25,7 @@ from ovenbird.pki.join_client import JoinClient
 from ovenbird.pki.tokens import Token
 from ovenbird.plan.capabilities import untested_releases
 from ovenbird.plan.firewall.findings import FirewallProblem, Severity
+from ovenbird.plan.ipsec.stages import USERSPACE, USERSPACE_HINT
 from ovenbird.plan.pacemaker.site import site_on
 from ovenbird.process.system.endpoint import endpoint_problem
 
@@ -119,6 +121,10 @@ class Preflight:
             problems += programs.problems_with(programs.PACEMAKER)
         if host.is_chassis:
             problems += move_problems(found.interface, host, cluster.datapath)
+        if host.is_chassis and cluster.ipsec is not IpsecStage.OFF:
+            problems += asyncio.run(system_problems())
+            if is_userspace(cluster.datapath):
+                problems.append(Problem(message=USERSPACE, hint=USERSPACE_HINT))
         self._enforce(check_host(host, cluster, is_new=True), problems)
 
     def _enforce(self, findings: Sequence[FirewallProblem], others: Iterable[Problem] = ()) -> None:
@@ -155,6 +161,7 @@ def expected_cluster(
     host = found.with_roles([Role(role) for role in roles or token.scope.roles] or usual)
     centrals = tuple(Host(name=address, address=address, roles=frozenset(Role)) for address in token.doors)
     settings = {key: greeting[key] for key in ("databases", "datapath") if key in greeting}
+    settings["ipsec"] = IpsecStage(greeting.get("ipsec", "off"))
     return host, Cluster(name=token.cluster, hosts=centrals, **settings)
 
 

@@ -177,6 +177,8 @@ def _central(seen: Status) -> Iterator[str]:
         f"controller:  {leader}, epoch {_known(controller['epoch'])}, last confirmed write {confirmed}; "
         f"revision declared {_known(controller['declared_revision'])}, in NB {_known(controller['nb_revision'])}"
     )
+    if (ipsec := seen.get("ipsec", "off")) != "off":
+        yield f"tunnels:     {'encrypted with IPsec' if ipsec == 'on' else f'IPsec is in the stage {ipsec}'}"
     if controller.get("taken"):
         yield f"takeover:    {controller['taken']}"
     if backups := seen.get("backups"):

@@ -19,6 +19,7 @@ from ovenbird.host.chassis.assumptions import Assumptions
 from ovenbird.host.chassis.controller_start import ControllerStart
 from ovenbird.host.chassis.flows import FlowWatch
 from ovenbird.host.chassis.forwarding import Forwarding
+from ovenbird.host.chassis.ipsec_hold import IpsecHold
 from ovenbird.host.chassis.pause_exception import suspend_pause_without_switch
 from ovenbird.host.chassis.startup_gate import StartupGate
 from ovenbird.host.host_network import networkd
@@ -95,7 +96,7 @@ class Chassis:
     def __init__(
         self, cluster: Cluster, host: Host, layout: Layout, datapath: Datapath, addresses: HostAddresses
     ) -> None:
-        self.datapath = datapath
+        self.datapath, self.ipsec = datapath, IpsecHold(cluster.ipsec)
         self.settled = asyncio.Event()
         """Set once the settings and links are in place."""
         self.cluster, self._names = cluster, cluster.chassis_names
@@ -149,7 +150,7 @@ class Chassis:
     @classmethod
     async def prepare(cls, cluster: Cluster, host: Host, layout: Layout) -> Chassis:
         """Inspect the host and return its chassis without starting anything. Raises `Refused` for a bad underlay."""
-        datapath = await choose_datapath(cluster.datapath, layout)
+        datapath = await choose_datapath("system" if cluster.ipsec.encrypts else cluster.datapath, layout)
         await networkd.keep_off_bridges(host, layout)
         return cls(cluster, host, layout, datapath, await HostAddresses.prepare(cluster, host, layout, datapath))
 
@@ -282,6 +283,7 @@ class Chassis:
                 self._layout,
                 self.forwarding,
                 endpoint_ports=self.endpoint_ports,
+                ipsec=self.ipsec,
                 other_hosts=self._other_hosts if Role.GATEWAY in self._host.roles else None,
                 has_host_addresses=bool(self.addresses.bridges) or self._carries_address.is_set(),
             )
@@ -300,6 +302,7 @@ class Chassis:
     async def run_vswitchd(self) -> None:
         """Keep ovs-vswitchd running, and restore addresses and links after each restart."""
         await self._configured.wait()
+        await self.ipsec.may_start.wait()
         await self._vswitchd.run()
 
     async def run_addresses(self) -> None:

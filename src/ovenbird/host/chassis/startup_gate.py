@@ -24,6 +24,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from ovenbird.host.chassis.forwarding import Forwarding
+from ovenbird.host.chassis.ipsec_hold import IpsecHold
 from ovenbird.host.switch.database import remote_address, remote_chassis, root_row
 from ovenbird.host.wire.openflow import ANY_OPENFLOW
 from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host, Role
@@ -138,7 +139,9 @@ class StartupGate:
         endpoint_ports: Callable[[], Mapping[str, str]],
         other_hosts: Callable[[], Iterable[Host]] | None,
         has_host_addresses: bool = False,
+        ipsec: IpsecHold | None = None,
     ) -> None:
+        self._ipsec = ipsec or IpsecHold()
         self._other_hosts = other_hosts
         self._has_host_addresses = has_host_addresses
         others = other_hosts() if other_hosts else ()
@@ -159,6 +162,8 @@ class StartupGate:
 
     @property
     def _tunnels(self) -> FlowBlock | FilterBlock:
+        if self._ipsec.is_used:  # a bridge sees only ESP
+            return FilterBlock()
         for port, bridge in self._endpoint_ports().items():
             return FlowBlock(self._bridge(bridge), "LOCAL" if port == bridge else f'"{port}"')
         return FilterBlock()
@@ -224,7 +229,8 @@ class StartupGate:
         await set_up_links()
         began = time.monotonic()
         if self._is_waiting or self._uses_block or self._is_bridged:
-            with task_health.step("ovn-controller to install its flows; the tunnels stay closed until then"):
+            keys = "" if self._ipsec.has_keys else ", and strongSwan its keys"
+            with task_health.step(f"ovn-controller to install its flows{keys}; the tunnels stay closed until then"):
                 flows = await self._watch_flows(running, replace(startup, has_links=True))
             self._uses_block = False
             if not _is_running(running):
@@ -268,11 +274,11 @@ class StartupGate:
         last = stable = 0
         while _is_running(running):
             gateways = frozenset(self._first_peers() if is_held else ())
-            startup = replace(startup, has_flows=stable >= STABLE_POLLS, gateways=gateways)
+            startup = replace(startup, has_flows=stable >= STABLE_POLLS and self._ipsec.has_keys, gateways=gateways)
             if self._forwarding.observe(startup=startup).tunnels is Tunnels.OPEN:
                 break
             await asyncio.sleep(POLL_S)
-            if not startup.has_flows:
+            if stable < STABLE_POLLS:
                 count = await self._flow_count()
                 last, stable = count, stable + 1 if count == last and count > 0 else 0
         return last

@@ -21,6 +21,7 @@ from ovenbird.model.cluster import (
     Cluster,
     GatewaySettings,
     Host,
+    IpsecStage,
     Neighbor,
     Role,
     Timers,
@@ -248,6 +249,7 @@ def cluster_fields(cluster: Cluster) -> dict[str, Any]:
         },
         **({"manage_foreign_routers": True} if cluster.manage_foreign_routers else {}),
         **({"connection_replication": mode} if (mode := cluster.connection_replication) != "planned" else {}),
+        **({"ipsec": cluster.ipsec.value} if cluster.ipsec is not IpsecStage.OFF else {}),
         "hosts": hosts,
     }
 
@@ -283,10 +285,14 @@ class _Reader:
         self.problems.extend(self._problem(*found) for found in tunnel_address_problems(fields))
         self.problems.extend(self._times(fields.gateways))
         self.problems.extend(self._address(fields))
+        if fields.ipsec != "off" and (fields.datapath == "netdev" or not fields.tls):
+            message = "encrypted tunnels need TLS and the kernel datapath"
+            self.problems.append(self._problem(message, ("ipsec",), "see `ovenbird docs encrypt-tunnels`"))
         if self.problems:
             return None
         hosts = tuple(_host(host) for host in fields.hosts)
         plain = {name: value for name, value in fields if name not in ("hosts", "timers", "bfd", "gateways")}
+        plain["ipsec"] = IpsecStage(fields.ipsec)
         own_bfd = Bfd(**dict(fields.bfd)) if fields.bfd else None
         times = GatewaySettings(**dict(fields.gateways))
         cluster = Cluster(**plain, hosts=hosts, timers=Timers(fields.timers), own_bfd=own_bfd, gateways=times)

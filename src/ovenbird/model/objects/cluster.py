@@ -199,7 +199,7 @@ class ClusterSettings(Fields):
     datapath: Literal["auto", "system", "netdev"] = "auto"
     """Open vSwitch datapath: "system" (kernel), "netdev" (userspace), or "auto" (kernel if its module is available)."""
     underlay_mtu: Annotated[int, Field(ge=1280, le=9216)] = 1500
-    """MTU of the network that carries the tunnels."""
+    """MTU of the network that carries the tunnels. With `ipsec`, that network needs 37 bytes more."""
     election_timer_ms: Annotated[int, Field(ge=100, le=600000)] = 1000
     """Raft election timer in milliseconds: the minimum time before the databases elect a new leader."""
     inactivity_probe_ms: Annotated[int, Field(ge=0, le=MAX_PROBE_MS)] = if_used(0)
@@ -230,6 +230,8 @@ class ClusterSettings(Fields):
         default="planned", exclude_if=lambda value: value == "planned"
     )
     """When gateways copy connection state to each other: before "planned" moves, "continuous" too, or "off"."""
+    ipsec: Literal["off", "keys", "sending", "on"] = Field(default="off", exclude_if=lambda value: value == "off")
+    """Whether tunnels are encrypted. Set by `ovenbird ipsec`, which passes through "keys" and "sending"."""
 
 
 class ClusterFields(ClusterSettings):

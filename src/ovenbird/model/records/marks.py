@@ -48,6 +48,7 @@ CONNECTION_COPY_MARK = ":connection-copy"
 ECHOES_MARK = ":echoes"
 ENDPOINTS_MARK = ":endpoints"
 FLOW_COUNTS_MARK = ":flow-counts"
+IPSEC_CHECK_MARK = ":ipsec-check"
 LOGS_MARK = ":logs"
 
 OLD_CONVERSION_MARK = ":databases"
@@ -108,6 +109,7 @@ KINDS = (
     MarkKind(ECHOES_MARK, Readers.ADDRESSED, "Pings that hosts should send"),
     MarkKind(ENDPOINTS_MARK, Readers.ADDRESSED, "Tunnel addresses that hosts should check"),
     MarkKind(FLOW_COUNTS_MARK, Readers.ADDRESSED, "Flows whose counters hosts should report"),
+    MarkKind(IPSEC_CHECK_MARK, Readers.ADDRESSED, "Hosts that should check whether they can use IPsec"),
     MarkKind(LOGS_MARK, Readers.ADDRESSED, "Hosts that should send their logs"),
     MarkKind(OLD_CONVERSION_MARK, Readers.OLDER, "A database conversion that an older version has begun"),
     MarkKind(OLD_RENEWALS_MARK, Readers.OLDER, "Certificates that older agents should renew"),

@@ -32,6 +32,8 @@ class Kind(Enum):
     MOVE_LEADER = "move-leader"
     REMOVE_HOST = "remove-host"
     REPLACE_HOST = "replace-host"
+    ENABLE_IPSEC = "enable-ipsec"
+    DISABLE_IPSEC = "disable-ipsec"
 
 
 class Activity(Enum):
@@ -50,6 +52,7 @@ class Activity(Enum):
     REMOVE_DOWN_HOST = "remove-down-host"
     RESTORE = "restore"
     """Replaces the declared network objects with earlier ones."""
+    SWITCH_IPSEC = "switch-ipsec"
 
 
 class State(Enum):
@@ -71,6 +74,8 @@ _TITLES = {
     Kind.MOVE_LEADER: "leadership transfer from {host}",
     Kind.REMOVE_HOST: "removal of {host}",
     Kind.REPLACE_HOST: "replacement of {host}",
+    Kind.ENABLE_IPSEC: "change to encrypted tunnels",
+    Kind.DISABLE_IPSEC: "change to plaintext tunnels",
 }
 
 

@@ -19,6 +19,7 @@ from ovenbird.model.records.requests import FlowCountReport
 from ovenbird.model.reports.address_conflicts import AddressesReport
 from ovenbird.model.reports.connectivity import EchoReport, EndpointReport
 from ovenbird.model.reports.ip_paths import IpPath
+from ovenbird.model.reports.ipsec import IpsecCheckReport, IpsecReport
 from ovenbird.model.reports.loss import LossReport
 from ovenbird.model.reports.replication import ReplicationReport
 from ovenbird.model.reports.sections import (
@@ -389,6 +390,10 @@ class HostFacts:
     """False from older agents, which reject a configuration with that field."""
     reads_router_failover: bool = False
     """False from older agents, which cannot read an active-active router that fails over by BFD."""
+    reads_ipsec: bool = False
+    ipsec: IpsecReport | None = None
+    """None unless this chassis uses IPsec."""
+    ipsec_check: IpsecCheckReport | None = None
     bonds: Mapping[str, BondReport] = field(default_factory=dict)
     """The bonds that the host's uplinks and addresses depend on."""
     flow_counts: FlowCountReport | None = None

@@ -264,7 +264,7 @@ INVENTORY = (
          lambda _setting, _subject: "DIGEST", is_deferred=True),
     Rule(_CHANGED, "Address_Set.name", "", "the empty set ovenbird_controller names the active controller",
          _added, lambda _: ("ovenbird_controller",), is_deferred=True),
-    Rule(_REFUSED, "NB_Global.ipsec", "", "IPsec tunnels are not supported", refuses=_is_true),
+    Rule(_REFUSED, "NB_Global.ipsec", "", "OVN's own IPsec is not supported", refuses=_is_true),
     Rule(_REFUSED, "NB_Global.options", CONFIRMATIONS,
          "`ovenbird wait` and the health checks need the chassis to confirm changes; remove the option",
          refuses=lambda setting, value, _subject: not chassis_confirm({setting.key: value})),

@@ -7,12 +7,14 @@ from dataclasses import dataclass
 from ipaddress import IPv6Address, IPv6Network
 from itertools import chain, pairwise, zip_longest
 
+from ovenbird.model.cluster import IpsecStage
 from ovenbird.model.ipv6 import is_link_local
 from ovenbird.model.objects.kinds import ExternalNetwork, FloatingIP, Key, Network, Port, Router
 from ovenbird.plan.northbound.reply_routes import default_network, target_address
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.mtu import CompileContext, is_bridged, network_mtu
 from ovenbird.plan.status.reason import Reason
+from ovenbird.plan.status.rules.ipsec import no_keys
 from ovenbird.plan.status.rules.tunnels import tunnel_down, tunnel_too_small
 from ovenbird.plan.trace.endpoints import Endpoint
 from ovenbird.plan.trace.flow import DropReason, Flow, Protocol, flow_of
@@ -219,7 +221,12 @@ def crossings(hops: Iterable[tuple[str, str]]) -> list[Crossing]:
 
 
 def find_failing_tunnel(
-    crossed: Iterable[Crossing], path_mtus: Mapping[Crossing, int], mtu: int, *, is_small: bool
+    crossed: Iterable[Crossing],
+    path_mtus: Mapping[Crossing, int],
+    mtu: int,
+    *,
+    is_small: bool,
+    ipsec: IpsecStage = IpsecStage.OFF,
 ) -> DropReason | None:
     """Return the first tunnel fault that explains a failed ping. `path_mtus` has 0 for tunnels that pass nothing.
 
@@ -228,9 +235,17 @@ def find_failing_tunnel(
     for host, peer in crossed:
         path_mtu = path_mtus.get((host, peer))
         if path_mtu == 0 and not is_small:
-            return _stop("tunnel_down", tunnel_down(host, [peer]))
+            return _stop("tunnel_down", tunnel_down(host, [peer], ipsec))
         if path_mtu and is_small:
-            return _stop("tunnel_mtu", tunnel_too_small(host, [peer], path_mtu, mtu))
+            return _stop("tunnel_mtu", tunnel_too_small(host, [peer], path_mtu, mtu, ipsec))
+    return None
+
+
+def find_missing_keys(crossed: Iterable[Crossing], keyless: Mapping[Crossing, str]) -> DropReason | None:
+    """Return the first tunnel without IPsec keys."""
+    for host, peer in crossed:
+        if why := keyless.get((host, peer)) or keyless.get((peer, host)):
+            return _stop("tunnel_no_keys", no_keys(host, [peer], why))
     return None
 
 

@@ -11,7 +11,7 @@ from itertools import islice
 
 from ovenbird.model.cluster import Database
 from ovenbird.plan.firewall.frontends import Firewall
-from ovenbird.plan.firewall.ports import SERVICES, Group, Service, port_ranges
+from ovenbird.plan.firewall.ports import ESP, SERVICES, Group, Service, port_ranges
 from ovenbird.plan.firewall.ruleset import INPUT, OUTPUT, Action, Address, Packet, Ruleset, address_of, addresses
 
 ANYWHERE = IPv4Network("0.0.0.0/0")
@@ -182,6 +182,10 @@ def _candidates(ruleset: Ruleset, host: Attachment, subnet: IPv4Network, address
     return [IPv4Address(one) for one in sorted(near, key=lambda one: (abs(one - own), -one)) if one in inside]
 
 
+def _ports_text(protocol: str, ports: Collection[int]) -> str:
+    return "ESP" if protocol == ESP else f"{protocol.upper()} {','.join(port_ranges(ports))}"
+
+
 def _finding(
     firewall: Firewall, severity: Severity, peers: IPv4Network, samples: list[tuple[Service, Packet]]
 ) -> FirewallProblem:
@@ -200,7 +204,7 @@ def _finding(
             "the other hosts are not known yet: if untrusted machines can reach this host, allow only the cluster's "
             "addresses"
         )
-    ports = ", ".join(f"{kind.upper()} {','.join(port_ranges(ones))} ({name})" for (kind, name), ones in named.items())
+    ports = ", ".join(f"{_ports_text(kind, ones)} ({name})" for (kind, name), ones in named.items())
     remote = str(peers).removesuffix("/32") if peers.prefixlen else "any address"
     is_outgoing = samples[0][1].chain == OUTPUT
     message = f"{firewall.name} blocks {ports} {'to' if is_outgoing else 'from'} {remote}"

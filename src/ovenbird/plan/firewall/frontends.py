@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from ipaddress import IPv4Address, IPv4Network
 
-from ovenbird.plan.firewall.ports import port_ranges
+from ovenbird.plan.firewall.ports import ESP, port_ranges
 from ovenbird.plan.firewall.ruleset import INPUT, Packet, Ruleset
 
 _IPV6 = re.compile(r":[0-9a-f]*:")
@@ -33,7 +33,8 @@ class Ufw:
             return
         remote = str(peers).removesuffix("/32") if peers.prefixlen else "any"
         ends = f"from {remote} to any" if packet.chain == INPUT else f"out to {remote}"
-        rule = f"allow {ends} port {','.join(port_ranges(ports, ':'))} proto {packet.protocol}"
+        to_ports = "" if packet.protocol == ESP else f" port {','.join(port_ranges(ports, ':'))}"
+        rule = f"allow {ends}{to_ports} proto {packet.protocol}"
         if not dropped_in.startswith("ufw-user"):
             yield f"ufw {rule}"
             return
@@ -78,7 +79,8 @@ class Firewalld:
         priority = " priority=-32768" if dropped_in.endswith(("_pre", "_deny")) else ""
         source = f" source address={peers}" if peers.prefixlen else ""
         for port in port_ranges(ports):
-            rule = f"rule{priority} family=ipv4{source} port port={port} protocol={packet.protocol} accept"
+            what = f"protocol value={ESP}" if packet.protocol == ESP else f"port port={port} protocol={packet.protocol}"
+            rule = f"rule{priority} family=ipv4{source} {what} accept"
             yield from _now_and_permanently(f"--zone={zone} --add-rich-rule='{rule}'")
 
     def copy_commands(self, bridges: Mapping[str, str], locked_out: Collection[str]) -> list[str]:

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from enum import Enum
 
-from ovenbird.model.cluster import JOIN_PORT, MIGRATION_PORT, REPLICATION_PORT, Database, Role
+from ovenbird.model.cluster import IKE_PORT, JOIN_PORT, MIGRATION_PORT, REPLICATION_PORT, Database, Role
 
 WITNESS_PORT = 5403
 _NB, _SB, _OWN = Database.NB, Database.SB, Database.OVENBIRD
@@ -42,6 +42,12 @@ GENEVE = Service("Geneve", "udp", (6081,), Group.CHASSIS, Group.CHASSIS)
 _COROSYNC = Service("Corosync", "udp", (5405,), Group.ACTIVE_BACKUP, Group.ACTIVE_BACKUP)
 TUNNEL_SERVICES = (GENEVE, _COROSYNC)
 """What uses a separate tunnel network."""
+ESP = "esp"
+IPSEC_SERVICES = (
+    Service("IKE", "udp", (IKE_PORT,), Group.CHASSIS, Group.CHASSIS),
+    Service("IPsec", ESP, (0,), Group.CHASSIS, Group.CHASSIS),
+)
+"""What encrypted tunnels need in addition. ESP has no ports."""
 SERVICES = (
     Service("API", "tcp", (JOIN_PORT,), Group.CENTRAL, Group.HOSTS),
     Service("databases", "tcp", (_SB.client_port, _OWN.client_port), Group.CENTRAL, Group.HOSTS),

@@ -36,10 +36,11 @@ from ovenbird.plan.status.rules.exhaustion import exhaustion_rules, exhaustion_w
 from ovenbird.plan.status.rules.gateways import gateway_findings, loss_warnings, unanswered_next_hops
 from ovenbird.plan.status.rules.hosts import host_rules, host_warnings
 from ovenbird.plan.status.rules.ip_paths import ip_path_warnings
+from ovenbird.plan.status.rules.ipsec import ipsec_rules
 from ovenbird.plan.status.rules.load_balancers import load_balancer_rules, target_warnings
 from ovenbird.plan.status.rules.networks import network_rules
 from ovenbird.plan.status.rules.operations import operation_rules
-from ovenbird.plan.status.rules.tunnels import tunnel_rules
+from ovenbird.plan.status.rules.tunnels import tunnel_rules, tunnel_traffic
 from ovenbird.plan.status.rules.vlans import vlan_rules
 from ovenbird.plan.status.rules.workloads import workload_rules, workload_warnings
 
@@ -238,7 +239,8 @@ def unreachable_rules(snapshot: Snapshot) -> Iterator[Reason]:
         by = ", ".join(sorted({one.host for one in snapshot.bfd if one.peer == name and one.up is False}))
         if reports_without_tunnels(snapshot, name):
             message = f"{name} is up, but its tunnels carry no traffic: BFD to it is down on {by}"
-            hint = f"On {name}, run `ovs-vsctl show`, and check that UDP port 6081 is open in both directions"
+            traffic = tunnel_traffic(snapshot.ipsec)
+            hint = f"On {name}, run `ovs-vsctl show`, and check that {traffic} is open in both directions"
         else:
             message = f"{name} is down or unreachable: BFD to it is down on {by}"
             hint = f"check the power and network of {name}; its last report is out of date"
@@ -413,6 +415,7 @@ RULES: tuple[Callable[[Snapshot], Iterator[Reason]], ...] = (
     router_rules,
     gateway_rules,
     tunnel_rules,
+    ipsec_rules,
     vlan_rules,
     address_rules,
     workload_rules,

@@ -53,6 +53,7 @@ CAUSES = {
     "database.outdated": Explains(),
     "tunnel.nic_mtu": Explains(),
     "tunnel.mtu": Explains(),
+    "tunnel.no_keys": Explains(("host.ipsec", "host.tunnel_network", "agent.task_", *_NO_TUNNELS)),
     "chassis.undeclared": Explains(("chassis.unregistered", "workload.", *_NO_SERVICE)),
     "chassis.daemon_dead": Explains(_NO_SWITCH),
     "host.no_flows": Explains((*_NO_TUNNELS, *_NO_UPLINK)),

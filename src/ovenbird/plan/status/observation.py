@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 
-from ovenbird.model.cluster import Host
+from ovenbird.model.cluster import Host, IpsecStage
 from ovenbird.model.records.operations import Operation
 from ovenbird.model.reports.facts import CertificateReport, HostFacts, NorthdState, Withheld
 from ovenbird.model.reports.load_balancers import Exclusion, Listener, TargetView
@@ -343,6 +343,8 @@ class Snapshot:
     second_cluster: Mapping[str, str] = field(default_factory=dict)
     """Name -> address of the removed hosts that serve the databases of another cluster with this cluster's CA."""
     underlay_mtu: int = 1500
+    ipsec: IpsecStage = IpsecStage.OFF
+    is_switching_ipsec: bool = False
     reports: Mapping[str, Report] = field(default_factory=dict)
     """By host; only those whose last heartbeat is recent."""
     contacts: Mapping[str, Contact] = field(default_factory=dict)

@@ -63,6 +63,12 @@ class DaemonSpec:
     is_ovs: bool = True
     """Whether it supports the options and the control protocol of the Open vSwitch daemons."""
     if_hung: Rule = HUNG
+    launcher: tuple[str, ...] = ()
+    """For other daemons: a command that detaches `argv` and writes the pid file, if the daemon cannot."""
+    liveness_request: bytes = b""
+    """For other daemons: what makes the control socket answer."""
+    unit_stop: tuple[str, ...] = ()
+    """For other daemons: the command with which systemd stops it, in place of SIGTERM."""
 
     def pids(self) -> tuple[int, ...]:
         """Return the pid of the daemon, if it is running."""
@@ -76,7 +82,7 @@ class DaemonSpec:
     def command_line(self) -> tuple[str, ...]:
         """Return the complete command line."""
         if not self.is_ovs:
-            return self.argv
+            return (*self.launcher, *self.argv)
         control = () if "{pid}" in self.control else (f"--unixctl={self.control}",)
         return (
             *self.argv,
@@ -242,7 +248,7 @@ async def _start(spec: DaemonSpec) -> Running:
 def _stop_command(spec: DaemonSpec) -> tuple[str, ...]:
     """Return the command that stops the daemon as `stop` does; () if it is stopped by a signal."""
     if not spec.is_ovs:
-        return ()
+        return spec.unit_stop
     package = "ovn" if spec.program.startswith("ovn") else "ovs"
     target = spec.program if "{pid}" in spec.control else spec.control  # appctl finds the pid by program name
     return (f"{package}-appctl", "--timeout=5", f"--target={target}", *spec.exit_command)

@@ -58,7 +58,7 @@ class _Request:
         self.error: OSError | None = None
         try:
             self._socket.connect(spec.control.replace("{pid}", str(running.pid)))
-            self._socket.send(_REQUEST if spec.is_ovs else b"")
+            self._socket.send(_REQUEST if spec.is_ovs else spec.liveness_request)
         except OSError as error:
             self.error = error.with_traceback(None)
 

@@ -14,6 +14,7 @@ import shlex
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
+from ovenbird.model.cluster import IpsecStage
 from ovenbird.model.reports.sections import TunnelsReport
 from ovenbird.plan.chassis.tunnels import FAILED_LOSSES, ROUND_S
 from ovenbird.plan.status.bfd_sessions import down_by_bfd, sessions_needed
@@ -34,48 +35,58 @@ def tunnel_rules(snapshot: Snapshot) -> Iterator[Reason]:
         for host, report in sorted(snapshot.reports.items())
         if report.facts.tunnels is not None and host not in dead
     }
-    mtu = snapshot.underlay_mtu
-    narrow = {host: report for host, report in reports.items() if 0 < report.interface_mtu < mtu}
-    yield from (_interface_mtu_too_small(host, report, mtu) for host, report in narrow.items())
+    mtu, ipsec = snapshot.underlay_mtu, snapshot.ipsec
+    narrow = {host: report for host, report in reports.items() if 0 < report.interface_mtu < mtu + ipsec.overhead_bytes}
+    yield from (_interface_mtu_too_small(host, report, mtu, ipsec) for host, report in narrow.items())
     yield from _unmeasured(snapshot, reports)
     faults = [(host, fault) for host, report in reports.items() for fault in report.faults if fault.peer not in dead]
     # A reply to a small probe proves that the peer is up, even if the same fault blocks its reports.
     path_mtus = {_pair(host, fault.peer): fault.path_mtu for host, fault in faults if fault.path_mtu}
     answering = _responsive_hosts(snapshot, reports)
     silent = {_pair(host, fault.peer) for host, fault in faults if not fault.path_mtu and fault.peer in answering}
-    for host, peers in _by_host(silent - path_mtus.keys() - _bfd_down(snapshot)):
-        yield tunnel_down(host, peers)
-    for host, peers in _by_host({pair for pair in path_mtus if narrow.keys().isdisjoint(pair)}):
-        yield tunnel_too_small(host, peers, min(path_mtus[_pair(host, peer)] for peer in peers), mtu)
+    for host, peers in by_host(silent - path_mtus.keys() - _bfd_down(snapshot)):
+        yield tunnel_down(host, peers, ipsec)
+    for host, peers in by_host({pair for pair in path_mtus if narrow.keys().isdisjoint(pair)}):
+        yield tunnel_too_small(host, peers, min(path_mtus[_pair(host, peer)] for peer in peers), mtu, ipsec)
 
 
-def tunnel_down(host: str, peers: Sequence[str]) -> Reason:
+def tunnel_traffic(ipsec: IpsecStage) -> str:
+    """Return what a firewall must allow."""
+    return "ESP as well as UDP port 6081" if ipsec.encrypts else "UDP port 6081"
+
+
+def _plus_esp(ipsec: IpsecStage) -> str:
+    return f" plus {ipsec.overhead_bytes} bytes for IPsec" if ipsec.overhead_bytes else ""
+
+
+def tunnel_down(host: str, peers: Sequence[str], ipsec: IpsecStage) -> Reason:
     """Return the reason for one host's tunnels that pass no traffic."""
     message = f"{_tunnels(host, peers)} {'is' if len(peers) == 1 else 'are'} down: probes get no reply"
     place = f"{host}, on {peers[0]} and between them" if len(peers) == 1 else f"{host} and upstream of it"
-    hint = f"allow UDP port 6081 in both directions: check the firewalls on {place} (`nft list ruleset`)"
+    hint = f"allow {tunnel_traffic(ipsec)} in both directions: check the firewalls on {place} (`nft list ruleset`)"
     return degraded("tunnel.down", _subject(host, peers), message, Remedy(hint)).on(*_concerned(host, peers))
 
 
-def tunnel_too_small(host: str, peers: Sequence[str], path_mtu: int, underlay_mtu: int) -> Reason:
+def tunnel_too_small(host: str, peers: Sequence[str], path_mtu: int, underlay_mtu: int, ipsec: IpsecStage) -> Reason:
     """Return the reason for one host's tunnels that pass only small packets."""
+    needed = underlay_mtu + ipsec.overhead_bytes
     message = (
         f"{_tunnels(host, peers)} {'drops' if len(peers) == 1 else 'drop'} full-size packets: "
-        f"the path MTU is about {path_mtu}, underlay_mtu is {underlay_mtu}"
+        f"the path MTU is about {path_mtu + ipsec.overhead_bytes}, underlay_mtu is {underlay_mtu}{_plus_esp(ipsec)}"
     )
     hint = (
-        f"set MTU {underlay_mtu} on every interface and switch port on the path; "
-        f"test it on {host} with `ping -M do -s {underlay_mtu - 28}` to {peers[0]}"
+        f"set MTU {needed} on every interface and switch port on the path; "
+        f"test it on {host} with `ping -M do -s {needed - 28}` to {peers[0]}"
     )
     return degraded("tunnel.mtu", _subject(host, peers), message, Remedy(hint)).on(*_concerned(host, peers))
 
 
-def _interface_mtu_too_small(host: str, report: TunnelsReport, mtu: int) -> Reason:
+def _interface_mtu_too_small(host: str, report: TunnelsReport, mtu: int, ipsec: IpsecStage) -> Reason:
     message = (
         f"the underlay interface {report.interface} of {host} has MTU {report.interface_mtu}, "
-        f"below the cluster's underlay_mtu of {mtu}: full-size packets are lost"
+        f"below the cluster's underlay_mtu of {mtu}{_plus_esp(ipsec)}: full-size packets are lost"
     )
-    command = shlex.join(["ip", "link", "set", report.interface, "mtu", str(mtu)])
+    command = shlex.join(["ip", "link", "set", report.interface, "mtu", str(mtu + ipsec.overhead_bytes)])
     remedy = Remedy.run(host, command, "and set the same MTU in its network configuration")
     return degraded("tunnel.nic_mtu", host, message, remedy)
 
@@ -105,7 +116,7 @@ def _bfd_down(snapshot: Snapshot) -> set[Pair]:
     return down.intersection(sessions_needed(snapshot.routers or ())) if down else down
 
 
-def _by_host(pairs: Collection[Pair]) -> Iterator[tuple[str, list[str]]]:
+def by_host(pairs: Collection[Pair]) -> Iterator[tuple[str, list[str]]]:
     """Yield each pair once, grouped under the host that occurs in the most pairs."""
     left = sorted(pairs)
     while left:

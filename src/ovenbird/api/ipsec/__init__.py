@@ -1,0 +1,1 @@
+"""The API of encrypted tunnels."""

@@ -1,0 +1,1 @@
+"""The operation that turns the encryption of tunnels on or off."""

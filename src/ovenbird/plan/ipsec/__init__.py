@@ -1,0 +1,1 @@
+"""Decisions about encrypted tunnels (ADR 0058)."""

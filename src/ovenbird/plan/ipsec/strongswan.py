@@ -1,0 +1,134 @@
+"""The settings of strongSwan's IKE daemon, charon, and its connections (strongswan.conf(5), swanctl.conf(5)). Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from hashlib import sha256
+from typing import Any
+
+from ovenbird.model.cluster import IKE_PORT, Host
+from ovenbird.plan.ipsec.xfrm import REQID, KernelSa
+
+CHILD = "geneve"
+IKE_PROPOSAL, ESP_PROPOSAL = "aes256gcm16-prfsha256-ecp256", "aes256gcm16-ecp256-esn"
+PLUGINS = ("nonce", "openssl", "pem", "pkcs1", "pkcs8", "x509", "kernel-netlink", "socket-default", "vici")
+
+
+@dataclass(frozen=True, slots=True)
+class Credentials:
+    """The content of a host's `KEY_FILES`."""
+
+    trusted: str
+    certificate: str
+    key: str = field(repr=False)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Session:
+    """An IKE SA."""
+
+    id: str
+    connection: str
+    is_initiator: bool = True
+    age_s: int | None = None
+    """None until the peers have authenticated each other."""
+    children: tuple[frozenset[KernelSa], ...] = ()
+    """The two SAs of each Child SA."""
+
+    @property
+    def peer(self) -> str:
+        """The host at the other end."""
+        return self.connection.rpartition("_")[0]
+
+
+def daemon_settings(control_socket: str, log_file: str | None) -> str:
+    """Return strongswan.conf. Without a file, the log goes to the journal.
+
+    charon deletes the keys of a peer that stops answering, so it retransmits for as long as they are valid.
+    """
+    levels = "default = 0\n ike = 1\n cfg = 1\n knl = 1\n ike_name = yes"
+    logging = f"journal {{\n {levels}\n }}"
+    if log_file:
+        file = f"path = {log_file}\n time_format = %FT%T\n flush_line = yes\n {levels}"
+        logging = f"journal {{\n default = -1\n }}\n filelog {{\n own {{\n {file}\n }}\n }}"
+    return f"""charon-systemd {{
+ load = {" ".join(PLUGINS)} kdf constraints
+ port = {IKE_PORT}
+ port_nat_t = 0
+ install_routes = no
+ routing_table = 0
+ process_route = no
+ reuse_ikesa = no
+ retransmit_timeout = 0.2
+ retransmit_limit = 10
+ retransmit_tries = 8640
+ plugins {{
+  vici {{
+   socket = unix://{control_socket}
+  }}
+  kernel-netlink {{
+   roam_events = no
+  }}
+ }}
+ {logging}
+}}
+"""
+
+
+def connection_name(own: Host, peer: Host, credentials: Credentials) -> str:
+    """Return a name that changes with the certificates and addresses, so that it identifies outdated sessions."""
+    content = "\n".join((credentials.trusted, credentials.certificate, own.endpoint, peer.endpoint))
+    return f"{peer.name}_{sha256(content.encode()).hexdigest()[:8]}"
+
+
+def connection(own: Host, peer: Host, credentials: Credentials) -> dict[str, Any]:
+    """Return the connection that accepts only a peer's certificate, and only from its tunnel endpoint."""
+    child = {
+        "mode": "transport",
+        "local_ts": ["dynamic[udp]"],
+        "remote_ts": ["dynamic[udp]"],
+        "esp_proposals": [ESP_PROPOSAL],
+        "policies": "no",
+        "reqid": str(REQID),
+        "replay_window": "1024",  # several CPUs send with one SA
+        "rekey_time": "1h",
+        "rand_time": "10m",
+        "life_time": "24h",
+    }
+    return {
+        "version": "2",
+        "local_addrs": [own.endpoint],
+        "remote_addrs": [peer.endpoint],
+        "local_port": str(IKE_PORT),
+        "remote_port": str(IKE_PORT),
+        "proposals": [IKE_PROPOSAL],
+        "mobike": "no",
+        "unique": "never",  # an old session forwards until the new one works
+        "childless": "force",  # a responder must not use keys before the initiator has accepted its certificate
+        "send_cert": "always",
+        "rekey_time": "4h",
+        "rand_time": "30m",
+        "over_time": "20h",
+        "local": {"auth": "pubkey", "id": f"fqdn:{own.name}", "certs": [credentials.certificate]},
+        "remote": {"auth": "pubkey", "id": f"fqdn:{peer.name}"},
+        "children": {CHILD: child},
+    }
+
+
+def read_session(name: str, listed: Mapping[str, Any]) -> Session:
+    """Return the session in a `list-sa` event."""
+    local, remote = listed["local-host"], listed["remote-host"]
+    children = []
+    for child in listed.get("child-sas", {}).values():
+        if "spi-in" in child and "spi-out" in child:
+            inbound = KernelSa(remote, local, int(child["spi-in"], 16))
+            outbound = KernelSa(local, remote, int(child["spi-out"], 16))
+            children.append(frozenset({inbound, outbound}))
+    return Session(
+        id=listed["uniqueid"],
+        connection=name,
+        is_initiator=listed.get("initiator") == "yes",
+        age_s=int(listed["established"]) if "established" in listed else None,
+        children=tuple(children),
+    )

@@ -1,0 +1,400 @@
+"""Encrypted tunnels on a running cluster: they fail closed, and no routine event interrupts them."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import socket
+import struct
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+
+import pytest
+from tests.cache import CHECKOUT
+from tests.kernel.ipsec.site import (
+    CHASSIS,
+    UNDERLAY_MTU,
+    Pings,
+    ask_charon,
+    charon_pids,
+    dropping,
+    ip,
+    make_room,
+    sas,
+    set_cluster,
+    switch,
+)
+from tests.lab.cluster.site import Capture, ping
+from tests.lab.gateways.test_replication import await_replicas, lost
+from tests.lab.hosts.test_join import enter, ovenbird, token
+from tests.lab.labs import Topology
+from tests.waiting import eventually_sync, stays_true
+
+from ovenbird.model.addresses import geneve_mtu
+from ovenbird.model.cluster import KEY_FILES
+from ovenbird.model.errors import Refused
+from ovenbird.model.layout import Layout
+from ovenbird.plan.ipsec.negotiation import NO_ANSWER, REJECTED
+from ovenbird.plan.ipsec.strongswan import Credentials, connection
+from ovenbird_lab.drill.connections.site import LAB_FILE, UPSTREAM, Site, open_cases, prepared_site, wait_until
+from ovenbird_lab.lab.faults import LinkDown, Stop, heal
+from ovenbird_lab.lab.lab import Lab
+from ovenbird_lab.lab.members import run_command
+from ovenbird_lab.lab.node import Node, restart_agent
+from ovenbird_lab.lab.partition import socket_of
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(900), pytest.mark.topology(Topology.of(LAB_FILE))]
+
+CONNECTIONS, MAX_GAP_S = 10, 0.3
+
+
+@pytest.fixture(scope="module")
+def running(shared_lab: Lab) -> Site:
+    assert "set the Cluster's underlay_mtu to 1463" in refusal(Site(shared_lab))
+    make_room(Site(shared_lab))
+    return prepared_site(shared_lab)
+
+
+def restored(site: Site, verb: str) -> Site:
+    heal(site.lab)
+    site.lab.up()
+    site.wait_healthy()
+    switch(site, verb)
+    return site
+
+
+@pytest.fixture
+def plain(running: Site) -> Site:
+    return restored(running, "disable")
+
+
+@pytest.fixture
+def site(running: Site) -> Iterator[Site]:
+    """The encrypted cluster. The test fails if any plaintext Geneve crosses the underlay."""
+    restored(running, "enable")
+    with plaintext(running) as capture:
+        yield running
+    assert capture.lines == []
+
+
+def plaintext(site: Site) -> Capture:
+    return Capture(site.lab.fabric, "underlay", ["-c20", "udp dst port 6081"])
+
+
+def refusal(site: Site, verb: str = "enable") -> str:
+    with pytest.raises(Refused) as raised:
+        switch(site, verb)
+    return "\n".join(problem.render() for problem in raised.value.problems)
+
+
+def bfd_flaps(site: Site) -> list[str]:
+    argv = ["ovs-vsctl", "--bare", "--columns=bfd_status", "find", "Interface", "type=geneve"]
+    return sorted(word for word in site.lab.node("n1").run(argv).checked().stdout.split() if "flap_count" in word)
+
+
+@contextmanager
+def uninterrupted(site: Site) -> Iterator[None]:
+    """Require that the block causes no failover, no lost connection and no gap."""
+    before = site.active(), bfd_flaps(site)
+    with site.endpoints() as endpoints:
+        open_cases(endpoints, CONNECTIONS)
+        with Pings(site) as pings:
+            yield
+        print(f"longest gap: {pings.gap_s:.3f} s")  # noqa: T201 - shown by -rP
+        assert pings.gap_s <= MAX_GAP_S
+        assert lost(endpoints) == {}
+    assert (site.active(), bfd_flaps(site)) == before
+
+
+@contextmanager
+def new_keys(site: Site, name: str = "n1") -> Iterator[None]:
+    """Require that all keys of a host are replaced, and that no host keeps the old ones."""
+    old = sas(site.lab.node(name))
+    assert old
+    yield
+    for node in map(site.lab.node, CHASSIS):
+        eventually_sync(lambda node=node: not old & sas(node), within_s=90, every_s=1)
+
+
+def reasons(site: Site, rule: str) -> str:
+    return "\n".join(reason["message"] for reason in site.api.get("/v1/status")["reasons"] if reason["rule"] == rule)
+
+
+def await_reason(site: Site, rule: str, text: str) -> None:
+    eventually_sync(lambda: text in reasons(site, rule), within_s=60, every_s=1)
+
+
+def accepts_plaintext(site: Site) -> bool:
+    """Send Geneve for vm1 from the namespace of c1, with a gateway's source address; return whether it arrives."""
+    central, compute = site.lab.node("c1"), site.lab.node("n1")
+
+    def southbound(*words: str) -> str:
+        return central.run(["ovn-sbctl", "--db=unix:/run/ovn/ovnsb_db.sock", "--bare", *words]).checked().stdout
+
+    columns = southbound("--columns=tunnel_key,datapath,mac", "find", "Port_Binding", "logical_port=vm1")
+    port, datapath, mac = columns.split()[:3]
+    vni = int(southbound("get", "Datapath_Binding", datapath, "tunnel_key"))
+    frame = bytes.fromhex(mac.replace(":", "") + "02000000009988b6") + bytes(46)
+    geneve = struct.pack("!BBHIHBBHH", 2, 0x40, 0x6558, vni << 8, 0x102, 0x80, 1, 99, int(port)) + frame
+    with (
+        Capture(compute.workload("vm1"), "eth0", ["ether proto 0x88b6"]) as capture,
+        socket_of(central.require_init(), socket.SOCK_DGRAM) as sender,
+    ):
+        sender.setsockopt(socket.SOL_IP, socket.IP_TRANSPARENT, 1)
+        sender.bind((site.lab.node("g1").address, 0))
+        sender.sendto(geneve, (compute.address, 6081))
+        with Pings(site):  # later packets have arrived by then
+            pass
+    return bool(capture.lines)
+
+
+def test_blocked_ports_and_a_narrow_path_are_refused_beforehand(plain: Site) -> None:
+    g1, g2, n1 = map(plain.lab.node, CHASSIS)
+    with (
+        dropping(g1, "udp dport 6668"),
+        dropping(g2, "ip protocol esp"),
+        dropping(n1, "ip protocol esp ip length 1500"),
+    ):
+        problems = refusal(plain)
+    assert "UDP port 6668 (IKE) is blocked from g2, n1" in problems
+    assert "ESP (IP protocol 50) is blocked from g1, n1" in problems
+    assert "ESP of 1500 bytes is blocked from g1, g2" in problems
+    assert "3 chassis would take these steps" in run_command(plain.lab.node("c1"), "ipsec", "enable", "--dry-run")
+    assert not charon_pids(n1)
+
+
+def test_turning_it_on_and_off_interrupts_nothing_and_leaves_nothing(plain: Site) -> None:
+    central = plain.lab.node("c1")
+    with uninterrupted(plain):
+        assert run_command(central, "ipsec", "enable") == "the tunnels are encrypted\n"
+    with plaintext(plain) as capture:
+        assert ping(plain.lab.node("n1").workload("vm1"), UPSTREAM, size=geneve_mtu(UNDERLAY_MTU))
+        assert "encrypted with IPsec" in run_command(central, "status")
+    assert capture.lines == []
+    with pytest.raises(Refused, match="cannot change 'ipsec'"):
+        set_cluster(plain, ipsec="off")
+    with uninterrupted(plain), plaintext(plain) as capture:
+        assert run_command(central, "ipsec", "disable") == "the tunnels are not encrypted\n"
+    assert capture.lines
+    for node in map(plain.lab.node, CHASSIS):
+        assert (ip(node, "xfrm policy"), sas(node), charon_pids(node)) == ("", set(), [])
+        assert not node.path(str(Layout().ipsec_policies)).exists()
+
+
+def test_operation_waits_for_keys_survives_its_executor_and_can_be_aborted(plain: Site) -> None:
+    compute = plain.lab.node("n1")
+    with uninterrupted(plain), dropping(compute, "udp sport 6668"):  # which the preflight checks do not use
+        path = f"/v1/operations/{switch(plain, 'enable', wait=False)['operation']['id']}"
+        restart_agent(plain.lab.node("c1"))
+        wait_until("it says why", lambda: NO_ANSWER in plain.api.get(path)["operation"]["waiting"])
+        plain.api.post(f"{path}/abort", {})
+        wait_until("it is aborted", lambda: plain.api.get(path)["operation"]["state"] == "aborted")
+    assert (plain.api.get("/v1/status")["ipsec"], charon_pids(compute)) == ("off", [])
+
+
+def test_plaintext_is_neither_accepted_nor_sent_without_agent_strongswan_and_keys(plain: Site) -> None:
+    compute = plain.lab.node("n1")
+    assert accepts_plaintext(plain)
+    switch(plain, "enable")
+    assert not accepts_plaintext(plain)
+    Stop(lab=plain.lab, node="n1", daemon="agent").inject()
+    os.kill(*charon_pids(compute), signal.SIGKILL)
+    compute.run(["nft", "flush", "ruleset"]).checked()
+    assert not accepts_plaintext(plain)
+    with plaintext(plain) as capture:
+        ip(compute, "xfrm state flush")
+        assert not ping(compute.workload("vm1"), UPSTREAM)
+        heal(plain.lab)
+        eventually_sync(lambda: ping(compute.workload("vm1"), UPSTREAM), within_s=30)
+    assert capture.lines == []
+    ip(compute, "xfrm policy flush")
+    eventually_sync(lambda: ip(compute, "xfrm policy").count("dport 6081") == 2, within_s=10, every_s=0.2)
+
+
+def test_rekeying_and_restarts_of_agents(site: Site) -> None:
+    compute = site.lab.node("n1")
+    with uninterrupted(site):
+        with new_keys(site):
+            ask_charon(compute, "rekey", child="geneve")
+        for name in ask_charon(compute, "get-conns")["conns"]:
+            ask_charon(compute, "rekey", ike=name)
+        before = charon_pids(compute), sas(compute)
+        for name in ("n1", site.active()):
+            restart_agent(site.lab.node(name))
+        site.wait_healthy()
+        assert charon_pids(compute) == before[0]
+        assert sas(compute) <= before[1]
+
+
+@pytest.mark.parametrize("command", ["renew", "rotate-ca"])
+def test_new_certificates(site: Site, command: str) -> None:
+    with uninterrupted(site), new_keys(site):
+        run_command(site.lab.node("c1"), "cert", command)
+
+
+@pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP], ids=["killed", "hung"])
+def test_tunnels_outlive_strongswan(site: Site, fault: signal.Signals) -> None:
+    gateway = site.lab.node(site.active())
+    with uninterrupted(site), new_keys(site, gateway.name):
+        os.kill(*charon_pids(gateway), fault)
+        ask_charon(site.lab.node("n1"), "rekey", child="geneve")
+        if fault is signal.SIGSTOP:
+            await_reason(site, "host.ipsec", f"{gateway.name} cannot negotiate")
+
+
+def test_pair_without_keys_is_named_with_the_cause(site: Site) -> None:
+    central, compute = site.lab.node("c1"), site.lab.node("n1")
+    with dropping(compute, "udp dport 6668"):
+        ip(compute, "xfrm state flush")
+        await_reason(site, "tunnel.no_keys", "n1 has no IPsec keys with g1, g2")
+        assert NO_ANSWER in site.api.get("/v1/status")["matters"][0]["title"]
+        assert f'keys_missing{{host="g1",peer="n1",reason="{NO_ANSWER}"}} 1' in run_command(central, "metrics")
+        assert "no IPsec keys with g1, g2" in ovenbird(central, "check", "connectivity").stderr
+    site.wait_healthy()
+
+
+def test_certificate_is_accepted_only_from_its_own_host(site: Site) -> None:
+    standby, cluster = site.lab.node(site.standby()), site.lab.spec.cluster()
+    Stop(lab=site.lab, node=standby.name, daemon="agent").inject()
+
+    def connect_as(name: str) -> None:
+        files = Credentials(*(site.lab.node(name).path(f"/etc/ovenbird/tls/{file}").read_text() for file in KEY_FILES))
+        settings = connection(replace(cluster.host(standby.name), name=name), cluster.host("n1"), files)
+        ask_charon(standby, "load-key", type="any", data=files.key)
+        ask_charon(standby, "load-conn", n1_test=settings)
+        ask_charon(standby, "initiate", ike="n1_test", child="geneve")
+
+    with pytest.raises(Refused, match="initiate"):
+        connect_as(site.active())
+    connect_as(standby.name)
+
+
+def test_keys_return_after_strongswan_has_deleted_them_on_sigterm(site: Site) -> None:
+    with Pings(site) as pings, new_keys(site):
+        os.kill(*charon_pids(site.lab.node("n1")), signal.SIGTERM)
+    print(f"longest gap: {pings.gap_s:.3f} s")  # noqa: T201
+
+
+def test_gateway_without_uplink_yields_without_the_central_hosts(site: Site) -> None:
+    active = site.lab.node(site.active())
+    power_off_central(site)
+    with Pings(site):
+        LinkDown(lab=site.lab, node=active.name, interface="eth1").inject()
+    assert not is_bfd_up(site.lab.node("n1"), active)
+
+
+def power_off_central(site: Site) -> None:
+    site.lab.power_off("c1")
+    for gateway in map(site.lab.node, ("g1", "g2")):
+        eventually_sync(gateway.path(f"{Layout().southbound_copy}.sock").exists, within_s=60, every_s=0.5)
+
+
+def test_wrong_certificate_is_reported(site: Site) -> None:
+    standby = site.lab.node(site.standby())
+    paths = [f"/etc/ovenbird/tls/{name}" for name in ("host.pem", "host-key.pem")]
+    own = {path: standby.path(path).read_text() for path in paths}
+    with dropping(standby, "tcp sport 6660"):  # or it would renew
+        try:
+            for path in paths:
+                standby.path(path).write_text(site.lab.node("c1").path(path).read_text())
+            await_reason(site, "host.ipsec", REJECTED)
+        finally:
+            for path, text in own.items():
+                standby.path(path).write_text(text)
+
+
+def is_bfd_up(node: Node, peer: Node) -> bool:
+    wanted = [f"options:remote_ip={json.dumps(peer.address)}", "bfd_status:state=up"]
+    return bool(node.run(["ovs-vsctl", "--columns=name", "find", "Interface", *wanted]).stdout)
+
+
+@pytest.mark.parametrize("has_central", [True, False], ids=["central", "no-central"])
+def test_gateway_loses_power_and_returns(site: Site, has_central: bool) -> None:
+    lab, compute = site.lab, site.lab.node("n1")
+    active = lab.node(site.active())
+    with site.endpoints() as endpoints:
+        open_cases(endpoints, CONNECTIONS)
+        await_replicas(site, CONNECTIONS)
+        if not has_central:
+            power_off_central(site)
+        with Pings(site) as failover:
+            lab.power_off(active.name)
+        assert lost(endpoints) == {}
+    with Pings(site) as boot, new_keys_at(compute, active):
+        lab.power_on(active.name)
+        eventually_sync(lambda: is_bfd_up(compute, active), within_s=120, every_s=1)
+    print(f"failover: {failover.gap_s:.3f} s, return: {boot.gap_s:.3f} s")  # noqa: T201
+    assert boot.gap_s <= (MAX_GAP_S if has_central else failover.gap_s)  # without a controller, the router moves back
+
+
+def keys_with(node: Node, peer: Node) -> set:
+    return {sa for sa in sas(node) if peer.address in (sa.source, sa.destination)}
+
+
+@contextmanager
+def new_keys_at(node: Node, peer: Node) -> Iterator[None]:
+    old = keys_with(node, peer)
+    yield
+    eventually_sync(lambda: not old & sas(node), within_s=30, every_s=1)
+
+
+def test_rebooted_gateway_gets_no_traffic_without_keys(site: Site) -> None:
+    gateway, compute = site.lab.node(site.standby()), site.lab.node("n1")
+    site.lab.power_off(gateway.name)
+    site.lab.power_on(gateway.name, agent=False)
+    gateway.run(["mount", "--bind", "/dev/null", "/usr/sbin/charon-systemd"]).checked()
+    with Pings(site) as pings:
+        site.lab.up()
+        await_reason(site, "tunnel.no_keys", "is not installed")
+        stays_true(lambda: not is_bfd_up(compute, gateway), for_s=10, every_s=1)
+        gateway.run(["umount", "/usr/sbin/charon-systemd"]).checked()
+        site.wait_healthy()
+    assert pings.gap_s <= MAX_GAP_S
+
+
+def test_compute_host_reboots(site: Site) -> None:
+    compute = site.lab.node("n1")
+    with new_keys(site):
+        site.lab.power_off("n1")
+        site.lab.power_on("n1", agent=False)
+        # What systemd runs before ovs-vswitchd. Its later steps fail here, without ovsdb-server.
+        compute.run(["sh", str(CHECKOUT / "packaging/open-vswitch"), "prepare-switch"])
+        assert ip(compute, "xfrm policy").count("dport 6081") == 2
+        site.lab.up()
+        wait_until("vm1 is online", lambda: ping(compute.workload("vm1"), UPSTREAM))
+
+
+def test_it_can_be_turned_off_while_a_host_is_down(running: Site) -> None:
+    site = restored(running, "enable")
+    gateway = site.lab.node(site.standby())
+    site.lab.power_off(gateway.name)
+    eventually_sync(
+        lambda: "--force" in ovenbird(site.lab.node("c1"), "ipsec", "disable", "--dry-run").stderr,
+        within_s=60,
+        every_s=3,
+    )
+    switch(site, "disable", force=True)
+    site.lab.up()
+    site.wait_healthy()
+    assert (ip(gateway, "xfrm policy"), charon_pids(gateway)) == ("", [])
+
+
+@pytest.mark.destructive
+def test_host_joins_and_loses_its_access_when_it_is_removed(site: Site) -> None:
+    central, compute, host = site.lab.node("c1"), site.lab.node("n1"), site.lab.node(site.standby())
+    run_command(central, "host", "remove", host.name)
+    eventually_sync(lambda: host.agent is None, within_s=60, every_s=1)
+    assert (ip(host, "xfrm policy"), sas(host), charon_pids(host)) == ("", set(), [])
+    wait_until("the cluster is healthy", lambda: site.api.get("/v1/status")["verdict"] == "healthy")
+    with uninterrupted(site):
+        enter(host, "join", token(site.lab, host.name), "--address", host.address, "--roles", "compute")
+        eventually_sync(lambda: keys_with(compute, host), within_s=60, every_s=1)
+        wait_until("the cluster is healthy", lambda: site.api.get("/v1/status")["verdict"] == "healthy")
+    Stop(lab=site.lab, node=host.name, daemon="agent").inject()  # so that it keeps its certificate and its charon
+    run_command(central, "host", "remove", host.name, "--force")
+    eventually_sync(lambda: not keys_with(compute, host), within_s=3, every_s=0.2)
+    for name in ask_charon(host, "get-conns")["conns"]:
+        with pytest.raises(Refused, match="failed"):
+            ask_charon(host, "initiate", ike=name, child="geneve")
