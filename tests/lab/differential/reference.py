@@ -344,8 +344,7 @@ class Reference:
         targets, label = spec["ports"][0]["targets"], "load balancer"
         if "health_check" in spec:
             label = "checked load balancer"
-            serving = [name for name, guest in self.site.guests.items() if guest.is_serving]
-            targets = [each for each in targets if self.workload(each["port"]) in serving]
+            targets = [each for each in targets if self._passes_health_check(each["port"], spec["protocol"])]
         if network := self.networks.get(spec["network"]):
             label = f"{label} in {'the same' if network is self.network(packet.sender) else 'another'} network"
         if not targets:
@@ -361,6 +360,13 @@ class Reference:
             elif self.workload(each["port"]) == packet.sender:  # it receives a packet from one of its own addresses
                 outcome = replace(outcome, is_answered=None)
             yield from _via(label, [outcome])
+
+    def _passes_health_check(self, port: str, protocol: str) -> bool:
+        """A running workload that lacks its secondary address ignores the probes, which for UDP counts as healthy."""
+        if workload := self.workload(port):
+            return self.site.guests[workload].is_serving
+        holders = self.ports[port].get("holders", ())
+        return protocol == "udp" and len(holders) == 1 and self.site.guests[holders[0]].state == "running"
 
     def _deliver(self, port: str, packet: Packet) -> Outcome:
         path = ("virtual IP",) if "holders" in self.ports[port] else ()

@@ -74,6 +74,22 @@ REGRESSIONS = {
             Packet(OUTSIDE, FAR[1], P1_6, "icmp"),
         ],
     ),
+    "a UDP health check keeps a secondary address that its workload has not added": (
+        site(
+            {
+                ("Router", "r1"): router(1, "active-standby"),
+                ("Port", "secondary"): {"network": "net1", "address": VIRTUAL, "holders": ["p3"]},
+                ("LoadBalancer", "lb2"): {
+                    "network": "net1",
+                    "address": "192.168.1.80",
+                    "protocol": "udp",
+                    "ports": [{"port": 80, "targets": [{"port": "secondary"}]}],
+                    "health_check": {"interval_s": 1, "timeout_s": 1, "failures": 1, "successes": 1},
+                },
+            }
+        ),
+        [Packet("p2", P2, "192.168.1.80", "udp", 80)],
+    ),
     "routers on one gateway resolve each other's outgoing addresses": (
         site(
             {
