@@ -388,7 +388,7 @@ class Agent:
             self._add("handover", MoveRequests(self._host, self.chassis.forwarding, objects.client).run)
         given = (self._cluster, self._host, self._layout, self.chassis)
         sections = workload_section(*given, objects, self._sb_client), tunnel_section(*given)
-        drift = drift_section(self._layout, self.chassis, objects, self._sb_client)
+        drift = drift_section(self._host, self._layout, self.chassis, objects, self._sb_client)
         return [self._add_section(each) for each in (*sections, drift)]
 
     def _add_section(self, section: Section) -> Section:

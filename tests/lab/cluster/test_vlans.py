@@ -299,7 +299,7 @@ def test_status_names_the_host_to_which_a_vlan_is_not_trunked(racks: Site, break
         return [each["message"] for each in racks.status()["reasons"] if each["rule"] == "host.vlan_missing"]
 
     eventually_sync(lambda: racks.facts("n2").get("vlans") == {"ext:201": True, "ext:202": True}, within_s=30)
-    with racks.capture("outside", "eth0", "vlan 201 and ether proto 0x88b5") as beacons:
+    with racks.capture("outside", "eth0", "ether dst 03:6f:76:62:69:72 and vlan 201") as beacons:
         with racks.untrunked("n2", 202):
             began_s = time.monotonic()
             assert not ping(vm(racks, "rack-web1"), DB1)

@@ -19,6 +19,7 @@ from ovenbird.host.conntrack.security_group_sweep import AclSweep
 from ovenbird.host.conntrack.table import Conntrack
 from ovenbird.host.drift.guests import GuestKeeper
 from ovenbird.host.drift.openflow import OpenFlowWatch
+from ovenbird.host.drift.reflection import ReflectionGuard
 from ovenbird.host.drift.settings import SettingsWatch
 from ovenbird.host.gateways.bonded_uplinks import BondedUplinks
 from ovenbird.host.switch.bonds import Bonds
@@ -101,7 +102,7 @@ def tunnel_section(cluster: Cluster, host: Host, layout: Layout, chassis: Chassi
     )
 
 
-def drift_section(layout: Layout, chassis: Chassis, objects: ObjectWatch, southbound: Client) -> Section:
+def drift_section(host: Host, layout: Layout, chassis: Chassis, objects: ObjectWatch, southbound: Client) -> Section:
     """Return the tasks that find what is changed or used up, and their report."""
     settings, flows = SettingsWatch(chassis, layout), OpenFlowWatch(chassis, layout)
     guests, usage = GuestKeeper(chassis, layout), ConntrackUsage(chassis, layout, objects, southbound)
@@ -112,9 +113,12 @@ def drift_section(layout: Layout, chassis: Chassis, objects: ObjectWatch, southb
         "unplugged-guests": guests.run,
         "conntrack-usage": usage.run,
     }
+    guards = {physnet: ReflectionGuard(physnet, host, chassis, layout) for physnet in sorted(host.uplinks)}
+    tasks |= {f"reflection-{physnet}": guard.run for physnet, guard in guards.items()}
 
     def add_facts(facts: HostFacts) -> HostFacts:
-        findings = (one for source in (guests, settings, flows, usage) for one in source.findings[:MAX_FINDINGS])
+        findings = [one for source in (guests, settings, flows, usage) for one in source.findings[:MAX_FINDINGS]]
+        findings += [finding for guard in guards.values() for finding in guard.findings]
         used = usage.report and replace(usage.report, copp_drops=flows.copp_drops)
         off = {feature.value: why for feature, why in chassis.assumptions.off.items()}
         return replace(facts, findings=tuple(findings), usage=used, features_off=off)

@@ -115,7 +115,8 @@ class BondedUplinks:
             learned = await self._learned(physnet)
         served, answering, decision = self._served(), self._answering(), self._chassis.forwarding.decision
         served -= {address.mac for address in answering}
-        macs = {(entry.vlan, entry.mac) for entry in learned if entry.mac in served}
+        senders = {(entry.vlan, entry.mac) for entry in learned}.union(self._chassis.bonds.flooding.get(physnet, ()))
+        macs = {(vlan, mac) for vlan, mac in senders if mac in served}
         if decision.may_announce:
             routers = answering - decision.rules.suppressed
             macs |= {(address.vlan, address.mac) for address in routers if address.physnet == physnet}

@@ -11,7 +11,7 @@ import asyncio
 import logging
 import math
 import time
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import closing, suppress
 from pathlib import Path
 
@@ -54,6 +54,8 @@ class Bonds:
         self.report: Mapping[str, BondReport] = {}
         self.unlearned: Mapping[str, tuple[int, str]] = {}
         """Physical network -> the VLAN and a local MAC address that its bridge never learns."""
+        self.flooding: dict[str, Collection[tuple[int, str]]] = {}
+        """Physical network whose bridge learns nothing -> the VLANs and MAC addresses that have sent from this host."""
         self.served_macs: Callable[[str], Awaitable[set[tuple[int, str]]]] | None = None
         """Returns the VLANs and MAC addresses that this host serves on a physical network."""
         self._host = host
@@ -110,6 +112,8 @@ class Bonds:
                 await self._update(linux)
                 await self._announce_due()
             is_busy = any(self._due_s.values()) or any(map(self.is_switching, self._host.uplinks))
+            # No link event shows the change of an Open vSwitch bond, and without learning it announces nothing itself.
+            is_busy |= any(self._host.uplinks[physnet] in self.in_switch for physnet in self.flooding)
             await asyncio.sleep(SWITCHING_POLL_S if has_bonds else POLL_S)
             if not is_busy:
                 await wait_event(changed, POLL_S if has_bonds else NO_BONDS_S)
@@ -177,7 +181,7 @@ class Bonds:
 
     async def _macs_to_announce(self, physnet: str) -> set[tuple[int, str]]:
         macs = {self.unlearned[physnet]} if physnet in self.unlearned else set()
-        announces_itself = self._host.uplinks[physnet] in self.in_switch
+        announces_itself = self._host.uplinks[physnet] in self.in_switch and physnet not in self.flooding
         if self.served_macs is not None and not announces_itself:
             macs |= await self.served_macs(physnet)
         return macs

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import ctypes
 import errno
 import socket
@@ -10,6 +11,8 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+
+from ovenbird.process.waiting import wait_event
 
 Instruction = tuple[int, int, int, int]
 """Opcode, jump offset if true, jump offset if false, operand."""
@@ -99,6 +102,17 @@ class PacketSocket:
     def filenos(self) -> list[int]:
         """Return the file descriptors, to wait for frames."""
         return [one.fileno() for one in self._sockets.values()]
+
+    async def wait(self, timeout_s: float) -> None:
+        """Wait until there is a frame or an error to read, or until the timeout."""
+        loop, readable, descriptors = asyncio.get_running_loop(), asyncio.Event(), self.filenos()
+        for descriptor in descriptors:
+            loop.add_reader(descriptor, readable.set)
+        try:
+            await wait_event(readable, timeout_s)
+        finally:
+            for descriptor in descriptors:
+                loop.remove_reader(descriptor)
 
     def close(self) -> None:
         """Close the socket."""

@@ -31,7 +31,7 @@ class BeaconSocket(PacketSocket):
 
     def send(self, vlan: int, payload: bytes = b"ovenbird VLAN check") -> None:
         """Send one beacon, untagged if the VLAN is 0."""
-        self._socket.send(_frame(self._group, self.own, vlan, payload))
+        self._socket.send(beacon_frame(self._group, self.own, vlan, payload))
 
     def heard(self) -> set[int]:
         """Return the VLANs on which another host has sent a beacon since the last call."""
@@ -48,9 +48,10 @@ class PeerSocket(PacketSocket):
 
     def send(self, destination: bytes, vlan: int, payload: bytes) -> None:
         """Send one frame."""
-        self.send_frame(_frame(destination, self.own, vlan, payload))
+        self.send_frame(beacon_frame(destination, self.own, vlan, payload))
 
 
-def _frame(destination: bytes, source: bytes, vlan: int, payload: bytes) -> bytes:
+def beacon_frame(destination: bytes, source: bytes, vlan: int, payload: bytes) -> bytes:
+    """Build a frame of this EtherType, untagged if the VLAN is 0."""
     tag = struct.pack("!HH", ETH_P_8021Q, vlan) if vlan else b""
     return (destination + source + tag + ETHERTYPE.to_bytes(2) + payload).ljust(MIN_FRAME_BYTES, b"\0")

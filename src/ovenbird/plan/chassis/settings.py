@@ -25,7 +25,7 @@ _LINK = ("admin_state", "mtu")
 _RECONCILED = re.compile(
     r"Open_vSwitch\.(bridges|ssl|manager_options|other_config:(flow-restore-wait|vlan-limit|bundle-idle-timeout|ovn-.*))"
     r"|Bridge\.(ports|datapath_type|fail_mode|protocols|mirrors|flow_tables.*|other_config:(hwaddr|disable-in-band))"
-    r"|Port\.qos"
+    r"|Bridge\.flood_vlans|Port\.qos"
 )
 """What the agent or ovn-controller writes."""
 _RECONCILED_BY_TYPE = {"geneve": ("options", "bfd", "type"), "internal": ("mtu_request",)}
