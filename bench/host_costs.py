@@ -23,7 +23,7 @@ DATABASES = ("ovnnb_db", "ovnsb_db", "db")
 _numbers = itertools.count()
 
 
-def _counters(pid: int) -> tuple[float, int, int]:
+def process_counters(pid: int) -> tuple[float, int, int]:
     """Return a process's CPU seconds, bytes written to disk, and resident kB."""
     process = Path(f"/proc/{pid}")
     cpu_ns = sum(int(each.read_text().split()[0]) for each in process.glob("task/*/schedstat"))
@@ -36,7 +36,7 @@ def cpu_meter(lab: Lab, names: Sequence[str]) -> Callable[[], dict[str, int]]:
 
     def read() -> dict[tuple[str, int], float]:
         daemons = (item for name in names for item in lab.node(name).pids().items())
-        return {(daemon, each.pid): _counters(each.pid)[0] for daemon, each in daemons}
+        return {(daemon, each.pid): process_counters(each.pid)[0] for daemon, each in daemons}
 
     def used_ms() -> dict[str, int]:
         found = Counter[str]()
@@ -58,9 +58,9 @@ def idle_costs(lab: Lab, roles: dict[str, list[str]]) -> dict[str, float]:
         for name in itertools.chain(*roles.values())
         for daemon, each in lab.node(name).pids().items()
     }
-    began_s, before = time.monotonic(), {key: _counters(pid) for key, pid in pids.items()}
+    began_s, before = time.monotonic(), {key: process_counters(pid) for key, pid in pids.items()}
     time.sleep(IDLE_S)
-    after, took_s = {key: _counters(pid) for key, pid in pids.items()}, time.monotonic() - began_s
+    after, took_s = {key: process_counters(pid) for key, pid in pids.items()}, time.monotonic() - began_s
     found: dict[str, float] = {}
     for role, names in roles.items():
         pick = max if role == "central" else statistics.median

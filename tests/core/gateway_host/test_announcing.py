@@ -92,6 +92,17 @@ def test_an_address_follows_the_flow_of_its_own_datapath_and_port() -> None:
     assert {(owner.port, owner.gateway) for owner in found.values()} == {("out", Ingress(9, 2, MAC))}
 
 
+def test_flows_of_a_gateway_router_count_only_on_the_chassis_that_sb_names() -> None:
+    addresses = frozenset({f"{MAC} 172.16.0.1"})
+    bindings = [
+        Binding(logical_port="out", type="l3gateway", datapath="r", addresses=MAC, pinned_to="g2"),
+        Binding(logical_port="public", type="localnet", datapath="public"),
+        Binding(logical_port="to-out", type="l3gateway", datapath="public", peer="out", nat_addresses=addresses),
+    ]
+    (owner,) = announcements(bindings).values()
+    assert (owner.may_be_on("g1"), owner.may_be_on("g2")) == (False, True)
+
+
 def test_announcements_start_immediately_repeat_and_continue_periodically() -> None:
     schedule = Schedule()
     assert schedule.set_addresses(frozenset({one()}), 100.0) == {one()}

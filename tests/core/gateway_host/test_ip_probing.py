@@ -8,6 +8,7 @@ from ovenbird.model.objects.kinds import ExternalNetwork
 from ovenbird.plan.gateway_host.announcing import Announcement, Ingress, Owner
 from ovenbird.plan.gateway_host.ip_probing import IpProber, Subject
 from ovenbird.plan.gateway_host.ip_targets import ip_targets, sources_of
+from ovenbird.plan.gateway_host.peers import IpNews
 
 PUBLIC = {"physnet": "ext", "cidr": "192.0.2.0/24", "gateway": "192.0.2.254"}
 DUAL_STACK = {**PUBLIC, "cidr6": "2001:db8::/64", "gateway6": "fe80::1"}
@@ -47,11 +48,11 @@ def test_probes_come_from_a_routers_own_address_and_never_from_a_floating_ip():
 
 
 class Gateway:
-    def __init__(self, names=(V4,), targets=("a",)):
-        self.prober, self.now_s = IpProber("ext"), 0.0
+    def __init__(self, names=(V4,), targets=("a",), **options):
+        self.prober, self.now_s = IpProber("ext", **options), 0.0
         self.names, self.targets, self.arrived = names, targets, set()
 
-    def run(self, seconds, answers, *, is_active=True, can_probe=True, recovered=()):
+    def run(self, seconds, answers, *, is_active=True, can_probe=True, **news):
         """Return the probes that were sent. A standby's replies arrive by another gateway."""
         sent = []
         for _ in range(2 * seconds):
@@ -59,8 +60,8 @@ class Gateway:
             subject = Subject(targets=self.targets, is_active=is_active, can_probe=can_probe)
             self.prober.set_subjects(dict.fromkeys(self.names, subject))
             replies, relayed = (self.arrived, ()) if is_active else ((), self.arrived)
-            self.prober.judge(replies, relayed, recovered, self.now_s)
-            probes = self.prober.due((), self.now_s)
+            self.prober.judge(replies, relayed, [IpNews(**news)], self.now_s)
+            probes = self.prober.due(self.now_s)
             self.arrived = {probe.number for probe in probes if answers(probe)}
             sent += probes
         return sent
@@ -127,3 +128,44 @@ def test_standby_forgets_a_failure_that_the_active_gateway_has_shared():
     gateway.run(4, nothing)
     gateway.run(1, nothing, is_active=False, recovered=(V4,))
     assert not gateway.result.is_failing
+
+
+def only_small(probe):
+    return not probe.is_full_size
+
+
+def test_loss_of_large_packets_counts_only_if_the_target_answers_them_to_some_gateway():
+    gateway = Gateway(sends_full_size=True)
+    gateway.run(30, only_small)
+    assert gateway.result.is_working
+    gateway.run(20, only_small, has_full_size_reply=True)
+    assert gateway.result.is_lossy
+
+    alone = Gateway(sends_full_size=True)
+    alone.run(30, everything)
+    alone.run(20, only_small)
+    assert alone.result.is_lossy
+
+
+def test_silent_uplink_with_traffic_is_blocked_only_while_another_gateway_gets_replies():
+    gateway = Gateway()
+    gateway.run(3, everything)
+    gateway.run(4, nothing)
+    assert gateway.prober.is_blocked
+    gateway.prober.has_traffic = True
+    gateway.run(60, nothing)
+    assert not gateway.prober.is_blocked
+    gateway.run(1, nothing, working=(V4,))
+    assert gateway.prober.is_blocked
+
+
+def test_uplink_is_not_blocked_by_a_target_that_never_replied_or_while_another_network_works():
+    ignored = Gateway()
+    ignored.run(10, nothing)
+    assert not ignored.prober.is_blocked
+
+    gateway = Gateway(names=(V4, "next hop of other"))
+    gateway.run(3, everything)
+    gateway.run(10, lambda probe: probe.path != V4, working=(V4,))
+    assert gateway.result.is_silent
+    assert not gateway.prober.is_blocked

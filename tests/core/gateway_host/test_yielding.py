@@ -90,3 +90,25 @@ def test_gateway_preempts_only_after_its_uplink_and_sb_have_worked_for_15_s():
     for setback in (replace(REPAIRED, dead=EXT), replace(REPAIRED, first_for=None)):
         assert after(YIELDED, (10, REPAIRED), (11, setback), (12, REPAIRED), (26, REPAIRED)).duties
         assert after(YIELDED, (10, setback), (99, setback)) == YIELDED
+
+
+def test_declared_gateway_router_keeps_the_gateway_only_while_its_uplink_works():
+    pinned = Duty(port="gr", physnet="ext", standbys=NOTHING, is_pinned=True)
+    seen = replace(DEAD, duties={DUTY, pinned})
+    assert after(Yield(), (0, seen), (1, seen), (9, replace(DEAD, duties={pinned}))) == YIELDED
+    assert advance(YIELDED, replace(REPAIRED, duties={pinned}), 7) == Yield(recalled_s=7)
+
+
+def test_blocked_uplink_counts_only_without_sb_and_not_soon_after_a_recall():
+    blocked = replace(DEAD, dead=NOTHING, blocked=EXT)
+    with_sb = replace(blocked, first_for=frozenset({"r"}))
+    assert after(Yield(), (0, blocked), (1, blocked)) == YIELDED
+    assert not after(Yield(), (0, with_sb), (9, with_sb)).duties
+    assert not after(Yield(recalled_s=0), (1, blocked), (59, blocked)).duties
+
+
+def test_blocked_standby_takes_over_from_a_dead_uplink_but_not_from_a_blocked_one():
+    dead = replace(DEAD, offers={"g2": replace(OFFER, blocked=EXT)})
+    blocked = replace(dead, dead=NOTHING, blocked=EXT)
+    assert after(Yield(), (0, dead), (1, dead)) == YIELDED
+    assert not after(Yield(), (0, blocked), (9, blocked)).duties

@@ -115,17 +115,16 @@ class Agent:
         served = [router for router, address in site.addresses.items() if address in self.decision.answering]
         if served and self.source not in served:
             self.source = served[0]
-        is_steady = not (self.decision.reason or self.decision.is_isolated)
-        can_probe = is_steady and self.checks.get(NEXT_HOP, BAD).state is State.OK
+        can_probe = self.decision.may_probe and self.checks.get(NEXT_HOP, BAD).state is State.OK
         subject = ip_probing.Subject(targets=("192.0.2.254",), is_active=bool(served), can_probe=can_probe)
         prober.set_subjects({NEXT_HOP: subject})
 
-        peers = [site.agents[peer].ip_prober for peer in self.messages if peer in site.agents]
-        recovered = {name for peer in peers for name in peer.recovered(site.now_s)}
-        prober.judge(self.ip_replies, self.relayed, recovered, site.now_s)
+        news = [site.agents[peer].ip_prober.news(site.now_s) for peer in self.messages if peer in site.agents]
+        prober.judge(self.ip_replies, self.relayed, news, site.now_s)
         self.ip_replies, self.relayed = set(), set()
-        lossy = {name for peer in peers for name, result in peer.results.items() if result.is_lossy}
-        probes = prober.due(lossy, site.now_s)
+        if prober.watches_traffic:
+            prober.has_traffic = site.faults.ip_in.get(self.name, 0) < 1
+        probes = prober.due(site.now_s)
         for probe in site.ip_random.sample(probes, len(probes)):
             receiver = site.ping(self.name, self.source)
             if receiver == self.name:
@@ -156,6 +155,7 @@ class Agent:
         can_serve = health.is_connected(self.checks) and forwarding.can_take_over(seen, self.decision)
         message = peers.Message(
             probes={"ext": self.prober.experience},
+            ip_paths={"ext": peers.IpNews(is_blocked=self.ip_prober.news(site.now_s).is_blocked)},
             lossy_hosts=self.sampler.lossy,
             request=seen.uplinks.request,
             can_serve=("ext",) if can_serve else (),
@@ -210,7 +210,7 @@ class Agent:
         has_new_round = seen.peer_round is not self.state.seen.peer_round
         is_restricted = self.decision.reason or self.decision.is_isolated or self.decision.has_timers
         has_sb_trouble = not seen.southbound.members or self.path is sb.Path.COPY
-        return has_new_round or is_restricted or has_sb_trouble or seen.uplinks.dead or seen.is_controller_bad
+        return has_new_round or is_restricted or has_sb_trouble or seen.uplinks.failed or seen.is_controller_bad
 
     def _startup(self):
         startup = self.state.seen.startup
@@ -242,8 +242,10 @@ class Agent:
         site, before = self.site, self.state.seen.uplinks
         chassis = site.chassis[self.name]
         dead = frozenset({"ext"} if health.is_connected(self.checks) is False else ())
-        uplinks = Uplinks(dead=dead, request=next(site.numbers) if dead - before.dead else before.request)
-        if not (dead and chassis.serving) and self.decision.tunnels is not Tunnels.RECEIVE_ONLY:
+        blocked = frozenset({"ext"} if self.ip_prober.is_blocked else ())
+        is_new = dead - before.dead or blocked - before.blocked
+        uplinks = Uplinks(dead=dead, blocked=blocked, request=next(site.numbers) if is_new else before.request)
+        if not (uplinks.failed and chassis.serving) and self.decision.tunnels is not Tunnels.RECEIVE_ONLY:
             return uplinks
         orders = site.sb.orders
         first_for = frozenset(router for router, order in orders.items() if order[0] == self.name)

@@ -117,3 +117,23 @@ def test_loss_that_all_gateways_share_causes_only_planned_moves(seed, routers):
     site.run(30, replace(shared, ip_out={}))
     assert len(site.promotions) <= 2
     assert set(causes(site)) <= PLANNED_CAUSES
+
+
+@seeded
+@layouts
+def test_gateway_that_passes_no_ip_yields_without_the_central_hosts(seed, routers):
+    site = started(seed, routers)
+    site.run(5, Faults(no_centrals=True))
+    assert 0 < impaired_s(site.run(20, replace(FILTERED, no_centrals=True))) <= 10
+    assert impaired_s(site.run(30, FILTERED)) == 0
+
+
+@pytest.mark.long
+@seeded
+@layouts
+@pytest.mark.parametrize("icmp_per_s", [0, 1, 12])
+def test_target_that_ignores_or_limits_icmp_costs_no_packet_without_the_central_hosts(seed, routers, icmp_per_s):
+    site = started(seed, routers)
+    samples = site.run(60, Faults(no_centrals=True, icmp_per_s=icmp_per_s))
+    samples += site.run(20, Faults(no_centrals=True))
+    assert impaired_s(samples) == 0

@@ -16,6 +16,7 @@ from ovenbird.plan.gateways.failback import Cause, FailbackState, Gateways, Rout
 from ovenbird.plan.gateways.members import choose_members, conditions_of
 from ovenbird.plan.gateways.moves import single_move
 from ovenbird.plan.gateways.partition import PairFault, Partition
+from ovenbird.plan.gateways.ports import actual_senders, read_ports
 from ovenbird.plan.gateways.ranking import Ranking
 from ovenbird.plan.gateways.rebalance import Move
 from ovenbird.plan.northbound.bfd_watch import BFD_WATCH
@@ -53,8 +54,19 @@ def test_dead_gateway_is_removed_only_where_ovn_did_not_fail_over():
     assert separated.vacant == {"a"}
 
 
-def test_gateway_router_is_not_affected():
-    assert placed(CUT, {"a": "g1", "b": "g2"}, mode="gateway-router").routers == PLACED.routers
+def test_gateway_router_leaves_a_dead_or_cut_off_gateway_like_any_other():
+    active = {"a": "g1", "b": "g2"}
+    assert members(placed(DEAD, active, mode="gateway-router"))["a"] == ["g2"]
+    assert members(placed(CUT, active, senders={"a": {"g2"}}, mode="gateway-router")) == {"a": ["g2"], "b": ["g2"]}
+
+
+def test_gateway_is_a_sender_only_if_it_has_a_workload_behind_that_router():
+    inventory = Inventory(SAMPLE)
+    ports = read_ports(inventory, {}, manages_foreign=False)
+    referenced = {"r1": frozenset({"g1", "g2", "n1"})}
+    bound = {"vm1": "g2", "public_other_gw": "g1"}
+    assert actual_senders(referenced, ports, inventory, bound, ("g1", "g2")) == {"r1": {"g2", "n1"}}
+    assert actual_senders(referenced, ports, inventory, None, ("g1", "g2")) == referenced
 
 
 def test_router_goes_to_the_side_that_has_its_workloads():

@@ -86,7 +86,7 @@ def gateway_tasks(
 ) -> GatewayTasks:
     """Return the tasks that announce active gateway ports, hand them over without an outage, and release them."""
     gateways = [each.name for each in cluster.hosts if Role.GATEWAY in each.roles]
-    rows = SouthboundRows(cluster, southbound.shared)
+    rows = SouthboundRows(cluster, southbound.shared, southbound.copy_remote)
     outside = NextHopConfirmation(host, chassis, gateway_health.upstreams, gateways)
     rules = BridgeRules(host, chassis, layout)
     announcer, forwarding = Announcer(host, chassis, layout, rows, outside, rules), chassis.forwarding

@@ -50,6 +50,7 @@ from ovenbird.plan.diagnosis.yielding import yield_findings
 from ovenbird.plan.diagnosis.zones import zone_findings
 from ovenbird.plan.operations.upgrade import OVN, OVS, next_lts, release_of
 from ovenbird.plan.operations.vlan_tags import endangered_tags
+from ovenbird.plan.status.autonomy import central_dependencies
 
 READ_TIMEOUT_S = 3.0
 
@@ -72,6 +73,7 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
     chassis = chassis and {names.host(name): replace(one, name=names.host(name)) for name, one in chassis.items()}
     ports = ports and tuple(replace(one, listed=tuple(map(names.host, one.listed))) for one in ports)
     own = await local_raft_statuses(layout or Layout())
+    running = service.running.now()
     topology = Topology(
         cluster=service.cluster,
         databases=await with_raft_membership(await probe_members(service.cluster), service.cluster, own),
@@ -80,7 +82,7 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
         chassis=chassis,
         ports=ports,
         switches=switches,
-        places={each.port: each.host for each in service.running.now().workloads()},
+        places={each.port: each.host for each in running.workloads()},
         certificates=reported_certificates(service),
         at_s=time.time(),
         next_hops=_next_hops(service),
@@ -102,7 +104,7 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
         *conversion_findings(site.view),
         *_release_findings(service),
         *ovn_setting_findings({node.name: node.facts for node in service.store.nodes()}, _nb_options(service)),
-        *yield_findings(topology),
+        *yield_findings(central_dependencies(service.cluster, service.gateways.ports, running)),
         *zone_findings(topology),
         *fragment_findings(site.view, userspace),
         *path_mtu_findings(site.view, userspace),

@@ -83,6 +83,7 @@ def render_status(
         "autonomy": {
             "works_without_central": works_without_central(snapshot),
             "gateways": list(snapshot.autonomy),
+            "exceptions": list(snapshot.central_dependencies),
         },
         "apart": sorted(snapshot.apart),
         "problems": None if snapshot.problems is None else list(snapshot.problems),

@@ -10,6 +10,7 @@ from ovenbird.model.replies import ActiveSince, OperationInfo, Reply
 from ovenbird.model.reports.facts import NorthdState
 from ovenbird.plan.capabilities import FeatureSupport
 from ovenbird.plan.status.advice import Diagnosis
+from ovenbird.plan.status.autonomy import CentralDependency
 from ovenbird.plan.status.backups import ClusterBackups
 from ovenbird.plan.status.observation import Autonomy as GatewayAutonomy
 from ovenbird.plan.status.observation import Drift, GatewayHealthView, MemberState, Problem, Reach
@@ -157,6 +158,8 @@ class Autonomy(Reply):
 
     works_without_central: bool | None
     gateways: list[GatewayAutonomy]
+    exceptions: list[CentralDependency]
+    """The failovers that need the central hosts in this cluster, even if `works_without_central` is true."""
 
 
 class NewestBackup(Reply):

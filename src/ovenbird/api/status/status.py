@@ -62,6 +62,7 @@ from ovenbird.plan.gateways.foreign_states import MODE as FOREIGN
 from ovenbird.plan.objects.gateway_ports import GatewayPort, gateway_ports_of
 from ovenbird.plan.pacemaker.site import site_of
 from ovenbird.plan.status.assessment import Health, evaluate_health
+from ovenbird.plan.status.autonomy import central_dependencies
 from ovenbird.plan.status.backups import cluster_backups
 from ovenbird.plan.status.causes import causes_first
 from ovenbird.plan.status.events import LEADER_CHANGED
@@ -243,6 +244,7 @@ class StatusReporter:
             managed_routers=tuple(self._managed_routers(seen)),
             fitness=tuple(self._gateway_health(nodes, now_s, active_report)),
             autonomy=tuple(self._autonomy(fresh)),
+            central_dependencies=central_dependencies(service.cluster, service.gateways.ports, running),
             unlearned=tuple(self._unlearned_addresses(fresh)),
             clock_ahead_s=service.realisation.clock_ahead_s,
             drained=frozenset(service.store.state.drained),

@@ -172,6 +172,8 @@ def _central(seen: Status) -> Iterator[str]:
     if (autonomy := seen.get("autonomy")) and autonomy["gateways"]:
         works = {True: "yes", False: "NO", None: "unknown"}[autonomy["works_without_central"]]
         why = "; ".join(f"{one['name']}: {one['why']}" for one in autonomy["gateways"] if not one["works_alone"])
+        if autonomy["works_without_central"] and autonomy.get("exceptions"):
+            works, why = "partly", "`ovenbird check` lists the exceptions"
         yield f"gateways:    failover works without the central hosts: {works}{f' ({why})' if why else ''}"
     yield (
         f"controller:  {leader}, epoch {_known(controller['epoch'])}, last confirmed write {confirmed}; "

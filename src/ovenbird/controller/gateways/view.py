@@ -28,7 +28,7 @@ from ovenbird.plan.gateways.dead_next_hops import workload_hops
 from ovenbird.plan.gateways.decision import State
 from ovenbird.plan.gateways.failback import Gateways, RouterState
 from ovenbird.plan.gateways.members import conditions_of, declared_state, foreign_state
-from ovenbird.plan.gateways.ports import Ports, read_ports
+from ovenbird.plan.gateways.ports import Ports, actual_senders, read_ports
 from ovenbird.plan.gateways.readiness import Readiness
 from ovenbird.plan.gateways.snapshot import (
     Report,
@@ -147,7 +147,8 @@ class GatewayView:
     def _senders_by_port(self) -> dict[str, frozenset[str]]:
         groups = {port: self._sb_group(port) for port in self.ports.rows}
         senders = self._sb.senders_by_group(set(groups.values()))
-        return {port: senders.get(group, frozenset()) for port, group in groups.items()}
+        referenced = {port: senders.get(group, frozenset()) for port, group in groups.items()}
+        return actual_senders(referenced, self.ports, self._store.state.inventory, self._bound(), self.names)
 
     def _sb_group(self, port: str) -> str:
         foreign = self.ports.foreign

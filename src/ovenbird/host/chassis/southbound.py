@@ -183,6 +183,10 @@ class Southbound:
         """Whether ovn-controller uses the SB members rather than the local copy."""
         return self._path is Path.MEMBERS
 
+    def copy_remote(self) -> str:
+        """Return the remote of the local copy if ovn-controller uses it, or ""."""
+        return "" if self.on_members else f"unix:{self._layout.southbound_copy}.sock"
+
     def follow_hosts(self, cluster: Cluster) -> None:
         """Take a configuration with other hosts. The relay cannot change its remotes without a restart."""
         self._cluster = cluster
@@ -425,7 +429,7 @@ class Southbound:
 
     def _switch_to(self, path: Path) -> None:
         self._path = path
-        self._use(f"unix:{self._layout.southbound_copy}.sock" if path is Path.COPY else "")
+        self._use(self.copy_remote())
 
     # A recreated SB.
 

@@ -2,18 +2,21 @@
 
 It monitors the addresses to announce (`host/gateways/announcer.py`), HA chassis group membership and unclaimed ports
 (`host/gateways/recompute.py`), and other gateways' claims (`host/gateways/isolation.py`), but no logical flows. While
-SB is unreachable, it keeps the last known rows.
+SB is unreachable, it keeps the last known rows. If it has none yet, it reads those of the local copy.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Collection, Iterator
+import math
+from collections.abc import AsyncIterator, Callable, Collection, Iterator
 
 from ovenbird.model.cluster import Cluster
 from ovenbird.ovsdb import Client, Replica, Row, Transaction
 from ovenbird.plan.gateway_host.yielding import Bound
 from ovenbird.plan.objects.rows import OWNER
+from ovenbird.process.tasks import first_of
+from ovenbird.process.waiting import async_attempts
 
 TABLES = {
     "Port_Binding": (
@@ -29,31 +32,48 @@ CLAIMED, PINNED = "chassisredirect", "l3gateway"
 KINDS = ("patch", PINNED, "localnet", CLAIMED, "l2gateway", "external")
 """The Port_Binding types that define what to announce, on which network, and what is bound to a gateway."""
 WRITE_S = 2.0
+COPY_POLL_S = 0.2
 WHERE = {"Port_Binding": [("type", "==", kind) for kind in KINDS]}
 
 
 class SouthboundRows:
     """The shared replica. `run` maintains it, and `changes` yields it after each change."""
 
-    def __init__(self, cluster: Cluster, client: Client) -> None:
+    def __init__(self, cluster: Cluster, client: Client, copy_remote: Callable[[], str] = lambda: "") -> None:
+        """`copy_remote` returns the local copy of SB while ovn-controller uses one."""
         self._cluster = cluster
         self._client = client
+        self._copy_remote = copy_remote
+        self._members: Replica | None = None
         self._replica: Replica | None = None
         self._there = asyncio.Event()
 
     async def run(self) -> None:
         """Maintain the replica until cancelled."""
-        async with Replica(self._client, TABLES, where=WHERE) as replica:
-            self._replica = replica
-            self._there.set()
-            try:
-                await asyncio.get_running_loop().create_future()
-            finally:
-                self._there.clear()
+        async with Replica(self._client, TABLES, where=WHERE) as members:
+            self._members = members
+            await first_of(members.ready(timeout_s=math.inf), self._follow_copy())
+            await self._offer(members)
+
+    async def _follow_copy(self) -> None:
+        """Read the copy, because a gateway that has started without SB serves routers and must announce them."""
+        async for _ in async_attempts(math.inf, COPY_POLL_S):
+            if remote := self._copy_remote():
+                client = Client(self._client.database, [remote], leader_only=False)
+                async with client, Replica(client, TABLES, where=WHERE) as copy:
+                    await self._offer(copy)
+
+    async def _offer(self, replica: Replica) -> None:
+        self._replica = replica
+        self._there.set()
+        try:
+            await asyncio.get_running_loop().create_future()
+        finally:
+            self._there.clear()
 
     def claimed_by(self, chassis: str) -> frozenset[str]:
         """Return the router ports that a chassis claims; empty while SB is unreachable."""
-        if self._replica is None or not self._replica.synced:
+        if self._replica is None or not self.is_current:
             return frozenset()
         names = {uuid: row["name"] for uuid, row in self._replica.table("Chassis").items()}
         return frozenset(
@@ -64,7 +84,7 @@ class SouthboundRows:
 
     def claimed_by_others(self, chassis: str) -> frozenset[str]:
         """Return the gateway ports that other chassis claim; empty while SB is unreachable."""
-        if self._replica is None or not self._replica.synced:
+        if self._replica is None or not self.is_current:
             return frozenset()
         names = {uuid: row["name"] for uuid, row in self._replica.table("Chassis").items()}
         return frozenset(
@@ -84,12 +104,17 @@ class SouthboundRows:
         return frozenset(
             Bound(type=row["type"], has_standby=row["ha_chassis_group"] in shared)
             for row in self._replica.table("Port_Binding").values()
-            if row["chassis"] in own
+            if row["chassis"] in own and not _is_on_declared_gateway_router(row)
         )
+
+    def declared_gateway_router_ports(self) -> frozenset[str]:
+        """Return the ports that Ovenbird's own gateway routers had when SB was last read."""
+        rows = self._replica.table("Port_Binding").values() if self._replica is not None else ()
+        return frozenset(row["logical_port"] for row in rows if _is_on_declared_gateway_router(row))
 
     def unclaimed(self) -> frozenset[str]:
         """Return the distributed gateway ports that no chassis claims; empty while SB is unreachable."""
-        if self._replica is None or not self._replica.synced:
+        if self._replica is None or not self.is_current:
             return frozenset()
         rows = self._replica.table("Port_Binding").values()
         return frozenset(_router_port(row) for row in rows if row["type"] == CLAIMED and not row["chassis"])
@@ -97,7 +122,7 @@ class SouthboundRows:
     @property
     def is_current(self) -> bool:
         """Whether SB is reachable."""
-        return self._replica is not None and self._replica.synced
+        return self._replica is not None and self._replica is self._members and self._replica.synced
 
     def managed_orders(self) -> dict[str, tuple[str, ...]]:
         """Return the chassis of each distributed gateway port that Ovenbird may move, by descending priority."""
@@ -142,6 +167,10 @@ class SouthboundRows:
                 if first or any(row.table in tables for row in change.rows):
                     first = False
                     yield self._replica
+
+
+def _is_on_declared_gateway_router(row: Row) -> bool:
+    return row["type"] == PINNED and OWNER in row["external_ids"]
 
 
 def _router_port(row: Row) -> str:

@@ -98,7 +98,7 @@ class Announcer:
         return {
             address: owner
             for address, owner in self._known.items()
-            if self._admission.admits(owner.gateway) and (address.localnet, address.mac) not in muted
+            if self._serves(owner, owner.gateway) and (address.localnet, address.mac) not in muted
         }
 
     @property
@@ -118,6 +118,9 @@ class Announcer:
     def admits(self, ingress: Ingress) -> bool:
         """Return whether this host has the flow that admits packets to a router port."""
         return self._admission.admits(ingress)
+
+    def _serves(self, owner: Owner, ingress: Ingress) -> bool:
+        return self._admission.admits(ingress) and owner.may_be_on(self._host.chassis_name)
 
     def announce_again(self, addresses: Collection[Announcement]) -> None:
         """Announce these once more, if this host still answers for them."""
@@ -161,6 +164,8 @@ class Announcer:
     async def _watch_addresses(self) -> None:
         """Track the addresses to announce in SB. While SB is unreachable, keep the last known set."""
         async for replica in self._rows.changes("Port_Binding", "Datapath_Binding"):
+            # A paused ovn-controller keeps forwarding for a gateway router that SB has assigned to another chassis.
+            await self._forwarding.until(lambda decision: not decision.is_handing_over)
             keys = {uuid: row["tunnel_key"] for uuid, row in replica.table("Datapath_Binding").items()}
             known = announcements([_binding(row, keys) for row in replica.table("Port_Binding").values()])
             self._has_read = True  # even if disconnected since: a reconnect without changes yields nothing
@@ -175,7 +180,8 @@ class Announcer:
 
     def _observe(self, known: frozenset[Announcement]) -> None:
         self._flows_changed.clear()
-        served = frozenset(address for address in known if self._admission.admits(self._known[address].answering))
+        owners = ((address, self._known[address]) for address in known)
+        served = frozenset(address for address, owner in owners if self._serves(owner, owner.answering))
         self._forwarding.observe(known=known, served=served)
         self._woken.set()
 
@@ -303,4 +309,5 @@ def _binding(row: Row, datapath_keys: Mapping[str, int]) -> Binding:
         port_key=row["tunnel_key"],
         peer=options.get("peer") or options.get("distributed-port", ""),
         addresses=min(row["mac"], default=""),
+        pinned_to=options.get("l3gateway-chassis", ""),
     )

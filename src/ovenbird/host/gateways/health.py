@@ -27,6 +27,7 @@ from ovenbird.model.reports.ip_paths import IpPath
 from ovenbird.model.reports.loss import LossReport
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import Client, Replica
+from ovenbird.plan.chassis.switch import routed_mac
 from ovenbird.plan.gateway_host.forwarding import can_take_over
 from ovenbird.plan.gateway_host.ip_targets import IpTargets, ip_targets
 from ovenbird.plan.gateway_host.next_hops import Upstream
@@ -88,6 +89,9 @@ class GatewayHealthChecks:
         self.peers = Peers(chassis, layout, self._woken.set)
         self.connected: dict[str, bool | None] = {}
         """Physical network -> whether this gateway reaches it."""
+        self.blocked: dict[str, bool] = {}
+        """Physical network -> `IpProber.is_blocked`."""
+        self.link_addresses: tuple[str, ...] = ()
         self.ip_targets: Mapping[str, Mapping[str, IpTargets]] = {}
         """Physical network -> the paths to probe with IP packets."""
         self._ip_paths: dict[str, Mapping[str, IpPath]] = {}
@@ -97,6 +101,7 @@ class GatewayHealthChecks:
         """(physical network, or "" for the host; measurement) -> result."""
         self._macs: dict[str, str] = {}
         """Measurement -> the next hop's MAC address, as last reported."""
+        self._routed_neighbors: dict[str, dict[str, str]] = {}
         self._vswitchd_alive_s = 0.0
         """When the last request that ovs-vswitchd answered was sent (monotonic)."""
         self._probe_missed = asyncio.Event()
@@ -108,7 +113,7 @@ class GatewayHealthChecks:
         for (physnet, what), finding in sorted(self._found.items()):
             results = physnets.setdefault(physnet, {}) if physnet else host
             results[what] = finding
-        upstream, neighbors = {}, dict[str, dict[str, str]]()
+        upstream, neighbors = {}, dict(self._routed_neighbors)
         for uplink in self._uplinks.values():
             for name, hop in uplink.hops.items():
                 if mac := self._macs.get(name):
@@ -236,6 +241,7 @@ class GatewayHealthChecks:
         message = Message(
             token=self.token,
             macs={physnet: each.own_mac for physnet, each in self._uplinks.items()},
+            link_addresses=self.link_addresses,
             probes={physnet: each.prober.experience for physnet, each in self._uplinks.items() if each.own_mac},
             ip_paths=dict(self._ip_news),
             lossy_hosts=self.peers.sampler.lossy,
@@ -270,7 +276,9 @@ class GatewayHealthChecks:
                     (row["kind"], row["name"], read_object(row["spec"])) for row in replica.table("Object").values()
                 ]
                 routers = [spec for kind, _, spec in rows if kind == "Router" and spec.get("routes")]
-                self._set_ip_targets({name: spec for kind, name, spec in rows if kind == "ExternalNetwork"})
+                externals = {name: spec for kind, name, spec in rows if kind == "ExternalNetwork"}
+                self._set_ip_targets(externals)
+                self._set_routed_neighbors(externals)
                 for physnet, probes in self._uplinks.items():
                     networks = {name: spec for _, name, spec in rows if spec.get("physnet") == physnet}
                     hops = hops_to_probe(networks, routers)
@@ -281,6 +289,14 @@ class GatewayHealthChecks:
                         if key[1] not in hops:
                             del self._found[key]
                             self._chassis.news.set()
+
+    def _set_routed_neighbors(self, networks: Mapping[str, Mapping[str, Any]]) -> None:
+        """Report this host as the next hop of routed networks, so that OVN's MAC bindings for it do not age out."""
+        self._routed_neighbors = {
+            name: {spec["gateway"]: routed_mac(spec["physnet"])}
+            for name, spec in networks.items()
+            if spec.get("physnet") in self._host.routed and spec.get("gateway")
+        }
 
     def _set_ip_targets(self, networks: Mapping[str, Mapping[str, Any]]) -> None:
         neighbors = [neighbor.address for neighbor in self._host.bgp.neighbors] if self._host.bgp else []

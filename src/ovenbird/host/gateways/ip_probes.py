@@ -13,12 +13,15 @@ import time
 from collections import deque
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import AsyncExitStack
+from dataclasses import replace
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.gateways.announcer import Announcer
 from ovenbird.host.gateways.health import GatewayHealthChecks
 from ovenbird.host.wire import ip_probe
 from ovenbird.host.wire.openflow import CONTROLLER, LOCAL, THROUGH_TABLES, Connection
+from ovenbird.host.wire.packet_socket import Link
+from ovenbird.model.addresses import geneve_mtu
 from ovenbird.model.cluster import Host
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.layout import Layout
@@ -54,7 +57,9 @@ class IpProbes:
         self._layout = layout
         self._announcer = announcer
         self._health = health
-        self._prober = IpProber(physnet)
+        # On other uplinks, the gateways send each other full-size frames, which also measure the standbys.
+        self._prober = IpProber(physnet, sends_full_size=self._is_routed)
+        self._traffic: ip_probe.TrafficSocket | None = None
         self._paths: Mapping[str, IpTargets] = {}
         self._known: Mapping[Announcement, Owner] = {}
         self._candidates: Mapping[str, Sequence[Announcement]] = {}
@@ -86,22 +91,30 @@ class IpProbes:
         news = [message.ip_paths.get(self._physnet, IpNews()) for message in self._health.peers.messages.values()]
         token = self._health.token
         relayed = {number for peer in news for number in peer.relayed.get(str(token), ())}
-        recovered = {name for peer in news for name in peer.recovered}
 
         before = self._prober.results
         self._prober.set_subjects(self._subjects())
-        self._prober.judge(self._read_replies(), relayed, recovered, time.monotonic())
+        self._prober.judge(self._read_replies(), relayed, news, time.monotonic())
         self._publish(before)
 
-        probes = self._prober.due({name for peer in news for name in peer.lossy}, time.monotonic())
+        probes = self._prober.due(time.monotonic())
         if not probes:
             await self._close()
             return
+        self._watch_traffic()
         frames = [self._frame(probe) for probe in random.sample(probes, len(probes))]
         bridge, _ = self._ends or await self._open()
         # The flows of a routed network hand everything to the kernel, unless it comes from there.
         in_port = CONTROLLER if self._is_routed else LOCAL
         await bridge.send([(in_port, frame) for frame in frames], THROUGH_TABLES)
+
+    def _watch_traffic(self) -> None:
+        if not self._prober.watches_traffic:
+            self._close_traffic()
+        elif self._traffic is None:
+            self._traffic = ip_probe.TrafficSocket(self._link, sees_outgoing=self._is_routed)
+        else:
+            self._prober.has_traffic = any(self._traffic.frames())
 
     def _subjects(self) -> dict[str, Subject]:
         paths, known = self._health.ip_targets.get(self._physnet, {}), self._announcer.known
@@ -110,7 +123,7 @@ class IpProbes:
             self._candidates = sources_of(known, paths)
             self._sources = {}
         decision = self._chassis.forwarding.decision
-        is_steady = not (decision.reason or decision.is_isolated or self._chassis.bonds.is_switching(self._physnet))
+        is_steady = decision.may_probe and not self._chassis.bonds.is_switching(self._physnet)
         is_connected = self._health.connected.get(self._physnet) is not False
 
         subjects = {}
@@ -139,6 +152,8 @@ class IpProbes:
 
     def _frame(self, probe: Probe) -> bytes:
         to_mac, from_mac = self._macs(probe.path)
+        # This is the largest packet of a workload. OVN would answer a larger reply with "packet too big".
+        full_bytes = min(self._paths[probe.path].mtu, geneve_mtu(self._chassis.cluster.underlay_mtu))
         return ip_probe.request(
             to_mac=to_mac,
             from_mac=from_mac,
@@ -147,6 +162,7 @@ class IpProbes:
             target=probe.target,
             token=self._health.token,
             number=probe.number,
+            packet_bytes=full_bytes if probe.is_full_size else 0,
         )
 
     def _read_replies(self) -> set[int]:
@@ -167,9 +183,9 @@ class IpProbes:
         relayed: dict[str, tuple[int, ...]] = {}
         for token, number in self._for_peers:
             relayed[str(token)] = (*relayed.get(str(token), ()), number)
-        lossy = tuple(name for name, result in results.items() if result.is_lossy)
-        news = IpNews(relayed=relayed, lossy=lossy, recovered=self._prober.recovered(time.monotonic()))
+        news = replace(self._prober.news(time.monotonic()), relayed=relayed)
         self._health.note_ip_paths(self._physnet, results, news)
+        self._health.blocked[self._physnet] = self._prober.is_blocked
 
         for name, result in results.items():
             earlier = before.get(name, IpPath())
@@ -180,10 +196,13 @@ class IpProbes:
             elif result.is_working != earlier.is_working:
                 self._chassis.news.set()
 
+    @property
+    def _link(self) -> Link:
+        """On a routed network, a packet has passed the host's forwarding once the kernel sends it to the bridge."""
+        return self._bridge_name if self._is_routed else self._chassis.bonds.link(self._physnet)
+
     async def _open(self) -> tuple[Connection, ip_probe.ReplySocket]:
-        # On a routed network, a reply has passed the host's forwarding once the kernel sends it to the bridge.
-        link = self._bridge_name if self._is_routed else self._chassis.bonds.link(self._physnet)
-        replies = ip_probe.ReplySocket(link, sees_outgoing=self._is_routed)
+        replies = ip_probe.ReplySocket(self._link, sees_outgoing=self._is_routed)
         self._opened.callback(replies.close)
         bridge = await self._opened.enter_async_context(Connection(self._layout.openflow_socket(self._bridge_name)))
         self._ends = bridge, replies
@@ -191,4 +210,10 @@ class IpProbes:
 
     async def _close(self) -> None:
         self._ends = None
+        self._close_traffic()
         await self._opened.aclose()
+
+    def _close_traffic(self) -> None:
+        if self._traffic is not None:
+            self._traffic.close()
+            self._traffic = None

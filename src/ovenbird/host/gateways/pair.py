@@ -3,6 +3,8 @@
 Each gateway's provider bridges answer probes to a MAC address of their own with an OpenFlow rule, so the answer
 does not depend on the agent. `ovenbird.plan.gateway_host.pair` interprets the probes. Earlier versions send
 and answer only ARP, so that is used until the peer's agent has been heard.
+
+On a routed network, the agents send each other beacons through their BGP neighbors instead.
 """
 
 from __future__ import annotations
@@ -18,6 +20,7 @@ from ovenbird.host.gateways.announcer import Announcer
 from ovenbird.host.gateways.health import GatewayHealthChecks
 from ovenbird.host.wire.arp_probe import ArpSocket, Target
 from ovenbird.host.wire.openflow import change_flows
+from ovenbird.host.wire.routed_beacon import RoutedBeacons
 from ovenbird.host.wire.vlan_beacon import ETHERTYPE, PeerSocket
 from ovenbird.model.addresses import derived_mac
 from ovenbird.model.cluster import Host
@@ -25,6 +28,7 @@ from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.plan.gateway_host.announcing import lowest_vlans
 from ovenbird.plan.gateway_host.pair import PROBE_INTERVAL_MS, Round
+from ovenbird.plan.gateway_host.peers import Message
 from ovenbird.process.daemons import daemon
 
 PEER_FAILED = "pair.peer_failed"
@@ -96,6 +100,9 @@ class PeerWatch:
         self._announcer = announcer
         self._health = health
         self._sockets: dict[str, ArpSocket | PeerSocket] = {}
+        self._beacons = RoutedBeacons([neighbor.address for neighbor in host.bgp.neighbors] if host.bgp else [])
+        self._told = Message()
+        """The peer's last message, which is needed after the tunnel has failed."""
         self._vlans: dict[str, int] = {}
         """Physical network with routers that both gateways are connected to -> the VLAN to probe."""
 
@@ -107,10 +114,12 @@ class PeerWatch:
                 group.create_task(self._watch_routers())
                 while True:
                     self._round()
-                    await asyncio.sleep(PROBE_INTERVAL_MS / 1000 if self._forwarding.decision.probes_peer else POLL_S)
+                    is_probing = self._forwarding.decision.probes_peer or self._sends_beacons
+                    await asyncio.sleep(PROBE_INTERVAL_MS / 1000 if is_probing else POLL_S)
         finally:
             self._forwarding.observe(peer_round=None)
             self._close(tuple(self._sockets))
+            self._beacons.close()
 
     async def _watch_routers(self) -> None:
         async for _ in self._rows.changes("Port_Binding", "HA_Chassis_Group", "HA_Chassis"):
@@ -124,9 +133,12 @@ class PeerWatch:
 
     def _round(self) -> None:
         before = self._forwarding.decision
+        # An answer from the peer's switch is better evidence than a beacon from its agent.
+        answered = {physnet: self._has_answer(physnet) for physnet in self._vlans.keys() & self._host.uplinks.keys()}
+        has_beacon = self._exchange_beacons()
         seen = Round(
             peer=self._peer.name,
-            answered={physnet: self._has_answer(physnet) for physnet in self._vlans},
+            answered=answered or dict.fromkeys(self._vlans, has_beacon),
             has_uplinks=before.probes_peer and self._has_uplinks(),
             detect_ms=self._detect_ms,
         )
@@ -135,8 +147,24 @@ class PeerWatch:
             _log.warning(PEER_FAILED if now.failed_peer else PEER_RETURNED, extra={"peer": self._peer.name})
         probed = self._vlans if now.probes_peer else {}
         self._close(self._sockets.keys() - probed.keys())
-        for physnet in probed.keys() & self._host.uplinks.keys():  # a routed network cannot be probed
+        for physnet in probed.keys() & self._host.uplinks.keys():
             self._probe(physnet)
+
+    @property
+    def _sends_beacons(self) -> bool:
+        """The peer must hear this gateway for as long as it could take over, whatever this one has concluded."""
+        seen = self._forwarding.seen
+        is_routed = bool(self._vlans) and self._vlans.keys().isdisjoint(self._host.uplinks)
+        return is_routed and seen.startup is None and set(seen.sessions or ()) <= {self._peer.name}
+
+    def _exchange_beacons(self) -> bool:
+        """Send a beacon, and return whether one of the peer's has arrived."""
+        if not self._sends_beacons:
+            self._beacons.close()
+            return False
+        self._told = self._health.peers.messages.get(self._peer.name, self._told)
+        self._health.link_addresses = self._beacons.own_addresses()
+        return self._beacons.exchange(self._told.link_addresses)
 
     def _has_uplinks(self) -> bool:
         return all(self._health.connected.get(physnet) for physnet in self._vlans)

@@ -52,9 +52,8 @@ class MoveRequests:
                 if self._announcer is not None and (before - others or announcing & suppressed):
                     senders = 0
                     self._announcer.repeat()
-                for uuid in others - before:
-                    if rows[uuid]["gateway"] not in self._forwarding.seen.gateways:
-                        senders = rows[uuid]["request"]
+                for uuid in others - before:  # a paused gateway may have workloads too
+                    senders = rows[uuid]["request"]
                 ours = ((rows[uuid]["request"], uuid) for uuid in rows.keys() - others - earlier)
                 own, self._row = max(ours, default=(0, ""))
                 silence = frozenset(rows[self._row]["silence"] if own and knows else ())

@@ -1,4 +1,4 @@
-"""Gathers what `plan.gateway_host.yielding` needs to know while an uplink is dead."""
+"""Gathers what `plan.gateway_host.yielding` needs to know while an uplink is dead or blocked."""
 
 from __future__ import annotations
 
@@ -25,9 +25,11 @@ async def watch_uplinks(
     while True:
         before = forwarding.seen.uplinks
         dead = frozenset(physnet for physnet, is_up in health.connected.items() if is_up is False)
-        has_new_failure = bool(dead - before.dead)
-        seen = Uplinks(dead=dead, request=1 + secrets.randbits(31) if has_new_failure else before.request)
-        if (dead and forwarding.seen.served) or forwarding.decision.tunnels is Tunnels.RECEIVE_ONLY:
+        blocked = frozenset(physnet for physnet, is_blocked in health.blocked.items() if is_blocked)
+        has_new_failure = bool(dead - before.dead or blocked - before.blocked)
+        request = 1 + secrets.randbits(31) if has_new_failure else before.request
+        seen = Uplinks(dead=dead, blocked=blocked, request=request)
+        if (seen.failed and forwarding.seen.served) or forwarding.decision.tunnels is Tunnels.RECEIVE_ONLY:
             offers = {peer: message.offer for peer, message in health.peers.messages.items()}
             forwarding.observe(uplinks=_with_details(replace(seen, offers=offers), chassis, rows, announcer))
         elif seen != before:
@@ -37,9 +39,15 @@ async def watch_uplinks(
 
 def _with_details(seen: Uplinks, chassis: Chassis, rows: SouthboundRows, announcer: Announcer) -> Uplinks:
     orders = rows.managed_orders()
+    pinned = rows.declared_gateway_router_ports()
     ports = {(announcer.gateway_port(address), address.physnet) for address in chassis.forwarding.seen.served}
     duties = (
-        Duty(port=port, physnet=physnet, standbys=frozenset(map(chassis.host_of, orders.get(port, ()))))
+        Duty(
+            port=port,
+            physnet=physnet,
+            standbys=frozenset(map(chassis.host_of, orders.get(port, ()))),
+            is_pinned=port in pinned,
+        )
         for port, physnet in ports
     )
     first_for = frozenset(port for port, order in orders.items() if order[:1] == (chassis.name,))

@@ -6,20 +6,37 @@ import struct
 from collections.abc import Iterator
 
 from ovenbird.host.wire.echo import echo_body, reply_with_payload
-from ovenbird.host.wire.ip_packet import ETH_P_IP, ETHERNET, IPV4, IPV6, frame
-from ovenbird.host.wire.packet_socket import ETH_P_8021Q, HALF, IF, Link, PacketSocket
+from ovenbird.host.wire.ip_packet import ETH_P_IP, ETH_P_IPV6, ETHERNET, IPV4, IPV6, frame
+from ovenbird.host.wire.packet_socket import (
+    ACCEPT,
+    BYTE,
+    DROP,
+    ETH_P_8021Q,
+    HALF,
+    IF,
+    IF_BIT,
+    WORD,
+    Instruction,
+    Link,
+    PacketSocket,
+    only_if,
+)
 
 IDENTIFIER = 0xB1FD
 _MAGIC = int.from_bytes(b"ovbd")
 """The start of the payload, by which the filter tells these replies from those of workloads."""
 _TAIL = struct.Struct("!HII")
 """The sequence number, which ends the ICMP header; then the magic number and the sender's token."""
-_SEQUENCE_AT, _PAYLOAD_BYTES = 6, 32
+_SEQUENCE_AT, _ICMP_BYTES, _PAYLOAD_BYTES = 6, 8, 32
+_HOP_LIMIT_AT, _NEIGHBOR_DISCOVERY_HOPS = ETHERNET + 7, 255
 
 
-def request(*, to_mac: str, from_mac: str, vlan: int, source: str, target: str, token: int, number: int) -> bytes:
-    """Build the frame of a probe. It is small, because OVN would answer a large reply with "packet too big"."""
-    payload = struct.pack("!II", _MAGIC, token).ljust(_PAYLOAD_BYTES, b"\0")
+def request(
+    *, to_mac: str, from_mac: str, vlan: int, source: str, target: str, token: int, number: int, packet_bytes: int = 0
+) -> bytes:
+    """Build the frame of a probe. `packet_bytes` is the size to which the IP packet is padded."""
+    payload_bytes = max(_PAYLOAD_BYTES, packet_bytes - (IPV6 if ":" in target else IPV4) - _ICMP_BYTES)
+    payload = struct.pack("!II", _MAGIC, token).ljust(payload_bytes, b"\0")
     protocol, body = echo_body(source, target, IDENTIFIER, number, payload)
     untagged = frame(to_mac, from_mac, source, target, protocol, body)
     tag = struct.pack("!HH", ETH_P_8021Q, vlan) if vlan else b""
@@ -42,3 +59,17 @@ class ReplySocket(PacketSocket):
             if len(received) >= at + _TAIL.size:
                 number, _, token = _TAIL.unpack_from(received, at)
                 yield token, number
+
+
+class TrafficSocket(PacketSocket):
+    """Sees the unicast IP packets that are on their way to OVN, apart from neighbor discovery."""
+
+    def __init__(self, link: Link, *, sees_outgoing: bool) -> None:
+        def checks(own_mac: bytes) -> list[Instruction]:
+            from_kernel = only_if(WORD, 8, int.from_bytes(own_mac[2:])) if sees_outgoing else []
+            unicast = [(BYTE, 0, 0, 0), (IF_BIT, 0, 1, 1), DROP]
+            ipv4 = [(HALF, 0, 0, 12), (IF, 0, 1, ETH_P_IP), ACCEPT]
+            ipv6 = [*only_if(HALF, 12, ETH_P_IPV6), (BYTE, 0, 0, _HOP_LIMIT_AT), (IF, 0, 1, _NEIGHBOR_DISCOVERY_HOPS)]
+            return [*from_kernel, *unicast, *ipv4, *ipv6, DROP, ACCEPT]
+
+        super().__init__(link, checks, sees_outgoing=sees_outgoing)

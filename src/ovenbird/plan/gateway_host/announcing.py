@@ -75,6 +75,8 @@ class Binding:
     """The router port behind a switch port, or the one that a chassisredirect port represents."""
     addresses: str = ""
     """For a router port: "MAC NETWORK..."."""
+    pinned_to: str = ""
+    """For a port of a gateway router: the chassis that SB assigns it to."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,6 +100,11 @@ class Owner:
     """Only the chassis that answers for the address has this flow."""
     networks: tuple[str, ...] = ()
     """The router's own addresses on that network, with prefix lengths."""
+    pinned_to: str = ""
+
+    def may_be_on(self, chassis: str) -> bool:
+        """Return whether a chassis's flows count. Those of a gateway router stay behind when it leaves a chassis."""
+        return self.pinned_to in ("", chassis)
 
     @property
     def is_distributed(self) -> bool:
@@ -151,7 +158,9 @@ def _owner(mac: str, words: Iterable[str], peer: Binding, ports: Mapping[str, Bi
     gateway = Ingress(port.datapath_key, port.port_key, port.addresses.partition(" ")[0].lower())
     answering = gateway if redirect else Ingress(port.datapath_key, port.port_key, mac)
     networks = tuple(peer.addresses.split()[1:])
-    return Owner(port=port.logical_port, gateway=gateway, answering=answering, networks=networks)
+    return Owner(
+        port=port.logical_port, gateway=gateway, answering=answering, networks=networks, pinned_to=port.pinned_to
+    )
 
 
 def _by_mac(nat_addresses: Iterable[str]) -> dict[str, set[str]]:

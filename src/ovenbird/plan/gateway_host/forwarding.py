@@ -127,6 +127,11 @@ class Decision:
     has_timers: bool = False
     """Whether time alone may change the decision soon."""
 
+    @property
+    def may_probe(self) -> bool:
+        """Whether IP probes show the state of the uplinks. A gateway that has yielded needs them to see a repair."""
+        return self.tunnels is Tunnels.RECEIVE_ONLY or not (self.reason or self.is_isolated)
+
 
 def decide(before: State, seen: Snapshot, now_s: float) -> tuple[State, Decision]:
     """Return the next state and the decision. It may be called at any rate."""

@@ -12,10 +12,12 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from ovenbird.model.reports.ip_paths import IpPath
 from ovenbird.plan.gateway_host.loss import BURST, LossWindow
+from ovenbird.plan.gateway_host.peers import IpNews
+from ovenbird.plan.gateways.health import BY_IPV6
 
 ROUND_S, JITTER_S = 0.5, 0.2
 """Without jitter, one gateway could always be just ahead of another at a rate limiter."""
@@ -47,6 +49,7 @@ class Probe:
     path: str
     target: str
     number: int
+    is_full_size: bool = False
 
 
 @dataclass(slots=True, eq=False)
@@ -58,6 +61,9 @@ class _Round:
     is_burst: bool
     """Whether all go to one target, to measure the loss. Otherwise a reply to any of them is enough."""
     answered: set[int] = field(default_factory=set)
+
+    def is_over(self, now_s: float, timeout_s: float) -> bool:
+        return len(self.answered) == len(self.probes) or now_s - self.sent_s >= timeout_s
 
 
 @dataclass(slots=True, eq=False)
@@ -106,8 +112,13 @@ class _Path:
 class IpProber:
     """The paths of one physical network. In each round, call `set_subjects`, `judge` and `due`."""
 
-    def __init__(self, physnet: str) -> None:
+    def __init__(self, physnet: str, *, sends_full_size: bool = False) -> None:
         self.results: Mapping[str, IpPath] = {}
+        self.has_traffic = False
+        """Whether other IP packets have arrived since `watches_traffic` began. The caller sets it."""
+        self._sends_full_size = sends_full_size
+        self._has_full_size_reply = False
+        self._peers: Sequence[IpNews] = ()
         self._physnet = physnet
         self._paths: dict[str, _Path] = {}
         self._number = 0
@@ -119,6 +130,7 @@ class IpProber:
             path = self._paths.get(name)
             if path is None or path.subject.targets != subject.targets:
                 path = _Path(subject, subject.targets[0])
+                self._has_full_size_reply = False
             has_new_role = subject.is_active != path.subject.is_active
             if has_new_role and subject.is_active:
                 path.forget()
@@ -133,13 +145,10 @@ class IpProber:
         for path in self._paths.values():
             path.interrupt()
 
-    def judge(
-        self, replies: Collection[int], relayed: Collection[int], recovered: Collection[str], now_s: float
-    ) -> None:
-        """Update `results` with the numbers of the replies that have arrived here, and at other gateways.
-
-        `recovered` are the paths whose failure has just ended on another gateway.
-        """
+    def judge(self, replies: Collection[int], relayed: Collection[int], peers: Sequence[IpNews], now_s: float) -> None:
+        """Update `results` with the numbers of the replies that have arrived here, and at other gateways."""
+        self._peers = peers
+        recovered = {name for peer in peers for name in peer.recovered}
         self._count_rounds(replies, relayed, now_s)
         results = {}
         for name, path in self._paths.items():
@@ -154,6 +163,39 @@ class IpProber:
             if result.is_active or result.is_failing or result.has_answered:
                 results[name] = result
         self.results = results
+        self.has_traffic &= self._has_stopped
+
+    @property
+    def _has_stopped(self) -> bool:
+        active = [path for path in self._paths.values() if path.subject.is_active and path.has_answered]
+        return bool(active) and all(path.has_missed_a_round for path in active)
+
+    @property
+    def watches_traffic(self) -> bool:
+        """Whether the replies have stopped, and nothing has shown yet that only the targets are the cause."""
+        return self._has_stopped and not self.has_traffic
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether each network with routers here has a silent path, and a failover would help or cost nothing."""
+        active = {name: result for name, result in self.results.items() if result.is_active}
+        silent = {name for name, result in active.items() if result.is_silent}
+        if not silent or _networks(silent) != _networks(active):
+            return False
+        return self.watches_traffic or any(silent.intersection(peer.working) for peer in self._peers)
+
+    def news(self, now_s: float) -> IpNews:
+        """Return what the other gateways need to know, apart from their relayed replies."""
+        results = self.results.items()
+        serving = (name for name, result in results if result.is_active and not result.is_failing)
+        was_blocked = any(result.is_silent and result.has_answered and not result.is_active for _, result in results)
+        return IpNews(
+            lossy=tuple(name for name, result in results if result.is_lossy),
+            recovered=tuple(name for name in serving if now_s - self._paths[name].failed_s < RECOVERED_S),
+            working=tuple(name for name, result in results if result.is_working)[:PATHS_PER_ROUND],
+            is_blocked=self.is_blocked or was_blocked,
+            has_full_size_reply=self._has_full_size_reply,
+        )
 
     def _count_rounds(self, replies: Collection[int], relayed: Collection[int], now_s: float) -> None:
         limited_s = set()
@@ -162,26 +204,27 @@ class IpProber:
             arrived = replies if path.subject.is_active else relayed
             for sent in path.pending:
                 sent.answered.update(probe.number for probe in sent.probes if probe.number in arrived)
-                if sent.is_burst and 0 < len(sent.answered) < len(sent.probes):
+                self._has_full_size_reply |= sent.probes[0].is_full_size and sent.probes[0].number in sent.answered
+                if sent.is_burst and 0 < len(sent.answered) < self._expected_replies(sent):
                     limited_s.add(sent.sent_s)
             timeout_s = REPLY_S if path.subject.is_active else RELAYED_REPLY_S
-            while path.pending and now_s - path.pending[0].sent_s >= timeout_s:
+            while path.pending and path.pending[0].is_over(now_s, timeout_s):
                 complete.append((path, path.pending.popleft()))
         for path, sent in complete:
             # A rate limiter that has dropped part of the burst may have dropped a single probe for the same reason.
             if sent.answered or sent.sent_s not in limited_s:
-                _count(path, sent, now_s)
+                _count(path, sent, self._expected_replies(sent), now_s)
 
-    def recovered(self, now_s: float) -> tuple[str, ...]:
-        """Return the paths whose failure has just ended while this gateway served a router there."""
-        working = (name for name, result in self.results.items() if result.is_active and not result.is_failing)
-        return tuple(name for name in working if now_s - self._paths[name].failed_s < RECOVERED_S)
+    def _expected_replies(self, sent: _Round) -> int:
+        """Count a full-size probe only once some gateway has had a reply to one, because some targets ignore them."""
+        is_answerable = self._has_full_size_reply or any(peer.has_full_size_reply for peer in self._peers)
+        return sum(is_answerable or not probe.is_full_size for probe in sent.probes)
 
-    def due(self, lossy_elsewhere: Collection[str], now_s: float) -> list[Probe]:
+    def due(self, now_s: float) -> list[Probe]:
         """Return the probes of this round, and record them as sent. Send them in random order."""
         probed = [name for name, result in self.results.items() if result.is_active or result.is_failing]
         probed = [name for name in probed if self._paths[name].subject.can_probe]
-        sentinel = self._sentinel(probed, lossy_elsewhere)
+        sentinel = self._sentinel(probed, {name for peer in self._peers for name in peer.lossy})
         in_turn = sorted(probed, key=lambda name: (name != sentinel, self._paths[name].probed_s))
         probes = []
         for name in in_turn[:PATHS_PER_ROUND]:
@@ -193,6 +236,8 @@ class IpProber:
             else:
                 targets = (path.target,)
             sent = [Probe(name, target, self._next_number()) for target in targets]
+            if name == sentinel and self._sends_full_size:
+                sent[0] = replace(sent[0], is_full_size=True)
             path.pending.append(_Round(now_s, sent, is_burst=name == sentinel))
             path.probed_s = now_s
             probes += sent
@@ -211,7 +256,11 @@ class IpProber:
         return self._number
 
 
-def _count(path: _Path, sent: _Round, now_s: float) -> None:
+def _networks(paths: Collection[str]) -> set[str]:
+    return {name.removesuffix(BY_IPV6) for name in paths}
+
+
+def _count(path: _Path, sent: _Round, expected: int, now_s: float) -> None:
     """Record a round. One without any reply is an outage, which says nothing about loss."""
     if not sent.answered:
         path.shares.append(0.0)
@@ -221,5 +270,5 @@ def _count(path: _Path, sent: _Round, now_s: float) -> None:
     path.is_silent = False
     path.target = next(probe.target for probe in sent.probes if probe.number in sent.answered)
     if sent.is_burst:
-        path.window.add(len(sent.probes), len(sent.probes) - len(sent.answered), now_s)
-    path.shares.append(len(sent.answered) / len(sent.probes) if sent.is_burst else 1.0)
+        path.window.add(expected, expected - len(sent.answered), now_s)
+    path.shares.append(len(sent.answered) / expected if sent.is_burst else 1.0)

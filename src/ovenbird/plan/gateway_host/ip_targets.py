@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from ipaddress import ip_address, ip_network
 from typing import Any
 
+from ovenbird.model.addresses import PHYSICAL_MTU
 from ovenbird.plan.gateway_host.announcing import Announcement, Owner
 from ovenbird.plan.gateways.health import hop_name
 
@@ -18,6 +19,7 @@ class IpTargets:
     physnet: str
     vlan: int
     cidr: str
+    mtu: int = PHYSICAL_MTU
     addresses: tuple[str, ...]
     """The path works if any of them replies."""
 
@@ -44,7 +46,8 @@ def ip_targets(
                 continue
             name = hop_name(network, [gateway], gateway)
             vlan = int(spec.get("vlan") or 0)
-            paths[name] = IpTargets(physnet=physnet, vlan=vlan, cidr=cidr, addresses=addresses)
+            mtu = int(spec.get("mtu") or PHYSICAL_MTU)
+            paths[name] = IpTargets(physnet=physnet, vlan=vlan, cidr=cidr, mtu=mtu, addresses=addresses)
     return paths
 
 

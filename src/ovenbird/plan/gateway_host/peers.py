@@ -41,6 +41,11 @@ class IpNews:
     lossy: tuple[str, ...] = field(default_factory=tuple)
     recovered: tuple[str, ...] = field(default_factory=tuple)
     """The paths whose failure has just ended."""
+    working: tuple[str, ...] = field(default_factory=tuple)
+    """Some of the paths on which it serves a router and gets replies."""
+    is_blocked: bool = False
+    """Whether it passes no IP packets, or passed none when it last served a router."""
+    has_full_size_reply: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,6 +56,8 @@ class Message:
     """A random number that marks its frames on the external networks, where anyone could imitate them otherwise."""
     macs: Mapping[str, str] = field(default_factory=dict)
     """Physical network -> where it receives such frames."""
+    link_addresses: tuple[str, ...] = field(default_factory=tuple)
+    """Its own addresses on the links to its BGP neighbors, if it is one of two gateways."""
     probes: Mapping[str, Experience] = field(default_factory=dict)
     ip_paths: Mapping[str, IpNews] = field(default_factory=dict)
     lossy_hosts: tuple[str, ...] = field(default_factory=tuple)
@@ -64,5 +71,8 @@ class Message:
     def offer(self) -> Offer:
         """What the recipient needs to know before it yields."""
         return Offer(
-            physnets=frozenset(self.can_serve), request=self.heard_request, unreached=frozenset(self.unreached)
+            physnets=frozenset(self.can_serve),
+            blocked=frozenset(physnet for physnet, news in self.ip_paths.items() if news.is_blocked),
+            request=self.heard_request,
+            unreached=frozenset(self.unreached),
         )

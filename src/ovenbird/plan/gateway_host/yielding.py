@@ -2,6 +2,9 @@
 
 It stops sending on its tunnels, so that BFD makes OVN fail over. First it asks the other gateways, with a number that
 is new for each failure. Only one whose own uplink works after that request consents, so the last to fail never yields.
+
+An uplink that passes no IP packets is *blocked*. That is weaker evidence than a dead one, because it depends on a
+target that replies. It therefore counts only without SB, and a blocked gateway may still take over from a dead one.
 """
 
 from __future__ import annotations
@@ -13,6 +16,8 @@ CONTROLLER_S = 1.0
 """How long a controller may take to move the routers."""
 RETURN_S = 15.0
 """How long the uplinks and SB must work before the gateway returns, even if it will preempt."""
+BLOCKED_AGAIN_S = 60.0
+"""For this long after a recall, a blocked uplink is no reason to yield. Two blocked gateways would take turns."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -21,10 +26,15 @@ class Offer:
 
     physnets: frozenset[str] = frozenset()
     """The physical networks on which it can take over routers."""
+    blocked: frozenset[str] = frozenset()
     request: int = 0
     """The last request that it has heard from this gateway."""
     unreached: frozenset[str] = frozenset()
     """The hosts with which its BFD sessions are down."""
+
+    def beside(self, dead: frozenset[str]) -> frozenset[str]:
+        """Return the physical networks on which it does better than a gateway with these dead ones."""
+        return self.physnets - (self.blocked - dead)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,11 +45,13 @@ class Duty:
     physnet: str
     standbys: frozenset[str]
     """Empty if OVN or Ovenbird may not move it."""
+    is_pinned: bool = False
+    """Whether it is on a declared gateway router. That stays here, but carries only its uplink's traffic."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Bound:
-    """A port that SB has bound to this gateway, other than a workload's."""
+    """A port that SB has bound to this gateway, other than that of a workload or a declared gateway router."""
 
     type: str
     has_standby: bool
@@ -57,6 +69,7 @@ class Uplinks:
     """The observations. The details are needed only while a physical network is dead, or the gateway has yielded."""
 
     dead: frozenset[str] = frozenset()
+    blocked: frozenset[str] = frozenset()
     request: int = 0
     """Changes whenever another physical network fails."""
     duties: frozenset[Duty] = frozenset()
@@ -71,9 +84,20 @@ class Uplinks:
     """The gateway ports for which it has the highest priority; None while SB is unreachable."""
 
     @property
+    def failed(self) -> frozenset[str]:
+        """The physical networks that carry no traffic."""
+        return self.dead | self.blocked
+
+    @property
+    def movable(self) -> frozenset[Duty]:
+        """The duties that yielding would give up."""
+        return frozenset(duty for duty in self.duties if not duty.is_pinned)
+
+    @property
     def needs_tunnels(self) -> bool:
         """Whether yielding would cut off something that stays here."""
-        return self.is_needed or any(port.is_pinned for port in self.bound)
+        has_gateway_router = any(duty.is_pinned and duty.physnet not in self.failed for duty in self.duties)
+        return self.is_needed or has_gateway_router or any(port.is_pinned for port in self.bound)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -92,43 +116,46 @@ def advance(before: Yield, seen: Uplinks, now_s: float) -> Yield:
     """Return the state after these observations."""
     if before.duties:
         return _continue(before, seen, now_s)
+    was_recalled = before.recalled_s is not None and now_s - before.recalled_s < BLOCKED_AGAIN_S
+    if was_recalled or seen.first_for is not None:
+        seen = replace(seen, blocked=frozenset())
     if not _may_yield(seen):
         return Yield(recalled_s=before.recalled_s)
     # The time counts from the consent, because gateways do not notice the end of a shared outage together.
     since_s = now_s if before.possible_since_s is None else before.possible_since_s
     if now_s - since_s >= CONTROLLER_S:
-        return Yield(duties=seen.duties)
+        return Yield(duties=seen.movable)
     return replace(before, possible_since_s=since_s)
 
 
 def _may_yield(seen: Uplinks) -> bool:
     """Return whether yielding helps some router and harms nothing."""
-    if not seen.duties or seen.needs_tunnels:
+    if not seen.movable or seen.needs_tunnels:
         return False
-    if any(duty.physnet not in seen.dead for duty in seen.duties):
+    if any(duty.physnet not in seen.failed for duty in seen.duties):
         return False  # a router on a working uplink would be interrupted for nothing
     willing: dict[str, frozenset[str]] = {}
     for peer, offer in seen.offers.items():
         knows_this_failure = offer.request == seen.request
         reaches_our_senders = offer.unreached.isdisjoint(seen.heard)
         if knows_this_failure and reaches_our_senders:
-            willing[peer] = offer.physnets
-    return _are_covered(seen.duties, willing)
+            willing[peer] = offer.beside(seen.dead)
+    return _are_covered(seen.movable, willing)
 
 
 def _continue(before: Yield, seen: Uplinks, now_s: float) -> Yield:
     """Keep yielding even if the uplink recovers: without a controller, a return would preempt and lose packets."""
     # On a physical network that is still dead here, any live gateway does at least as well.
-    able = dict.fromkeys(seen.heard, seen.dead)
+    able = dict.fromkeys(seen.heard, seen.failed)
     for peer, offer in seen.offers.items():
-        able[peer] = offer.physnets | seen.dead
+        able[peer] = offer.beside(seen.dead) | seen.dead
     if seen.needs_tunnels or not _are_covered(before.duties, able):
         return Yield(recalled_s=now_s)
     if seen.first_for is None:  # without SB, nothing shows whether a return would preempt
         return replace(before, sound_since_s=None)
     if seen.first_for.isdisjoint(duty.port for duty in before.duties):  # a controller has changed the priorities
         return Yield()
-    if seen.dead:
+    if seen.failed:
         return replace(before, sound_since_s=None)
     since_s = now_s if before.sound_since_s is None else before.sound_since_s
     if now_s - since_s >= RETURN_S:

@@ -16,6 +16,8 @@ from ovenbird.plan.gateways.path_loss import HEAVY_PERCENT
 from ovenbird.plan.gateways.ports import Ports
 from ovenbird.plan.gateways.snapshot import Snapshot, current_facts, eligible_gateways, gateway_hosts
 
+DILUTION = 6
+"""After a takeover, the IP probes' rate covers as little as 5 s, and that of the uplink's probes still 30 s."""
 FaultsByPort = Mapping[str, Mapping[str, Fault]]
 
 
@@ -99,7 +101,7 @@ def _unexplained(report: GatewayHealthReport) -> dict[str, IpPath]:
         if uplink is None or result.loss is None or not result.is_lossy:
             continue
         rates = (uplink.path, *uplink.inbound.values())
-        if any(rate is not None and rate.most >= result.loss.least for rate in rates):
+        if any(rate is not None and max(rate.most, DILUTION * rate.percent) >= result.loss.least for rate in rates):
             results[name] = replace(result, loss=None, is_answered=False)
     return results
 

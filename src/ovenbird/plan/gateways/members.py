@@ -81,8 +81,8 @@ def choose_members(placement: Placement, conditions: Conditions, recovered: Coll
 
 
 def _barred(need: RouterNeed, placement: Placement, conditions: Conditions) -> frozenset[str]:
-    """Return the gateways that must not be in a declared port's group. A gateway router does not depend on one."""
-    if not conditions.partitions or need.pinned:
+    """Return the gateways that must not be in a declared port's group."""
+    if not conditions.partitions:
         return frozenset()
     order = [name for name, _ in placement.routers.get(need.name, ())]
     eligible = {host.name for host in conditions.hosts if is_eligible(host, need)}

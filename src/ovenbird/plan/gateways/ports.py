@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
-from ovenbird.model.objects.kinds import ExternalNetwork, Network, Router
+from ovenbird.model.objects.kinds import ExternalNetwork, Network, Port, Router
 from ovenbird.plan.gateways.dead_next_hops import HopKey, shared_hops, workload_hops
 from ovenbird.plan.gateways.failback import DEFAULT_DELAY_S, Failback
 from ovenbird.plan.gateways.foreign_lists import ForeignPort
@@ -81,6 +81,32 @@ def read_ports(inventory: InventoryView, foreign: Mapping[str, ForeignPort], *, 
         external_hops=shared_hops(inventory),
         workload_hops=workload_hops(inventory),
     )
+
+
+def actual_senders(
+    referenced: Mapping[str, frozenset[str]],
+    ports: Ports,
+    inventory: InventoryView,
+    bound: Mapping[str, str] | None,
+    gateways: Collection[str],
+) -> dict[str, frozenset[str]]:
+    """Remove from each declared port's `ref_chassis` the gateways that have no workload behind its router.
+
+    ovn-northd lists every chassis with a port behind any router of the same external network, even if that port is a
+    gateway router's. When two gateways are cut off from each other, a router must go to the one with its own workloads.
+    """
+    senders = dict(referenced)
+    if bound is None:
+        return senders
+    hosts_by_router: dict[str, set[str]] = {}
+    for name, host in bound.items():
+        workload = inventory.spec(Port, name) if host in gateways else None
+        network = inventory.spec(Network, workload.network) if workload else None
+        if network is not None and network.router:
+            hosts_by_router.setdefault(network.router, set()).add(host)
+    for port in senders.keys() & ports.declared.keys():
+        senders[port] -= set(gateways).difference(hosts_by_router.get(router_of(port), ()))
+    return senders
 
 
 def router_needs(inventory: InventoryView) -> Iterator[RouterNeed]:

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from ovenbird.model.reports.facts import NorthdState
 from ovenbird.model.reports.heartbeat import is_reporting, is_silent
 from ovenbird.plan.gateways.foreign_states import FOREIGN_KIND
+from ovenbird.plan.gateways.partition import parse_partitions
 from ovenbird.plan.status.bfd_sessions import down_by_bfd, reports_without_tunnels, sessions_needed
 from ovenbird.plan.status.certificates import certificate_problems
 from ovenbird.plan.status.clients import client_reasons, client_warnings
@@ -268,7 +269,9 @@ def is_gateway_up(snapshot: Snapshot, name: str) -> bool | None:
     if seen is not None and seen.registered is False:
         return False
     fresh = [one for one in snapshot.bfd if one.up is not None and is_reporting(one.age_s)]
-    by_others = [one.up for one in fresh if one.peer == name]
+    # Two gateways that the controller has found partitioned see each other down, although both work.
+    partitioned = [pair for pair, known in parse_partitions(snapshot.apart).items() if not known.lost]
+    by_others = [one.up for one in fresh if one.peer == name and frozenset((one.host, name)) not in partitioned]
     if by_others:
         # The peers' view overrides the gateway's own last report.
         return any(by_others)

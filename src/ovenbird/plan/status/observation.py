@@ -17,6 +17,7 @@ from ovenbird.model.reports.load_balancers import Exclusion, Listener, TargetVie
 from ovenbird.plan.pacemaker.promotion import PromotionBlocker
 from ovenbird.plan.pacemaker.report import PacemakerReport
 from ovenbird.plan.raft.quorum import majority
+from ovenbird.plan.status.autonomy import CentralDependency
 from ovenbird.plan.status.clients import Need
 from ovenbird.plan.status.reason import StatusFinding
 from ovenbird.plan.workloads.inventory import WorkloadInventory
@@ -398,6 +399,7 @@ class Snapshot:
     fitness: tuple[GatewayHealthView, ...] = ()
     """Gateways that have a failed check or are in hold-down."""
     autonomy: tuple[Autonomy, ...] = ()
+    central_dependencies: tuple[CentralDependency, ...] = ()
     """One entry for each gateway."""
     unlearned: tuple[UnlearnedAddress, ...] = ()
     """Only from agents with a recent report."""
