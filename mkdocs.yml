@@ -39,6 +39,7 @@ nav:
   - Home: index.md
   - Get started:
       - concepts.md
+      - What survives what: what-survives-what.md
       - Comparison: comparison.md
       - requirements.md
       - tutorial/first-lab.md

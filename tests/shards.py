@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from tests.kernel import uml_kernel
 
 from ovenbird.host.ipsec.checks import PACKAGES as STRONGSWAN
+from ovenbird_lab.drill.guarantees.table import UPLINKS
 
 _PACEMAKER = ("corosync", "pacemaker", "pacemaker-cli-utils", "resource-agents")
 CI_PACKAGES = ("prometheus", "chromium", "chromium-driver", *_PACEMAKER)
@@ -122,6 +123,7 @@ _LABS = _files(
 _DRIFT, _EXHAUSTION = _files("lab", "drift/drift"), _files("lab", "drift/exhaustion")
 _DIFFERENTIAL = ("tests/lab/differential/",)
 _IPSEC = ("tests/kernel/ipsec/",)
+_GUARANTEES = _files("lab", "drill/guarantees")
 _DRILLS = _files("lab", "drill/catalogue")
 _QUIET = ("tests/lab/cluster/", *_files("lab", "drill/drills drill/live drill/observed"))
 _FILTERING = "load_balancer_targets conntrack fragments qos rule_protocols security_groups"
@@ -140,6 +142,7 @@ INDEPENDENT = _files("hosts", "host_network_managers")
 
 CI = (
     Shard(name="ci-daemons", paths=("tests/daemons/", "tests/ovsdb/"), is_ci=True, is_mostly_idle=True),
+    Shard(name="ci-guarantees", paths=_GUARANTEES, is_ci=True),
     Shard(name="ci-core", paths=("tests/core/",), is_ci=True),
     Shard(name="ci-interfaces", paths=("tests/interfaces/",), is_ci=True),
     Shard(
@@ -170,6 +173,7 @@ OTHERS = (
     Shard(name="lab-repairs", paths=_REPAIRS),
     Shard(name="lab-problems", paths=_files("lab/cluster", "one_problem")),
     Shard(name="lab-active-active", paths=_files("lab", "gateways/active_active gateways/active_active_upgrade")),
+    *(Shard(name=f"guarantees-{uplink}", paths=_GUARANTEES, cases=(f"[{uplink}-",)) for uplink in UPLINKS),
     Shard(name="lab-site", paths=_files("lab/site", "networks bonds")),
     Shard(name="lab-site-balancers", paths=_files("lab/site", "unreachable_targets")),
     Shard(name="lab-site-changes", paths=_files("lab/site", "change corosync zones")),
@@ -221,6 +225,7 @@ OTHERS = (
     _kernel("filtering", _files("lab/cluster", _FILTERING)),
     _kernel("routing", _files("lab/cluster", _ROUTING), *_ROUTING_CASES.split()),
     _kernel("forwarding", _FORWARDING, "[cut", "[flows", "[uplink]", "[underlay", "yields"),
+    _kernel("bgp", _GUARANTEES, "[bgp-dedicated"),
     _kernel("limits", _EXHAUSTION, "untouched", "limit"),
     _kernel("neighbors", _files("lab/cluster", "traffic_without_sb"), "neighbors"),
     _kernel("workloads", _files("lab/cluster", "floods migration path_mtu vlans"), *_WORKLOAD_CASES.split()),

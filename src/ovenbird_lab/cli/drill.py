@@ -15,6 +15,7 @@ from ovenbird.cli.shell.output import emit, output_option, say, table
 from ovenbird.model.errors import UserError
 from ovenbird.process.daemons.pidfd import require_pidfd
 from ovenbird_lab.cli.drill_connections import connections
+from ovenbird_lab.cli.drill_guarantees import guarantees
 from ovenbird_lab.cli.drill_list import describe, list_
 from ovenbird_lab.cli.drill_live import heal_live, run_live
 from ovenbird_lab.cli.drill_report import compare, figures, goals, rejudge, report
@@ -274,5 +275,5 @@ def heal(live: bool) -> None:
     heal_leftovers(lab, LabApi(lab), say)
 
 
-for _command in (soak, connections, list_, describe, report, compare, rejudge, figures, goals):
+for _command in (soak, connections, guarantees, list_, describe, report, compare, rejudge, figures, goals):
     drill.add_command(_command)

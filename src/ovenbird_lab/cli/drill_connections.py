@@ -57,12 +57,8 @@ def connections(count: int, idle_s: float, events: tuple[str, ...], gateway_mode
     from ovenbird_lab.drill.connections.run import MODES, run_event
     from ovenbird_lab.drill.connections.site import running_site
 
-    if click.get_current_context().find_root().get_parameter_source("lab") is ParameterSource.COMMANDLINE:
-        raise click.UsageError("this drill builds a lab of its own and cannot be used with --lab")
-    require_root()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # remove the lab, as after Ctrl-C
     outcomes: list[Outcome] = []
-    with running_site(f"connections-{os.getpid()}", mode=gateway_mode) as site:
+    with running_site(prepare_own_lab("connections"), mode=gateway_mode) as site:
         for event in dict.fromkeys(events or EVENTS):
             for mode in (MODES[event], "off"):
                 say(f"{event}, with connection_replication: {mode}")
@@ -73,6 +69,15 @@ def connections(count: int, idle_s: float, events: tuple[str, ...], gateway_mode
     data = {"outcome": verdict, "reasons": failures + doubts, "runs": [asdict(each) for each in outcomes]}
     emit(data, output, lambda: "\n".join([_as_table(outcomes), "", verdict.upper(), *failures, *doubts]))
     click.get_current_context().exit(status)
+
+
+def prepare_own_lab(drill: str) -> str:
+    """Check that a drill can build a lab of its own, and return the lab's name."""
+    if click.get_current_context().find_root().get_parameter_source("lab") is ParameterSource.COMMANDLINE:
+        raise click.UsageError("this drill builds a lab of its own and cannot be used with --lab")
+    require_root()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # remove the lab, as after Ctrl-C
+    return f"{drill}-{os.getpid()}"
 
 
 def _as_table(outcomes: Sequence[Outcome]) -> str:

@@ -26,12 +26,13 @@ Direction = Literal["in", "out", "both"]
 Plane = Literal["control", "data", "all"]
 
 TABLE = "ovenbird_lab"
-OUTSIDE_CUTS = ("next-hop-cut", "uplink-loss", "arp-policer")
+OUTSIDE_CUTS = ("next-hop-cut", "uplink-loss", "arp-policer", "ip-drop")
 CUTS = ("partition", "loss", "rate", *OUTSIDE_CUTS)
 """The fault kinds that are implemented as a `Cut`."""
 TUNNEL_PORT = 6081
 """UDP port of Geneve (RFC 8926)."""
 CONTROL_PORTS = tuple(sorted({port for item in Database for port in item.ports}))
+_IP_MATCHES = ("meta protocol ip ", "meta protocol ip6 ip6 hoplimit != 255 ")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,6 +57,8 @@ class Cut:
     """Drop only packets that are longer than this."""
     requests_per_s: int | None = None
     """If set, drop only the ARP requests that exceed this rate."""
+    is_ip_only: bool = False
+    """Whether ARP, neighbor discovery and other EtherTypes still pass."""
 
     @property
     def ways(self) -> tuple[str, ...]:
@@ -71,7 +74,7 @@ class Cut:
         return [
             f'{paths[direction]} {match}{self._which}counter drop comment "{self.fault} {direction}"'
             for direction in self.ways
-            for match in _matches(self.plane)
+            for match in (_IP_MATCHES if self.is_ip_only else _matches(self.plane))
         ]
 
     @property
@@ -103,6 +106,7 @@ def cuts(faults: Sequence[Mapping[str, Any]]) -> list[Cut]:
             kbit_per_s=item.get("kbit_per_s"),
             over_bytes=item.get("over_bytes", 0),
             requests_per_s=item.get("requests_per_s"),
+            is_ip_only=item["kind"] == "ip-drop",
         )
         for item in faults
         if item["kind"] in CUTS

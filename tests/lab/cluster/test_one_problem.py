@@ -55,6 +55,7 @@ LASTING = (
     Case("loss", "g1", {"plane": "data", "percent": 20}, "g1: its tunnels .* lose"),
     Case("next-hop-cut", "g2", title="g2.*next hop"),
     Case("uplink-loss", "g1", title="g1: its uplink to ext loses"),
+    Case("ip-drop", "g1", title="g1 does not forward"),
     Case("drain", "g1", title="drained: g1", repair="ovenbird gateway undrain g1"),
     Case("disk-full", "c3", title="c3.* is full"),
     Case("disk-stall", "c3", title="the database disk on c3"),

@@ -97,14 +97,11 @@ def wait_until(what: str, condition: Callable[[], object]) -> None:
     raise Timeout(f"timed out after {READY_S:g} s waiting until {what}", evidence=evidence)
 
 
-class Site:
-    """The running lab. In the mode active-active, "the router" is its first gateway port, with the load balancers."""
+class LabCluster:
+    """The cluster of a lab that a drill has created for itself."""
 
-    def __init__(self, lab: Lab, mode: str = ACTIVE_STANDBY) -> None:
+    def __init__(self, lab: Lab) -> None:
         self.lab = lab
-        self.mode = mode
-        self.targets = WORKLOADS if mode == ACTIVE_STANDBY else SEPARATE_TARGETS
-        self.workloads = sorted({*WORKLOADS, *self.targets})
         self.api = LabApi(lab)
 
     def apply(self, *documents: dict[str, Any]) -> None:
@@ -112,18 +109,40 @@ class Site:
         text = "---\n".join(json.dumps(each) + "\n" for each in documents)
         self.api.post("/v1/apply", {"documents": [{"file": "drill", "text": text}]})
 
-    def set_replication(self, mode: str) -> None:
-        """Change the cluster's `connection_replication`, and wait until every agent has restarted with it."""
+    def configure(self, **fields: object) -> None:
+        """Change fields of the Cluster object, and wait until every agent has restarted with them."""
         (cluster,) = self.api.get("/v1/objects", query={"kind": "Cluster"})["objects"]
-        if cluster["spec"].get("connection_replication", "planned") != mode:
+        current = {"connection_replication": "planned"} | cluster["spec"]
+        if current | fields != current:
             before = self._agent_starts()
-            self.apply(document("Cluster", cluster["name"], cluster["spec"] | {"connection_replication": mode}))
+            self.apply(document("Cluster", cluster["name"], cluster["spec"] | fields))
             wait_until("the agents have restarted", lambda: all(map(int.__gt__, self._agent_starts(), before)))
-        self.wait_healthy()
 
     def _agent_starts(self) -> list[int]:
         logs = (node.disk("/var/log/ovenbird/agent.log") for node in self.lab.nodes.values())
         return [log.read_text("utf-8").count(AGENT_STARTED) for log in logs]
+
+    def wait_handed_over(self) -> None:
+        """Wait until the old gateway of a move has stopped forwarding."""
+        query = json.dumps(["Ovenbird", {"op": "select", "table": "Handover", "where": [], "columns": ["held"]}])
+        argv = ["ovsdb-client", "--no-leader-only", "query", "unix:/run/ovenbird/db.sock", query]
+        central = self.lab.running_centrals()[0]
+        wait_until("the handover is over", lambda: not json.loads(central.run(argv).checked().stdout)[0]["rows"])
+
+
+class Site(LabCluster):
+    """The running lab. In the mode active-active, "the router" is its first gateway port, with the load balancers."""
+
+    def __init__(self, lab: Lab, mode: str = ACTIVE_STANDBY) -> None:
+        super().__init__(lab)
+        self.mode = mode
+        self.targets = WORKLOADS if mode == ACTIVE_STANDBY else SEPARATE_TARGETS
+        self.workloads = sorted({*WORKLOADS, *self.targets})
+
+    def set_replication(self, mode: str) -> None:
+        """Change the cluster's `connection_replication`, and wait until it is in effect."""
+        self.configure(connection_replication=mode)
+        self.wait_healthy()
 
     def wait_healthy(self) -> None:
         """Wait until the cluster is healthy, and the router could move to either gateway."""
@@ -171,14 +190,6 @@ class Site:
         target = self.standby()
         self.api.post(f"/v1/gateways/{verb}", body)
         wait_until(f"{ROUTER} is active on {target}", lambda: self.active() == target)
-
-    def wait_handed_over(self) -> None:
-        """Wait until the old gateway of a move has stopped forwarding."""
-        query = json.dumps(["Ovenbird", {"op": "select", "table": "Handover", "where": [], "columns": ["held"]}])
-        argv = ["ovsdb-client", "query", "unix:/run/ovenbird/db.sock", query]
-        wait_until(
-            "the handover is over", lambda: not json.loads(self.lab.node("c1").run(argv).checked().stdout)[0]["rows"]
-        )
 
     def replication(self) -> dict[str, Any]:
         """Return what `describe router` says about the replication."""

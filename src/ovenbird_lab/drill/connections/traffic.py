@@ -85,11 +85,13 @@ class Endpoint:
         self._process.communicate()
 
 
-def survivors(servers: Iterable[Endpoint]) -> dict[str, Count]:
+def survivors(
+    servers: Iterable[Endpoint], *, quiet_s: float = QUIET_S, bulk_bytes: int = BULK_BYTES
+) -> dict[str, Count]:
     """Have each server speak on all its connections, and return the counts by case."""
     servers, found = tuple(servers), dict[str, Counter[str]]()
     for server in servers:
-        server.tell("check", quiet_s=QUIET_S, bulk_bytes=BULK_BYTES)
+        server.tell("check", quiet_s=quiet_s, bulk_bytes=bulk_bytes)
     for server in servers:
         for case, counts in server.answer("the check").items():
             found.setdefault(case, Counter()).update(counts)

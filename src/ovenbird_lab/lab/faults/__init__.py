@@ -17,7 +17,7 @@ from ovenbird_lab.lab.faults.failpoint import RaftFailpoint
 from ovenbird_lab.lab.faults.fault import Fault, NoEffect, inject
 from ovenbird_lab.lab.faults.gateways import Drain, Rebalance
 from ovenbird_lab.lab.faults.hosts import CentralRole, DiskReplaced, NewAddress
-from ovenbird_lab.lab.faults.network import ArpPolicer, Delay, Loss, NextHopCut, Partition, Rate, UplinkLoss
+from ovenbird_lab.lab.faults.network import ArpPolicer, Delay, IpDrop, Loss, NextHopCut, Partition, Rate, UplinkLoss
 from ovenbird_lab.lab.faults.resources import CpuLoad, DiskFull
 from ovenbird_lab.lab.faults.slowness import CpuQuota, DiskStall
 from ovenbird_lab.lab.faults.still import StandStill
@@ -42,6 +42,7 @@ __all__ = [
     "Exit",
     "Fault",
     "FlowsLost",
+    "IpDrop",
     "Kill",
     "LinkDown",
     "LinkFlap",
@@ -80,6 +81,7 @@ _CLASSES: Sequence[type[Fault]] = (
     NextHopCut,
     UplinkLoss,
     ArpPolicer,
+    IpDrop,
     FlowsLost,
     Delay,
     DiskFull,

@@ -1,7 +1,7 @@
 """Network faults: partitions, a cut to the next hop, packet loss, delay and bandwidth limits.
 
 They are applied in the lab's switch, outside the nodes, and so persist across a power cycle of a node. This module must
-only load rules in a lab's fabric namespace.
+only load rules in a lab's namespaces.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from ovenbird_lab.lab.topology import UNDERLAY_INTERFACE
 from ovenbird_lab.lab.wiring import OUTSIDE_SWITCH, VethPair
 
 _FULL_PACKET_BYTES = 1200
+_DROPPING_CHAIN = "type filter hook forward priority 0; policy drop;"
 
 
 @dataclass(kw_only=True)
@@ -296,6 +297,49 @@ class ArpPolicer(NextHopCut):
     def took_effect(self) -> bool:
         """Return whether the rule is loaded. Quiet hosts may never exceed it."""
         return (self.number, self.direction) in partition.dropped(self.lab.fabric.require_init())
+
+
+@dataclass(kw_only=True)
+class IpDrop(NextHopCut):
+    """Drop the IP packets that a gateway forwards, while ARP, neighbor discovery and BGP keep working.
+
+    Its switch ports filter them. A BGP gateway gets a forward chain instead, such as Docker and ufw install.
+    """
+
+    kind: ClassVar[str] = "ip-drop"
+
+    def describe(self) -> str:
+        """Return a one-line description of the fault."""
+        return f"no IP traffic through the uplink of {self.node}"
+
+    def available(self) -> str | None:
+        """Refuse if the node is off, or has neither an uplink nor a routed link."""
+        if not self.lab.node(self.node).is_up:
+            return "the node is off"
+        return None if self._is_routing else super().available()
+
+    def act(self) -> None:
+        """Load the rules."""
+        super().act()
+        if self._is_routing:
+            self._nft(f"table inet {partition.TABLE} {{ chain forward {{ {_DROPPING_CHAIN} }}; }}")
+
+    def took_effect(self) -> bool:
+        """Return whether the rules are loaded. A standby forwards nothing that they could count."""
+        return (self.number, "out") in partition.dropped(self.lab.fabric.require_init())
+
+    def undo(self) -> None:
+        """Remove the rules."""
+        super().undo()
+        if self._is_routing:
+            self._nft(f"add table inet {partition.TABLE}; delete table inet {partition.TABLE}")
+
+    @property
+    def _is_routing(self) -> bool:
+        return self.lab.spec.routed_link(self.node) is not None and self.lab.node(self.node).is_up
+
+    def _nft(self, commands: str) -> None:
+        self.lab.node(self.node).run(["nft", commands]).checked(subject=self.node)
 
 
 def _broadcast(node: Node, veth: VethPair, payloads: list[bytes]) -> None:
