@@ -145,8 +145,8 @@ def served_after(client: Node | Workload, fault: Callable[[], object], address: 
     began_s = time.monotonic()
     fault()
     attempts = json.loads(client.run(["python3", "-c", CLIENT, address, str(for_s)], timeout_s=90).checked().stdout)
-    last_s = max((at_s - began_s for at_s, answer in attempts if not answer), default=0.0)
-    print(f"the last failed connection began after {last_s:.1f} s")  # noqa: T201 - `pytest -rP` shows it
+    failed_s = [round(at_s - began_s, 1) for at_s, answer in attempts if not answer]
+    print(f"the failed connections began after {failed_s} s")  # noqa: T201 - `pytest -rP` shows it
     return {answer for at_s, answer in attempts if at_s - began_s > GOAL_S}
 
 
