@@ -2,25 +2,35 @@
 
 from __future__ import annotations
 
+from functools import cache
+
 import pytest
 from tests.cache import CHECKOUT
+from tests.lab.gateways.test_bgp import filtered
 from tests.lab.labs import IN_GUEST, Topology
 
+from ovenbird.host.wire.ip_probe import IDENTIFIER
 from ovenbird_lab.drill.guarantees import testbed
 from ovenbird_lab.drill.guarantees.results import publish
 from ovenbird_lab.drill.guarantees.run import run_case
 from ovenbird_lab.drill.guarantees.site import Site
-from ovenbird_lab.drill.guarantees.table import CONDITIONS, EVENTS, LAYOUTS, NORMAL, Case
+from ovenbird_lab.drill.guarantees.table import CONDITIONS, EVENTS, LAYOUTS, NO_DATABASES, NORMAL, OTHER_DRAINED, Case
+from ovenbird_lab.lab.faults import IpDrop
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 RESULTS = CHECKOUT / "reports" / ("guarantees-kernel" if IN_GUEST else "guarantees")
 ROW_IN_CI = "bgp-dedicated", NORMAL
 
 
+@cache
+def lab_of(layout):
+    spec = testbed.Testbed(layout).lab_spec("unnamed")
+    return pytest.mark.topology(Topology(spec, prepare=lambda lab: Site(lab, layout).prepare()))
+
+
 def cases_of(layout):
-    topology = Topology(testbed.Testbed(layout).lab_spec("unnamed"), prepare=lambda lab: Site(lab, layout).prepare())
     for condition in CONDITIONS:
-        marks = [pytest.mark.topology(topology)]
+        marks = [lab_of(layout)]
         if (layout.name, condition) == ROW_IN_CI:
             marks.append(pytest.mark.ci)
         for event in EVENTS:
@@ -33,3 +43,33 @@ def test_event_and_return_meet_their_expectation(lab, case):
     cells = run_case(Site(lab, case.layout), case)
     publish(cells, RESULTS)
     assert [f"{cell.case.name}: {failure}" for cell in cells for failure in cell.failures()] == []
+
+
+@pytest.mark.destructive
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=lab_of(LAYOUTS[name])) for name in ("vlan-dedicated", "bgp-dedicated")]
+)
+def test_only_gateway_with_routers_yields_if_ip_stops_but_not_if_only_its_probes_do(lab, name):
+    """Without the databases and without a router on the standby, the only evidence is the traffic itself."""
+    site = Site(lab, LAYOUTS[name])
+    client, gateway = lab.node("n1").workload("client1"), lab.node("g1")
+
+    def ping(*options):
+        return client.run(["ping", "-q", "-i0.2", *options, site.testbed.targets["snat"]], timeout_s=60)
+
+    site.settle()
+    with site.under(OTHER_DRAINED):
+        with site.under(NO_DATABASES):
+            log_start = len(gateway.logs()["agent"].read_text())
+            with filtered(lab.outside, "input", f"meta l4proto {{ icmp, icmpv6 }} @th,32,16 {IDENTIFIER} drop"):
+                assert " 0% packet loss" in ping("-c60").stdout
+            logged = gateway.logs()["agent"].read_text()[log_start:]
+            assert '"silent": true' in logged
+            assert "uplink.yielded" not in logged
+            assert ping("-c15").ok
+            drop = IpDrop(lab=lab, node="g1")
+            drop.inject()
+            assert not ping("-c1", "-W1").ok
+            assert ping("-c1", "-w9").ok
+            drop.heal()
+        site.bring_back()
