@@ -70,7 +70,7 @@ def plain_strongswan(site: Site) -> Iterator[None]:
 
 def throughput_mbps(site: Site) -> float:
     """Return the rate of one TCP connection from a workload to the upstream host."""
-    sent = site.lab.node(COMPUTE).workload("vm1").run(["iperf3", "--json", "--time=4", "--client", UPSTREAM])
+    sent = site.lab.node(COMPUTE).workload("vm1").run(["iperf3", "--json", "--omit=3", "--time=5", "--client", UPSTREAM])
     return json.loads(sent.checked().stdout)["end"]["sum_received"]["bits_per_second"] / 1e6
 
 
@@ -93,13 +93,16 @@ def main() -> None:
         make_room(site)
         site.lab.outside.run(["iperf3", "--server", "--daemon"]).checked()
         for _ in range(rounds):
-            outages["peer"].append(failover_s(site))
             with plain_strongswan(site):
                 rates["peer"].append(throughput_mbps(site))
             rates["limit"].append(throughput_mbps(site))
             switch(site, "enable")
-            outages["ours"].append(failover_s(site))
             rates["ours"].append(throughput_mbps(site))
+            switch(site, "disable")
+        for _ in range(rounds):  # last, because a gateway that has just booted keeps the guest busy
+            outages["peer"].append(failover_s(site))
+            switch(site, "enable")
+            outages["ours"].append(failover_s(site))
             switch(site, "disable")
     for name, unit, samples, goal in (
         ("throughput with IPsec beside plain strongSwan; the limit is plaintext", "Mbit/s", rates, (">=", 0.9)),
