@@ -70,7 +70,9 @@ def plain_strongswan(site: Site) -> Iterator[None]:
 
 def throughput_mbps(site: Site) -> float:
     """Return the rate of one TCP connection from a workload to the upstream host."""
-    sent = site.lab.node(COMPUTE).workload("vm1").run(["iperf3", "--json", "--omit=3", "--time=5", "--client", UPSTREAM])
+    sent = (
+        site.lab.node(COMPUTE).workload("vm1").run(["iperf3", "--json", "--omit=3", "--time=5", "--client", UPSTREAM])
+    )
     return json.loads(sent.checked().stdout)["end"]["sum_received"]["bits_per_second"] / 1e6
 
 
