@@ -59,7 +59,7 @@ def _plus_esp(ipsec: IpsecStage) -> str:
     return f" plus {ipsec.overhead_bytes} bytes for IPsec" if ipsec.overhead_bytes else ""
 
 
-def tunnel_down(host: str, peers: Sequence[str], ipsec: IpsecStage) -> Reason:
+def tunnel_down(host: str, peers: Sequence[str], ipsec: IpsecStage = IpsecStage.OFF) -> Reason:
     """Return the reason for one host's tunnels that pass no traffic."""
     message = f"{_tunnels(host, peers)} {'is' if len(peers) == 1 else 'are'} down: probes get no reply"
     place = f"{host}, on {peers[0]} and between them" if len(peers) == 1 else f"{host} and upstream of it"
