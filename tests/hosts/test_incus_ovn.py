@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -102,6 +103,12 @@ def test_bridge_of_incus_works_as_the_uplink(site: Site) -> None:
     for member in ("h2", "h3"):
         incus(site, f"network create own --type=bridge --target {member}")
     incus(site, f"network create own --type=bridge {OWN_BRIDGE}")
+    # Incus would create this bridge with the kernel datapath, which the machines may lack.
+    row = incus(site, """admin sql global "SELECT 'incusovn' || id FROM networks WHERE name = 'own'" """)
+    bridge = re.search(r"incusovn\d+", row)[0]
+    for member in ("h2", "h3"):
+        datapath = site[member].do("ovs-vsctl", "get", "Bridge", "br-int", "datapath_type").strip()
+        site[member].do("ovs-vsctl", "add-br", bridge, "--", "set", "Bridge", bridge, f"datapath_type={datapath}")
     incus(
         site, "network create behind --type=ovn network=own ipv4.address=10.61.0.1/24 ipv4.nat=true ipv6.address=none"
     )
@@ -116,7 +123,7 @@ def test_bridge_of_incus_works_as_the_uplink(site: Site) -> None:
     site.await_verdict("healthy")
     site.follow(PAGE, "Verification")
     for member in ("h2", "h3"):
-        assert "own:incusovn" in site[member].do("ovs-vsctl", "get", "open", ".", "external_ids:ovn-bridge-mappings")
+        assert f"own:{bridge}" in site[member].do("ovs-vsctl", "get", "open", ".", "external_ids:ovn-bridge-mappings")
     assert reaches_the_bridge()
 
     for command in ("delete --force c2", "network delete behind", "network delete own"):
