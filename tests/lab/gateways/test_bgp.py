@@ -267,6 +267,17 @@ def test_route_moves_to_the_standby_when_the_active_gateway_fails(site: Routed, 
     assert all(0 < outage < limit_ms for outage in outages.values()), outages
 
 
+def test_gateway_whose_ovn_controller_misses_a_failover_stops_advertising(site: Routed) -> None:
+    active, standby = site.active("r1"), other(site.active("r1"))
+    appctl = ["ovn-appctl", "-t", "ovn-controller"]
+    LinkDown(lab=site.lab, node=active, interface="eth2").inject()
+    site.lab.node(active).run([*appctl, "debug/pause"]).checked()
+    eventually_sync(lambda: site.active("r1") == standby, within_s=10, every_s=0.05)
+    site.lab.node(active).run([*appctl, "debug/resume"]).checked()
+    routes = ["ip", "route", "show", "table", "111", R1]
+    eventually_sync(lambda: not site.lab.node(active).run(routes).stdout, within_s=8)
+
+
 def test_killed_bird_is_restarted_and_routes_return(site: Routed) -> None:
     active = site.active("r1")
     fault = Kill(lab=site.lab, node=active, daemon="bird")

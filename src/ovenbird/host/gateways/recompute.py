@@ -1,4 +1,4 @@
-"""Triggers a full recompute in ovn-controller in two cases where it keeps stale state.
+"""Triggers a full recompute in ovn-controller in three cases where it keeps stale state.
 
 ovn-controller 23.03 reevaluates a router's active gateway when BFD changes, but misses these cases:
 
@@ -6,9 +6,11 @@ ovn-controller 23.03 reevaluates a router's active gateway when BFD changes, but
   the router.
 - Another gateway briefly claimed one of this gateway's routers and released it, so SB shows no active gateway. Traffic
   flows, but the controller cannot move or track the router. A recompute claims it again.
+- It learns of new priorities and of the new gateway's claim at once. With nothing left to release, it keeps the
+  router's flows, so this gateway keeps answering and announcing beside the new one. A recompute removes them.
 
-A recompute takes seconds in a large network. It is never triggered for a port that another gateway claims, because two
-partitioned gateways would then recompute continuously.
+A recompute takes seconds in a large network. It is never triggered for a port that an unreachable gateway claims,
+because two partitioned gateways would then recompute continuously.
 
 With one chassis left in a group, senders follow the port binding instead of BFD. If a partitioned gateway claimed last,
 ovn-controller postpones its own claim for up to 0.5 s, so the agent makes that claim.
@@ -45,7 +47,7 @@ _log = logging.getLogger(__name__)
 
 
 class Recompute:
-    """Watches one gateway for both cases."""
+    """Watches one gateway for these cases."""
 
     def __init__(self, name: str, chassis: Chassis, rows: SouthboundRows, announcer: Announcer) -> None:
         """`announcer` knows which addresses this host answers for, according to its flows."""
@@ -99,16 +101,24 @@ class Recompute:
             now_s = time.monotonic()
             # A busy ovn-controller has not seen the release yet, and a recompute would only delay it further.
             is_busy = liveness_of(self._chassis.controller_spec).activity is Activity.COMPUTES
-            unclaimed = frozenset() if is_busy else self._rows.unclaimed()
-            served = (
-                set(map(self._announcer.gateway_port, self._chassis.forwarding.seen.served)) if unclaimed else set()
-            )
-            since_s = {port: since_s.get(port, now_s) for port in unclaimed & served}
+            since_s = {} if is_busy else {port: since_s.get(port, now_s) for port in self._served_without_claim()}
             lasted_s = now_s - min(since_s.values(), default=now_s)
             with suppress(OvsdbError, OSError):
                 if since_s and await repairs.make(policy.UNCLAIMED, self._chassis.controller_spec, lasted_s):
                     _log.info(UNCLAIMED, extra={"ports": len(since_s), "first": min(since_s)})
             await asyncio.sleep(POLL_S)
+
+    def _served_without_claim(self) -> set[str]:
+        forwarding = self._chassis.forwarding
+        served = set(map(self._announcer.gateway_port, forwarding.seen.served))
+        ports = served & self._rows.unclaimed()
+        # The old gateway of a planned move keeps its flows on purpose.
+        if not forwarding.decision.pause and (taken := served & self._rows.claimed_by_others(self._name)):
+            sessions, orders = forwarding.seen.sessions or {}, self._rows.managed_orders()
+            ports.update(
+                port for port in taken if orders.get(port) and sessions.get(self._chassis.host_of(orders[port][0]))
+            )
+        return ports
 
 
 def groups_of(chassis: str, tables: Mapping[str, Mapping[str, Row]]) -> frozenset[str]:
