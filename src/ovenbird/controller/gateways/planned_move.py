@@ -113,7 +113,9 @@ class PlannedMove:
     async def _resume_in_order(self, moves: Collection[Move], senders: frozenset[str], began_s: float) -> None:
         number = await self._wait_for_new_gateways(moves)
         late = [] if number is not None else ["new gateways"]
-        if not senders or number is None:
+        # Workloads on a new gateway already use it, so waiting would only keep their replies on the old one.
+        has_switched = self._view.senders({move.router for move in moves}) & {move.after for move in moves}
+        if not (senders or has_switched) or number is None:
             await asyncio.sleep(max(SETTLE_S, min(time.monotonic() - began_s, MAX_SETTLE_S)))
         if senders:
             await self._release(senders)

@@ -79,10 +79,9 @@ class _Run:
     def windows(self, case: Case) -> Iterator[_Window]:
         """Yield what was seen during the event, and during the return unless the event was refused."""
         site, faults = self.site, self.site.faults(case.event)
-        replicated_s = time.monotonic() + max(MIN_AGE_S.values())
         with contextlib.ExitStack() as condition:
             condition.enter_context(site.under(case.condition))
-            time.sleep(max(0.0, replicated_s - time.monotonic()))
+            time.sleep(max(MIN_AGE_S.values()))  # after a drain, another standby needs the connections
             began_ns = time.time_ns()
             try:
                 inject(faults)
