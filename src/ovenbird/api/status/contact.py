@@ -37,9 +37,11 @@ async def contact_hosts(cluster: Cluster, hosts: Sequence[Host]) -> dict[str, Co
 
 async def _contact(host: Host, context: ssl.SSLContext | None) -> Contact:
     """Return the most informative result. Without quorum, an older version listens only on its database ports."""
-    ports = (JOIN_PORT, Database.OVENBIRD.client_port) if host.is_central else (JOIN_PORT,)
-    found = await asyncio.gather(*(_connect(host.address, port, context) for port in ports))
-    return max(found, key=lambda contact: (contact.reach is Reach.REJECTED, contact.reach is Reach.REACHABLE))
+    ports = JOIN_PORT, Database.OVENBIRD.client_port
+    agent, database = await asyncio.gather(*(_connect(host.address, port, context) for port in ports))
+    if not host.is_central:
+        return replace(agent, is_filtered=agent.reach is Reach.REACHABLE and database.reach is Reach.NO_ANSWER)
+    return max(agent, database, key=lambda contact: (contact.reach is Reach.REJECTED, contact.reach is Reach.REACHABLE))
 
 
 async def _connect(address: str, port: int, context: ssl.SSLContext | None) -> Contact:

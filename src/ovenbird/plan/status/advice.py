@@ -215,7 +215,7 @@ def _quorum_loss(
     remedies = [Remedy(step) for step in _quorum_steps(snapshot, view, lost[0].hint, addresses)]
     notes = list(_BLOCKED)
     if Database.SB.short in names:
-        notes.append("a compute host that reboots or restarts ovs-vswitchd needs a gateway's copy of SB")
+        notes.append("a compute host that reboots or restarts ovs-vswitchd stays offline until SB is back")
     if withheld := [reason for reason in reasons if reason.rule == _WITHHOLDS and reason.subject in missing]:
         is_explained = missing <= {reason.subject for reason in withheld}
         remedies = [*map(_remedy, withheld), *(() if is_explained else remedies)]
@@ -273,10 +273,10 @@ def _host_failure(snapshot: Snapshot, host: str, about: Sequence[Reason], addres
 
 def _agent_remedies(snapshot: Snapshot, host: str) -> list[Remedy]:
     command = "systemctl restart ovenbird"
-    if host in snapshot.contacts and not is_reachable(snapshot, host):
+    if host in snapshot.contacts and (snapshot.contacts[host].is_filtered or not is_reachable(snapshot, host)):
         # Without its agent, the host would refuse the connection. A restart does not help against dropped packets.
         return [
-            Remedy(f"Check the firewalls between {host} and the central hosts: it does not answer {snapshot.observer}"),
+            Remedy(f"Check the firewalls between {host} and the central hosts: connections to it time out"),
             Remedy(f"If they meet `ovenbird docs requirements#firewall-ports`, run `{command}` on {host}"),
         ]
     return [

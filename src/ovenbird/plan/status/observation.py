@@ -302,6 +302,8 @@ class Contact:
     has_other_ca: bool = False
     """Whether its certificate is rejected because the observer does not trust its issuer."""
     answers_on_tunnel_network: bool = False
+    is_filtered: bool = False
+    """Whether its agent port answers, but packets to a database port are dropped."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
