@@ -65,7 +65,13 @@ def test_router_leaves_a_gateway_that_loses_its_traffic(breakable, kind, paramet
     eventually_sync(lambda: site.router("r1")["gateways"][0]["chassis"] == standby, within_s=30 * SLOW, every_s=0.5)
     print(f"moved after {time.time() - began_s:.1f} s")  # noqa: T201
     eventually_sync(lambda: re.search(named, gateway(site, active)["why"]), within_s=5)
-    assert [one for one in site.status()["reasons"] if re.search(named, one["message"]) and active in one["message"]]
+
+    def is_reported():
+        messages = (reason["message"] for reason in site.status()["reasons"])
+        return any(re.search(named, message) and active in message for message in messages)
+
+    # Lost flows can be back before the controller has published its hold-down.
+    eventually_sync(is_reported, within_s=2)
     eventually_sync(lambda: lost(site) == 0, within_s=5 * SLOW)
     if "loss" in kind:
         print(site.cli("status").out, site.cli("gateway", "list").out)  # noqa: T201

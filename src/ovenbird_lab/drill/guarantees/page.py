@@ -45,8 +45,9 @@ the gateway. The labs have the default BFD timers, and a short hold-down and fai
 | Connections | All survive, as far as [replication](explanation/connection-replication.md#what-is-covered) covers them. |
 | A true status | Within 30 s, it reports the failed gateway, shows no working router as down or on that gateway, and after the return reports no fault. It is never HEALTHY while a router or the databases are down. |
 
-Each cell is one run, with one packet every 0.2 s for each service. [Benchmarks](reference/benchmarks.md) has finer
-timings. Labs with the userspace datapath have long conntrack timeouts, which avoid
+Each cell is its latest run, with one packet every 0.2 s for each service. Hosts that are short of CPU
+[can miss these expectations](reference/known-defects.md#hosts-that-are-short-of-cpu), and such cells are measured again.
+[Benchmarks](reference/benchmarks.md) has finer timings. Labs with the userspace datapath have long conntrack timeouts, which avoid
 [a crash of Open vSwitch 3.1.0](reference/userspace-datapath.md#connection-tracking).
 The page is generated from `guarantees.jsonl`, which has the result of every router; do not edit it."""  # noqa: E501
 LIMITS = """\
