@@ -9,6 +9,7 @@ from pathlib import Path
 import click
 
 from ovenbird.cli.shell.output import emit, output_option, say
+from ovenbird.model.errors import UserError
 from ovenbird_lab.cli.drill_connections import prepare_own_lab
 from ovenbird_lab.drill.guarantees.table import CONDITIONS, EVENTS, LAYOUTS, TWO, Case, Cell
 
@@ -54,7 +55,11 @@ def guarantees(
     layouts = [LAYOUTS[lab] for lab in dict.fromkeys(labs or LAYOUTS)]
     if any(layout.hosts == TWO for layout in layouts):
         pacemaker.require()
-    page = publish((), into)
+    try:
+        page = publish((), into)
+    except OSError as error:
+        message, hint = f"cannot write the results to {into}", "choose another directory with --into"
+        raise UserError(message, subject=str(into), evidence=error.strerror or "", hint=hint) from error
     cells: list[Cell] = []
     for layout in layouts:
         say(f"starting the lab {layout.name}")
