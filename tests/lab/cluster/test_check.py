@@ -99,6 +99,7 @@ def test_unsafe_foreign_rows_are_reported_with_the_reason(site: Site) -> None:
         nbctl(site, FOREIGN)
         seen = found(site)
         assert {each for each in seen if not each[0].startswith("foreign_router.")} == {
+            ("gateway.cannot_yield", "g2"),
             OLD,
             ("gateway.unknown_chassis", "foreign (foreign-wrong)"),
             ("gateway.unmapped", "foreign (foreign-bare)"),
