@@ -33,7 +33,8 @@ from ovenbird_lab.lab.spec import from_yaml
 
 PER_NETWORK = 100
 """Routers on one external network. With many more, a broadcast exceeds Open vSwitch's limit of resubmits."""
-SAMPLED = (0, 50, 99, 250, 499)
+SAMPLED = (0, 50, 99, 150, 250, 350, 499)
+"""Each external network needs a workload. Without one, OVN leaves its routers on the failed gateway of a pair."""
 READY_S = 300.0
 LAB_FILE = """
 bfd: {min_rx_ms: 200, min_tx_ms: 200, mult: 3}

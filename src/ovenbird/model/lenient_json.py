@@ -56,6 +56,11 @@ def _fields(kind: Any) -> tuple[tuple[Field[Any], Any], ...]:
     return tuple((each, kinds[each.name]) for each in fields(kind))
 
 
+@cache
+def _parts(kind: Any) -> tuple[Any, tuple[Any, ...]]:
+    return get_origin(kind), get_args(kind)
+
+
 def _is_empty_section(each: Field[Any], value: Any) -> bool:
     return each.default_factory is not MISSING and value == each.default_factory()
 
@@ -64,7 +69,7 @@ def _read(kind: Any, raw: Any) -> Any:
     """Convert a JSON value to a type, or return `_INVALID`."""
     if kind is Any:
         return raw
-    origin, inner = get_origin(kind), get_args(kind)
+    origin, inner = _parts(kind)
     if origin is UnionType:
         found = _read(next(one for one in inner if one is not NoneType), raw)
         return None if found is _INVALID else found

@@ -157,16 +157,20 @@ class SouthboundRows:
                 txn.update("Port_Binding", {"chassis": uuid}, uuid=row.uuid)
             await self._client.transact(txn, timeout_s=WRITE_S)
 
-    async def changes(self, *tables: str) -> AsyncIterator[Replica]:
-        """Yield the replica immediately, and again after each change to one of these tables."""
+    async def changes(self, *tables: str, ignored: Collection[str] = ()) -> AsyncIterator[Replica]:
+        """Yield the replica immediately, and again after each change to these tables, except in `ignored` columns."""
         while True:
             await self._there.wait()
             assert self._replica is not None
             first = True
             async for change in self._replica.changes():
-                if first or any(row.table in tables for row in change.rows):
+                if first or any(row.table in tables and _differ(row.old, row.new, ignored) for row in change.rows):
                     first = False
                     yield self._replica
+
+
+def _differ(old: Row | None, new: Row | None, ignored: Collection[str]) -> bool:
+    return old is None or new is None or any(old.get(name) != new[name] for name in new if name not in ignored)
 
 
 def _is_on_declared_gateway_router(row: Row) -> bool:

@@ -163,7 +163,8 @@ class Announcer:
 
     async def _watch_addresses(self) -> None:
         """Track the addresses to announce in SB. While SB is unreachable, keep the last known set."""
-        async for replica in self._rows.changes("Port_Binding", "Datapath_Binding"):
+        # A claim changes no address, and arrives just when a takeover must be announced.
+        async for replica in self._rows.changes("Port_Binding", "Datapath_Binding", ignored=("chassis",)):
             # A paused ovn-controller keeps forwarding for a gateway router that SB has assigned to another chassis.
             await self._forwarding.until(lambda decision: not decision.is_handing_over)
             keys = {uuid: row["tunnel_key"] for uuid, row in replica.table("Datapath_Binding").items()}
@@ -270,11 +271,10 @@ class Announcer:
         paced = pacer.take(due, urgent, now_s)
         frames = [(address, frame(address)) for address in paced]
         timed = [address for address in due if self._confirmation.is_urgent(address, now_s)]
-        for address in (*timed, *paced):
-            if (request := self._confirmation.arp_request(address, now_s)) is not None:
-                frames.append((address, request))
-                if not self._confirmation.is_urgent(address, now_s):
-                    pacer.charge(address)
+        for address, request in self._confirmation.arp_requests((*timed, *paced), now_s):
+            frames.append((address, request))
+            if not self._confirmation.is_urgent(address, now_s):
+                pacer.charge(address)
         return frames
 
     async def _send_to(self, bridge: str, frames: list[tuple[int, bytes]]) -> None:

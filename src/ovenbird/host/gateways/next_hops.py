@@ -82,13 +82,15 @@ class NextHopConfirmation:
         """Return whether an address' request goes out regardless of the budget."""
         return self._claims.is_urgent(one.mac, now_s)
 
-    def arp_request(self, one: Announcement, now_s: float) -> bytes | None:
-        """Return the ARP request to send after an announcement, if any. `now_s` identifies the round (monotonic)."""
-        upstream = self._claims.next_hop_to_probe(one, self._upstreams(), now_s)
-        if upstream is None or not self._listen_for(upstream):
-            return None
-        self._claims.note_request(one, upstream, now_s)
-        return next_hop_request(one, upstream.address, upstream.mac)
+    def arp_requests(self, announced: Iterable[Announcement], now_s: float) -> list[tuple[Announcement, bytes]]:
+        """Return the ARP requests to send after these announcements. `now_s` identifies the round (monotonic)."""
+        upstreams, requests = self._upstreams(), []
+        for one in announced:
+            upstream = self._claims.next_hop_to_probe(one, upstreams, now_s)
+            if upstream is not None and self._listen_for(upstream):
+                self._claims.note_request(one, upstream, now_s)
+                requests.append((one, next_hop_request(one, upstream.address, upstream.mac)))
+        return requests
 
     async def _poll(self) -> None:
         while True:
