@@ -52,6 +52,12 @@ def vlan_of(router: int) -> int:
     return 101 + router // PER_NETWORK
 
 
+def lab_file(routers: int) -> str:
+    """Return the file of a lab whose upstream router has the VLANs of this many routers."""
+    outside = [{"address": f"10.{vlan}.0.1/24", "vlan": vlan} for vlan in sorted(set(map(vlan_of, range(routers))))]
+    return f"{LAB_FILE}outside: {json.dumps(outside)}"
+
+
 def declare(api: Client, count: int) -> list[Stream]:
     """Declare routers up to this number, and return the streams of the sampled ones."""
     objects: dict[tuple[str, str], object] = {}
@@ -119,11 +125,8 @@ def main() -> None:
     parser.add_argument("--routers", type=int, nargs="+", default=[1, 100, 500])
     parser.add_argument("--runs", type=int, default=3)
     options, name = parser.parse_args(), f"failover{os.getpid()}"
-    outside = [
-        {"address": f"10.{vlan}.0.1/24", "vlan": vlan} for vlan in set(map(vlan_of, range(max(options.routers))))
-    ]
     try:
-        lab = Lab.create(from_yaml(f"{LAB_FILE}outside: {json.dumps(outside)}", name=name))
+        lab = Lab.create(from_yaml(lab_file(max(options.routers)), name=name))
         for count in sorted(options.routers):
             gather_routers(lab)
             streams = declare(Client(lab.central_sockets()), count)
