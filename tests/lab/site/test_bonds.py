@@ -103,6 +103,10 @@ def test_returning_bond_announces_its_guest_but_neither_router_nor_guest_that_ha
         for member in BOND_MEMBERS:
             LinkDown(lab=site.lab, node=gateway, interface=member).inject()
         eventually_sync(lambda: site.active("r1") not in ("", gateway) and ping(site.outside, R1), within_s=30)
+        # Either member may be active. Behind the trunk, the successor could not be told from the returning gateway.
+        successor = site.active("r1")
+        change_member(site, successor, BOND_MEMBERS[0])
+        eventually_sync(lambda: site.fdb(router) == f"x-{successor}", within_s=10)
         shell(node, "ovs-vsctl del-port leaves")
         # The successor must be past its early announcements, which would correct the bridge.
         announced_s = time.monotonic() + REANNOUNCE_OFFSETS_S[-1] + 1
@@ -115,7 +119,7 @@ def test_returning_bond_announces_its_guest_but_neither_router_nor_guest_that_ha
                 change_member(site, gateway, member)
                 eventually_sync(lambda member=member: bond(site, gateway)["active"] == member, within_s=10)
             eventually_sync(lambda: seen.matching(STAYS), within_s=5)
-            assert site.fdb(router) == f"x-{site.active('r1')}"
+            assert site.fdb(router) == f"x-{successor}"
             assert seen.matching(LEAVES) == []
     finally:
         site.cli("resume")

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import suppress
 
 from ovenbird.host.chassis.chassis import Chassis
@@ -28,6 +28,7 @@ from ovenbird.plan.chassis.bonds import Departures, Learned, learned_locally, ma
 from ovenbird.plan.chassis.controller_settings import controller_settings
 from ovenbird.plan.gateway_host.announcing import Announcement
 from ovenbird.process.daemons import daemon
+from ovenbird.process.tasks import first_of
 
 FORGOTTEN = "bond.macs_forgotten"
 POLL_S, SETTLE_S = 1.0, 0.1
@@ -52,6 +53,7 @@ class BondedUplinks:
         self._layout = layout
         self._southbound = southbound
         self._bindings: Replica | None = None
+        self._changed = asyncio.Event()
         self._admission = AdmissionFlows(layout.openflow_socket(INTEGRATION_BRIDGE), lambda: None)
         self._chassis_macs = macs_in(controller_settings(chassis.cluster, host)["ovn-chassis-mac-mappings"] or "")
 
@@ -65,11 +67,22 @@ class BondedUplinks:
             self._bindings = bindings
             if Role.GATEWAY not in self._host.roles:  # on a gateway, the announcer reads these flows
                 group.create_task(self._admission.run())
+            group.create_task(self._follow(lambda: bindings))
+            group.create_task(self._follow(lambda: self._chassis.replica))
             await self._watch(bindings)
+
+    async def _follow(self, current: Callable[[], Replica | None]) -> None:
+        """Wake `_watch` on each change, because a guest can come and go between two polls."""
+        while True:
+            if (replica := current()) is not None:
+                async for _ in replica.changes():
+                    self._changed.set()
+            await asyncio.sleep(POLL_S)
 
     async def _watch(self, bindings: Replica) -> None:
         departures, forwarding = Departures(), self._chassis.forwarding
         while True:
+            self._changed.clear()
             decision, now_s = forwarding.decision, time.monotonic()
             bindings.set_where(_where(self._chassis.workloads()))
             if self._chassis.bonds.in_switch:
@@ -77,7 +90,7 @@ class BondedUplinks:
                 with suppress(*_UNAVAILABLE):  # the next round retries
                     await self._forget(departures.update(self._served(), routers, now_s))
                     departures.note_checked(now_s)
-            await forwarding.change_from(decision, POLL_S)
+            await first_of(forwarding.change_from(decision, POLL_S), self._changed.wait())
             await asyncio.sleep(SETTLE_S)  # normally, the new gateway's announcement corrects the bridge
 
     def _interfaces(self) -> Collection[Row]:
