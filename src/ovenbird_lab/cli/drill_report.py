@@ -28,6 +28,7 @@ FIGURES = (
     ("return_outage_ms", "outage on return"),
     ("path_return_ms", "ICMP and UDP outage on return"),
     ("lost_return_ms", "ICMP and UDP loss on return"),
+    ("settled_ms", "router has left after"),
     ("back_in_service_ms", "time to return to service"),
     ("noise_ms", "noise before the fault"),
 )
@@ -144,11 +145,11 @@ def figures(folders: tuple[Path, ...], into: Path, is_series: bool, output: str)
     of_drills = [folder for folder in folders if folder not in {file.parent for file in of_machines}]
     found = [run for folder in of_drills for run in runs.open_all(folder) if not run.meta.live]
     pairs = [(run.meta, run.judged) for run in found]
-    new = {"drills": {}, comparison.KEY: comparison.measured(pairs)} if is_series else published.measured(pairs)
+    table_key = comparison.key_of(pairs) if is_series else "drills"
+    new = {"drills": {}, table_key: comparison.measured(pairs)} if is_series else published.measured(pairs)
     for file in of_machines:
         new[file.stem] = json.loads(file.read_text(encoding="utf-8"))
     page, merged = publish(new, into)
-    table_key = comparison.KEY if is_series else "drills"
     data = {"page": str(page), "measured": sorted(new[table_key]), "rows": len(merged[table_key])}
     emit(data, output, lambda: f"{page}: {len(new[table_key])} of {data['rows']} rows measured by {len(found)} runs")
 
@@ -159,7 +160,7 @@ def publish(new: Mapping[str, Any], into: Path) -> tuple[Path, dict[str, Any]]:
     from ovenbird_lab.drill.benchmarks import figures as published
     from ovenbird_lab.drill.benchmarks import goals as goals_report
     from ovenbird_lab.drill.catalogue.all import DRILLS
-    from ovenbird_lab.drill.catalogue.gateways import GATEWAYS
+    from ovenbird_lab.drill.catalogue.gateways import FORWARDING, GATEWAYS
     from ovenbird_lab.drill.catalogue.many_routers import MANY
 
     source = into / "figures.json"
@@ -170,10 +171,11 @@ def publish(new: Mapping[str, Any], into: Path) -> tuple[Path, dict[str, Any]]:
     merged = published.merge(existing, new)
     source.write_text(json.dumps(merged, indent=1) + "\n", encoding="utf-8")
     page = into / "reference" / "benchmarks.md" if (into / "reference").is_dir() else into / "figures.md"
+    data_plane = (*GATEWAYS, *FORWARDING, *MANY)
     drills = published.markdown(
         merged,
-        data_plane=[drill.name for drill in (*GATEWAYS, *MANY)],
-        control_plane=[drill.name for drill in DRILLS if drill not in (*GATEWAYS, *MANY)],
+        data_plane=[drill.name for drill in data_plane],
+        control_plane=[drill.name for drill in DRILLS if drill not in data_plane],
         compared=merged.get(comparison.KEY, ()),
     )
     others = (part.markdown(merged) for part in (goals_report, kernel, upgrade, failover))

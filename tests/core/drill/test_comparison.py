@@ -2,6 +2,7 @@
 
 import json
 import shutil
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -41,6 +42,16 @@ def test_runs_from_two_labs_or_with_a_missing_setup_are_refused(runs):
 
 def test_runs_with_the_same_timers_never_count_as_stock_defaults():
     assert figures.measured(series())["drills"]["gateway-crash"][figures.BASELINE]["path_outage_ms"]["runs"] == 1
+
+
+def test_series_on_the_kernel_datapath_leaves_the_other_one_in_place(tmp_path):
+    on_kernel = [(replace(meta, machine={"datapath": "kernel"}), judged) for meta, judged in series()[2:]]
+    for runs in (series(), on_kernel):
+        page, _ = publish({"drills": {}, comparison.key_of(runs): comparison.measured(runs)}, tmp_path)
+    userspace, kernel = (page.read_text().split(title)[1] for title, _ in comparison.SECTIONS.values())
+    ranges = [next(line for line in text.splitlines() if "| `" in line).split(" | ")[3] for text in (userspace, kernel)]
+    assert list(map(int, ranges[0].split(" to "))) == pytest.approx([300, 900], abs=20)
+    assert ranges[1] == "-", "one run has no range"
 
 
 def test_the_readme_shows_the_published_medians():

@@ -7,10 +7,11 @@ from xml.etree import ElementTree
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.core.run_records import DRILL, FAULT_MS, record, stream, with_log_line
+from tests.core.run_records import DRILL, FAULT_MS, at, record, stream, with_log_line
 
 from ovenbird_lab.drill.benchmarks import figures
 from ovenbird_lab.drill.judge.judge import judge
+from ovenbird_lab.drill.record.record import Window
 from ovenbird_lab.drill.results.compare import compare
 from ovenbird_lab.drill.results.judged import Judged, judged
 from ovenbird_lab.drill.results.junit import junit
@@ -169,6 +170,15 @@ def test_compared_drill_is_not_repeated_but_its_failed_run_is_listed():
     text = figures.markdown(figures.measured([*both(), failed]), compared={"gateway-crash"})
     assert tables(text).keys().isdisjoint({GATEWAY_DRILLS, STOCK})
     assert failed[1].verdict.reasons[0] in text.partition("## Failed runs")[2]
+
+
+def test_lossy_drill_shows_when_the_router_has_left_instead_of_an_outage():
+    lossy = replace(DRILL, name="gateway-lossy-uplink", expect=replace(DRILL.expect, settles_s=5.0))
+    held = Window(fault="loss", targets=("g1",), injected_ns=at(FAULT_MS), healed_ns=at(FAULT_MS + 7000), verified=True)
+    found = tables(figures.markdown(figures.measured([run(100, drill=lossy, windows=[held])])))
+    row = found["Packet loss, and failures without the central hosts"][lossy.name]
+    assert row["Median"] == "640", "g2 claims the router then; g1's claim after the fault does not count"
+    assert GATEWAY_DRILLS not in found
 
 
 def test_control_plane_drills_show_the_write_outage():

@@ -1,6 +1,7 @@
-"""Compares Ovenbird with stock OVN in one lab: the first table of the benchmarks page.
+"""Compares Ovenbird with stock OVN in one lab: the first tables of the benchmarks page.
 
-A series replaces the previous one as a whole, so that its columns never come from different machines or days.
+A series replaces the previous one of its datapath as a whole, so that its columns never come from different machines
+or days.
 """
 
 from __future__ import annotations
@@ -9,12 +10,13 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from ovenbird.model.errors import UserError
-from ovenbird_lab.drill.benchmarks.figures import BASELINE, OURS, summary
-from ovenbird_lab.drill.benchmarks.tables import cell, environments, number, section, table, valid_runs
+from ovenbird_lab.drill.benchmarks.figures import BASELINE, OURS, runs_cell, summary
+from ovenbird_lab.drill.benchmarks.tables import cell, environments, number, range_cell, section, table
 from ovenbird_lab.drill.record.record import Meta
+from ovenbird_lab.drill.report.environment import KERNEL
 from ovenbird_lab.drill.results.judged import Judged
 
-KEY = "comparison"
+KEY, KERNEL_KEY = "comparison", "kernel_comparison"
 SAME_TIMERS = "same_timers"
 COLUMNS = {OURS: "Ovenbird's defaults", SAME_TIMERS: "stock OVN, same BFD timers", BASELINE: "stock OVN's defaults"}
 HEADS = ("Drill", "Setup", "Median", "Range", "TCP", "Return", "Runs")
@@ -24,6 +26,20 @@ Measured by `scripts/compare-stock` in one lab, alternating between the three se
 Ovenbird's agents stopped, and with BFD either at Ovenbird's default timers or at those of Open vSwitch. **No
 failover** means that in every run the outage lasted until the drill repaired the fault. TCP and Return are medians;
 Return is not measured for stock OVN."""
+KERNEL_INTRODUCTION = """\
+Measured by `scripts/compare-stock --kernel` with the same drills and timers, in a four-node lab in an [emulated
+machine](../testing.md#kernel-datapath) with Debian's kernel. Its clock counts instructions, so load on the host does
+not affect the results. An outage still varies with the moment of the fault, by up to the interval of the probes that
+detect it."""
+SECTIONS = {
+    KEY: ("Ovenbird compared with stock OVN", INTRODUCTION),
+    KERNEL_KEY: ("The comparison on the kernel datapath", KERNEL_INTRODUCTION),
+}
+
+
+def key_of(runs: Sequence[tuple[Meta, Judged]]) -> str:
+    """Return the key of a series in figures.json."""
+    return KERNEL_KEY if any(meta.machine.get("datapath") == KERNEL for meta, _run in runs) else KEY
 
 
 def measured(runs: Sequence[tuple[Meta, Judged]]) -> dict[str, Any]:
@@ -56,10 +72,11 @@ def _lasted_until_healed(meta: Meta, outage_ms: float) -> bool:
 
 
 def markdown(figures: Mapping[str, Any]) -> str:
-    """Return the section of the benchmarks page; "" if there is no series."""
-    series = figures.get(KEY)
-    if not series:
-        return ""
+    """Return one section of the benchmarks page for each series."""
+    return "\n".join(_section(figures[key], *texts) for key, texts in SECTIONS.items() if figures.get(key))
+
+
+def _section(series: Mapping[str, Any], title: str, introduction: str) -> str:
     sides = [(drill, column, columns[column]) for drill, columns in series.items() for column in COLUMNS]
     detections = {
         column: sorted({ms for _, each, side in sides if each == column for ms in side["detect_limits_ms"] if ms})
@@ -67,20 +84,20 @@ def markdown(figures: Mapping[str, Any]) -> str:
     }
     timers = "; ".join(f"{', '.join(map(number, ms)) or '-'} ms with {COLUMNS[key]}" for key, ms in detections.items())
     return section(
-        "Ovenbird compared with stock OVN",
-        INTRODUCTION,
+        title,
+        introduction,
         table(HEADS, (_row(*each) for each in sides), text_columns=2),
         f"- BFD detection time: {timers}.\n{environments(side for _, _, side in sides)}",
     )
 
 
 def _row(drill: str, column: str, side: Mapping[str, Any]) -> list[str]:
-    median, best, worst = (cell(side, "path_outage_ms", statistic) for statistic in ("p50", "best", "worst"))
-    outages = [median, f"{best} to {worst}", cell(side, "tcp_outage_ms", "p50")]
+    path = "path_outage_ms"
+    outages = [cell(side, path, "p50"), range_cell(side, path), cell(side, "tcp_outage_ms", "p50")]
     return [
         f"`{drill}`",
         COLUMNS[column],
         *(outages if side["fails_over"] else [NO_FAILOVER, "-", "-"]),
         cell(side, "path_return_ms", "p50"),
-        str(valid_runs(side)),
+        runs_cell(side),
     ]

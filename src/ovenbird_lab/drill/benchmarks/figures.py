@@ -16,6 +16,7 @@ from ovenbird_lab.drill.benchmarks.tables import (
     escaped,
     median_cell,
     number,
+    range_cell,
     section,
     table,
     valid_runs,
@@ -54,6 +55,18 @@ replication](../explanation/connection-replication.md#measurements) and [large c
 DATA_PLANE_HEADS = ("Drill", "Median", "Worst", "TCP", "Return", "Detection", "Runs", "Date")
 CONTROL_PLANE_HEADS = ("Drill", "Traffic", "API writes", "NB commits", "Runs", "Date")
 STOCK_HEADS = ("Drill", "Median", "Worst", "TCP", "Runs", "Date")
+SLOW_HEADS = ("Drill", "Measured", "Median", "Range", "Runs", "Date")
+SLOW_FAILOVERS = {
+    "gateway-lossy-uplink": "settled_ms",
+    "gateway-lossy-underlay": "settled_ms",
+    "central-off-uplink-cut": "path_outage_ms",
+}
+"""Drill -> the measurement that describes it."""
+_MEASURED = {"settled_ms": "time until the router has left", "path_outage_ms": "outage"}
+SLOW = """\
+Measured by `REPEAT=5 scripts/drills DRILL...`. The lossy uplink drops 20 % of the frames that the gateway sends, and
+the lossy underlay link 10 % in each direction. Most packets still pass, so these drills measure how long the router
+stays on the gateway."""
 DATA_PLANE = """\
 Measured by the [drill commands](../how-to/run-drills.md#update-the-published-benchmarks).
 TCP and Return are those of the worst run. **Detection**
@@ -117,12 +130,15 @@ def markdown(
     )
     failures = [_failure(name, side) for name, side in ours.items() if side["outcomes"]["fail"]]
     ours, stock = ({name: side for name, side in sides.items() if name not in compared} for sides in (ours, stock))
-    gateway_rows = [_data_plane_row(name, side) for name, side in ours.items() if name not in control_plane]
+    slow_rows = [_slow_row(name, side) for name, side in ours.items() if name in SLOW_FAILOVERS]
+    elsewhere = {*control_plane, *SLOW_FAILOVERS}
+    gateway_rows = [_data_plane_row(name, side) for name, side in ours.items() if name not in elsewhere]
     control_rows = [_control_plane_row(name, side) for name, side in ours.items() if name in control_plane]
     stock_rows = [[f"`{name}`", *_outages(side), str(valid_runs(side)), side["date"]] for name, side in stock.items()]
     parts = [
         section(title, introduction, _table(heads, rows))
         for title, introduction, heads, rows in (
+            ("Packet loss, and failures without the central hosts", SLOW, SLOW_HEADS, slow_rows),
             ("Gateway drills", DATA_PLANE, DATA_PLANE_HEADS, gateway_rows),
             ("Control plane and host drills", CONTROL_PLANE, CONTROL_PLANE_HEADS, control_rows),
             ("Stock OVN at its default timers", STOCK, STOCK_HEADS, stock_rows),
@@ -188,6 +204,12 @@ def _data_plane_row(name: str, side: Mapping[str, Any]) -> list[str]:
     detections_ms = [each for each in side.get("detect_limits_ms", [side["detect_limit_ms"]]) if each]
     detection = " to ".join(dict.fromkeys(map(number, (*detections_ms[:1], *detections_ms[-1:])))) or "-"
     return [f"`{name}`", *_outages(side), cell(side, "path_return_ms"), detection, runs_cell(side), side["date"]]
+
+
+def _slow_row(name: str, side: Mapping[str, Any]) -> list[str]:
+    figure = SLOW_FAILOVERS[name]
+    spread = cell(side, figure, "p50"), range_cell(side, figure)
+    return [f"`{name}`", _MEASURED[figure], *spread, runs_cell(side), side["date"]]
 
 
 def _control_plane_row(name: str, side: Mapping[str, Any]) -> list[str]:

@@ -51,6 +51,11 @@ def median_cell(side: Mapping[str, Any], figure: str) -> str:
     return cell(side, figure, "p50") if valid_runs(side) >= MIN_RUNS_FOR_MEDIAN else "-"
 
 
+def range_cell(side: Mapping[str, Any], figure: str) -> str:
+    """Return the best and the worst value of a measurement; "-" for a single run."""
+    return f"{cell(side, figure, 'best')} to {cell(side, figure)}" if valid_runs(side) > 1 else "-"
+
+
 def valid_runs(side: Mapping[str, Any]) -> int:
     """Return the number of runs that passed or failed. Invalid runs yield no measurement."""
     outcomes = side.get("outcomes", {})

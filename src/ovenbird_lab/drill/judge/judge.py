@@ -29,6 +29,7 @@ MEASUREMENTS = (
     "path_return_ms",
     "lost_ms",
     "lost_return_ms",
+    "settled_ms",
     "back_in_service_ms",
     "noise_ms",
 )
@@ -67,6 +68,8 @@ class Measurements:
     """Longest period of consecutive lost requests in any ICMP or UDP stream. Late packets do not count as lost."""
     lost_return_ms: float | None = None
     """Like `lost_ms`, after the outage ended."""
+    settled_ms: float | None = None
+    """Time until the router's last move during the fault, in a drill that limits it. Partial loss has no long gap."""
     streams: Mapping[str, Mapping[str, float]] = field(default_factory=dict)
     """Measurements per packet stream."""
     calls: Mapping[str, Mapping[str, float]] = field(default_factory=dict)
@@ -99,6 +102,7 @@ class Verdict:
             "path_return_ms": rounded(measurements.path_return_ms),
             "lost_ms": rounded(measurements.lost_ms),
             "lost_return_ms": rounded(measurements.lost_return_ms),
+            "settled_ms": rounded(measurements.settled_ms),
             "back_in_service_ms": rounded(measurements.back_in_service_ms),
             "noise_ms": rounded(measurements.noise_ms),
             "spreading": dict(measurements.spreading) if measurements.spreading else None,
@@ -128,7 +132,9 @@ def judge(record: RunRecord, expect: Expect) -> Verdict:
         return Verdict(outcome=Outcome.INVALID, reasons=tuple(reasons), measurements=_per_stream_measurements(record))
     impact = flow_impact({name: gap.ms for name, gap in outages.items()}, record.meta.detect_limit_ms)
     measurements = replace(
-        _all_measurements(record, counted), spreading=impact.to_json() if impact is not None else None
+        _all_measurements(record, counted),
+        spreading=impact.to_json() if impact is not None else None,
+        settled_ms=None if expect.settles_s is None else _since_fault_ms(record, _last_move_ns(record)),
     )
     violations = () if record.meta.baseline else check(record, expect.invariants)
     over: tuple[str, ...] = ()
@@ -187,15 +193,21 @@ def _all_measurements(record: RunRecord, counted: Sequence[Record]) -> Measureme
     )
 
 
+def _last_move_ns(record: RunRecord) -> int | None:
+    """Return when a gateway last claimed the router during the fault."""
+    start_ns, end_ns = record.fault_ns, fault_over_ns(record)
+    claims_ns = (one.at_ns for one in record.timeline if one.kind == GATEWAY_CLAIMED)
+    return max((at_ns for at_ns in claims_ns if start_ns < at_ns < end_ns), default=None)
+
+
 def _unsettled(record: RunRecord, expect: Expect) -> tuple[str, ...]:
     """Return a failure reason for moves and for partial loss after the time that the drill allows."""
     if expect.settles_s is None:
         return ()
     start_ns, end_ns = record.fault_ns + round(1e9 * expect.settles_s), fault_over_ns(record)
-    claims = [one for one in record.timeline if one.kind == GATEWAY_CLAIMED and start_ns < one.at_ns < end_ns]
     lost = {one.name: 1 - one.delivered_ratio(start_ns, end_ns) for one in record.streams if one.kind in DATAGRAMS}
     found = [f"{name} lost {ratio:.0%} of its packets" for name, ratio in lost.items() if ratio > SETTLED_LOSS_RATIO]
-    found += ["the router changed its gateway"] if claims else []
+    found += ["the router changed its gateway"] if (_last_move_ns(record) or 0) > start_ns else []
     return tuple(f"{text} later than {expect.settles_s:g} s after the fault" for text in found)
 
 

@@ -58,6 +58,7 @@ class Repeats:
     path_return_ms: Spread | None
     lost_ms: Spread | None
     lost_return_ms: Spread | None
+    settled_ms: Spread | None
     back_in_service_ms: Spread | None
     noise_ms: Spread | None
     violated: tuple[str, ...]
