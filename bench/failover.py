@@ -118,6 +118,13 @@ def outage_ms(lab: Lab, streams: list[Stream], *, is_stock: bool) -> float:
     return round(max(largest(one, fault_ns, ended_ns).ms for one in records))
 
 
+def print_comparison(name: str, runs: list[list[float]]) -> None:
+    """Print the medians of runs, each of which has our outage and that of stock OVN."""
+    ours, peer = map(statistics.median, zip(*runs, strict=True))
+    results = {"name": name, "unit": "ms", "ours": ours, "peer": peer, "runs": runs}
+    print_line({**results, "ours_to_peer": round(ours / peer, 2)}, Goal("ours_to_peer", "<=", 1.1))
+
+
 def main() -> None:
     """Measure each size in one lab."""
     exit_on_sigterm()
@@ -131,9 +138,7 @@ def main() -> None:
             gather_routers(lab)
             streams = declare(Client(lab.central_sockets()), count)
             runs = [[outage_ms(lab, streams, is_stock=each) for each in (False, True)] for _ in range(options.runs)]
-            ours, peer = map(statistics.median, zip(*runs, strict=True))
-            results = {"name": f"failover of {count} routers", "unit": "ms", "ours": ours, "peer": peer, "runs": runs}
-            print_line({**results, "ours_to_peer": round(ours / peer, 2)}, Goal("ours_to_peer", "<=", 1.1))
+            print_comparison(f"failover of {count} routers", runs)
     finally:
         remove(name)
 

@@ -63,6 +63,7 @@ _failover = partial(
     _gateways,
     steps=(Inject("power-off", "gateway-active"), Hold(6.0), Count(), Heal()),
     more_routers=100,
+    has_baseline=True,
     spacing_ms=20.0,
     detector=Detector.BFD,
     announced=PEER_LOST,

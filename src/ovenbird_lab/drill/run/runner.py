@@ -111,7 +111,9 @@ async def _streams(setup: Setup, drill: Drill, phases: Phases, baseline: bool) -
                 streams = testbeds.streams(testbed)
             if drill.mode and not baseline:
                 streams += await asyncio.to_thread(modes.prepare, setup.lab, api, testbed, drill.mode)
-        yield (*streams, *testbeds.forbidden(testbed))
+        async with _RunResources() as stack:
+            streams += await asyncio.to_thread(stack.enter_context, more_routers(api, testbed, drill.more_routers))
+            yield (*streams, *testbeds.forbidden(testbed))
     finally:
         if drill.mode and not baseline:
             await asyncio.to_thread(modes.tear_down, setup.lab, api)
@@ -198,17 +200,16 @@ async def _measure(
     """Start the load, run the drill's script, and collect the results before the testbed is removed."""
     lab, api, testbed = setup.lab, setup.api, setup.current_testbed
     started_ns = time.time_ns()
-    async with _RunResources() as stack, Observers(lab, testbed) as observers:
+    async with Observers(lab, testbed) as observers:
         script = ScriptRun(
             lab, api, drill, random.Random(seed), progress, testbed, observers, is_stock=stock is not None
         )
-        more = await asyncio.to_thread(stack.enter_context, more_routers(api, testbed, drill.more_routers))
         if drill.waits_for_normal_bfd and stock is None:
             with phases.measure("calm down"):
                 await wait_for_normal_bfd(api, lab.spec.cluster().bfd.detect_ms)
         limit_ms = stock.detect_limit_ms if stock else detect_limit_ms(lab, drill, await _status(api))
         writes_per_s = 0.0 if stock else drill.writes_per_s
-        with Load(lab, (*streams, *more), writes_per_s, interval_ms=SLOWEST_MS) as load:
+        with Load(lab, streams, writes_per_s, interval_ms=SLOWEST_MS) as load:
             with phases.measure("warm up"):
                 silent = await asyncio.to_thread(ramp_up, load, drill.spacing_ms, progress)
             async with (

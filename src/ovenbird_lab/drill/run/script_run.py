@@ -115,7 +115,7 @@ class ScriptRun:
                     await self._heal(kind, await self._targets(target, it) if target else ())
                 case Ready(timeout_s=timeout_s):
                     await wait_until_healthy(self.lab, self.api, timeout_s)
-                case Count():
+                case Count() if not self.is_stock:
                     # A gateway that has just lost power may still be reported as healthy.
                     counted = await asyncio.to_thread(active_router_counts, self.api)
                     found = {name: count for name, count in counted.items() if name not in self._broken}
