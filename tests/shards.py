@@ -235,6 +235,7 @@ OTHERS = (
     Shard(name="drills-control", paths=_DRILLS, cases=("[control-",), is_quiet=True),
     Shard(name="drills-members", paths=_DRILLS, cases=("[members-",), is_quiet=True),
     Shard(name="large-repairs", paths=_files("lab", "drift/large_repairs"), is_quiet=True),
+    Shard(name="large-drain", paths=_files("lab", "gateways/large_drain"), is_quiet=True),
     Shard(name="large-databases", paths=_files("lab", "databases/large"), is_quiet=True),
     Shard(name="steady", paths=_files("lab", "status/steady"), is_quiet=True),
 )

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable
 
@@ -43,6 +44,8 @@ SETTLE_S, MAX_SETTLE_S = 0.15, 0.5
 
 After its claim they get as much time as the claim took, within these bounds.
 """
+RECOMPUTE_TIMEOUT_S = 3.0
+"""How long after a move the next one may wait for the resumed hosts to install their flows."""
 WRITE_S = 1.0
 
 
@@ -66,6 +69,9 @@ class PlannedMove:
         self._held: dict[str, int] = {}
         """Paused host -> request number."""
         self._resume_task: asyncio.Task[None] | None = None
+        self._resumed: frozenset[str] = frozenset()
+        """The hosts that the previous move paused."""
+        self._resumed_s = -math.inf
 
     @contextlib.asynccontextmanager
     async def during(self, moves: Collection[Move]) -> AsyncIterator[None]:
@@ -82,9 +88,22 @@ class PlannedMove:
             self._resume_task = asyncio.create_task(self._resume_in_order(moves, senders, began_s), name="handover")
 
     async def wait_finished(self) -> None:
-        """Wait until all hosts of the previous move have been resumed."""
+        """Wait until all hosts of the previous move have been resumed and have installed its flows."""
         if self._resume_task is not None:
             await asyncio.wait((self._resume_task,))
+        await self._wait_for_recomputes()
+
+    async def _wait_for_recomputes(self) -> None:
+        """Wait for the hosts that have just been resumed. Paused again, they would keep the previous move's routers."""
+        left_s = self._resumed_s + RECOMPUTE_TIMEOUT_S - time.monotonic()
+        hosts, self._resumed = self._resumed, frozenset()
+        if not hosts or left_s <= 0:
+            return
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(left_s):
+                # The first confirmation may fall between the agent's commands to resume and to recompute.
+                for _ in range(2):
+                    await self._view.wait_confirmed(hosts, await self._bump_nb_cfg(left_s), timeout_s=left_s)
 
     async def _pause_hosts(self, moves: Collection[Move]) -> frozenset[str]:
         """Pause the old gateways and the senders, wait for confirmation or a timeout, and return the senders."""
@@ -111,6 +130,7 @@ class PlannedMove:
         return frozenset(senders)
 
     async def _resume_in_order(self, moves: Collection[Move], senders: frozenset[str], began_s: float) -> None:
+        paused = frozenset(self._held)
         number = await self._wait_for_new_gateways(moves)
         late = [] if number is not None else ["new gateways"]
         # Workloads on a new gateway already use it, so waiting would only keep their replies on the old one.
@@ -124,6 +144,7 @@ class PlannedMove:
         if number is not None and not await self._suppress_announcements(moves):
             late.append("old gateways")
         await self._release(self._held.keys())
+        self._resumed, self._resumed_s = paused, time.monotonic()
         took_ms = round(1000 * (time.monotonic() - began_s))
         self._events.emit(GATEWAY_HANDED_OVER, legs=len(moves), took_ms=took_ms, not_waited_for=late)
 
