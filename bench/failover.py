@@ -130,7 +130,7 @@ def main() -> None:
     exit_on_sigterm()
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--routers", type=int, nargs="+", default=[1, 100, 500])
-    parser.add_argument("--runs", type=int, default=3)
+    parser.add_argument("--runs", type=int, default=5)
     options, name = parser.parse_args(), f"failover{os.getpid()}"
     try:
         lab = Lab.create(from_yaml(lab_file(max(options.routers)), name=name))

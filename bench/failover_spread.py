@@ -51,7 +51,7 @@ def main() -> None:
     """Measure both in one lab."""
     exit_on_sigterm()
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("--runs", type=int, default=3)
+    parser.add_argument("--runs", type=int, default=5)
     options, name = parser.parse_args(), f"spread{os.getpid()}"
     try:
         lab = Lab.create(from_yaml(LAB_FILE + MORE_NODES, name=name))

@@ -88,7 +88,7 @@ class GatewayEstimates:
         macs: dict[str, str] | None = None
         for key in [key for key in self._failed_checks if key[0] < since_ms]:
             del self._failed_checks[key]
-        claimed = set[tuple[str, str]]()
+        claimed, detect_ms = set[tuple[str, str]](), self._view.detect_ms
         changes = self._store.state.gateway_changes
         for key in sorted((key for key in changes if key[0] >= since_ms), reverse=True):
             change = changes[key]
@@ -96,13 +96,12 @@ class GatewayEstimates:
                 continue  # the gateway has claimed the router again since, and reports only the newer claim
             claimed.add((change.router, change.after))
             macs = self._view.macs() if macs is None else macs
-            found = merge_estimates(
-                change.estimate, estimate(self._observations(key, change, macs.get(change.router, "")))
-            )
+            evidence = self._observations(key, change, macs.get(change.router, ""), detect_ms)
+            found = merge_estimates(change.estimate, estimate(evidence))
             if found != change.estimate:
                 yield replace(change, estimate=found)
 
-    def _observations(self, key: ChangeKey, change: GatewayChangeRecord, mac: str) -> FailoverEvidence:
+    def _observations(self, key: ChangeKey, change: GatewayChangeRecord, mac: str, detect_ms: int) -> FailoverEvidence:
         nodes = self._store.state.nodes
         new, old = nodes.get(change.after), nodes.get(change.before)
         return FailoverEvidence(
@@ -111,7 +110,7 @@ class GatewayEstimates:
             cause=change.cause,
             claim=new.facts.outside.claims.get(mac) if new is not None else None,
             released_ms=old.facts.outside.released.get(mac) if old is not None else None,
-            detect_ms=self._view.detect_ms,
+            detect_ms=detect_ms,
             bad=self._failed_checks.get(key),
             kernel_kept_forwarding=self._switches.failed_near(change.before, change.at_ms),
         )

@@ -141,7 +141,8 @@ class SouthboundRows:
 
     def share_a_router(self, chassis: Collection[str], ports: Collection[str]) -> bool:
         """Return whether one of these router ports is managed, and has all these chassis in its HA chassis group."""
-        return any(port in ports and set(order).issuperset(chassis) for port, order in self.managed_orders().items())
+        groups = ({one["name"] for one in members} for row, members in self._managed() if _router_port(row) in ports)
+        return any(group.issuperset(chassis) for group in groups)
 
     async def claim_as_sole_member(self, name: str, ports: Collection[str]) -> None:
         """Bind those of these router ports to a chassis that have no other one in their group. Raises `OvsdbError`."""
@@ -157,20 +158,27 @@ class SouthboundRows:
                 txn.update("Port_Binding", {"chassis": uuid}, uuid=row.uuid)
             await self._client.transact(txn, timeout_s=WRITE_S)
 
-    async def changes(self, *tables: str, ignored: Collection[str] = ()) -> AsyncIterator[Replica]:
-        """Yield the replica immediately, and again after each change to these tables, except in `ignored` columns."""
+    async def changes(self, *tables: str, with_claims: bool = False) -> AsyncIterator[Replica]:
+        """Yield the replica immediately, and again after each change to one of these tables.
+
+        A claim counts only `with_claims`. Those of a failover arrive just when ovn-controller needs the CPU.
+        """
         while True:
             await self._there.wait()
             assert self._replica is not None
             first = True
             async for change in self._replica.changes():
-                if first or any(row.table in tables and _differ(row.old, row.new, ignored) for row in change.rows):
+                rows = (row for row in change.rows if row.table in tables)
+                if first or any(with_claims or not _is_claim(row.old, row.new) for row in rows):
                     first = False
                     yield self._replica
 
 
-def _differ(old: Row | None, new: Row | None, ignored: Collection[str]) -> bool:
-    return old is None or new is None or any(old.get(name) != new[name] for name in new if name not in ignored)
+def _is_claim(old: Row | None, new: Row | None) -> bool:
+    """Return whether nothing has changed but the chassis of a port."""
+    if old is None or new is None or new.table != "Port_Binding":
+        return False
+    return all(old.get(column) == new[column] for column in new if column != "chassis")
 
 
 def _is_on_declared_gateway_router(row: Row) -> bool:

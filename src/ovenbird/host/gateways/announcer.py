@@ -163,8 +163,7 @@ class Announcer:
 
     async def _watch_addresses(self) -> None:
         """Track the addresses to announce in SB. While SB is unreachable, keep the last known set."""
-        # A claim changes no address, and arrives just when a takeover must be announced.
-        async for replica in self._rows.changes("Port_Binding", "Datapath_Binding", ignored=("chassis",)):
+        async for replica in self._rows.changes("Port_Binding", "Datapath_Binding"):
             # A paused ovn-controller keeps forwarding for a gateway router that SB has assigned to another chassis.
             await self._forwarding.until(lambda decision: not decision.is_handing_over)
             keys = {uuid: row["tunnel_key"] for uuid, row in replica.table("Datapath_Binding").items()}

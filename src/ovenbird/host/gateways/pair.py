@@ -122,7 +122,7 @@ class PeerWatch:
             self._beacons.close()
 
     async def _watch_routers(self) -> None:
-        async for _ in self._rows.changes("Port_Binding", "HA_Chassis_Group", "HA_Chassis"):
+        async for _ in self._rows.changes("Port_Binding", "HA_Chassis_Group", "HA_Chassis", with_claims=True):
             await asyncio.sleep(POLL_S)  # limits the work, and lets the announcer read the same change
             known = [one for one in self._forwarding.seen.known if one.physnet in self._peer.physnets]
             self._vlans = lowest_vlans(known)

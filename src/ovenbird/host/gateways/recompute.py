@@ -67,7 +67,7 @@ class Recompute:
 
     async def _claim_at_once(self) -> None:
         members, until_s = set[str](), 0.0
-        async for replica in self._rows.changes("HA_Chassis", "Port_Binding"):
+        async for replica in self._rows.changes("HA_Chassis", "Port_Binding", with_claims=True):
             before, members = members, {uuid for uuid, row in replica.table("HA_Chassis").items() if row["chassis"]}
             if before - members:
                 until_s = time.monotonic() + CLAIM_S
@@ -111,6 +111,8 @@ class Recompute:
     def _served_without_claim(self) -> set[str]:
         forwarding = self._chassis.forwarding
         served = set(map(self._announcer.gateway_port, forwarding.seen.served))
+        if not served:
+            return served
         ports = served & self._rows.unclaimed()
         # The old gateway of a planned move keeps its flows on purpose.
         if not forwarding.decision.pause and (taken := served & self._rows.claimed_by_others(self._name)):
