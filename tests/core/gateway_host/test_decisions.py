@@ -143,6 +143,14 @@ def test_next_step_of_a_planned_move_keeps_the_routers_of_the_last_one_suppresse
     assert gateway.after(0.5, requests=Requests(own=8, silence=frozenset({OTHER_ROUTER.mac}))).rules.suppressed == KNOWN
 
 
+def test_old_gateway_does_not_announce_a_claimed_router_during_a_long_recompute():
+    requests = Requests(own=7, silence=frozenset({ROUTER.mac, OTHER_ROUTER.mac}))
+    gateway = Gateway(served=KNOWN, requests=requests, claimed_elsewhere=OWN)
+    assert gateway.after(4, requests=Requests()).rules.suppressed == OWN, "the other router has stayed"
+    assert gateway.after(5.875).rules.suppressed == OWN
+    assert gateway.after(0.125).rules.suppressed == frozenset(), "the claim may be that of a gateway that has died"
+
+
 def test_second_isolation_needs_a_whole_recovery_again():
     gateway = Gateway(sessions=DOWN, follows_sb=True)
     gateway.after(1)

@@ -179,7 +179,8 @@ class Agent:
         has_failed = name in site.faults.no_ovn_controller
         is_paused = bool(self.decision.pause) and not has_failed
         self.path = PATH_AFTER.get(self.decision.southbound, self.path)
-        claimed_elsewhere = (router for router in served if has_failed and site.claims[router] not in (name, None))
+        reads_claims = has_failed or self.decision.rules.suppressed
+        claimed_elsewhere = (router for router in served if reads_claims and site.claims[router] not in (name, None))
         seen = forwarding.Snapshot(
             gateways=self.others,
             sessions=site.chassis[name].bfd,

@@ -81,7 +81,8 @@ async def watch_isolation(
                 follows_sb = await _follows_sb(chassis, southbound)
             else:
                 beacons.close()
-            ports = rows.claimed_by_others(host.chassis_name) if forwarding.seen.is_controller_bad else ()
+            may_be_stale = forwarding.seen.is_controller_bad or decided.rules.suppressed
+            ports = rows.claimed_by_others(host.chassis_name) if may_be_stale else ()
             served = forwarding.seen.served if ports else ()
             forwarding.observe(
                 follows_sb=follows_sb,

@@ -56,6 +56,7 @@ class Snapshot:
     is_controller_bad: bool = False
     """Whether ovn-controller has failed or has not started, so that any flows are stale."""
     claimed_elsewhere: Addresses = frozenset()
+    """The served addresses whose ports other gateways claim; read while ovn-controller fails or any is suppressed."""
     follows_sb: bool | None = None
     """Whether ovn-controller responds and has a working SB connection; measured while `Decision.is_isolated`."""
     isolated_peers_s: Mapping[str, float] = field(default_factory=dict)
@@ -202,7 +203,7 @@ def _advance(before: State, seen: Snapshot, now_s: float) -> State:
         first_sessions_s=_first_sessions_s(before, seen, sessions, now_s),
         lost_gateway_s=now_s if has_lost_gateway else before.lost_gateway_s,
         members_changed_s=_members_changed_s(before, seen, now_s),
-        move=planned_move.advance(before.move, seen.requests, seen.served, now_s),
+        move=planned_move.advance(before.move, seen.requests, seen.served, seen.claimed_elsewhere, now_s),
         pair=paired,
         yielding=yielded,
         isolation=isolated,

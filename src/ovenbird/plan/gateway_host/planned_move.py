@@ -13,6 +13,8 @@ EARLY_S = 1.8
 """Senders are resumed within this time. If not, the new gateway stops waiting for them."""
 SUPPRESS_S = 2.5
 """If an address is still served here this long after it should have moved, announcements resume."""
+MAX_SUPPRESS_S = 10.0
+"""The limit while another gateway claims the router. With many routers, the flows here take seconds to disappear."""
 WITHDRAW_DELAY_S = 0.1
 """Delay before a suppressed address' route is withdrawn. The new gateway advertises it when it learns of that."""
 
@@ -46,7 +48,13 @@ class Move:
         return frozenset(address for address, at_s in self.suppressed_s.items() if now_s - at_s >= WITHDRAW_DELAY_S)
 
 
-def advance(before: Move, requests: Requests, served: frozenset[Announcement], now_s: float) -> Move:
+def advance(
+    before: Move,
+    requests: Requests,
+    served: frozenset[Announcement],
+    claimed_elsewhere: frozenset[Announcement],
+    now_s: float,
+) -> Move:
     """Return the state after these observations."""
     previous = before.requests
     if requests == previous and not before.suppressed_s:
@@ -56,7 +64,7 @@ def advance(before: Move, requests: Requests, served: frozenset[Announcement], n
     suppressed_s = {
         address: at_s
         for address, at_s in before.suppressed_s.items()
-        if address in served and now_s - at_s < SUPPRESS_S
+        if address in served and now_s - at_s < (MAX_SUPPRESS_S if address in claimed_elsewhere else SUPPRESS_S)
     }
     # A request that arrives after the pause has ended is outdated: the routers may have stayed.
     if requests.silence != previous.silence and now_s < pause_until_s:
