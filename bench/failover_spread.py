@@ -26,7 +26,9 @@ from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.readiness import wait_ready
 from ovenbird_lab.lab.spec import from_yaml
 
-DRILL = replace(next(drill for drill in MANY if drill.name == "gateway-many-routers"), writes_per_s=0.0)
+_WITH_WRITES = next(drill for drill in MANY if drill.name == "gateway-many-routers")
+_INVARIANTS = tuple(name for name in _WITH_WRITES.expect.invariants if name != "no-lost-write")
+DRILL = replace(_WITH_WRITES, writes_per_s=0.0, expect=replace(_WITH_WRITES.expect, invariants=_INVARIANTS))
 ATTEMPTS = 3
 MORE_NODES = """\
   - {name: g3, roles: [gateway]}
