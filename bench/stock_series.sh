@@ -1,5 +1,6 @@
 #!/bin/sh
 # stock_series.sh LAB_FILE REPORTS RUNS [DRILL...]: the series of scripts/compare-stock, on this host or in its guest.
+# With SAME_TIMERS_ONLY=yes, it leaves out stock OVN at its default timers.
 set -eu
 file=$1 reports=$2 runs=$3
 shift 3
@@ -12,7 +13,9 @@ trap 'exit 130' INT TERM
 ovenbird lab up --name $lab --file "$file"
 status=0 stock=$drills
 for _ in $(seq "$runs"); do
-    for column in "$drills" "$stock --baseline --same-timers" "$stock --baseline"; do
+    set -- "$drills" "$stock --baseline --same-timers"
+    [ -n "${SAME_TIMERS_ONLY:-}" ] || set -- "$@" "$stock --baseline"
+    for column; do
         # shellcheck disable=SC2086 # several words
         ovenbird --lab $lab drill run $column --reports "$reports" || status=$?
         [ $status != 130 ] || exit 130

@@ -27,10 +27,10 @@ Ovenbird's agents stopped, and with BFD either at Ovenbird's default timers or a
 failover** means that in every run the outage lasted until the drill repaired the fault. TCP and Return are medians;
 Return is not measured for stock OVN."""
 KERNEL_INTRODUCTION = """\
-Measured by `scripts/compare-stock --kernel` with the same drills and timers, in a four-node lab in an [emulated
+Measured by `scripts/compare-stock --kernel` with the same drills, in a four-node lab in an [emulated
 machine](../testing.md#kernel-datapath) with Debian's kernel. Its clock counts instructions, so load on the host does
 not affect the results. An outage still varies with the moment of the fault, by up to the interval of the probes that
-detect it."""
+detect it. Each run takes minutes there, so stock OVN runs only with Ovenbird's BFD timers."""
 SECTIONS = {
     KEY: ("Ovenbird compared with stock OVN", INTRODUCTION),
     KERNEL_KEY: ("The comparison on the kernel datapath", KERNEL_INTRODUCTION),
@@ -49,15 +49,16 @@ def measured(runs: Sequence[tuple[Meta, Judged]]) -> dict[str, Any]:
         column = SAME_TIMERS if meta.same_timers else BASELINE if meta.baseline else OURS
         groups.setdefault(run.drill, {}).setdefault(column, []).append((meta, run))
     labs = sorted({meta.lab for meta, _run in runs})
-    missing = [f"{drill} ({COLUMNS[column]})" for drill in groups for column in COLUMNS if column not in groups[drill]]
+    columns = (OURS, SAME_TIMERS) if key_of(runs) == KERNEL_KEY else tuple(COLUMNS)
+    missing = [f"{drill} ({COLUMNS[column]})" for drill in groups for column in columns if column not in groups[drill]]
     if len(labs) != 1 or missing:
         raise UserError(
-            "a comparison needs all three setups of each drill, from one lab",
+            "a comparison needs every setup of each drill, from one lab",
             code="unlike_runs",
             evidence=f"labs: {', '.join(labs) or 'none'}; missing: {', '.join(missing) or 'nothing'}",
             hint="`scripts/compare-stock` measures such a series",
         )
-    return {drill: {column: _column(group[column]) for column in COLUMNS} for drill, group in sorted(groups.items())}
+    return {drill: {column: _column(group[column]) for column in columns} for drill, group in sorted(groups.items())}
 
 
 def _column(group: Sequence[tuple[Meta, Judged]]) -> dict[str, Any]:
@@ -77,10 +78,10 @@ def markdown(figures: Mapping[str, Any]) -> str:
 
 
 def _section(series: Mapping[str, Any], title: str, introduction: str) -> str:
-    sides = [(drill, column, columns[column]) for drill, columns in series.items() for column in COLUMNS]
+    sides = [(drill, column, side) for drill, columns in series.items() for column, side in columns.items()]
     detections = {
         column: sorted({ms for _, each, side in sides if each == column for ms in side["detect_limits_ms"] if ms})
-        for column in COLUMNS
+        for _, column, _ in sides
     }
     timers = "; ".join(f"{', '.join(map(number, ms)) or '-'} ms with {COLUMNS[key]}" for key, ms in detections.items())
     return section(
