@@ -45,7 +45,7 @@ def test_runs_with_the_same_timers_never_count_as_stock_defaults():
 
 
 def test_series_on_the_kernel_datapath_leaves_the_other_one_in_place(tmp_path):
-    on_kernel = [(replace(meta, machine={"datapath": "kernel"}), judged) for meta, judged in series()[2:]]
+    on_kernel = [(replace(meta, machine={"datapath": "kernel"}), judged) for meta, judged in series()[2:4]]
     for runs in (series(), on_kernel):
         page, _ = publish({"drills": {}, comparison.key_of(runs): comparison.measured(runs)}, tmp_path)
     userspace, kernel = (page.read_text().split(title)[1] for title, _ in comparison.SECTIONS.values())
@@ -54,14 +54,26 @@ def test_series_on_the_kernel_datapath_leaves_the_other_one_in_place(tmp_path):
     assert ranges[1] == "-", "one run has no range"
 
 
-def test_the_readme_shows_the_published_medians():
+def in_seconds(spread, digits=2):
+    median, best, worst = (f"{spread[key] / 1000:.{digits}f}" for key in ("p50", "best", "worst"))
+    return f"{median} s" + (f" ({best} to {worst})" if spread["runs"] > 1 else "")
+
+
+@pytest.mark.parametrize("key", [comparison.KEY])
+def test_the_readme_shows_the_published_outages(key):
     readme = (ROOT / "README.md").read_text()
-    for columns in json.loads((ROOT / "docs/figures.json").read_text())[comparison.KEY].values():
+    for columns in json.loads((ROOT / "docs/figures.json").read_text())[key].values():
         cells = [
-            f"{side['path_outage_ms']['p50'] / 1000:.2f} s" if side["fails_over"] else comparison.NO_FAILOVER
+            in_seconds(side["path_outage_ms"]) if side["fails_over"] else comparison.NO_FAILOVER
             for side in columns.values()
         ]
-        assert tables.line(cells) in readme
+        assert tables.line(cells) + "\n" in readme
+
+
+@pytest.mark.parametrize(("drill", "figure"), figures.SLOW_FAILOVERS.items())
+def test_the_readme_shows_the_published_slow_failovers(drill, figure):
+    side = json.loads((ROOT / "docs/figures.json").read_text())["drills"][drill][figures.OURS]
+    assert in_seconds(side[figure], digits=1) in " ".join((ROOT / "README.md").read_text().split())
 
 
 def test_benchmarks_page_is_up_to_date(tmp_path):
