@@ -59,7 +59,7 @@ def in_seconds(spread, digits=2):
     return f"{median} s" + (f" ({best} to {worst})" if spread["runs"] > 1 else "")
 
 
-@pytest.mark.parametrize("key", [comparison.KEY])
+@pytest.mark.parametrize("key", comparison.SECTIONS)
 def test_the_readme_shows_the_published_outages(key):
     readme = (ROOT / "README.md").read_text()
     for columns in json.loads((ROOT / "docs/figures.json").read_text())[key].values():
