@@ -20,7 +20,7 @@ import asyncio
 import logging
 import re
 import time
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Set
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.wire.openflow import change_flows, try_flows
@@ -36,11 +36,11 @@ BLOCKED, MUTED, SUPPRESSED, STEERED = "0x6f766973", "0x6f76696d", "0x6f766f75", 
 LIFETIME_S = 5
 """Longer than a move's pause (`plan.gateway_host.planned_move`).
 
-That is harmless: br-int drops steered traffic for routers that have left. Blocking and muting rules are renewed before
-they expire.
+That is harmless: br-int drops steered traffic for routers that have left. The other rules are renewed before they
+expire.
 """
 SUPPRESS_S = 3
-"""If the agent dies, a router that stays here after all goes unannounced for this long."""
+"""The lifetime of a suppression rule. If the agent dies, a router that stays here goes unannounced for this long."""
 RENEW_S = 1.5
 POLL_S = 0.5
 """Dropping rules follow new patch ports within this time."""
@@ -66,7 +66,8 @@ class BridgeRules:
         """Steered address -> expiry (monotonic)."""
         self._matches: dict[str, set[str]] = {}
         """Bridge -> the matches of its muting flows."""
-        self._renewed_s = 0.0
+        self._muted_s = self._suppressed_s = 0.0
+        """When all muting rules, and all suppression rules, were last written (monotonic)."""
         self._applied = Rules()
         self._known: frozenset[Announcement] = frozenset()
         self._is_blocked = False
@@ -81,7 +82,7 @@ class BridgeRules:
             has_drops = self._applied.is_blocked or self._applied.muted or self._is_blocked or self._matches
             await forwarding.until(
                 lambda decision: decision.rules != self._applied or forwarding.seen.known is not self._known,
-                POLL_S if has_drops else None,
+                POLL_S if has_drops or self._applied.suppressed else None,
             )
 
     async def apply(self) -> None:
@@ -96,7 +97,7 @@ class BridgeRules:
             await self._steer_inbound(wanted.steered - before.steered)
             await self._stop_steering()
             await self._delete(SUPPRESSED, "dl_src", before.suppressed - wanted.suppressed, SUPPRESS_FAILED)
-            await self._suppress_learning(wanted.suppressed - before.suppressed)
+            await self._suppress_learning(wanted.suppressed, before.suppressed)
 
     async def _drop(self, wanted: Rules) -> None:
         if wanted.is_blocked:
@@ -118,7 +119,7 @@ class BridgeRules:
     async def _mute(self, addresses: Collection[Announcement]) -> None:
         """Drop traffic from exactly these addresses. Call it repeatedly to keep the rules from expiring."""
         wanted, now_s = self._from_routers(addresses), time.monotonic()
-        if wanted == self._matches and now_s - self._renewed_s < RENEW_S:
+        if wanted == self._matches and now_s - self._muted_s < RENEW_S:
             return
         before, self._matches = self._matches, wanted
         for bridge in sorted(before.keys() | wanted.keys()):
@@ -127,7 +128,7 @@ class BridgeRules:
             how = f"add cookie={MUTED},priority=64500,hard_timeout={LIFETIME_S}"
             lines += [f"{how},{match},actions=drop" for match in sorted(wanted.get(bridge, ()))]
             await change_flows(self._layout, bridge, lines, timeout_s=CHANGE_TIMEOUT_S)
-        self._renewed_s = now_s
+        self._muted_s = now_s
 
     async def _steer_inbound(self, addresses: Collection[Announcement]) -> None:
         """Send inbound traffic for these addresses to OVN for `LIFETIME_S`, regardless of MAC learning."""
@@ -149,10 +150,13 @@ class BridgeRules:
         ended = steered.keys() - self._steered.keys()
         await self._delete(STEERED, "dl_dst", ended, STEER_FAILED)
 
-    async def _suppress_learning(self, addresses: Collection[Announcement]) -> None:
-        """Keep forwarding for these addresses for `SUPPRESS_S`, but do not let switches or neighbors learn them."""
+    async def _suppress_learning(self, wanted: Set[Announcement], before: Set[Announcement]) -> None:
+        """Keep forwarding for these addresses, but do not let switches or neighbors learn them. Call it repeatedly."""
+        now_s = time.monotonic()
+        if is_due := now_s - self._suppressed_s >= RENEW_S or not before:
+            self._suppressed_s = now_s
         by_bridge: dict[str, set[str]] = {}
-        for one in addresses:
+        for one in wanted if is_due else wanted - before:
             by_bridge.setdefault(self._host.bridge(one.physnet), set()).update(self._suppression_flows(one))
         await try_flows(self._layout, by_bridge, SUPPRESS_FAILED)
 
