@@ -72,7 +72,7 @@ def serve_during_outage(lab: Lab) -> None:
 
 
 def events(lab: Lab) -> list[str]:
-    return [each["kind"] for each in json.loads(cli(lab, "events", "-o", "json").out)["events"]]
+    return [each["kind"] for each in json.loads(cli(lab, "events", "--last", "5000", "-o", "json").out)["events"]]
 
 
 @pytest.mark.usefixtures("balanced")

@@ -260,6 +260,6 @@ def test_dead_host_is_replaced_during_a_pause_and_the_wait_for_its_successor_blo
     start_agent(site.first)
     site.join(new, join)
     assert (site.ended(id_)["state"], site.hosts()[new.name]["weight"]) == ("done", 9)
-    events = site.run("events")["events"]
+    events = site.run("events", "--last", "5000")["events"]
     about_old = [one["kind"] for one in events if one["subject"] == old and one["at_ms"] >= began_ms]
     assert "host.back" not in about_old

@@ -161,7 +161,7 @@ def active_and_standby(lab: Lab) -> tuple[str, str]:
 
 def excluded_hosts(lab: Lab) -> list[str]:
     """Return the host of every exclusion so far."""
-    events = cli(lab, "events", "-o", "json").json["events"]
+    events = cli(lab, "events", "--last", "5000", "-o", "json").json["events"]
     return sorted(event["subject"] for event in events if event["kind"] == "load_balancer.targets_lost")
 
 
