@@ -128,8 +128,14 @@ def rejudge(folder: Path, output: str) -> None:
     is_flag=True,
     help="The runs are one series of scripts/compare-stock: replace only the comparison with stock OVN.",
 )
+@click.option(
+    "--kernel-comparison",
+    "is_kernel_series",
+    is_flag=True,
+    help="The same for scripts/compare-stock --kernel, whose series has its own table.",
+)
 @output_option
-def figures(folders: tuple[Path, ...], into: Path, is_series: bool, output: str) -> None:
+def figures(folders: tuple[Path, ...], into: Path, is_series: bool, is_kernel_series: bool, output: str) -> None:
     """Update the benchmarks page from finished runs.
 
     Writes figures.json, and the page figures.md next to it (reference/benchmarks.md if the directory has a reference
@@ -145,8 +151,11 @@ def figures(folders: tuple[Path, ...], into: Path, is_series: bool, output: str)
     of_drills = [folder for folder in folders if folder not in {file.parent for file in of_machines}]
     found = [run for folder in of_drills for run in runs.open_all(folder) if not run.meta.live]
     pairs = [(run.meta, run.judged) for run in found]
-    table_key = comparison.key_of(pairs) if is_series else "drills"
-    new = {"drills": {}, table_key: comparison.measured(pairs)} if is_series else published.measured(pairs)
+    if is_series or is_kernel_series:
+        table_key = comparison.KERNEL_KEY if is_kernel_series else comparison.KEY
+        new = {"drills": {}, table_key: comparison.measured(pairs, table_key)}
+    else:
+        table_key, new = "drills", published.measured(pairs)
     for file in of_machines:
         new[file.stem] = json.loads(file.read_text(encoding="utf-8"))
     page, merged = publish(new, into)

@@ -44,10 +44,15 @@ def test_runs_with_the_same_timers_never_count_as_stock_defaults():
     assert figures.measured(series())["drills"]["gateway-crash"][figures.BASELINE]["path_outage_ms"]["runs"] == 1
 
 
-def test_series_on_the_kernel_datapath_leaves_the_other_one_in_place(tmp_path):
+def test_series_of_a_host_with_the_kernel_datapath_keeps_all_setups():
+    runs = [(replace(meta, machine={"datapath": "kernel"}), judged) for meta, judged in series()]
+    assert list(comparison.measured(runs)["gateway-crash"]) == list(comparison.COLUMNS)
+
+
+def test_series_of_the_emulated_machine_leaves_the_other_one_in_place(tmp_path):
     on_kernel = [(replace(meta, machine={"datapath": "kernel"}), judged) for meta, judged in series()[2:4]]
-    for runs in (series(), on_kernel):
-        page, _ = publish({"drills": {}, comparison.key_of(runs): comparison.measured(runs)}, tmp_path)
+    for key, runs in ((comparison.KEY, series()), (comparison.KERNEL_KEY, on_kernel)):
+        page, _ = publish({"drills": {}, key: comparison.measured(runs, key)}, tmp_path)
     userspace, kernel = (page.read_text().split(title)[1] for title, _ in comparison.SECTIONS.values())
     ranges = [next(line for line in text.splitlines() if "| `" in line).split(" | ")[3] for text in (userspace, kernel)]
     assert list(map(int, ranges[0].split(" to "))) == pytest.approx([300, 900], abs=20)

@@ -1,7 +1,7 @@
 """Compares Ovenbird with stock OVN in one lab: the first tables of the benchmarks page.
 
-A series replaces the previous one of its datapath as a whole, so that its columns never come from different machines
-or days.
+There is one series of this host and one of the emulated machine. A new series replaces the previous one as a whole, so
+that its columns never come from different machines or days.
 """
 
 from __future__ import annotations
@@ -13,7 +13,6 @@ from ovenbird.model.errors import UserError
 from ovenbird_lab.drill.benchmarks.figures import BASELINE, OURS, runs_cell, summary
 from ovenbird_lab.drill.benchmarks.tables import cell, environments, number, range_cell, section, table
 from ovenbird_lab.drill.record.record import Meta
-from ovenbird_lab.drill.report.environment import KERNEL
 from ovenbird_lab.drill.results.judged import Judged
 
 KEY, KERNEL_KEY = "comparison", "kernel_comparison"
@@ -37,19 +36,14 @@ SECTIONS = {
 }
 
 
-def key_of(runs: Sequence[tuple[Meta, Judged]]) -> str:
-    """Return the key of a series in figures.json."""
-    return KERNEL_KEY if any(meta.machine.get("datapath") == KERNEL for meta, _run in runs) else KEY
-
-
-def measured(runs: Sequence[tuple[Meta, Judged]]) -> dict[str, Any]:
+def measured(runs: Sequence[tuple[Meta, Judged]], key: str = KEY) -> dict[str, Any]:
     """Return drill -> column -> figures. Raises `UserError` unless one lab measured every column of every drill."""
     groups: dict[str, dict[str, list[tuple[Meta, Judged]]]] = {}
     for meta, run in runs:
         column = SAME_TIMERS if meta.same_timers else BASELINE if meta.baseline else OURS
         groups.setdefault(run.drill, {}).setdefault(column, []).append((meta, run))
     labs = sorted({meta.lab for meta, _run in runs})
-    columns = (OURS, SAME_TIMERS) if key_of(runs) == KERNEL_KEY else tuple(COLUMNS)
+    columns = (OURS, SAME_TIMERS) if key == KERNEL_KEY else tuple(COLUMNS)
     missing = [f"{drill} ({COLUMNS[column]})" for drill in groups for column in columns if column not in groups[drill]]
     if len(labs) != 1 or missing:
         raise UserError(
