@@ -7,6 +7,7 @@ caller gets an error saying that the outcome is unknown. This module must never 
 
 from __future__ import annotations
 
+import errno
 import http.client
 import json
 import os
@@ -166,7 +167,8 @@ class Client:
             except TimeoutError:
                 raise _NoResponseError(f"no response within {timeout_s:g} s") from None
             except (OSError, http.client.HTTPException) as error:
-                raise _NoResponseError(f"connection lost ({type(error).__name__}: {error})") from None
+                failure = _NotSentError if _was_not_read(server, error) else _NoResponseError
+                raise failure(f"connection lost ({type(error).__name__}: {error})") from None
         finally:
             connection.close()
         if response.getheader("Content-Type", "").startswith("text/plain") and response.status < 400:
@@ -179,6 +181,14 @@ def connection_to(server: Server, timeout_s: float) -> tuple[http.client.HTTPCon
     if isinstance(server, RemoteServer):
         return server.connection(timeout_s), server.headers
     return _UnixConnection(server, timeout_s), {}
+
+
+def _was_not_read(server: Server, error: Exception) -> bool:
+    """Whether the server has closed the connection before it read the whole request, so that it changed nothing.
+
+    Linux resets a Unix socket only if data was left unread. Over TCP, a reset proves nothing.
+    """
+    return not isinstance(server, RemoteServer) and getattr(error, "errno", None) in (errno.ECONNRESET, errno.EPIPE)
 
 
 def _unknown_outcome(server: Server, error: Exception) -> Timeout:

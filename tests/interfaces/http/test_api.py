@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import http.client
 import json
+import select
 import signal
 import socket
 import stat
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -233,6 +235,48 @@ def test_api_stops_and_restarts_with_its_agent(running):
         Client([running.socket()]).get("/v1/objects")
     running.start_api()
     assert "revision" in Client([running.socket()]).get("/v1/objects")
+
+
+def test_request_is_served_if_the_api_begins_to_stop_right_after_the_connection(running):
+    with socket.socket(socket.AF_UNIX) as connection, ThreadPoolExecutor() as pool:
+        connection.connect(str(running.socket()))
+        assert ask(running.socket(), "GET", "/v1/schema")[0] == 200, "so the first connection has been accepted too"
+        stopping = pool.submit(running.stop_api)
+        try:
+            eventually_sync(lambda: not is_served(running.socket()), within_s=5, every_s=0.01)
+            connection.sendall(b"GET /v1/schema HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
+            assert http.client.HTTPResponse(connection).fp.readline().startswith(b"HTTP/1.1 200")
+        finally:
+            connection.close()
+            stopping.result()
+            running.start_api()
+
+
+def is_served(path: Path) -> bool:
+    with socket.socket(socket.AF_UNIX) as probe:
+        return probe.connect_ex(str(path)) == 0
+
+
+def test_change_is_sent_to_the_next_server_if_a_stopping_one_has_not_read_it(tier, tmp_path):
+    with listen(tmp_path / "stops.sock") as listener, ThreadPoolExecutor() as pool:
+        api = Client([tmp_path / "stops.sock", tier.socket()])
+        applied = pool.submit(api.post, "/v1/apply", {"documents": files(NETWORK)})
+        assert select.select([listener], [], [], 30)[0]
+        listener.close()
+        assert len(applied.result()["changes"]) == 2
+
+
+def test_change_is_not_sent_again_if_a_server_has_read_it(tier, tmp_path):
+    with listen(tmp_path / "dies.sock") as listener, ThreadPoolExecutor() as pool:
+        api = Client([tmp_path / "dies.sock", tier.socket()])
+        applied = pool.submit(api.post, "/v1/apply", {"documents": files(NETWORK)})
+        with listener.accept()[0] as connection:
+            received = b""
+            while not received.endswith(b"]}"):
+                received += connection.recv(4096)
+        with pytest.raises(Timeout):
+            applied.result()
+    assert "Network/blue" not in names(Client([tier.socket()]))
 
 
 async def test_serving_leaves_signals_to_the_agent(running, tmp_path):

@@ -73,6 +73,8 @@ MAX_REFUSED = 250
 """This many connections over the limit get an error response. Any further ones are closed without one."""
 IDLE_TIMEOUT_S = 10.0
 """A connection is closed if its first request has not started by this time."""
+STOPPING_IDLE_TIMEOUT_S = 1.0
+"""The same while the server stops. A client cannot tell whether a request that crossed the close was carried out."""
 
 PEER = "peer"
 """Key in the request state: the host name in the client's certificate, or ""."""
@@ -120,6 +122,14 @@ class Connection(H11Protocol):
 
     def shutdown(self) -> None:
         """Close the connection when the server stops; an event stream at once, as its client resumes elsewhere."""
+        if self.cycle is None:
+            self.loop.call_later(STOPPING_IDLE_TIMEOUT_S, self._close_after_request)
+        else:
+            self._close_after_request()
+
+    def _close_after_request(self) -> None:
+        if self.transport.is_closing():
+            return
         super().shutdown()
         if self.cycle is not None and self.cycle.scope["path"] == STREAM:
             self.transport.close()
