@@ -54,8 +54,10 @@ def pytest_xdist_make_scheduler(config, log):
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport():
-    """Escape lone surrogates in captured logs. xdist cannot send them, and would abort the whole run."""
+def pytest_runtest_makereport(call):
+    """Show an error's evidence. Escape lone surrogates in captured logs: xdist would abort the whole run on them."""
+    if call.excinfo and (evidence := getattr(call.excinfo.value, "evidence", "")):
+        call.excinfo.value.add_note(f"evidence: {evidence}")
     report = yield
     report.sections = [(title, text.encode(errors="backslashreplace").decode()) for title, text in report.sections]
     return report

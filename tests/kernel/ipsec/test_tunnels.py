@@ -349,7 +349,7 @@ def test_rebooted_gateway_gets_no_traffic_without_keys(site: Site) -> None:
         site.lab.up()
         await_reason(site, "tunnel.no_keys", "is not installed")
         stays_true(lambda: not is_bfd_up(compute, gateway), for_s=10, every_s=1)
-        gateway.run(["umount", "/usr/sbin/charon-systemd"]).checked()
+        gateway.run(["umount", "--lazy", "/usr/sbin/charon-systemd"]).checked()
         site.wait_healthy()
     assert pings.gap_s <= MAX_GAP_S
 

@@ -55,7 +55,7 @@ def test_host_that_reports_is_not_called_down_and_shows_the_error_of_its_daemon(
         make_fault(site.lab, "kill", ["n1"], daemon="ovn-controller").inject()
         assert "--pidfile" not in headline(site, "unrecognized option")[0]["title"]
     finally:
-        output(site, "n1", "umount /usr/bin/ovn-controller")
+        output(site, "n1", "umount --lazy /usr/bin/ovn-controller")
 
 
 def test_flows_that_were_deleted_without_the_agent_are_restored(breakable):

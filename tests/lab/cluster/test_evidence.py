@@ -119,5 +119,5 @@ def test_missing_evidence_and_failed_tasks_are_reported_and_move_nothing(breakab
         shown = site.cli("status")
         assert (shown.status, "ethtool" in shown.out) == (4, True)
     finally:
-        broken.run(["umount", program]).checked()
+        broken.run(["umount", "--lazy", program]).checked()
         site.delete(("Router", "stranded"), ("ExternalNetwork", "uncabled"))

@@ -245,4 +245,4 @@ def test_stale_flows_are_muted_when_ovn_controller_cannot_be_restarted(breakable
         eventually_sync(lambda: ping(site.outside, R1), within_s=10)
         assert f"dl_dst={mac}" in node.run(["ovs-ofctl", "dump-flows", "br-int", "table=8"], timeout_s=10).stdout
     finally:
-        node.run(["umount", program], timeout_s=10).checked()
+        node.run(["umount", "--lazy", program], timeout_s=10).checked()
