@@ -41,7 +41,7 @@ from ovenbird.pki.key_files import write_secret
 from ovenbird.pki.membership import installation_of
 from ovenbird.plan.objects.rows import row_uuid
 from ovenbird.process.system.cluster_uuid import read_cluster_uuid
-from ovenbird.process.tasks import first_of
+from ovenbird.process.tasks import first_of, in_detached_thread
 
 CONFIG_CHANGED = "description.changed"
 CONFIG_INVALID = "description.odd"
@@ -164,7 +164,7 @@ class ConfigWatcher:
                 continue
             with suppress(OvenbirdError):
                 asked = self._cluster
-                is_removed, found = await asyncio.to_thread(fetch_membership, asked, self._host, self._layout.keys)
+                is_removed, found = await in_detached_thread(fetch_membership, asked, self._host, self._layout.keys)
                 times = times + 1 if is_removed else 0
                 if self._cluster != asked:  # the database has answered meanwhile, and may be ahead of this response
                     continue

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
+from concurrent.futures import Future
 from itertools import islice
-from typing import TypeVar
+from typing import ParamSpec, TypeVar
 
 T = TypeVar("T")
+P = ParamSpec("P")
 
 
 async def in_own_task(work: Awaitable[None]) -> None:
@@ -17,6 +20,25 @@ async def in_own_task(work: Awaitable[None]) -> None:
     in that task raises `CancelledError` instead of `TimeoutError`, and the task exits silently.
     """
     await asyncio.ensure_future(work)
+
+
+async def in_detached_thread(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+    """Call a function that waits for another host and changes nothing on this one.
+
+    Unlike with `asyncio.to_thread`, the event loop and the process end without waiting for the thread.
+    """
+    result = Future[T]()
+
+    def call() -> None:
+        if not result.set_running_or_notify_cancel():
+            return
+        try:
+            result.set_result(function(*args, **kwargs))
+        except Exception as error:
+            result.set_exception(error)
+
+    threading.Thread(target=call, daemon=True).start()
+    return await asyncio.wrap_future(result)
 
 
 async def run_together(*loops: Callable[[], Coroutine[None, None, None]]) -> None:

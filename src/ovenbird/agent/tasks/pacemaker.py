@@ -24,6 +24,7 @@ from ovenbird.plan.pacemaker.report import PacemakerReport
 from ovenbird.plan.pacemaker.site import Site, site_on
 from ovenbird.process.command import run
 from ovenbird.process.task_health import task_health
+from ovenbird.process.tasks import in_detached_thread
 from ovenbird.process.waiting import async_attempts
 
 if TYPE_CHECKING:
@@ -49,7 +50,7 @@ async def set_up(
         raise Refused("this host does not have the cluster's Corosync key", code="no_key", subject=host.name, hint=hint)
     if site.uses_witness and shared.witness != site.witness:  # another central host has registered the witness
         shared = SharedSecrets.from_json(
-            await asyncio.to_thread(fetch_corosync_secrets, cluster, host, Path(cluster.tls))
+            await in_detached_thread(fetch_corosync_secrets, cluster, host, Path(cluster.tls))
         )
         if shared.witness != site.witness:
             raise Unavailable("no central host has a certificate for the witness yet", subject=site.witness)
@@ -93,5 +94,5 @@ async def _fetch_shared(cluster: Cluster, host: Host) -> SharedSecrets | None:
     """Fetch the shared Corosync settings, for a host that gets the central role after it has joined."""
     if cluster.centrals == (host,):
         return None
-    response = await asyncio.to_thread(fetch_corosync_secrets, cluster, host, Path(cluster.tls))
+    response = await in_detached_thread(fetch_corosync_secrets, cluster, host, Path(cluster.tls))
     return SharedSecrets.from_json(response) if response.get("key") else None

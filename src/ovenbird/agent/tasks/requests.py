@@ -40,6 +40,7 @@ from ovenbird.process.system.cluster_uuid import store_cluster_uuid
 from ovenbird.process.system.endpoint import endpoint_problem
 from ovenbird.process.system.keys import local_secrets
 from ovenbird.process.system.log_files import SYSTEMD, journalctl_command, log_files, read_tail
+from ovenbird.process.tasks import in_detached_thread
 
 _log = logging.getLogger(__name__)
 
@@ -66,7 +67,7 @@ class LogSender(RequestHandler[LogRequest, LogReport]):
             packed = await asyncio.to_thread(packed_logs, self._layout, journal_text)
             if not request.send_to:
                 return LogReport(id=request.id, packed=packed)
-            await asyncio.to_thread(self._send, request, packed)
+            await in_detached_thread(self._send, request, packed)
             return LogReport(id=request.id)
         except (OvenbirdError, OSError) as error:
             return LogReport(id=request.id, trouble=str(error) or type(error).__name__)
