@@ -31,7 +31,7 @@ def pid_of(host, daemon):
 
 
 def test_journal_has_the_priority_of_each_line(host):
-    since = f"--since=@{time.time():.0f}"
+    since = f"--since=@{time.time():.6f}"
     host.do("systemctl", "kill", "--signal=KILL", "ovenbird-ovn-northd")
 
     def logged(*options):

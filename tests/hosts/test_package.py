@@ -106,7 +106,7 @@ def test_each_daemon_is_a_unit_with_its_log_in_the_journal(trio: Trio) -> None:
 def test_killed_or_stopped_daemon_is_restarted(trio: Trio) -> None:
     trio.await_healthy()
     machine = trio.all[0]
-    began = f"--since=@{time.time():.0f}"
+    began = f"--since=@{time.time():.6f}"
     machine.do("systemctl", "daemon-reload")  # as every package installation does
     for name, *words in (
         ("ovn-northd", "kill", "--signal=KILL"),

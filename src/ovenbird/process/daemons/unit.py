@@ -129,7 +129,7 @@ async def _is_host_stopping() -> bool:
 
 async def _last_log_lines(unit: str, since_s: float) -> str:
     """Return the last lines that a unit's processes have logged since `since_s`."""
-    which = (f"_SYSTEMD_UNIT={unit}", f"--since=@{since_s:.0f}", f"--lines={LAST_LINES}", "--output=cat")
+    which = (f"_SYSTEMD_UNIT={unit}", f"--since=@{since_s:.6f}", f"--lines={LAST_LINES}", "--output=cat")
     try:
         await run("journalctl", "--sync")
         return await run("journalctl", "--quiet", *which)
