@@ -382,14 +382,13 @@ def test_backup_of_an_earlier_version_is_restored_with_its_foreign_rows(
 def test_tunnel_keys_survive_an_ovn_northd_that_receives_nb_late(lost: tuple, tmp_path: Path) -> None:
     """It reaches NB through a proxy, which is stopped until ovn-northd has deleted the restored keys."""
     (file, _, keys), late = lost, f"unix:{tmp_path}/proxy.sock"
-
-    def datapaths() -> str:
-        return ctl(tier, Database.SB, "list", "Datapath_Binding")
-
+    changes = tmp_path / "changes"  # the keys exist too briefly for polling
     with cluster(tmp_path) as tier:
         subprocess.run(["ovs-appctl", "-t", tmp_path / "northd.ctl", "exit"], check=True, timeout=10)
         nb, sb = (",".join(tier.remotes[one]) for one in (Database.NB, Database.SB))
+        monitor = f"exec ovsdb-client monitor {sb} Datapath_Binding tunnel_key > {changes}"
         with (
+            child("sh", "-c", monitor),
             proxy(tmp_path / "proxy.sock", nb) as forwards,
             child("ovn-northd", f"--ovnnb-db={late}", f"--ovnsb-db={sb}", f"--unixctl={tmp_path}/late.ctl"),
         ):
@@ -397,8 +396,7 @@ def test_tunnel_keys_survive_an_ovn_northd_that_receives_nb_late(lost: tuple, tm
             forwards.clear()
             with subprocess.Popen([*PROGRAM, *words(tier, file)], stdout=subprocess.DEVNULL) as restoring:
                 try:
-                    eventually_sync(datapaths, within_s=20, every_s=0)
-                    eventually_sync(lambda: not datapaths(), within_s=20)
+                    eventually_sync(lambda: "delete" in changes.read_text(), within_s=20)
                 finally:
                     forwards.set()
             assert restoring.returncode == 0
@@ -408,14 +406,15 @@ def test_tunnel_keys_survive_an_ovn_northd_that_receives_nb_late(lost: tuple, tm
 
 @contextmanager
 def proxy(path: Path, remote: str) -> Iterator[threading.Event]:
-    """Connect one client of a Unix socket to a TCP remote. Data passes while the event is set."""
+    """Connect the clients of a Unix socket to a TCP remote, one at a time. Data passes while the event is set."""
 
-    def forward() -> None:
-        with (
-            suppress(OSError),
-            listener.accept()[0] as client,
-            socket.create_connection(remote.split(":")[1:]) as server,
-        ):
+    def accept() -> None:
+        with suppress(OSError):
+            while True:  # the server closes a connection whose inactivity probe was held back
+                forward(listener.accept()[0])
+
+    def forward(client: socket.socket) -> None:
+        with suppress(OSError), client, socket.create_connection(remote.split(":")[1:]) as server:
             while (source := select.select([client, server], [], [])[0][0]) and (data := source.recv(1 << 16)):
                 forwards.wait()
                 (server if source is client else client).sendall(data)
@@ -423,5 +422,5 @@ def proxy(path: Path, remote: str) -> Iterator[threading.Event]:
     forwards = threading.Event()
     forwards.set()
     with socket.create_server(str(path), family=socket.AF_UNIX) as listener:
-        threading.Thread(target=forward, daemon=True).start()
+        threading.Thread(target=accept, daemon=True).start()
         yield forwards
