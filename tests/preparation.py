@@ -32,6 +32,10 @@ def _pair(release: str) -> object:
     return _host(release, *packages_of(release))
 
 
+def _install_mkdocs() -> object:
+    return subprocess.run([CHECKOUT / "scripts/docs", "build", "--help"], stdout=subprocess.DEVNULL, check=True)
+
+
 _HOSTS: Mapping[str, Callable[[str], object]] = {
     "access databases debian_service host_network_address machine priority reset": lambda _: _host("bookworm"),
     "adoption take_over": lambda _: _host("trixie"),
@@ -56,6 +60,7 @@ _HOSTS: Mapping[str, Callable[[str], object]] = {
 NEEDS: Mapping[str, Callable[[str], object]] = {
     **{f"tests/hosts/test_{name}.py": need for names, need in _HOSTS.items() for name in names.split()},
     "tests/interfaces/monitoring/test_dashboard.py": lambda _: shutil.which("npm") and grafana_types(),
+    "tests/interfaces/manual/test_site.py": lambda _: _install_mkdocs(),
 }
 """Test file -> its preparation. That gets the Debian release in the test's parameters, or else that of `--release`."""
 
