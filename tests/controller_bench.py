@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.raft_cluster import NB_SCHEMA, OVENBIRD_SCHEMA, SB_SCHEMA, RaftDatabase, run
+from tests.waiting import DEADLINE_FACTOR
 
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Cluster, Database, Host, Role
@@ -128,7 +129,7 @@ async def scribbler(dbs: Databases, *traits: str) -> AsyncIterator[asyncio.subpr
 async def wait_for_line(process: asyncio.subprocess.Process, word: str) -> str:
     """Wait until the candidate prints a line that starts with this word, and return the line."""
     assert process.stdout is not None
-    async with asyncio.timeout(20):
+    async with asyncio.timeout(DEADLINE_FACTOR * 20):
         while not (line := (await process.stdout.readline()).decode()).startswith(word):
             pass
     return line
