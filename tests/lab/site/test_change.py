@@ -16,14 +16,16 @@ from tests.lab.site.layout import host_with, outage_below
 from tests.waiting import eventually_sync
 
 from ovenbird.model.cluster import tunnel_bridge
+from ovenbird_lab.drill.report.environment import KERNEL_MODULE
 from ovenbird_lab.lab import node as lab_node
 from ovenbird_lab.lab import wiring
+from ovenbird_lab.lab.faults import Stop
 from ovenbird_lab.lab.lab import Lab
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1400), pytest.mark.destructive]
 PREVIOUS = "0a3c4845"
 NEW_SESSIONS_MS = 6000
-"""The host's BFD sessions start again, and with the userspace datapath its peers first need a bridge."""
+"""The host's BFD sessions start again. With the userspace datapath, its agent first has to restart."""
 
 
 def add_tunnel_network(lab: Lab) -> dict[str, str]:
@@ -88,6 +90,18 @@ def test_rolling_upgrade_keeps_traffic_and_must_end_before_the_change(lab: Lab, 
     eventually_sync(
         lambda: "NO_RECV" not in shell(lab.node("n2"), f"ovs-ofctl show {tunnel_bridge('eth3')}"), within_s=20
     )
+
+
+@pytest.mark.skipif(KERNEL_MODULE.exists(), reason="only the userspace datapath needs a bridge for its tunnels")
+@pytest.mark.topology(Topology.of("nodes: [{name: h1, roles: [central, compute]}, {name: n1, roles: [compute]}]"))
+def test_peer_creates_its_bridge_before_the_first_host_changes_its_endpoint(lab: Lab) -> None:
+    site, addresses = Site(lab), add_tunnel_network(lab)
+    Stop(lab=lab, node="n1", daemon="agent").inject()
+    applied = site.cli("apply", "-f", "-", "--force", given=host_with(site, "n1", tunnel_address=addresses["n1"]))
+    assert applied.status == 0, applied.err
+    ports = ["ovs-vsctl", "list-ports", tunnel_bridge("eth3")]
+    eventually_sync(lambda: lab.node("h1").run(ports).stdout.split() == ["eth3"], within_s=10, every_s=0.5)
+    assert site.sb("Encap", "ip", where=["chassis_name=n1"]) == [{"ip": lab.node("n1").address}]
 
 
 @pytest.mark.topology(

@@ -198,7 +198,7 @@ class Chassis:
         """Take a configuration with other compute or central hosts."""
         if cluster.centrals != self.cluster.centrals:
             self._request_reconcile()  # for `ovn-remote`
-        self.addresses.cluster = cluster
+        self.addresses.follow_hosts(cluster)
         self.cluster, self._names = cluster, cluster.chassis_names
 
     def host_of(self, chassis: str) -> str:

@@ -156,6 +156,10 @@ def _failure_files(layout: Layout, bridges: tuple[str, ...], *, is_own: bool, in
     return found
 
 
+def _tunnel_addresses(cluster: Cluster) -> set[str]:
+    return {host.tunnel_address for host in cluster.hosts if host.is_chassis and host.tunnel_address}
+
+
 class HostAddresses:
     """The addresses of one chassis host. `own` is the interface with the cluster address, if that must move."""
 
@@ -213,8 +217,16 @@ class HostAddresses:
             self._remotes = remotes
             self._changed.set()
 
+    def follow_hosts(self, cluster: Cluster) -> None:
+        """Take a configuration with other hosts."""
+        if self._in_userspace and _tunnel_addresses(cluster) != _tunnel_addresses(self.cluster):
+            self._changed.set()
+        self.cluster = cluster
+
     def _find_tunnel_links(self, state: KernelState) -> None:
-        for name in plan.links_towards(state, (self._host.endpoint, *self._remotes)) if self._in_userspace else ():
+        # A declared address counts before its host uses it, because a move to a bridge takes seconds.
+        endpoints = (self._host.endpoint, *self._remotes, *_tunnel_addresses(self.cluster))
+        for name in plan.links_towards(state, endpoints) if self._in_userspace else ():
             config = config_of(state, name)
             # A second interface in the subnet of the own endpoint carries no tunnels.
             is_spare = name in plan.links_towards(state, [self._host.endpoint])
