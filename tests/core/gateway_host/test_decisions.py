@@ -10,6 +10,7 @@ from ovenbird.plan.gateway_host.announcing import Announcement
 from ovenbird.plan.gateway_host.forwarding import Decision, Rules, Snapshot, State, Tunnels, can_take_over, decide
 from ovenbird.plan.gateway_host.gate import Startup
 from ovenbird.plan.gateway_host.planned_move import Requests
+from ovenbird.plan.gateway_host.yielding import Duty, Offer, Uplinks
 
 G2 = frozenset({"g2"})
 ROUTER = Announcement("ln", "ext", 0, "0a:00:00:00:00:01", "192.0.2.1")
@@ -119,6 +120,29 @@ def test_copy_of_sb_is_taken_two_seconds_after_the_members_were_lost():
     assert gateway.after(60, southbound=replace(SB, members=False)).southbound is Step.STAY
     assert gateway.after(1.875).southbound is Step.STAY
     assert gateway.after(0.125).southbound is Step.TAKE_COPY
+
+
+def yielded_gateway(**seen):
+    ext = frozenset({"ext"})
+    duties, offers = frozenset({Duty(port="r", physnet="ext", standbys=G2)}), {"g2": Offer(physnets=ext)}
+    gateway = Gateway(uplinks=Uplinks(dead=ext, duties=duties, offers=offers, heard=G2), **seen)
+    assert gateway.after(60).tunnels is Tunnels.RECEIVE_ONLY
+    return gateway, Uplinks(offers=offers, heard=G2)
+
+
+@pytest.mark.parametrize("first_for", [frozenset(), frozenset({"r"})])
+def test_yielding_ends_only_when_the_other_hosts_have_had_time_to_reconnect_to_sb(first_for):
+    gateway, repaired = yielded_gateway(southbound=replace(SB, members=False))
+    gateway.after(1, southbound=SB, uplinks=replace(repaired, first_for=first_for))
+    assert gateway.after(34.5).tunnels is Tunnels.RECEIVE_ONLY
+    assert gateway.after(0.5).tunnels is Tunnels.OPEN
+
+
+def test_yielding_ends_at_once_if_sb_was_never_lost_or_the_successor_fails():
+    gateway, repaired = yielded_gateway()
+    assert gateway.after(1, uplinks=replace(repaired, first_for=frozenset())).tunnels is Tunnels.OPEN
+    gateway, repaired = yielded_gateway(southbound=replace(SB, members=False))
+    assert gateway.after(1, southbound=SB, uplinks=Uplinks(first_for=frozenset())).tunnels is Tunnels.OPEN
 
 
 def test_old_gateway_of_a_planned_move_pauses_hands_over_and_withdraws_its_routes():

@@ -183,9 +183,10 @@ def can_take_over(seen: Snapshot, decision: Decision) -> bool:
 
 def _advance(before: State, seen: Snapshot, now_s: float) -> State:
     measured_sessions = seen.sessions or {}
+    members_changed_s = _members_changed_s(before, seen, now_s)
     if seen.startup is None:
         sessions = measured_sessions
-        yielded = yielding.advance(before.yielding, seen.uplinks, now_s)
+        yielded = yielding.advance(before.yielding, seen.uplinks, now_s, has_sb_for_s=now_s - members_changed_s)
     else:
         # The gate itself keeps the sessions down, which must not look like an isolation or a failed peer.
         sessions = {}
@@ -202,7 +203,7 @@ def _advance(before: State, seen: Snapshot, now_s: float) -> State:
         gate=gate.advance(before.gate, seen.startup, measured_sessions, now_s),
         first_sessions_s=_first_sessions_s(before, seen, sessions, now_s),
         lost_gateway_s=now_s if has_lost_gateway else before.lost_gateway_s,
-        members_changed_s=_members_changed_s(before, seen, now_s),
+        members_changed_s=members_changed_s,
         move=planned_move.advance(before.move, seen.requests, seen.served, seen.claimed_elsewhere, now_s),
         pair=paired,
         yielding=yielded,

@@ -9,6 +9,7 @@ target that replies. It therefore counts only without SB, and a blocked gateway 
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 
@@ -16,6 +17,11 @@ CONTROLLER_S = 1.0
 """How long a controller may take to move the routers."""
 RETURN_S = 15.0
 """How long the uplinks and SB must work before the gateway returns, even if it will preempt."""
+RECONNECT_S = 35.0
+"""How long the other hosts may need to reconnect after an outage of SB.
+
+Each attempt of ovn-controller takes up to 16 s with its backoff, and one of them may go to a member that is still down.
+"""
 BLOCKED_AGAIN_S = 60.0
 """For this long after a recall, a blocked uplink is no reason to yield. Two blocked gateways would take turns."""
 
@@ -112,10 +118,10 @@ class Yield:
     """When it returned because no other gateway could serve any longer."""
 
 
-def advance(before: Yield, seen: Uplinks, now_s: float) -> Yield:
-    """Return the state after these observations."""
+def advance(before: Yield, seen: Uplinks, now_s: float, *, has_sb_for_s: float = math.inf) -> Yield:
+    """Return the state after these observations. `has_sb_for_s` is how long SB has been reachable, if it is."""
     if before.duties:
-        return _continue(before, seen, now_s)
+        return _continue(before, seen, now_s, are_senders_current=has_sb_for_s >= RECONNECT_S)
     was_recalled = before.recalled_s is not None and now_s - before.recalled_s < BLOCKED_AGAIN_S
     if was_recalled or seen.first_for is not None:
         seen = replace(seen, blocked=frozenset())
@@ -143,7 +149,7 @@ def _may_yield(seen: Uplinks) -> bool:
     return _are_covered(seen.movable, willing)
 
 
-def _continue(before: Yield, seen: Uplinks, now_s: float) -> Yield:
+def _continue(before: Yield, seen: Uplinks, now_s: float, *, are_senders_current: bool) -> Yield:
     """Keep yielding even if the uplink recovers: without a controller, a return would preempt and lose packets."""
     # On a physical network that is still dead here, any live gateway does at least as well.
     able = dict.fromkeys(seen.heard, seen.failed)
@@ -153,13 +159,15 @@ def _continue(before: Yield, seen: Uplinks, now_s: float) -> Yield:
         return Yield(recalled_s=now_s)
     if seen.first_for is None:  # without SB, nothing shows whether a return would preempt
         return replace(before, sound_since_s=None)
+    # A host that has not reconnected still has the old priorities, and would send here as soon as BFD is up.
+    returned = Yield() if are_senders_current else before
     if seen.first_for.isdisjoint(duty.port for duty in before.duties):  # a controller has changed the priorities
-        return Yield()
+        return returned
     if seen.failed:
         return replace(before, sound_since_s=None)
     since_s = now_s if before.sound_since_s is None else before.sound_since_s
     if now_s - since_s >= RETURN_S:
-        return Yield()
+        return returned
     return replace(before, sound_since_s=since_s)
 
 
