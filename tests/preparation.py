@@ -37,7 +37,7 @@ def _install_mkdocs() -> object:
 
 
 _HOSTS: Mapping[str, Callable[[str], object]] = {
-    "access databases debian_service host_network_address machine priority reset": lambda _: _host("bookworm"),
+    "access databases debian_service machine priority reset": lambda _: _host("bookworm"),
     "adoption take_over": lambda _: _host("trixie"),
     "adoption_clouds incus_ovn neutron": lambda _: (build(foreign_routers.RELEASE), foreign_routers.root()),
     "containers": lambda _: _host("trixie", *test_containers.PACKAGES),
@@ -46,6 +46,7 @@ _HOSTS: Mapping[str, Callable[[str], object]] = {
     "fencing two_hosts two_hosts_traffic": _pair,
     "fencing_packages": lambda _: test_fencing_packages.root(),
     "guests": lambda _: _host("trixie", *test_guests.PACKAGES),
+    "host_network_address": lambda _: _host("bookworm", *SSH_ON_ETH0),
     "host_network_boot": lambda _: (_host("bookworm"), _host("trixie", *test_guests.PACKAGES), root_with_ifupdown()),
     "host_network_firewall": lambda release: [_host(release, *SSH_ON_ETH0, *more) for more in ((), PACEMAKER)],
     "host_network_managers": lambda release: [_host(release, *one.packages) for one in MANAGERS.values()],
