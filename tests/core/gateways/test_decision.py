@@ -72,6 +72,49 @@ def test_router_fails_back_a_minute_after_the_loss_has_ended():
     assert room.seconds_until_on("r", "g1") == 60
 
 
+@both_kinds
+@pytest.mark.parametrize("gateways", [TWO, THREE])
+def test_undrain_cancels_a_move_that_has_not_begun(kind, gateways):
+    room = room_with(kind, gateways)
+    room.held, room.drained = {"r"}, {"g1"}
+    room.run(2)
+    room.held, room.drained = set(), set()
+    room.run(100)
+    assert (room.order("r"), room.moves) == (gateways, [])
+
+
+@both_kinds
+def test_undrain_of_another_gateway_cancels_no_move(kind):
+    room = room_with(kind, THREE)
+    room.held, room.drained = {"r"}, {"g1", "g3"}
+    room.run(2)
+    room.held, room.drained = set(), {"g1"}
+    room.run(2)
+    assert room.moves == [Move("r", "g1", "g2")]
+
+
+def test_undrain_does_not_cancel_a_requested_move():
+    room = room_with("declared")
+    room.held, room.drained = {"r"}, {"g1"}
+    room.request("r", "g2")
+    room.run(2)
+    room.held, room.drained = set(), set()
+    room.run(2)
+    assert room.moves == [Move("r", "g1", "g2")]
+
+
+@both_kinds
+def test_router_leaves_an_undrained_gateway_that_has_failed_meanwhile(kind):
+    room = room_with(kind)
+    room.held, room.drained = {"r"}, {"g1"}
+    room.run(2)
+    room.failing["g1"] = {UPLINK}
+    room.run(2)
+    room.held, room.drained = set(), set()
+    room.run(1)
+    assert room.active("r") == "g2"
+
+
 def test_fault_of_all_gateways_does_not_delay_a_failback():
     room = room_with("declared")
     room.drained = {"g1"}

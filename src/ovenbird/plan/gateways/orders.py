@@ -268,6 +268,10 @@ class _Draft:
 
     def _decide(self, router: RouterState, names: Sequence[str], previous_first: str) -> OrderDecision:
         """Decide the order that these ports share."""
+        if self._is_drain_cancelled(router, names):
+            router = replace(router, order=tuple(dict.fromkeys((router.preferred, *router.order))))
+            for name in names:
+                self._waiting.pop(name, None)
         memory = next((self._memories[name] for name in names if name in self._memories), None)
         is_taken_out = previous_first in router.barred
         if is_taken_out:
@@ -279,6 +283,13 @@ class _Draft:
         if is_taken_out and decision.cause is None:
             return replace(decision, cause=Cause.UNFIT if previous_first in router.unhealthy else Cause.UNPAIRED)
         return decision
+
+    def _is_drain_cancelled(self, router: RouterState, names: Sequence[str]) -> bool:
+        """Whether these ports still wait to leave their preferred gateway, which has just been undrained."""
+        earlier = self._before.conditions
+        if earlier is None or router.active != router.preferred or not any(name in self._waiting for name in names):
+            return False
+        return router.preferred in (earlier.gateways.drained - self._conditions.gateways.drained) & router.eligible
 
     def _accept(self, router: RouterState, names: Sequence[str], decision: OrderDecision) -> None:
         first = decision.order[0]
