@@ -38,7 +38,8 @@ def configure(node: Node, addresses: Sequence[OutsideAddress]) -> None:
         return
     node.run(["sh", "-c", _START], timeout_s=30).checked(subject=node.name)
     node.run(["ovs-vsctl", "--timeout=20", *_bridge(tagged, untagged)], timeout_s=30).checked(subject=node.name)
-    batch = []
+    # The kernel still receives the port's frames, and would answer ARP with a second MAC address.
+    batch = [f"link set {INTERFACE} arp off"]
     if untagged:  # the interface is now a bridge port, so untagged traffic arrives on the bridge's own port
         batch.append(f"addr flush dev {INTERFACE}")
     for interface, values in [(_BRIDGE, untagged), *((f"vlan{tag}", values) for tag, values in tagged.items())]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -47,3 +48,5 @@ def test_tagged_and_untagged_networks(root: Path) -> None:
     eventually_sync(lambda: answers(node, "172.17.0.254"), within_s=10)
     eventually_sync(lambda: answers(node, "172.16.0.254"), within_s=10)
     assert not answers(node, "172.18.0.254"), "tag 200 must not reach tag 300"
+    replies = node.run(["arping", "-b", "-c", "2", "-I", "br-ext", "172.16.0.254"], timeout_s=10).stdout
+    assert len(set(re.findall(r"\[[0-9A-F:]{17}\]", replies))) == 1, replies
