@@ -199,6 +199,7 @@ async def test_unknown_gateway_health_causes_no_move(service: ControllerService,
 async def begin_nb(service: ControllerService) -> None:
     txn = Transaction("as northd")
     txn.insert("NB_Global", {"nb_cfg": 7})
+    await service.nb.client.wait_connected(timeout_s=10)
     await service.nb.client.transact(txn, timeout_s=10)
 
 
