@@ -98,6 +98,11 @@ def test_connection_limit_holds_and_spares_the_others(traffic, kind, name, spec)
     eventually_sync(lambda: connect(site, 60) == 60, within_s=10)
 
 
+def measured_limits(site, host):
+    """Return the objects whose limit a host reports on. A new agent has not measured any usage yet."""
+    return site.facts(host).get("usage", {}).get("limit_percent", ())
+
+
 def test_connection_limit_spares_a_foreign_router_with_a_similar_name(traffic):
     site, host = traffic.site, traffic.site.active("r1")
     declared = site.cli("get", "router", "r1", "-o", "yaml").out
@@ -114,7 +119,7 @@ def test_connection_limit_spares_a_foreign_router_with_a_similar_name(traffic):
     try:
         foreign = eventually_sync(lambda: zones() - own, within_s=10)
         site.apply(declared.replace("spec:\n", "spec:\n  max_connections: 30\n"))
-        eventually_sync(lambda: "Router/r1" in site.facts(host)["usage"].get("limit_percent", ()), within_s=20)
+        eventually_sync(lambda: "Router/r1" in measured_limits(site, host), within_s=20)
         assert not limited() & foreign
     finally:
         output(site, "c1", "ovn-nbctl lr-del r1_x")
@@ -138,7 +143,7 @@ def limited_by_another_program(traffic):
 
 def test_connection_limit_holds_beside_a_limit_of_another_program(traffic, limited_by_another_program):
     eventually_sync(lambda: "limit=30" in limited_by_another_program(), within_s=15)
-    eventually_sync(lambda: "Port/guest" in traffic.site.facts("n1")["usage"].get("limit_percent", ()), within_s=20)
+    eventually_sync(lambda: "Port/guest" in measured_limits(traffic.site, "n1"), within_s=20)
 
 
 def test_connection_limit_that_is_refused_is_reported(traffic, limited_by_another_program):
@@ -149,7 +154,7 @@ def test_connection_limit_that_is_refused_is_reported(traffic, limited_by_anothe
     try:
         output(site, "c1", "ovn-nbctl remove Logical_Switch_Port guest options ct-zone-limit")
         eventually_sync(lambda: warns(site, "max_connections of Port/guest is not in effect: .*database"), within_s=30)
-        assert site.facts("n1")["usage"]["conntrack_max"]
+        assert site.facts("n1").get("usage", {}).get("conntrack_max")
     finally:
         site.cli("resume")
     eventually_sync(lambda: "not in effect" not in str(site.status()["warnings"]), within_s=30)
