@@ -24,6 +24,7 @@ from tests.lab.drift.large_site import (
 from tests.waiting import eventually_sync, stays_true
 
 from ovenbird.host.drift.openflow import LOG_POLL_S, POLL_S
+from ovenbird.host.gateways.recompute import AFTER_S, LEFT
 from ovenbird_lab.drill.load.load import Load
 from ovenbird_lab.drill.record.outage import largest
 from ovenbird_lab.lab.faults import CpuQuota, Exit, Kill, Stop, heal, inject
@@ -214,8 +215,13 @@ def add_and_delete_router(scene):
 
 
 def remove_gateway_from_a_group(scene):
+    def recomputes():
+        return sum(scene.site.log(host, "ovenbird/agent.log").count(LEFT) for host in ("g1", "g2"))
+
+    before = recomputes()
     scene.site.apply(router("r1", "172.16.1.1").replace("failback_delay_s: 5", "count: 1"))
-    scene.await_actions(".*: recompute")
+    # The last one is delayed, and must not count for the next case.
+    eventually_sync(lambda: recomputes() >= before + len(AFTER_S), within_s=PATIENCE_S, every_s=0.5)
     scene.site.apply(router("r1", "172.16.1.1"))
 
 
@@ -233,8 +239,8 @@ def release_gateway_port_unnoticed(scene):
 
 
 def drain_and_return(scene):
-    for verb in ("drain", "undrain"):
-        done = scene.site.cli("gateway", verb, scene.active, timeout_s=300)
+    for command in (("drain", "--wait", "--timeout", "240"), ("undrain",)):
+        done = scene.site.cli("gateway", *command, scene.active, timeout_s=300)
         assert done.status == 0, done
 
 
