@@ -14,7 +14,8 @@ from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
 from ovenbird.host.chassis.southbound import COPY_LEFT, COPY_TAKEN, NOT_BORROWED
-from ovenbird_lab.lab.faults import Kill, Partition, PowerOff, heal
+from ovenbird.model.layout import Layout
+from ovenbird_lab.lab.faults import Kill, Partition, PowerOff, Stop, heal
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import restart_agent
 
@@ -160,6 +161,26 @@ def test_copy_is_gone_once_the_gateway_has_returned_to_the_members(lab: Lab) -> 
         outage.heal()
     assert not gateway.path("/var/lib/ovenbird/southbound-copy.db").exists()
     assert not gateway.path("/run/ovn/ovnsb_copy.db").exists()
+
+
+def test_copy_is_not_used_if_the_members_have_returned_while_it_was_made(lab: Lab) -> None:
+    gateway = lab.node("g1")
+    unfinished = gateway.path(str(Layout().southbound_copy_served.with_suffix(".unfinished")))
+    controller_log = gateway.path("/var/log/ovn/ovn-controller.log")
+    uses = controller_log.read_text().count("ovnsb_copy.sock")
+    agent, relay = Kill(lab=lab, node="c1", daemon="agent"), Stop(lab=lab, node="g1", daemon="ovnsb_relay")
+    agent.inject()
+    Kill(lab=lab, node="c1", daemon="sb").inject()
+    relay.inject()
+    eventually_sync(unfinished.exists, within_s=20)
+    with logging(lab, "g1", "OVN_Southbound: connected to ssl"):
+        agent.heal()
+    eventually_sync(lambda: lab.node("c1").run(["ovenbird", "get", "network"]).ok, within_s=20)
+    block(lab, "g1")
+    with logging(lab, "g1", COPY_TAKEN), logging(lab, "g1", COPY_LEFT):
+        relay.heal()
+    assert controller_log.read_text().count("ovnsb_copy.sock") == uses
+    assert not reaches(lab, "g1")
 
 
 def test_rebooted_gateway_has_the_acl_from_its_current_copy(lab: Lab) -> None:

@@ -382,6 +382,20 @@ class Southbound:
                 await asyncio.to_thread(copy_atomically, self._layout.southbound_copy_file, served)
 
     async def _serve_copy(self, group: asyncio.TaskGroup) -> None:
+        """Point ovn-controller to the copy, unless it has become needless. A large one takes seconds to get ready."""
+        if await self._is_copy_needed():
+            await self._start_copy(group)
+        if self._copy_task is not None and await self._is_copy_needed():
+            self._switch_to(Path.COPY)
+        else:  # ovn-controller may already have newer changes from a member
+            await self._leave_copy()
+
+    async def _is_copy_needed(self) -> bool:
+        client = self._members
+        has_members = client is not None and client.connected and await self._members_usable(client)
+        return not has_members or bool(self._failed_peer)
+
+    async def _start_copy(self, group: asyncio.TaskGroup) -> None:
         if self._copy_task is None:
             self._copy_task = group.create_task(self._copy.run())
         async with idle_timeout(COPY_TIMEOUT_S, self._copy.spec.pids):
@@ -390,7 +404,6 @@ class Southbound:
         await self._omit(self._failed_peer)
         if self._chassis.flows.is_empty or self._chassis.held is not False:
             await self._note_own_ports()
-        self._switch_to(Path.COPY)
 
     async def _omit(self, peer: str) -> None:
         if peer == self._omitted:
