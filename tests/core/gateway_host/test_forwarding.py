@@ -11,7 +11,7 @@ from ovenbird.plan.gateway_host.announcing import Announcement
 from ovenbird.plan.gateway_host.forwarding import Snapshot, State, Tunnels, decide
 from ovenbird.plan.gateway_host.gate import Startup
 from ovenbird.plan.gateway_host.planned_move import Requests
-from ovenbird.plan.gateway_host.yielding import Duty, Offer, Uplinks
+from ovenbird.plan.gateway_host.yielding import RECONNECT_S, Duty, Offer, Uplinks
 
 G2, EXT = frozenset({"g2"}), frozenset({"ext"})
 ONE = Announcement("ln", "ext", 0, "0a:00:00:00:00:01", "192.0.2.1")
@@ -90,7 +90,8 @@ DEAD = Uplinks(dead=EXT, request=5, duties=frozenset({DUTY}), offers={"g2": OFFE
     ],
 )
 def test_gateway_yields_only_if_that_costs_nothing(obstacle):
-    host = Host(uplinks=replace(DEAD, **obstacle))
+    host = Host()
+    host.after(RECONNECT_S, uplinks=replace(DEAD, **obstacle))
     assert host.after(0.5).tunnels is Tunnels.OPEN
     assert host.after(0.6).tunnels is (Tunnels.OPEN if obstacle else Tunnels.RECEIVE_ONLY)
     assert host.after(1, uplinks=replace(DEAD, duties=frozenset(), first_for=frozenset())).tunnels is Tunnels.OPEN
