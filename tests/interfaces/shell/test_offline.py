@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import http.client
 import json
 import os
 import socket
@@ -175,8 +176,9 @@ def test_change_without_a_response_is_not_sent_to_another_server(tmp_path):
 
         def hang_up() -> None:
             connection, _ = listener.accept()
-            with connection:
-                connection.recv(65536)
+            with connection, connection.makefile("rb") as request:  # the client repeats a request that is not read
+                request.readline()
+                request.read(int(http.client.parse_headers(request)["Content-Length"]))
 
         thread = threading.Thread(target=hang_up)
         thread.start()
