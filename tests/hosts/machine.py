@@ -52,14 +52,17 @@ def logs_folder(kind: str, test: str) -> Path:
 def save_journals(folder: Path, machines: Iterable[Machine] = _MACHINES) -> bool:
     """Write the journal of each running machine to a folder, and return whether there was one."""
     running = [machine for machine in machines if not machine.is_off]
+    names = [machine.name for machine in running]
     for machine in running:
         folder.mkdir(parents=True, exist_ok=True)
+        is_unique = names.count(machine.name) == 1  # a second cluster has the same host names
+        name = machine.name if is_unique else f"{machine.name}-{machine.address}"
         with suppress(OvenbirdError, AssertionError):  # it is frozen, or not up yet
             journal = machine.run("journalctl", "--no-pager", "--output=short-iso-precise", timeout_s=20).stdout
-            (folder / f"{machine.name}.log").write_text(journal, encoding="utf-8")
+            (folder / f"{name}.log").write_text(journal, encoding="utf-8")
             files = "/var/log/ovn/ovn-controller.log", "/var/log/openvswitch/ovs-vswitchd.log"
             daemons = machine.run("tail", "--lines=5000", *files, timeout_s=20).stdout  # Debian's units log only there
-            (folder / f"{machine.name}-daemons.log").write_text(daemons, encoding="utf-8")
+            (folder / f"{name}-daemons.log").write_text(daemons, encoding="utf-8")
     return bool(running)
 
 

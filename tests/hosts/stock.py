@@ -48,7 +48,8 @@ class Stock:
             host.do("sh", "-c", _PREPARE, timeout_s=600)
             arguments = {"site": site, "shared": self._pair.shared}
             self._pair.call(host.name, "return await host.configure_host(given['site'], given['shared'])", **arguments)
-        eventually_sync(lambda: "2 nodes configured" in self.hosts[0].run("crm_mon", "-1").stdout, within_s=120)
+        # A change before both hosts have joined can be overwritten by the configuration of the other one.
+        eventually_sync(lambda: "Online: [ h1 h2 ]" in self.hosts[0].run("crm_mon", "-1").stdout, within_s=120)
         self.hosts[0].do("sh", "-c", _RESOURCES, timeout_s=120)
 
     def both(self) -> tuple[Machine, Machine]:
