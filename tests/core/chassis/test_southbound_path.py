@@ -62,6 +62,14 @@ def test_relay_that_is_only_slow_is_not_restarted() -> None:
     assert next_step(seen(members=True, relay_filled=True, relay_is_behind=True)) is Step.STAY
 
 
+def test_copy_that_is_being_prepared_is_given_up_once_a_member_has_been_reachable() -> None:
+    preparing = seen(is_preparing_copy=True, relay_filled=True, has_old_copy=True)
+    assert next_step(preparing) is Step.STAY
+    assert next_step(replace(preparing, members=True, for_s=0.0)) is Step.LEAVE_COPY
+    assert next_step(replace(preparing, for_s=LOST_S / 2)) is Step.LEAVE_COPY
+    assert next_step(replace(preparing, members=True, needs_copy=True)) is Step.STAY, "it omits the failed peer"
+
+
 def test_short_loss_of_the_members_causes_no_switch() -> None:
     assert next_step(seen(for_s=LOST_S / 2, relay_filled=True)) is Step.STAY
 

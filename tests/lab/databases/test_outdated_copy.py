@@ -13,11 +13,11 @@ from tests.lab.workloads.test_load_balancers import cli
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
-from ovenbird.host.chassis.southbound import COPY_LEFT, COPY_TAKEN, NOT_BORROWED
+from ovenbird.host.chassis.southbound import COPY_LEFT, COPY_TAKEN, NOT_BORROWED, SB_GLOBAL_QUERY
 from ovenbird.model.layout import Layout
 from ovenbird_lab.lab.faults import Kill, Partition, PowerOff, Stop, heal
 from ovenbird_lab.lab.lab import Lab
-from ovenbird_lab.lab.node import restart_agent
+from ovenbird_lab.lab.node import Node, restart_agent
 
 NODES = """
 nodes:
@@ -120,10 +120,17 @@ def test_compute_host_that_loses_its_flows_waits_for_sb(lab: Lab) -> None:
         assert stays_blocked(lab, "n1")
 
 
+def source_port_of_filled_relay(gateway: Node) -> str:
+    """Return "" while it is reconnecting. The status can be healthy before that."""
+    query = ["ovsdb-client", "--no-leader-only", "query", f"unix:{Layout().southbound_relay}.sock", SB_GLOBAL_QUERY]
+    sockets = gateway.run(["ss", "-Htnp", "state", "established", "dport", "=", "6642"]).stdout.splitlines()
+    port = next((line.split()[2].rpartition(":")[2] for line in sockets if '"ovsdb-server"' in line), "")
+    return port if "nb_cfg" in gateway.run(query).stdout else ""
+
+
 def outage_after_the_relay_has_missed_an_acl(lab: Lab) -> None:
     gateway = lab.node("g1")
-    sockets = gateway.run(["ss", "-Htnp", "dport", "=", "6642"]).stdout.splitlines()
-    (port,) = (line.split()[3].rpartition(":")[2] for line in sockets if '"ovsdb-server"' in line)
+    port = eventually_sync(lambda: source_port_of_filled_relay(gateway), within_s=30)
     chain = "add table ip t; add chain ip t c { type filter hook input priority 0; }"
     gateway.run(["nft", f"{chain}; add rule ip t c tcp dport {port} drop"]).checked()
     try:
@@ -146,7 +153,8 @@ def test_gateway_takes_no_copy_from_a_relay_that_has_missed_the_acl(lab: Lab) ->
 def test_relay_of_active_backup_databases_is_copied_only_while_it_is_current(lab: Lab) -> None:
     with logging(lab, "g1", COPY_TAKEN):
         power_off_centrals(lab)
-    heal(lab)
+    with logging(lab, "g1", COPY_LEFT):
+        heal(lab)
     await_healthy(lab)
     outage_after_the_relay_has_missed_an_acl(lab)
 
@@ -163,24 +171,30 @@ def test_copy_is_gone_once_the_gateway_has_returned_to_the_members(lab: Lab) -> 
     assert not gateway.path("/run/ovn/ovnsb_copy.db").exists()
 
 
-def test_copy_is_not_used_if_the_members_have_returned_while_it_was_made(lab: Lab) -> None:
+@pytest.mark.parametrize("fail_again", [False, True], ids=["for-good", "briefly"])
+def test_copy_is_not_used_if_the_members_have_returned_while_it_was_made(lab: Lab, fail_again: bool) -> None:
     gateway = lab.node("g1")
     unfinished = gateway.path(str(Layout().southbound_copy_served.with_suffix(".unfinished")))
     controller_log = gateway.path("/var/log/ovn/ovn-controller.log")
     uses = controller_log.read_text().count("ovnsb_copy.sock")
     agent, relay = Kill(lab=lab, node="c1", daemon="agent"), Stop(lab=lab, node="g1", daemon="ovnsb_relay")
+    server = Kill(lab=lab, node="c1", daemon="sb")
     agent.inject()
-    Kill(lab=lab, node="c1", daemon="sb").inject()
+    server.inject()
     relay.inject()
     eventually_sync(unfinished.exists, within_s=20)
     with logging(lab, "g1", "OVN_Southbound: connected to ssl"):
         agent.heal()
     eventually_sync(lambda: lab.node("c1").run(["ovenbird", "get", "network"]).ok, within_s=20)
     block(lab, "g1")
-    with logging(lab, "g1", COPY_TAKEN), logging(lab, "g1", COPY_LEFT):
+    if fail_again:
+        with logging(lab, "g1", "OVN_Southbound: lost ssl"):
+            agent.inject()
+            server.inject()
+    with logging(lab, "g1", COPY_TAKEN):
         relay.heal()
+    assert stays_blocked(lab, "g1")
     assert controller_log.read_text().count("ovnsb_copy.sock") == uses
-    assert not reaches(lab, "g1")
 
 
 def test_rebooted_gateway_has_the_acl_from_its_current_copy(lab: Lab) -> None:

@@ -16,7 +16,7 @@ import contextlib
 import logging
 import re
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -266,7 +266,7 @@ class Southbound:
                     _log.error(COPY_FAILED, extra={"error": str(error)})
 
     async def _step(self, group: asyncio.TaskGroup, client: Client) -> None:
-        members = self._had_members = client.connected and await self._members_usable(client)
+        members = self._had_members = await self._has_members()
         if not self._is_gateway:
             await self._step_without_relay(client)
             return
@@ -319,10 +319,9 @@ class Southbound:
     async def _take(self, step: Step, group: asyncio.TaskGroup) -> None:
         match step:
             case Step.TAKE_COPY:
-                _log.warning(COPY_TAKEN, extra=await self._make_copy())
-                await self._serve_copy(group)
+                await self._serve_copy(self._take_copy, partial(self._start_copy, group))
             case Step.SERVE_OLD_COPY:
-                await self._serve_copy(group)
+                await self._serve_copy(partial(self._start_copy, group))
             case Step.LEAVE_COPY:
                 await self._leave_copy()
             case Step.RESTART_RELAY:
@@ -331,7 +330,11 @@ class Southbound:
             case Step.DISCARD_COPY:
                 self._discard_copy()
 
-    def _observe(self, members: bool) -> SouthboundState:
+    async def _has_members(self) -> bool:
+        client = self._members
+        return client is not None and client.connected and await self._members_usable(client)
+
+    def _observe(self, members: bool, *, is_preparing_copy: bool = False) -> SouthboundState:
         if self._is_after_outage and self._relayed.connected and not _is_reconnecting(self._relay.spec):
             self._is_after_outage = False
         member = self._members.remote if self._members is not None else None
@@ -343,6 +346,7 @@ class Southbound:
             relay_is_behind=self._progress.is_behind,
             relay_backs_off=self._is_after_outage,
             has_old_copy=self._layout.southbound_copy_served.exists() or self._layout.southbound_copy_file.exists(),
+            is_preparing_copy=is_preparing_copy,
         )
         self._forwarding.observe(southbound=seen)
         return seen
@@ -358,6 +362,9 @@ class Southbound:
             self._news.set()
 
     # The local copy.
+
+    async def _take_copy(self) -> None:
+        _log.warning(COPY_TAKEN, extra=await self._make_copy())
 
     async def _make_copy(self) -> dict[str, int]:
         """Write the relay's contents to the file, and to disk for a reboot if there is room. Return figures to log."""
@@ -381,19 +388,28 @@ class Southbound:
             with contextlib.suppress(OSError):  # the server's start then fails, which is reported
                 await asyncio.to_thread(copy_atomically, self._layout.southbound_copy_file, served)
 
-    async def _serve_copy(self, group: asyncio.TaskGroup) -> None:
-        """Point ovn-controller to the copy, unless it has become needless. A large one takes seconds to get ready."""
-        if await self._is_copy_needed():
-            await self._start_copy(group)
-        if self._copy_task is not None and await self._is_copy_needed():
-            self._switch_to(Path.COPY)
-        else:  # ovn-controller may already have newer changes from a member
-            await self._leave_copy()
+    async def _serve_copy(self, *preparations: Callable[[], Awaitable[None]]) -> None:
+        """Prepare the copy and point ovn-controller to it, unless it may have newer changes from a member by then."""
+        for prepare in preparations:
+            if not await self._stays_wanted(prepare()):
+                await self._leave_copy()
+                return
+        self._switch_to(Path.COPY)
 
-    async def _is_copy_needed(self) -> bool:
-        client = self._members
-        has_members = client is not None and client.connected and await self._members_usable(client)
-        return not has_members or bool(self._failed_peer)
+    async def _stays_wanted(self, preparation: Awaitable[None]) -> bool:
+        """Finish a preparation, and return whether the copy was wanted throughout. Members may return only briefly."""
+        task = asyncio.ensure_future(preparation)
+        is_wanted = True
+        try:
+            while not task.done():
+                await asyncio.wait([task], timeout=POLL_S)
+                self._observe(await self._has_members(), is_preparing_copy=True)
+                is_wanted &= self._forwarding.decision.southbound is not Step.LEAVE_COPY
+            await task
+        finally:
+            task.cancel()
+            await asyncio.gather(task, return_exceptions=True)
+        return is_wanted
 
     async def _start_copy(self, group: asyncio.TaskGroup) -> None:
         if self._copy_task is None:

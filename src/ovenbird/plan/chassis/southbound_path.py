@@ -69,6 +69,8 @@ class SouthboundState:
     """Whether an outage has just ended, and the relay is still waiting to reconnect."""
     has_old_copy: bool = False
     """Whether a copy from the current outage exists."""
+    is_preparing_copy: bool = False
+    """Whether a copy is being written or its server is starting, which takes seconds for a large SB."""
     needs_copy: bool = False
     """Whether the routers depend on a copy without the failed peer."""
 
@@ -77,11 +79,14 @@ def next_step(seen: SouthboundState) -> Step:
     """Return the next action."""
     if seen.path is Path.COPY:
         return _step_on_copy(seen)
+    has_lost_members = not seen.members and seen.for_s >= LOST_S
+    wants_copy = has_lost_members or seen.needs_copy
+    if seen.is_preparing_copy:
+        return Step.STAY if wants_copy else Step.LEAVE_COPY
     # ovn-controller receives changes from this member, and a copy from before them would undo them.
     if seen.has_old_copy and seen.members and not seen.is_member_retired:
         return Step.DISCARD_COPY
-    has_lost_members = not seen.members and seen.for_s >= LOST_S
-    if has_lost_members or seen.needs_copy:
+    if wants_copy:
         return _step_to_copy(seen)
     # Until the relay has caught up, another outage would find the gateway without a copy.
     if seen.members and seen.relay_filled and seen.relay_backs_off:
