@@ -1,4 +1,7 @@
-"""A host's forwarding decision. tests/core/gateways/test_simulation.py has several hosts together."""
+"""What a gateway does to each of its resources in each situation, and which reason it gives.
+
+tests/core/gateways/test_simulation.py has several hosts together.
+"""
 
 from dataclasses import replace
 
@@ -7,23 +10,31 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ovenbird.plan.chassis.southbound_path import Path, SouthboundState, Step
+from ovenbird.plan.gateway_host import pair
 from ovenbird.plan.gateway_host.announcing import Announcement
-from ovenbird.plan.gateway_host.forwarding import Snapshot, State, Tunnels, decide
+from ovenbird.plan.gateway_host.forwarding import Decision, Rules, Snapshot, State, Tunnels, can_take_over, decide
 from ovenbird.plan.gateway_host.gate import Startup
 from ovenbird.plan.gateway_host.planned_move import Requests
-from ovenbird.plan.gateway_host.yielding import RECONNECT_S, Duty, Offer, Uplinks
+from ovenbird.plan.gateway_host.yielding import Duty, Offer, Uplinks
 
-G2, EXT = frozenset({"g2"}), frozenset({"ext"})
-ONE = Announcement("ln", "ext", 0, "0a:00:00:00:00:01", "192.0.2.1")
-SERVED = frozenset({ONE})
+G2 = frozenset({"g2"})
+ROUTER = Announcement("ln", "ext", 0, "0a:00:00:00:00:01", "192.0.2.1")
+FLOATING_IP = replace(ROUTER, address="192.0.2.101")
+OTHER_ROUTER = Announcement("ln", "ext", 0, "0a:00:00:00:00:02", "192.0.2.2")
+OWN, OTHERS = frozenset({ROUTER, FLOATING_IP}), frozenset({OTHER_ROUTER})
+KNOWN = OWN | OTHERS
 SB = SouthboundState(path=Path.MEMBERS, members=True, relay_filled=True)
-STARTED = Startup(has_links=True, has_flows=True, gateways=G2)
+UP, DOWN, ONLY_COMPUTE = {"g2": True, "n1": True}, {"g2": False, "n1": False}, {"g2": False, "n1": True}
+NORMAL = Decision(answering=OWN)
 
 
-class Host:
+class Gateway:
+    """It serves one of two routers. The tests use binary fractions of a second, so that limits are met exactly."""
+
     def __init__(self, **seen):
-        self.state, self.now_s = State(seen=Snapshot(gateways=G2, known=SERVED, southbound=SB)), 0
-        self.after(0, **seen)
+        snapshot = replace(Snapshot(gateways=G2, known=KNOWN, served=OWN, southbound=SB, sessions=UP), **seen)
+        self.now_s = 1000.0
+        self.state, self.decision = decide(State(), snapshot, self.now_s)
 
     def after(self, seconds, **seen):
         self.now_s += seconds
@@ -31,48 +42,92 @@ class Host:
         return self.decision
 
 
-EVENTS = (
-    *({"startup": one} for one in (None, Startup(), STARTED)),
-    *({"requests": Requests(own=number)} for number in range(3)),
-    *({"sessions": one} for one in ({}, {"g2": False, "n1": False}, {"g2": True, "n1": True})),
-    None,
+def test_healthy_gateway_forwards_as_ovn_says():
+    assert Gateway().after(60) == NORMAL
+
+
+def test_gateway_whose_ovn_controller_has_failed_does_not_announce():
+    """Its flows are stale, so an announcement could attract the traffic of a router that has moved."""
+    assert Gateway().after(1, is_controller_bad=True) == replace(NORMAL, has_current_flows=False, may_announce=False)
+
+
+def test_stale_flows_are_muted_for_the_whole_mac_address_once_the_senders_have_switched():
+    gateway = Gateway(served=KNOWN, is_controller_bad=True, claimed_elsewhere=frozenset({ROUTER}))
+    assert gateway.after(0.625).answering == KNOWN
+    muted = gateway.after(0.125)
+    assert (muted.rules, muted.answering) == (Rules(muted=frozenset({ROUTER})), OTHERS)
+    assert muted.reason == "ovn-controller has failed, and other gateways have claimed its routers"
+    assert gateway.after(0, is_controller_bad=False) == Decision(answering=KNOWN)
+
+
+def test_isolated_gateway_mutes_what_it_does_not_serve_until_it_knows_the_active_gateways():
+    gateway = Gateway()
+    assert gateway.after(1, sessions=DOWN, follows_sb=True) == replace(NORMAL, is_isolated=True)
+    isolated = replace(NORMAL, is_isolated=True, rules=Rules(muted=OTHERS), reason="all its BFD sessions are down")
+    assert gateway.after(1) == isolated
+    recovering = replace(isolated, has_timers=True, reason="it was isolated, and does not know the active gateways yet")
+    assert gateway.after(5, sessions=ONLY_COMPUTE, served=KNOWN) == recovering
+    assert gateway.after(1, sessions=UP, served=OWN) == recovering
+    assert gateway.after(0.5) == NORMAL
+
+
+def test_address_that_an_isolated_gateway_has_just_claimed_stays_muted_for_half_a_second():
+    gateway = Gateway(sessions=DOWN, follows_sb=True)
+    assert gateway.after(1, served=KNOWN).answering == OWN
+    assert gateway.after(0.375).answering == OWN
+    assert gateway.after(0.125).answering == KNOWN
+
+
+@pytest.mark.parametrize(
+    "obstacle", [{"southbound": replace(SB, path=Path.COPY, members=False)}, {"follows_sb": False}]
 )
+def test_recovery_takes_the_longest_time_while_sb_data_may_be_stale(obstacle):
+    gateway = Gateway(sessions=DOWN, follows_sb=True)
+    gateway.after(1)
+    gateway.after(1, sessions=UP, **obstacle)
+    assert gateway.after(2.875).rules.muted == OTHERS
+    assert gateway.after(0.125).rules.muted == frozenset()
 
 
-@given(st.lists(st.tuples(st.sampled_from([0, 0.3, 2]), st.sampled_from(EVENTS))))
-def test_pause_covers_the_gate_and_ends_in_any_order_of_events(events):
-    host = Host()
-    for seconds, seen in events:
-        now = host.after(seconds, **seen or {"paused_for": host.decision.pause, "is_paused": bool(host.decision.pause)})
-        assert now.tunnels is not Tunnels.GATEWAYS_ONLY or (now.pause and host.state.seen.is_paused)
-        assert not (now.may_announce and (host.state.seen.is_paused or now.tunnels is not Tunnels.OPEN))
-        assert now.reason or not (now.pause or now.tunnels is not Tunnels.OPEN)
-    assert host.after(3.6).pause == ""
+def test_isolated_gateway_that_cannot_release_its_routers_is_blocked_unless_all_are_isolated():
+    gateway = Gateway(sessions=DOWN, follows_sb=False)
+    blocked = gateway.after(1)
+    assert (blocked.rules, blocked.answering) == (Rules(is_blocked=True, muted=KNOWN), frozenset())
+    assert blocked.reason == "it is isolated, and ovn-controller cannot release its routers"
+    assert gateway.after(1, isolated_peers_s={"g2": gateway.now_s + 1}) == replace(NORMAL, is_isolated=True)
+    assert gateway.after(2.5) == blocked
 
 
-@pytest.mark.parametrize(("is_spare", "tunnels"), [(True, Tunnels.CLOSED), (False, Tunnels.OPEN)])
-def test_only_a_spare_gateway_waits_for_its_flows_indefinitely(is_spare, tunnels):
-    assert Host(startup=Startup(has_links=True, is_spare=is_spare)).after(11).tunnels is tunnels
+def test_compute_host_is_never_isolated():
+    assert Gateway(sessions=DOWN, southbound=None, follows_sb=False).after(5) == NORMAL
 
 
-def test_first_sessions_pause_ovn_controller_until_it_sees_the_other_gateway():
-    host = Host(sessions={})
-    assert host.after(1, sessions={"g2": False, "n1": False}).pause
-    assert host.after(0.5, sessions={"g2": False, "n1": True}).pause
-    assert not host.after(0.4, sessions={"g2": True, "n1": True}).pause
+def pair_round(*, has_answered):
+    return pair.Round(peer="g2", answered={"ext": has_answered}, has_uplinks=True, detect_ms=300)
 
 
-def test_new_gateway_waits_for_the_senders_unless_the_old_one_fails():
-    host = Host(sessions={"g2": True, "n1": True}, requests=Requests(senders=1))
-    waiting = host.after(0.1, served=SERVED)
-    assert (waiting.may_announce, waiting.rules.steered) == (False, SERVED)
-    assert host.after(0.1, sessions={"g2": False, "n1": True}).may_announce
+@pytest.mark.parametrize(("shares_routers", "step"), [(True, Step.TAKE_COPY), (False, Step.STAY)])
+def test_survivor_of_two_gateways_is_not_isolated_and_serves_all_routers(shares_routers, step):
+    gateway = Gateway(sessions={"g2": True}, shares_routers=shares_routers, follows_sb=False)
+    assert gateway.after(0.1, peer_round=pair_round(has_answered=True)) == replace(NORMAL, probes_peer=True)
+    for _ in range(4):
+        gateway.after(0.1, sessions={"g2": False}, peer_round=pair_round(has_answered=False))
+    assert gateway.after(0.5).failed_peer == "", "silence is counted in probes, because this process may have stalled"
+    gateway.after(0.1, peer_round=pair_round(has_answered=False))
+    assert gateway.after(5, served=KNOWN) == Decision(
+        reason="the only other gateway has failed", failed_peer="g2", southbound=step, answering=KNOWN, probes_peer=True
+    )
+    assert gateway.after(1, sessions={"g2": True}, peer_round=None) == Decision(answering=KNOWN)
 
 
-def test_relay_is_restarted_if_it_waits_to_reconnect_after_an_outage():
-    assert Host(southbound=replace(SB, relay_backs_off=True)).decision.southbound is Step.RESTART_RELAY
+def test_copy_of_sb_is_taken_two_seconds_after_the_members_were_lost():
+    gateway = Gateway()
+    assert gateway.after(60, southbound=replace(SB, members=False)).southbound is Step.STAY
+    assert gateway.after(1.875).southbound is Step.STAY
+    assert gateway.after(0.125).southbound is Step.TAKE_COPY
 
 
+EXT = frozenset({"ext"})
 DUTY, OFFER = Duty(port="r", physnet="ext", standbys=G2), Offer(physnets=EXT, request=5)
 DEAD = Uplinks(dead=EXT, request=5, duties=frozenset({DUTY}), offers={"g2": OFFER}, heard=frozenset({"g2", "n1"}))
 
@@ -90,8 +145,189 @@ DEAD = Uplinks(dead=EXT, request=5, duties=frozenset({DUTY}), offers={"g2": OFFE
     ],
 )
 def test_gateway_yields_only_if_that_costs_nothing(obstacle):
-    host = Host()
-    host.after(RECONNECT_S, uplinks=replace(DEAD, **obstacle))
-    assert host.after(0.5).tunnels is Tunnels.OPEN
-    assert host.after(0.6).tunnels is (Tunnels.OPEN if obstacle else Tunnels.RECEIVE_ONLY)
-    assert host.after(1, uplinks=replace(DEAD, duties=frozenset(), first_for=frozenset())).tunnels is Tunnels.OPEN
+    gateway = Gateway()
+    gateway.after(1, uplinks=replace(DEAD, **obstacle))
+    assert gateway.after(0.5).tunnels is Tunnels.OPEN
+    assert gateway.after(0.6).tunnels is (Tunnels.OPEN if obstacle else Tunnels.RECEIVE_ONLY)
+
+
+def yielded_gateway(**seen):
+    gateway = Gateway(uplinks=DEAD, **seen)
+    assert gateway.after(60).tunnels is Tunnels.RECEIVE_ONLY
+    return gateway, replace(DEAD, dead=frozenset(), duties=frozenset())
+
+
+@pytest.mark.parametrize("first_for", [frozenset(), frozenset({"r"})])
+def test_yielding_ends_only_when_the_other_hosts_have_had_time_to_reconnect_to_sb(first_for):
+    gateway, repaired = yielded_gateway(southbound=replace(SB, members=False))
+    gateway.after(1, southbound=SB, uplinks=replace(repaired, first_for=first_for))
+    assert gateway.after(34.5).tunnels is Tunnels.RECEIVE_ONLY
+    assert gateway.after(0.5).tunnels is Tunnels.OPEN
+
+
+def test_yielding_ends_at_once_if_sb_was_never_lost_or_the_successor_fails():
+    gateway, repaired = yielded_gateway()
+    assert gateway.after(1, uplinks=replace(repaired, first_for=frozenset())).tunnels is Tunnels.OPEN
+    gateway, repaired = yielded_gateway(southbound=replace(SB, members=False))
+    assert gateway.after(1, southbound=SB, uplinks=Uplinks(first_for=frozenset())).tunnels is Tunnels.OPEN
+
+
+def test_old_gateway_of_a_planned_move_pauses_hands_over_and_withdraws_its_routes():
+    gateway = Gateway(served=KNOWN)
+    asked = Decision(answering=KNOWN, pause="planned move 7", reason="planned move 7", has_timers=True)
+    assert gateway.after(1, requests=Requests(own=7)) == asked
+    assert not gateway.after(0, paused_for="planned move 7").is_handing_over, "the pause has failed"
+    assert not gateway.after(0, paused_for="planned move 6", is_paused=True).is_handing_over
+    paused = replace(asked, is_handing_over=True, has_current_flows=False, may_announce=False)
+    assert gateway.after(0.25, paused_for="planned move 7") == replace(paused, rules=Rules(steered=KNOWN))
+    silenced = replace(paused, rules=Rules(steered=KNOWN, suppressed=OWN))
+    assert gateway.after(0.25, requests=Requests(own=7, silence=frozenset({ROUTER.mac}))) == silenced
+    assert gateway.after(0.125) == replace(silenced, withdrawn=OWN)
+    assert gateway.after(0.25, requests=Requests(), is_paused=False) == Decision(
+        answering=KNOWN, rules=Rules(suppressed=OWN), withdrawn=OWN, has_timers=True
+    )
+    assert gateway.after(0.25, served=OTHERS) == Decision(answering=OTHERS)
+
+
+def test_next_step_of_a_planned_move_keeps_the_routers_of_the_last_one_suppressed():
+    gateway = Gateway(served=KNOWN, requests=Requests(own=7, silence=frozenset({ROUTER.mac})))
+    assert gateway.after(0.5, requests=Requests(own=8, silence=frozenset({OTHER_ROUTER.mac}))).rules.suppressed == KNOWN
+
+
+def test_old_gateway_does_not_announce_a_claimed_router_during_a_long_recompute():
+    requests = Requests(own=7, silence=frozenset({ROUTER.mac, OTHER_ROUTER.mac}))
+    gateway = Gateway(served=KNOWN, requests=requests, claimed_elsewhere=OWN)
+    assert gateway.after(4, requests=Requests()).rules.suppressed == OWN, "the other router has stayed"
+    assert gateway.after(5.875).rules.suppressed == OWN
+    assert gateway.after(0.125).rules.suppressed == frozenset(), "the claim may be that of a gateway that has died"
+
+
+def test_second_isolation_needs_a_whole_recovery_again():
+    gateway = Gateway(sessions=DOWN, follows_sb=True)
+    gateway.after(1)
+    gateway.after(1, sessions=UP)
+    gateway.after(0.25, sessions=DOWN)
+    gateway.after(10, sessions=UP)
+    assert gateway.after(0.375).rules.muted == OTHERS
+
+
+def test_planned_move_ends_without_the_controller():
+    gateway = Gateway(requests=Requests(own=7))
+    gateway.after(0.5, requests=Requests(own=7, silence=frozenset({ROUTER.mac})))
+    assert gateway.after(2.375).rules.suppressed == OWN
+    assert gateway.after(0.125).rules.suppressed == frozenset()
+    assert gateway.after(0.375).pause == "planned move 7"
+    assert gateway.after(0.125) == NORMAL
+    assert gateway.after(0, requests=Requests(own=7, silence=frozenset({ROUTER.mac, "other"}))) == NORMAL, "too late"
+
+
+def test_new_gateway_of_a_planned_move_steers_only_the_arriving_addresses_and_waits_briefly():
+    gateway = Gateway(requests=Requests(senders=7))
+    assert gateway.after(1.75, served=KNOWN, requests=Requests(senders=7, silence=frozenset({"other"}))) == Decision(
+        reason="the senders of a planned move still use the old gateway",
+        answering=KNOWN,
+        rules=Rules(steered=OTHERS),
+        may_announce=False,
+        has_timers=True,
+    )
+    assert gateway.after(0.125) == Decision(answering=KNOWN)
+
+
+def test_gateway_that_failed_long_ago_does_not_disturb_a_planned_move():
+    gateway = Gateway()
+    gateway.after(1, sessions=ONLY_COMPUTE)
+    assert gateway.after(2, requests=Requests(senders=7)).may_announce
+    assert not gateway.after(0.125).may_announce
+
+
+def test_restarted_switch_opens_its_tunnels_to_the_gateways_first():
+    def gate(decision):
+        assert not decision.is_isolated
+        return decision.tunnels, decision.reason, decision.pause
+
+    startup, awaiting_bfd = Startup(process="1", gateways=G2), "BFD with the other gateways is not up yet"
+    gateway = Gateway(startup=startup, sessions=DOWN, served=frozenset(), follows_sb=False)
+    assert gate(gateway.after(60)) == (Tunnels.CLOSED, "the links are not set up yet", "")
+    without_flows = Tunnels.CLOSED, "ovn-controller has not installed its flows yet", ""
+    assert gate(gateway.after(1, startup=replace(startup, has_links=True))) == without_flows
+    assert gate(gateway.after(9.875)) == without_flows
+    assert gate(gateway.after(0.125)) == (Tunnels.CLOSED, awaiting_bfd, awaiting_bfd)
+    assert gateway.after(0, paused_for=awaiting_bfd, is_paused=True).tunnels is Tunnels.GATEWAYS_ONLY
+    assert gateway.after(2.375).tunnels is Tunnels.GATEWAYS_ONLY
+    assert gate(gateway.after(0.125)) == (Tunnels.OPEN, "", ""), "the other gateway may be dead"
+    restarted = replace(startup, process="2", has_links=True)
+    assert gate(gateway.after(1, startup=restarted)) == without_flows
+    assert gate(gateway.after(1, startup=replace(restarted, has_flows=True), sessions=UP)) == (Tunnels.OPEN, "", "")
+
+
+def test_wait_for_the_first_sessions_is_bounded_and_never_pauses_a_gateway_that_serves():
+    gateway = Gateway(sessions={}, served=frozenset())
+    assert gateway.after(1, sessions=DOWN).reason == "BFD with the other gateways is not up yet"
+    assert gateway.after(2.375, sessions={**DOWN, "n2": False}).pause
+    assert not gateway.after(0.125).pause
+    assert not Gateway(sessions={}).after(1, sessions=DOWN).pause
+    assert not Gateway(sessions={}, served=frozenset()).after(1, sessions={"g2": False}).pause, "a pair has no order"
+
+
+@pytest.mark.parametrize(
+    ("seen", "is_able"),
+    [
+        ({}, True),
+        ({"southbound": replace(SB, members=False, path=Path.COPY)}, True),
+        ({"southbound": replace(SB, members=False)}, False),
+        ({"southbound": None}, False),
+        ({"sessions": ONLY_COMPUTE}, True),
+        ({"sessions": {"g2": True, "n1": False}}, False),
+        ({"sessions": {"g2": True, "g3": True}, "gateways": frozenset({"g2", "g3"})}, True),
+        ({"sessions": None}, False),
+        ({"startup": Startup()}, False),
+        ({"is_controller_bad": True}, False),
+    ],
+)
+def test_gateway_offers_to_take_over_only_if_ovn_would_activate_routers_on_it(seen, is_able):
+    gateway = Gateway(**seen)
+    assert can_take_over(gateway.state.seen, gateway.decision) is is_able
+
+
+EVENTS = (
+    *({"startup": one} for one in (None, Startup(), Startup(has_links=True, has_flows=True, gateways=G2))),
+    *({"requests": Requests(own=number)} for number in range(3)),
+    *({"sessions": one} for one in ({}, DOWN, UP)),
+    None,
+)
+
+
+@given(st.lists(st.tuples(st.sampled_from([0, 0.3, 2]), st.sampled_from(EVENTS))))
+def test_pause_covers_the_gate_and_ends_in_any_order_of_events(events):
+    gateway = Gateway(served=frozenset())
+    for seconds, seen in events:
+        now = gateway.after(
+            seconds, **seen or {"paused_for": gateway.decision.pause, "is_paused": bool(gateway.decision.pause)}
+        )
+        assert now.tunnels is not Tunnels.GATEWAYS_ONLY or (now.pause and gateway.state.seen.is_paused)
+        assert not (now.may_announce and (gateway.state.seen.is_paused or now.tunnels is not Tunnels.OPEN))
+        assert now.reason or not (now.pause or now.tunnels is not Tunnels.OPEN)
+    assert gateway.after(3.6).pause == ""
+
+
+@pytest.mark.parametrize(("is_spare", "tunnels"), [(True, Tunnels.CLOSED), (False, Tunnels.OPEN)])
+def test_only_a_spare_gateway_waits_for_its_flows_indefinitely(is_spare, tunnels):
+    assert Gateway(startup=Startup(has_links=True, is_spare=is_spare)).after(11).tunnels is tunnels
+
+
+def test_first_sessions_pause_ovn_controller_until_it_sees_the_other_gateway():
+    gateway = Gateway(served=frozenset(), sessions={})
+    assert gateway.after(1, sessions=DOWN).pause
+    assert gateway.after(0.5, sessions=ONLY_COMPUTE).pause
+    assert not gateway.after(0.4, sessions=UP).pause
+
+
+def test_new_gateway_waits_for_the_senders_unless_the_old_one_fails():
+    gateway = Gateway(served=frozenset(), sessions=UP, requests=Requests(senders=1))
+    waiting = gateway.after(0.1, served=OWN)
+    assert (waiting.may_announce, waiting.rules.steered) == (False, OWN)
+    assert gateway.after(0.1, sessions=ONLY_COMPUTE).may_announce
+
+
+def test_relay_is_restarted_if_it_waits_to_reconnect_after_an_outage():
+    assert Gateway(southbound=replace(SB, relay_backs_off=True)).decision.southbound is Step.RESTART_RELAY

@@ -1,16 +1,19 @@
 """When a gateway with a dead uplink silences its tunnels, and when it returns."""
 
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
-from ovenbird.plan.gateway_host.yielding import Bound, Duty, Offer, Uplinks, Yield, advance
+from ovenbird.plan.gateway_host import yielding
+from ovenbird.plan.gateway_host.yielding import RECONNECT_S, Bound, Duty, Offer, Uplinks, Yield
 
 EXT, NOTHING = frozenset({"ext"}), frozenset()
 DUTY, OFFER = Duty(port="r", physnet="ext", standbys=frozenset({"g2", "g3"})), Offer(physnets=EXT, request=5)
 DEAD = Uplinks(dead=EXT, request=5, duties=frozenset({DUTY}), offers={"g2": OFFER}, heard=frozenset({"g2", "n1"}))
 YIELDED = Yield(duties=DEAD.duties)
 REPAIRED = replace(DEAD, dead=NOTHING, duties=NOTHING, first_for=frozenset({"r"}))
+advance = partial(yielding.advance, has_sb_for_s=RECONNECT_S)
 
 
 def after(state, *steps):

@@ -9,7 +9,6 @@ target that replies. It therefore counts only without SB, and a blocked gateway 
 
 from __future__ import annotations
 
-import math
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 
@@ -118,7 +117,7 @@ class Yield:
     """When it returned because no other gateway could serve any longer."""
 
 
-def advance(before: Yield, seen: Uplinks, now_s: float, *, has_sb_for_s: float = math.inf) -> Yield:
+def advance(before: Yield, seen: Uplinks, now_s: float, *, has_sb_for_s: float) -> Yield:
     """Return the state after these observations. `has_sb_for_s` is how long SB has been reachable, if it is."""
     if before.duties:
         return _continue(before, seen, now_s, are_senders_current=has_sb_for_s >= RECONNECT_S)
