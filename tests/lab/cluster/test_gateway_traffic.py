@@ -190,8 +190,9 @@ def test_stateless_floating_ip_creates_no_conntrack_entries(site: Site, stateles
     try:
         with site.capture("outside", "eth0", "icmp") as seen:
             eventually_sync(lambda: ping(site.outside, address), within_s=15)
-            eventually_sync(lambda: ping(site.workload("vm1"), OUTSIDE), within_s=5)
-            eventually_sync(lambda: seen.matching(rf"{address} > {OUTSIDE}: ICMP echo request"), within_s=5)
+            # One ping is not enough: until it is revalidated, a datapath flow may translate to the previous address.
+            request = rf"{address} > {OUTSIDE}: ICMP echo request"
+            eventually_sync(lambda: ping(site.workload("vm1"), OUTSIDE) and seen.matching(request), within_s=5)
         assert bool(tracked(site, address)) is not stateless
     finally:
         site.delete(("FloatingIP", "moving"))
