@@ -209,6 +209,11 @@ class Layout:
         return self.ovn_run / "ovnsb_relay"
 
     @property
+    def southbound_relay_behind(self) -> Path:
+        """A file that exists while the relay may lack changes of SB."""
+        return self.southbound_relay.with_suffix(".behind")
+
+    @property
     def southbound_copy(self) -> Path:
         """Path prefix of the sockets and pid file of the server for a gateway's local SB copy."""
         return self.ovn_run / "ovnsb_copy"

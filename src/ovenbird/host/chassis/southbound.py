@@ -152,7 +152,7 @@ class Southbound:
         self._relayed: Client
         self._filled: daemon.Running | None = None
         """The relay process that is known to hold SB."""
-        self._progress = RelayProgress(layout.southbound_relay.with_suffix(".behind"))
+        self._progress = RelayProgress(layout.southbound_relay_behind)
         self._is_after_outage = False
         """Whether the relay has yet to reconnect after an outage."""
         self._had_members = False

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from functools import partial
 
 from ovenbird.model.errors import Unavailable
+from ovenbird.model.layout import Layout as HostLayout
 from ovenbird_lab.drill.connections.site import READY_S, LabCluster, wait_until
 from ovenbird_lab.drill.guarantees import table
 from ovenbird_lab.drill.guarantees.table import Layout
@@ -127,9 +128,19 @@ class Site(LabCluster):
                 drain.verify_injected(timeout_s=READY_S)
                 self.wait_handed_over()
             elif condition == table.NO_DATABASES:
+                self._wait_for_relays()
                 self._stop_databases(undo)
                 self.wait_for_copies()
             yield
+
+    def _wait_for_relays(self) -> None:
+        """Wait until every gateway could make a copy. After several outages, its relay is left to reconnect alone."""
+
+        def is_current(gateway: str) -> bool:
+            return not self.lab.node(gateway).path(str(HostLayout().southbound_relay_behind)).exists()
+
+        for gateway in self.testbed.gateways:
+            wait_until(f"the SB relay of {gateway} has caught up", partial(is_current, gateway))
 
     def _stop_databases(self, undo: contextlib.ExitStack) -> None:
         if self.lab.spec.is_active_backup:
