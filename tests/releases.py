@@ -4,4 +4,5 @@ from ovenbird.install.programs import output_of, version_in
 from ovenbird.plan.capabilities import has_pre_vote
 
 OVN = version_in(output_of("ovn-controller", "--version"))
-HAS_PRE_VOTE = has_pre_vote(version_in(output_of("ovsdb-server", "--version")))
+OPENVSWITCH = version_in(output_of("ovsdb-server", "--version"))
+HAS_PRE_VOTE = has_pre_vote(OPENVSWITCH)

@@ -150,6 +150,11 @@ def has_pre_vote(openvswitch: str) -> bool:
     return not is_older(openvswitch, "3.3")
 
 
+def keeps_stale_megaflows(openvswitch: str) -> bool:
+    """Return whether this version's userspace datapath can keep old actions in a megaflow that overlaps another."""
+    return is_older(openvswitch, "3.1.3")
+
+
 class Provider(Enum):
     """The component that provides a feature."""
 

@@ -8,8 +8,11 @@ import pytest
 from tests.cache import CHECKOUT
 from tests.lab.gateways.test_bgp import filtered
 from tests.lab.labs import IN_GUEST, Topology
+from tests.releases import OPENVSWITCH
+from tests.waiting import eventually_sync
 
 from ovenbird.host.wire.ip_probe import IDENTIFIER
+from ovenbird.plan.capabilities import keeps_stale_megaflows
 from ovenbird_lab.drill.guarantees import testbed
 from ovenbird_lab.drill.guarantees.results import publish
 from ovenbird_lab.drill.guarantees.run import run_case
@@ -43,6 +46,26 @@ def test_event_and_return_meet_their_expectation(lab, case):
     cells = run_case(Site(lab, case.layout), case)
     publish(cells, RESULTS)
     assert [f"{cell.case.name}: {failure}" for cell in cells for failure in cell.failures()] == []
+
+
+@pytest.mark.skipif(IN_GUEST or not keeps_stale_megaflows(OPENVSWITCH), reason="this datapath keeps no stale megaflows")
+@pytest.mark.parametrize("name", [pytest.param("plain-dedicated", marks=lab_of(LAYOUTS["plain-dedicated"]))])
+def test_stale_megaflow_ends_when_a_router_moves(lab, name):
+    """One arises only by chance, so the test changes a megaflow's actions without the revalidator's knowledge."""
+    site = Site(lab, LAYOUTS[name])
+    client, gateway = lab.node("n1").workload("client1"), lab.node("g1")
+
+    def pings(count=1):
+        return client.run(["ping", "-q", "-i0.2", f"-c{count}", "-W1", site.testbed.targets["snat"]]).ok
+
+    site.settle()
+    eventually_sync(lambda: pings(count=10), within_s=20)
+    for line in gateway.run(["ovs-appctl", "dpctl/dump-flows", "-m"]).stdout.splitlines():
+        if "in_port(eth1)" in line and "proto=1," in line:
+            gateway.run(["ovs-appctl", "dpctl/mod-flow", line.partition(", packets:")[0], "drop"]).checked()
+    assert not pings(count=5)
+    site.api.post("/v1/gateways/move", {"router": "foreign", "to": "g2", "force": True})
+    eventually_sync(pings, within_s=3)
 
 
 @pytest.mark.destructive

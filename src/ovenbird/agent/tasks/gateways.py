@@ -28,6 +28,7 @@ from ovenbird.host.gateways.next_hops import NextHopConfirmation
 from ovenbird.host.gateways.pair import PeerWatch, run_responder
 from ovenbird.host.gateways.planned_move import MoveRequests
 from ovenbird.host.gateways.recompute import Recompute
+from ovenbird.host.gateways.stale_megaflows import purge_after_moves
 from ovenbird.host.gateways.yielding import watch_uplinks
 from ovenbird.host.replication.installer import Receiver
 from ovenbird.host.replication.sender import Sender
@@ -104,6 +105,7 @@ def gateway_tasks(
         "isolation": partial(watch_isolation, host, chassis, southbound, rows, announcer),
         "yielding": partial(watch_uplinks, chassis, gateway_health, rows, announcer),
         "recompute": Recompute(host.chassis_name, chassis, rows, announcer).run,
+        "stale-megaflows": partial(purge_after_moves, chassis),
         "handover": MoveRequests(host, forwarding, marks.client, announcer).run,
         "neighbor-sharing": NeighborSharing(chassis, southbound, gateway_health, layout).run,
     }
