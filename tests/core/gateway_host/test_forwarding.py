@@ -15,7 +15,7 @@ from ovenbird.plan.gateway_host.announcing import Announcement
 from ovenbird.plan.gateway_host.forwarding import Decision, Rules, Snapshot, State, Tunnels, can_take_over, decide
 from ovenbird.plan.gateway_host.gate import Startup
 from ovenbird.plan.gateway_host.planned_move import Requests
-from ovenbird.plan.gateway_host.yielding import Duty, Offer, Uplinks
+from ovenbird.plan.gateway_host.yielding import RECONNECT_S, Duty, Offer, Uplinks
 
 G2 = frozenset({"g2"})
 ROUTER = Announcement("ln", "ext", 0, "0a:00:00:00:00:01", "192.0.2.1")
@@ -146,9 +146,10 @@ DEAD = Uplinks(dead=EXT, request=5, duties=frozenset({DUTY}), offers={"g2": OFFE
 )
 def test_gateway_yields_only_if_that_costs_nothing(obstacle):
     gateway = Gateway()
-    gateway.after(1, uplinks=replace(DEAD, **obstacle))
+    gateway.after(RECONNECT_S, uplinks=replace(DEAD, **obstacle))
     assert gateway.after(0.5).tunnels is Tunnels.OPEN
     assert gateway.after(0.6).tunnels is (Tunnels.OPEN if obstacle else Tunnels.RECEIVE_ONLY)
+    assert gateway.after(1, uplinks=replace(DEAD, duties=frozenset(), first_for=frozenset())).tunnels is Tunnels.OPEN
 
 
 def yielded_gateway(**seen):

@@ -124,8 +124,8 @@ def source_port_of_filled_relay(gateway: Node) -> str:
     """Return "" while it is reconnecting. The status can be healthy before that."""
     query = ["ovsdb-client", "--no-leader-only", "query", f"unix:{Layout().southbound_relay}.sock", SB_GLOBAL_QUERY]
     sockets = gateway.run(["ss", "-Htnp", "state", "established", "dport", "=", "6642"]).stdout.splitlines()
-    port = next((line.split()[2].rpartition(":")[2] for line in sockets if '"ovsdb-server"' in line), "")
-    return port if "nb_cfg" in gateway.run(query).stdout else ""
+    ports = [line.split()[2].rpartition(":")[2] for line in sockets if '"ovsdb-server"' in line]
+    return ports[0] if len(ports) == 1 and "nb_cfg" in gateway.run(query).stdout else ""
 
 
 def outage_after_the_relay_has_missed_an_acl(lab: Lab) -> None:
@@ -191,7 +191,7 @@ def test_copy_is_not_used_if_the_members_have_returned_while_it_was_made(lab: La
         with logging(lab, "g1", "OVN_Southbound: lost ssl"):
             agent.inject()
             server.inject()
-    with logging(lab, "g1", COPY_TAKEN):
+    with logging(lab, "g1", COPY_TAKEN), logging(lab, "g1", COPY_LEFT):
         relay.heal()
     assert stays_blocked(lab, "g1")
     assert controller_log.read_text().count("ovnsb_copy.sock") == uses
