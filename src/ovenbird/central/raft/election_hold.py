@@ -22,6 +22,7 @@ from contextlib import suppress
 
 from ovenbird.central.raft.bootstrap import is_partitioned, lacks_committed_entries, may_have_other_leader
 from ovenbird.central.raft.member import Member
+from ovenbird.install.programs import version_in
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.reports.raft_status import RaftStatus
@@ -70,7 +71,7 @@ class ElectionHold:
         await run_together(self._watch_member, self._look_for_leader)
 
     async def _has_pre_vote(self) -> bool:
-        return has_pre_vote((await daemon.appctl(self._member.spec, "version")).partition("\n")[0].rpartition(" ")[2])
+        return has_pre_vote(version_in(await daemon.appctl(self._member.spec, "version")))
 
     async def _watch_member(self) -> None:
         member, timer_ms = self._member, 0
