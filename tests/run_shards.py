@@ -9,6 +9,7 @@ import difflib
 import fnmatch
 import os
 import random
+import shlex
 import signal
 import subprocess
 import sys
@@ -25,7 +26,17 @@ from tests.hosts.images import SUITES
 from tests.kernel import uml_kernel
 from tests.measuring import NOT_MEASURED
 from tests.shard_results import OK, REPORTS, Result, source_state
-from tests.shards import BY_NAME, CI, CI_PACKAGES, HOST_PACKAGES, INDEPENDENT, OTHERS, Shard
+from tests.shards import (
+    BY_NAME,
+    CI,
+    CI_PACKAGES,
+    HOST_PACKAGES,
+    INDEPENDENT,
+    MACHINE_PACKAGES,
+    OTHERS,
+    REFERENCE_OVN,
+    Shard,
+)
 
 from ovenbird_lab.lab.state import StateFile
 from ovenbird_lab.lab.state import names as lab_names
@@ -58,6 +69,24 @@ class Job:
 
 
 CHECKS = Job("checks", ("sh", "-c", "scripts/check && scripts/docs"))
+_TRY_ROOT = (
+    f"scripts/setup {' '.join(MACHINE_PACKAGES)} && {shlex.quote(sys.executable)} -m tests.hosts.inside --version"
+)
+NO_ROOT = "no Debian 13 root file system"
+DEBIAN_13 = Job(
+    "debian13-root", ("sh", "-c", f"export OVENBIRD_TEST_OVN={REFERENCE_OVN}; {_TRY_ROOT} || echo {NO_ROOT}")
+)
+"""It never fails, because `runnable` skips what needs the root file system."""
+
+
+def runnable(shards: Sequence[Shard]) -> list[Shard]:
+    """Return the shards of CI that this machine can run, after `DEBIAN_13`, and print why it cannot run another."""
+    *output, last_line = DEBIAN_13.log.read_text(errors="replace").splitlines() or [NO_ROOT]
+    skipped = [shard for shard in shards if last_line == NO_ROOT and shard.ovn and not shard.is_repetition]
+    for shard in skipped:
+        reason = next((line for line in reversed(output) if line.strip()), "no output")
+        click.echo(f"{shard.name}: SKIPPED, because Debian 13 cannot run here: {reason[:300]} ({DEBIAN_13.log})")
+    return [shard for shard in shards if shard not in skipped]
 
 
 def pytest_command(ovn: str, paths: Sequence[str], *, is_in_guest: bool = False) -> list[str]:
@@ -246,8 +275,12 @@ def test(arguments: tuple[str, ...], ovn: str | None) -> None:
         command = pytest_command(ovn or "", arguments)
         os.execvp(command[0], [*command, *order, *arguments])
     run = Run(parallel=2, stops_early=True)
-    jobs = [job_of(shard.on(ovn), ["--maxfail=3", *order]) for shard in CI]
-    run.run([CHECKS, *jobs])
+    shards, options = [shard.on(ovn) for shard in CI], ["--maxfail=3", *order]
+    # Building the root file system would disturb a lab, so only tests without daemons run beside it.
+    pure = [shard for shard in shards if shard.paths == ("tests/core/",)]
+    run.run([DEBIAN_13, CHECKS, *(job_of(shard, options) for shard in pure)])
+    if not run.has_failed:
+        run.run([job_of(shard, options) for shard in runnable(shards) if shard not in pure])
     unmeasured = f"; {run.counts['not measured']} NOT MEASURED" if run.counts["not measured"] else ""
     click.echo(
         f"scripts/test {'FAILED' if run.has_failed else 'took'} {minutes(time.monotonic() - began_s)}{unmeasured}"

@@ -12,12 +12,14 @@ from dataclasses import dataclass, replace
 from tests.kernel import uml_kernel
 
 from ovenbird.host.ipsec.checks import PACKAGES as STRONGSWAN
-from ovenbird_lab.drill.guarantees.table import UPLINKS
+from ovenbird_lab.drill.guarantees.table import HOSTS, UPLINKS
 
 _PACEMAKER = ("corosync", "pacemaker", "pacemaker-cli-utils", "resource-agents")
 CI_PACKAGES = ("prometheus", "chromium", "chromium-driver", *_PACEMAKER)
-_MACHINES = ("debootstrap", "systemd-container")
-HOST_PACKAGES = (*_MACHINES, "openipmi", "haproxy", "lintian", "dnsmasq-base", "ansible-core")
+MACHINE_PACKAGES = ("debootstrap", "systemd-container")
+HOST_PACKAGES = (*MACHINE_PACKAGES, "openipmi", "haproxy", "lintian", "dnsmasq-base", "ansible-core")
+REFERENCE_OVN = "25.03"
+"""The release of Debian 13, which new users install."""
 _CHEAP = ("tests/core/", "tests/ovsdb/", "tests/interfaces/", "tests/daemons/")
 """Their tests are in scripts/test unless they are marked `long`. All others need the mark `ci`."""
 _SERVERS = ("tests/daemons/databases/",)
@@ -53,7 +55,7 @@ class Shard:
 
     def on(self, ovn: str | None) -> Shard:
         """Return the shard that repeats this one with another release."""
-        packages = (*self.packages, *_MACHINES)
+        packages = (*self.packages, *MACHINE_PACKAGES)
         return (
             replace(self, name=f"{self.selector}@{ovn}", ovn=ovn, packages=packages, is_repetition=True)
             if ovn
@@ -124,6 +126,7 @@ _DRIFT, _EXHAUSTION = _files("lab", "drift/drift"), _files("lab", "drift/exhaust
 _DIFFERENTIAL = ("tests/lab/differential/",)
 _IPSEC = ("tests/kernel/ipsec/",)
 _GUARANTEES = _files("lab", "drill/guarantees")
+_IDLE = _files("lab", "gateways/idle")
 _DRILLS = _files("lab", "drill/catalogue")
 _QUIET = ("tests/lab/cluster/", *_files("lab", "drill/drills drill/live drill/observed"))
 _FILTERING = "load_balancer_targets conntrack fragments qos rule_protocols security_groups"
@@ -137,6 +140,9 @@ _ROUTING_CASES = """
 _WORKLOAD_CASES = "test_floods.py test_migration.py test_path_mtu.py physical_machine trunked"
 _LAYOUT = _files("hosts", "production_layout")
 _LAYOUT_RECOVERY = (f"{_LAYOUT[0]}::test_recovery",)
+_IDLE_SHARDS = tuple(
+    Shard(name=f"idle-{hosts}", paths=_IDLE, cases=(f"-{hosts}]",), is_mostly_idle=True) for hosts in HOSTS
+)
 INDEPENDENT = _files("hosts", "host_network_managers")
 """Their tests share no machine and wait for DHCP leases to expire, so several run at a time."""
 
@@ -152,6 +158,7 @@ CI = (
     ),
     Shard(name="ci-features", paths=_FEATURES + _DIFFERENTIAL + _DRIFT, is_ci=True),
     Shard(name="ci-cluster", paths=_CLUSTER + _FAILOVER + _FORWARDING, is_ci=True),
+    Shard(name="ci-idle", paths=_IDLE, is_ci=True, ovn=REFERENCE_OVN),
     Shard(name="ci-drill", paths=_QUIET, is_ci=True, is_quiet=True),
 )
 """Long parts start first, so that both processes end together."""
@@ -174,6 +181,7 @@ OTHERS = (
     Shard(name="lab-problems", paths=_files("lab/cluster", "one_problem")),
     Shard(name="lab-active-active", paths=_files("lab", "gateways/active_active gateways/active_active_upgrade")),
     *(Shard(name=f"guarantees-{uplink}", paths=_GUARANTEES, cases=(f"[{uplink}-",)) for uplink in UPLINKS),
+    *_IDLE_SHARDS,
     Shard(name="lab-site", paths=_files("lab/site", "networks bonds")),
     Shard(name="lab-site-balancers", paths=_files("lab/site", "unreachable_targets")),
     Shard(name="lab-site-changes", paths=_files("lab/site", "change corosync zones")),
@@ -199,6 +207,7 @@ OTHERS = (
     Shard(name="lab-site-machines", paths=_LAYOUT, excluded=_LAYOUT_RECOVERY, packages=HOST_PACKAGES + CI_PACKAGES),
     replace(_hosts("", "production_layout", "::test_recovery"), name="lab-site-recovery"),
     _hosts("manual", "manual"),
+    _hosts("tutorial", "tutorial"),
     _hosts("access", "access debian_service machine priority"),
     _hosts("recovery", "databases reset"),
     _hosts("network", "host_network_address host_network_boot"),
@@ -253,6 +262,8 @@ _FOR_RELEASES = (
 _WITH_DAEMONS = [shard for shard in CI if shard.name in ("ci-daemons", "ci-labs", "ci-features", "ci-cluster")]
 OTHERS += tuple(shard.on(ovn) for ovn in ("26.03", "26.09") for shard in (*_WITH_DAEMONS, *_FOR_RELEASES[:2]))
 OTHERS += (_FOR_RELEASES[2].on("26.03"),)
+_ON_REFERENCE = ("lab-gateways", "lab-forwarding", "lab-failover", "lab-features", *(one.name for one in _IDLE_SHARDS))
+OTHERS += tuple(shard.on(REFERENCE_OVN) for shard in OTHERS if shard.name in _ON_REFERENCE)
 BY_NAME = {shard.name: shard for shard in (*CI, *OTHERS, *_FOR_RELEASES)}
 
 

@@ -129,6 +129,25 @@ def test_extra_job_runs_beside_the_others_but_not_beside_one_that_must_be_alone(
     assert not run.has_failed
 
 
+@pytest.mark.parametrize(("output", "is_skipped"), [("pytest 9", False), ("mount: permission denied", True)])
+def test_part_on_debian_13_is_skipped_with_the_reason_if_its_root_cannot_run(
+    tmp_path: Path, monkeypatch, capsys, output: str, is_skipped: bool
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("scripts").mkdir()
+    Path("scripts/setup").write_text(f"#!/bin/sh\necho {output}; exit {int(is_skipped)}\n")
+    Path("scripts/setup").chmod(0o755)
+    Path("tests/hosts").mkdir(parents=True)
+    for name in ("__init__.py", "hosts/inside.py"):
+        Path("tests", name).touch()
+    run = Run(parallel=1)
+    run.run([run_shards.DEBIAN_13])
+    left_out = set(shards.CI) - set(run_shards.runnable(shards.CI))
+    assert not run.has_failed
+    assert [shard.name for shard in left_out] == ["ci-idle"] * is_skipped
+    assert (f"ci-idle: SKIPPED, because Debian 13 cannot run here: {output}" in capsys.readouterr().out) == is_skipped
+
+
 def test_every_test_on_machines_has_a_preparation() -> None:
     files = {str(path.relative_to(ROOT)) for path in ROOT.glob("tests/hosts/test_*.py")}
     assert files == {file for file in preparation.NEEDS if file.startswith("tests/hosts/")}

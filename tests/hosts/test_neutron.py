@@ -98,7 +98,6 @@ def test_floating_ip_reaches_an_instance(site: Site, port: str) -> None:
     site.follow(PAGE, "Verification")
     assert json.loads(site["h1"].do("ovenbird", "describe", "port", port, "-o", "json"))["host"] == "h3"
     assert site["h1"].run("ovenbird", "trace", OUTSIDE, FLOATING, "--tcp", "22").status == 5, "only ICMP is allowed"
-    assert 'mac_binding_age_threshold="0"' not in nbctl(site, "get", "Logical_Router", "r1", "options")
 
 
 @pytest.mark.before("third_chassis")

@@ -20,7 +20,6 @@ from ovenbird.controller.gateways.estimates import GatewayEstimates
 from ovenbird.controller.gateways.foreign_ports import delete_stale_preferences
 from ovenbird.controller.gateways.health import GatewayHealth
 from ovenbird.controller.gateways.history import GatewayHistory
-from ovenbird.controller.gateways.neighbors import MacBindingUpdater
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.controller.hosts.heartbeat_locks import HeartbeatLocks
 from ovenbird.controller.ovn.nb_watch import NbWatch
@@ -106,7 +105,6 @@ class ControllerService:
         self.gateway_history = GatewayHistory(
             self.store, self.leadership, self.gateways, self.reconciler, self.gateway_estimates, self.events
         )
-        self.neighbors = MacBindingUpdater(self.sb.client, self.leadership, self.gateways, self.events)
         self.dead_targets = DeadTargets(
             self.sb,
             self.events,
@@ -203,7 +201,6 @@ class ControllerService:
             "unpack": self.unpacking.run,
             "gateway-history": self.gateway_history.run,
             "gateway-estimates": self.gateway_estimates.run,
-            "neighbors": self.neighbors.run,
             "dead-targets": self.dead_targets.run,
             "unreachable-targets": lambda: self.unreachable_targets.run(self.reconciler.recheck_gateways),
             "removed-hosts": self.left_hosts.run,

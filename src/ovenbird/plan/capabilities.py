@@ -155,6 +155,15 @@ def keeps_stale_megaflows(openvswitch: str) -> bool:
     return is_older(openvswitch, "3.1.3")
 
 
+_STRAY_REFRESHES = {"24.03.6": "24.03.8", "24.09.3": "24.09.4", "25.03.0": "25.03.3", "25.09.0": "25.09.3"}
+
+
+def fix_for_stray_refreshes(ovn: str) -> str:
+    """Return the version that stops standbys from refreshing MAC bindings as the router; "" if this one does not."""
+    fixes = (fix for first, fix in _STRAY_REFRESHES.items() if as_numbers(first) <= as_numbers(ovn) < as_numbers(fix))
+    return next(fixes, "")
+
+
 class Provider(Enum):
     """The component that provides a feature."""
 
@@ -182,7 +191,7 @@ FEATURES = (
     Feature(
         what="refresh MAC bindings of external neighbors",
         since="23.09",
-        left_over="OVN expires the bindings of idle neighbors",
+        left_over="OVN needs MAC binding aging for this, which also removes bindings that still work",
     ),
     Feature(
         what="repeat gateway announcements (GARP, NA)",

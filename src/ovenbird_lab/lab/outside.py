@@ -14,7 +14,7 @@ from ovenbird_lab.lab.node import Node
 from ovenbird_lab.lab.topology import OutsideAddress
 
 INTERFACE = "eth0"
-_BRIDGE = "br-trunk"
+BRIDGE = "br-trunk"
 _START = """
 set -eu
 mkdir -p /run/openvswitch /var/log/openvswitch
@@ -42,7 +42,7 @@ def configure(node: Node, addresses: Sequence[OutsideAddress]) -> None:
     batch = [f"link set {INTERFACE} arp off"]
     if untagged:  # the interface is now a bridge port, so untagged traffic arrives on the bridge's own port
         batch.append(f"addr flush dev {INTERFACE}")
-    for interface, values in [(_BRIDGE, untagged), *((f"vlan{tag}", values) for tag, values in tagged.items())]:
+    for interface, values in [(BRIDGE, untagged), *((f"vlan{tag}", values) for tag, values in tagged.items())]:
         batch.extend(wiring.address_line(address, interface) for address in values)
         batch.append(f"link set {interface} up")
     wiring.in_network_of(node.require_init(), ["ip", "-batch", "-"], stdin="\n".join(batch) + "\n").checked(
@@ -51,10 +51,10 @@ def configure(node: Node, addresses: Sequence[OutsideAddress]) -> None:
 
 
 def _bridge(tagged: dict[int, list[str]], untagged: Sequence[str]) -> list[str]:
-    command = ["--may-exist", "add-br", _BRIDGE, "--", "set", "Bridge", _BRIDGE, "datapath_type=netdev"]
-    command += ["--", "--may-exist", "add-port", _BRIDGE, INTERFACE]
+    command = ["--may-exist", "add-br", BRIDGE, "--", "set", "Bridge", BRIDGE, "datapath_type=netdev"]
+    command += ["--", "--may-exist", "add-port", BRIDGE, INTERFACE]
     for tag in tagged:
         name = f"vlan{tag}"
-        command += ["--", "--may-exist", "add-port", _BRIDGE, name, f"tag={tag}"]
+        command += ["--", "--may-exist", "add-port", BRIDGE, name, f"tag={tag}"]
         command += ["--", "set", "Interface", name, "type=internal"]
     return command

@@ -8,8 +8,7 @@ import pytest
 
 from ovenbird.host.wire.neighbor_flows import COOKIE, is_known_layout
 from ovenbird.plan.chassis import neighbors as plan
-from ovenbird.plan.chassis.neighbors import Neighbor, RouterPort, due, to_keep, to_restore, to_share
-from ovenbird.plan.gateways.neighbors import MacBinding
+from ovenbird.plan.chassis.neighbors import MacBinding, Neighbor, RouterPort, due, to_keep, to_restore, to_share
 
 OWN_MAC, MAC = "02:00:00:00:00:01", "02:00:00:00:00:09"
 PORTS = {"r1_public": RouterPort(datapath_key=3, port_key=1, addresses=f"{OWN_MAC} 10.0.0.1/8 2001:db8::1/64")}

@@ -8,19 +8,25 @@ from collections.abc import Iterator
 import pytest
 from tests.lab.cluster.site import DECLARED, FULL, OUTSIDE, OUTSIDE6, VLAN, Site, own_address6, ping
 from tests.lab.cluster.test_failover import PORTS
-from tests.waiting import eventually_sync
+from tests.releases import OVN
+from tests.waiting import eventually_sync, stays_true
 
+from ovenbird.process.waiting import attempts
 from ovenbird_lab.lab.faults import LinkDown
+from ovenbird_lab.lab.node import restart_agent
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 MACHINES = {"m1": "172.16.0.50", "m2": "172.16.0.51"}
 """Each is a network namespace on the upstream host's switch. Both are next hops for FAR."""
 SERVER, FAR = "172.16.0.60", "10.50.0.0/16"
+SERVER6 = "2001:db8::60"
+PREFIXED_SERVERS = f"{SERVER}/24", f"{SERVER6}/64"
+FOUND_S = 30
+"""The manual promises this time for a replaced server."""
 BEHIND = [f"10.50.0.{number}" for number in range(1, 9)]
 HARDWARE_ADDRESS = "/sys/class/net/br-trunk/address"
 SOON_S = 10
-"""Far less than the time until OVN ages out a MAC binding."""
 ADDED = """
 {kind: Network, name: changing, spec: {cidr: 192.168.71.0/24, cidr6: "2001:db8:71::/64", router: r1}}
 ---
@@ -97,27 +103,88 @@ def test_new_mac_of_the_upstream_router_is_learned_immediately(changing: Site) -
         eventually_sync(lambda target=target: ping(vm, target), within_s=SOON_S)
 
 
-def test_new_mac_of_any_machine_is_learned_after_a_configurable_aging_time(
-    changing: Site,
-) -> None:
-    site, vm, key = changing, changing.workload("vm1"), "mac_binding_age_threshold"
+def macs_of(site: Site, address: str) -> set[str]:
+    return {row["mac"] for row in site.sb("MAC_Binding", "mac", where=[f'ip="{address}"'])}
 
-    def threshold() -> str:
+
+def mac_of(site: Site, machine: str) -> str:
+    return site.outside.workload(machine).run(["cat", f"/sys/class/net/{machine}/address"]).stdout.strip()
+
+
+def test_server_that_is_replaced_silently_is_found(changing: Site) -> None:
+    site, vm = changing, changing.lab.node("n1").workload("vm71")
+    own_address6(vm)
+    (router6,) = site.api.get("/v1/objects/Router/r1")["addresses6"]
+
+    def move_to(machine: str) -> None:
+        _outside(site, f"ip -n {machine} addr add {SERVER}/24 dev {machine}")
+        _outside(site, f"ip -n {machine} addr add {SERVER6}/64 dev {machine} nodad")
+        _outside(site, f"ip -n {machine} -6 route replace default via {router6}")
+
+    def remove_from(machine: str) -> None:
+        _outside(site, "; ".join(f"ip -n {machine} addr del {one} dev {machine}" for one in PREFIXED_SERVERS))
+
+    move_to("m1")
+    eventually_sync(lambda: ping(vm, SERVER) and ping(vm, SERVER6), within_s=10)
+    remove_from("m1")
+    move_to("m2")
+    try:
+        assert any(ping(vm, SERVER) and ping(vm, SERVER6) for _ in attempts(FOUND_S, 0.5))
+    finally:
+        remove_from("m2")
+
+
+def test_routers_have_no_aging_unless_an_operator_turns_it_on(changing: Site) -> None:
+    site, key = changing, "mac_binding_age_threshold"
+
+    def threshold() -> str | None:
         (row,) = site.nb("Logical_Router", "options", where=["name=r1"])
-        return str(row["options"].get(key))
+        return row["options"].get(key)
 
-    def set_option(*words: str) -> None:
-        site.central().run(["ovn-nbctl", "--no-leader-only", "--timeout=5", *words], timeout_s=10).checked()
+    def set_threshold(value: int) -> None:
+        argv = ["ovn-nbctl", "--no-leader-only", "--timeout=5", "set", "Logical_Router", "r1", f"options:{key}={value}"]
+        site.central().run(argv, timeout_s=10).checked()
 
-    assert threshold() == "30"
-    set_option("set", "Logical_Router", "r1", f"options:{key}=5")
-    _outside(site, f"ip -n m1 addr add {SERVER}/24 dev m1")
-    eventually_sync(lambda: ping(vm, SERVER), within_s=10)
-    _outside(site, f"ip -n m1 addr del {SERVER}/24 dev m1; ip -n m2 addr add {SERVER}/24 dev m2")
-    eventually_sync(lambda: ping(vm, SERVER), within_s=15)
-    assert threshold() == "5", "a value that an operator set is kept"
-    set_option("remove", "Logical_Router", "r1", "options", key)
-    eventually_sync(lambda: threshold() == "30", within_s=10)
+    def is_warned() -> bool:
+        return any(one["rule"] == "router.mac_binding_aging" for one in site.api.get("/v1/check")["findings"])
+
+    assert (threshold(), is_warned()) == (None, False)
+    set_threshold(300)
+    stays_true(lambda: threshold() == "300", for_s=3)
+    assert is_warned() == (OVN == "25.03.0")
+    set_threshold(30)  # what earlier versions wrote
+    eventually_sync(lambda: threshold() is None, within_s=10)
+
+
+def test_upstream_router_that_ignores_arp_keeps_its_binding(changing: Site, breakable: Site) -> None:
+    site, vm = changing, changing.workload("vm1")
+    assert ping(vm, OUTSIDE)
+    with site.upstream_drops("arp operation request"):
+        stays_true(lambda: ping(vm, OUTSIDE), for_s=50)
+
+
+def test_announcement_wins_over_a_former_master_that_still_answers(changing: Site, breakable: Site) -> None:
+    site, vm, master = changing, changing.workload("vm1"), changing.outside.workload("m1")
+    assert ping(vm, OUTSIDE)
+    (former,), new = macs_of(site, OUTSIDE), mac_of(site, "m1")
+    _outside(site, f"ip -n m1 addr add {OUTSIDE}/32 dev m1")
+    try:
+        master.run(["arping", "-U", "-c1", "-I", "m1", OUTSIDE])
+        eventually_sync(lambda: macs_of(site, OUTSIDE) == {new}, within_s=2)
+        stays_true(lambda: macs_of(site, OUTSIDE) == {new}, for_s=5)
+        # Neither a gateway that takes over nor an agent that starts has seen the announcement.
+        standby = site.standby("r1")
+        restart_agent(site.lab.node(standby))
+        site.settled()
+        home = site.active("r1")
+        for gateway in (standby, home):
+            eventually_sync(
+                lambda to=gateway: site.cli("gateway", "move", "r1", "--to", to, "--wait").status == 0, within_s=20
+            )
+            stays_true(lambda: macs_of(site, OUTSIDE) == {new}, for_s=3)
+    finally:
+        _outside(site, f"ip -n m1 addr del {OUTSIDE}/32 dev m1")
+    eventually_sync(lambda: macs_of(site, OUTSIDE) == {former}, within_s=2)
 
 
 def test_ecmp_route_with_a_dead_next_hop_is_withdrawn_and_restored(changing: Site) -> None:

@@ -220,18 +220,6 @@ def test_routers_on_one_network_reach_each_other_on_any_gateways(site: Routed) -
         eventually_sync(lambda: quiet(reach), within_s=20)
 
 
-def test_mac_binding_of_the_next_hop_is_refreshed_instead_of_aging_out(site: Routed) -> None:
-    """A gateway that is paused for a move could not learn it again."""
-
-    def binding() -> list[str]:
-        query = f"--bare --columns=_uuid,timestamp find MAC_Binding logical_port=r1_net ip={NEXT_HOP}"
-        return site.central().run(["ovn-sbctl", *query.split()]).checked().stdout.split()
-
-    before = eventually_sync(binding, within_s=10)
-    eventually_sync(lambda: binding() != before, within_s=45, every_s=1)
-    assert binding()[:1] == before[:1]
-
-
 def test_a_drain_moves_the_route(site: Routed) -> None:
     active, standby = site.active("r1"), other(site.active("r1"))
     with site.traffic() as load:

@@ -23,6 +23,7 @@ from ovenbird.host.gateways.health import GatewayHealthChecks
 from ovenbird.host.gateways.ip_probes import IpProbes
 from ovenbird.host.gateways.isolation import watch_isolation
 from ovenbird.host.gateways.mapped_bridges import watch_mapped_bridges
+from ovenbird.host.gateways.neighbor_checks import NeighborVerification
 from ovenbird.host.gateways.neighbors import NeighborSharing
 from ovenbird.host.gateways.next_hops import NextHopConfirmation
 from ovenbird.host.gateways.pair import PeerWatch, run_responder
@@ -107,8 +108,11 @@ def gateway_tasks(
         "recompute": Recompute(host.chassis_name, chassis, rows, announcer).run,
         "stale-megaflows": partial(purge_after_moves, chassis),
         "handover": MoveRequests(host, forwarding, marks.client, announcer).run,
-        "neighbor-sharing": NeighborSharing(chassis, southbound, gateway_health, layout).run,
+        "neighbor-sharing": NeighborSharing(chassis, southbound, layout).run,
     }
+    if host.uplinks:
+        neighbors = NeighborVerification(host, chassis, layout, southbound, rows, announcer, gateway_health.uplinks)
+        tasks["neighbor-checks"] = neighbors.run
     for physnet in sorted(host.physnets):
         tasks[f"ip-probes-{physnet}"] = IpProbes(physnet, host, chassis, layout, announcer, gateway_health).run
     if host.bridge_mappings:

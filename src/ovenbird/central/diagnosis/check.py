@@ -112,6 +112,7 @@ async def _read_northbound(client: Client) -> Northbound:
         ports=ports,
         switches=switches,
         pinned={one["name"] or one.uuid: on for one in routers.values() if (on := one["options"].get("chassis"))},
+        router_options={one["name"] or one.uuid: one["options"] for one in routers.values()},
         options=row["options"] if row else {},
         sb_cfg=row["sb_cfg"] if row else 0,
         sb_cfg_age_s=time.time() - row["sb_cfg_timestamp"] / 1000 if row and row["sb_cfg_timestamp"] else 0.0,

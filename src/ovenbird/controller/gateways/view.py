@@ -257,25 +257,6 @@ class GatewayView:
         """Return the MAC address of each gateway port."""
         return {port.name: port.mac for port in self.ports.rows.values()}
 
-    def next_hops(self) -> dict[str, Mapping[str, Mapping[str, str]]]:
-        """Return next hops' MAC addresses by gateway, ExternalNetwork and IP address, from current reports only."""
-        nodes = self._store.state.nodes
-        return {
-            name: nodes[name].facts.fitness.neighbors
-            for name in self.names
-            if name in nodes and self.has_heartbeat(name)
-        }
-
-    def neighbors(self) -> dict[str, Mapping[str, str]]:
-        """Return next hops' MAC addresses by router port and IP address, as seen by the port's active gateway."""
-        active_gateways = self.active_gateways()
-        reported = self.next_hops()
-        neighbors: dict[str, Mapping[str, str]] = {}
-        for port in self._declared_ports():
-            if macs := reported.get(active_gateways.get(port.name) or "", {}).get(port.network):
-                neighbors[port.port] = macs
-        return neighbors
-
     @property
     def pinned(self) -> frozenset[str]:
         """The gateway ports that are implemented as gateway routers."""

@@ -33,14 +33,13 @@ from ovenbird.controller.store.state import StateChange
 from ovenbird.controller.store.store import Store
 from ovenbird.model.cluster import Bfd
 from ovenbird.model.objects.kinds import Key
-from ovenbird.model.records.clients import NEUTRON, read_clients
 from ovenbird.ovsdb import NotConnected, OvsdbError, SchemaError, Transaction, TransactionError
 from ovenbird.plan.gateways.bfd import STEP_S, bfd_timers, step_towards
 from ovenbird.plan.gateways.failback import Cause
 from ovenbird.plan.gateways.partition import PairFault
 from ovenbird.plan.northbound.bfd_watch import BFD_WATCH
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
-from ovenbird.plan.northbound.diff import NEUTRON_RESETS, diff
+from ovenbird.plan.northbound.diff import diff
 from ovenbird.plan.objects.rows import Plan
 from ovenbird.process.waiting import wait_event
 
@@ -279,9 +278,8 @@ class Reconciler:
     def _plan(self, owners: Collection[Key]) -> Plan:
         self._leadership.watchdog.mark()
         context, inventory = self._context(), self._store.inventory
-        has_neutron = any(client.system == NEUTRON for client in read_clients(self._store.state.marks))
         desired = {key: compile_object(key, inventory, context) for key in owners}
-        return diff(owners, desired, self._nb.index, NEUTRON_RESETS if has_neutron else ())
+        return diff(owners, desired, self._nb.index)
 
     async def _realise(self, owners: Collection[Key], suspects: Collection[Key], revision: int | None) -> None:
         """Commit the changes that these objects need, and record `revision` in NB unless it is None."""

@@ -122,6 +122,14 @@ class Announcer:
     def _serves(self, owner: Owner, ingress: Ingress) -> bool:
         return self._admission.admits(ingress) and owner.may_be_on(self._host.chassis_name)
 
+    async def patch_to_send_from(self, address: Announcement) -> int:
+        """Return the bridge port at which a frame from an address may be injected now, or 0 if it is not served."""
+        if not await self._are_flows_current():
+            return 0
+        decision = self._forwarding.decision
+        is_served = address in decision.answering and address not in decision.rules.suppressed
+        return self._chassis.patch_number(address.localnet) if is_served else 0
+
     def announce_again(self, addresses: Collection[Announcement]) -> None:
         """Announce these once more, if this host still answers for them."""
         if addresses:

@@ -84,7 +84,7 @@ class GatewayHealthChecks:
         }
         self.token = secrets.randbits(32)
         frames_per_s = chassis.cluster.gateways.arp_frames_per_s
-        self._uplinks = {name: UplinkProbes(name, host.bridge(name), frames_per_s, self.token) for name in host.uplinks}
+        self.uplinks = {name: UplinkProbes(name, host.bridge(name), frames_per_s, self.token) for name in host.uplinks}
         self._woken = asyncio.Event()
         self.peers = Peers(chassis, layout, self._woken.set)
         self.connected: dict[str, bool | None] = {}
@@ -114,7 +114,7 @@ class GatewayHealthChecks:
             results = physnets.setdefault(physnet, {}) if physnet else host
             results[what] = finding
         upstream, neighbors = {}, dict(self._routed_neighbors)
-        for uplink in self._uplinks.values():
+        for uplink in self.uplinks.values():
             for name, hop in uplink.hops.items():
                 if mac := self._macs.get(name):
                     neighbors.setdefault(hop.network, {})[hop.address] = mac
@@ -139,7 +139,7 @@ class GatewayHealthChecks:
 
     def macs_towards(self, physnet: str, next_hop: str) -> tuple[str, str]:
         """Return the MAC address of a next hop, and that of the provider bridge. Either is "" while it is unknown."""
-        return self._macs.get(next_hop, ""), self._uplinks[physnet].own_mac
+        return self._macs.get(next_hop, ""), self.uplinks[physnet].own_mac
 
     def upstreams(self) -> list[Upstream]:
         """Return the current IPv4 upstream routers of the external networks."""
@@ -151,14 +151,14 @@ class GatewayHealthChecks:
                 cidr=hop.cidr,
                 mac=self._macs.get(name, ""),
             )
-            for physnet, uplink in self._uplinks.items()
+            for physnet, uplink in self.uplinks.items()
             for name, hop in uplink.hops.items()
             if hop.is_upstream and ":" not in hop.address
         ]
 
     def conflict_budget(self) -> dict[str, float]:
         """Return the frames per second that are left for address conflict probes on each physical network."""
-        return {name: each.prober.shares.conflicts / each.prober.slowdown for name, each in self._uplinks.items()}
+        return {name: each.spare_frames_per_s for name, each in self.uplinks.items()}
 
     async def run(self) -> None:
         """Run the checks until cancelled."""
@@ -172,7 +172,7 @@ class GatewayHealthChecks:
                 for name in self._daemons:
                     group.create_task(self._watch_daemon(name))
         finally:
-            for probes in self._uplinks.values():
+            for probes in self.uplinks.values():
                 probes.close()
 
     def _note(self, physnet: str, what: str, finding: CheckResult) -> None:
@@ -203,14 +203,14 @@ class GatewayHealthChecks:
                 rated_s = last_s
                 self._note_loss(last_s)
             self._tell_peers()
-            pause_s = min((each.prober.pause_s for each in self._uplinks.values()), default=TICK_S)
+            pause_s = min((each.prober.pause_s for each in self.uplinks.values()), default=TICK_S)
             # Without jitter, one gateway could always be just ahead of another at a policer.
             await wait_event(self._woken, pause_s * random.uniform(1, 1.05))
 
     def _check_uplinks(self, *, is_late: bool) -> None:
         messages = self.peers.messages
         for physnet, interface in self._host.uplinks.items():
-            uplink = self._uplinks[physnet]
+            uplink = self.uplinks[physnet]
             # If this process was delayed, a missing reply proves nothing. The same holds while the startup gate
             # holds a new ovs-vswitchd, which forwards nothing.
             is_void = is_late or (uplink.prober.has_suspect and self._chassis.held is not False)
@@ -231,7 +231,7 @@ class GatewayHealthChecks:
 
     def _note_loss(self, now_s: float) -> None:
         tunnels, hosts = self.peers.sampler.report(now_s)
-        uplinks = {physnet: each.loss(now_s) for physnet, each in self._uplinks.items() if each.prober.sentinel}
+        uplinks = {physnet: each.loss(now_s) for physnet, each in self.uplinks.items() if each.prober.sentinel}
         self._loss = LossReport(tunnels=tunnels, hosts=hosts, uplinks=uplinks)
 
     def _tell_peers(self) -> None:
@@ -240,9 +240,9 @@ class GatewayHealthChecks:
         down = (peer for peer, is_up in (forwarding.seen.sessions or {}).items() if not is_up)
         message = Message(
             token=self.token,
-            macs={physnet: each.own_mac for physnet, each in self._uplinks.items()},
+            macs={physnet: each.own_mac for physnet, each in self.uplinks.items()},
             link_addresses=self.link_addresses,
-            probes={physnet: each.prober.experience for physnet, each in self._uplinks.items() if each.own_mac},
+            probes={physnet: each.prober.experience for physnet, each in self.uplinks.items() if each.own_mac},
             ip_paths=dict(self._ip_news),
             lossy_hosts=self.peers.sampler.lossy,
             request=forwarding.seen.uplinks.request,
@@ -253,7 +253,7 @@ class GatewayHealthChecks:
 
     def _note_macs(self) -> None:
         """Store the next hops' MAC addresses, and report a change immediately."""
-        macs = {name: mac for probes in self._uplinks.values() for name, mac in probes.macs().items()}
+        macs = {name: mac for probes in self.uplinks.values() for name, mac in probes.macs().items()}
         if macs != self._macs:
             self._macs = macs
             self._chassis.news.set()
@@ -279,7 +279,7 @@ class GatewayHealthChecks:
                 externals = {name: spec for kind, name, spec in rows if kind == "ExternalNetwork"}
                 self._set_ip_targets(externals)
                 self._set_routed_neighbors(externals)
-                for physnet, probes in self._uplinks.items():
+                for physnet, probes in self.uplinks.items():
                     networks = {name: spec for _, name, spec in rows if spec.get("physnet") == physnet}
                     hops = hops_to_probe(networks, routers)
                     probes.set_hops(hops, shared_vias(routers))
@@ -291,7 +291,7 @@ class GatewayHealthChecks:
                             self._chassis.news.set()
 
     def _set_routed_neighbors(self, networks: Mapping[str, Mapping[str, Any]]) -> None:
-        """Report this host as the next hop of routed networks, so that OVN's MAC bindings for it do not age out."""
+        """Report this host as the next hop of routed networks, or an older controller lets its bindings age out."""
         self._routed_neighbors = {
             name: {spec["gateway"]: routed_mac(spec["physnet"])}
             for name, spec in networks.items()

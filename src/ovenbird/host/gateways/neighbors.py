@@ -1,7 +1,6 @@
 """Sends the other hosts the MAC bindings of this gateway while it uses its local copy of SB (ADR 0041).
 
-It also corrects the bindings of next hops in the copy, as the active controller does in SB, and restores the copy's
-bindings in SB after the outage. The decisions are in `plan.chassis.neighbors` and `plan.gateways.neighbors`.
+It also restores the copy's bindings in SB after the outage. The decisions are in `plan.chassis.neighbors`.
 """
 
 from __future__ import annotations
@@ -9,12 +8,10 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Mapping
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound import Southbound
 from ovenbird.host.chassis.southbound_rows import CLAIMED, PINNED
-from ovenbird.host.gateways.health import GatewayHealthChecks
 from ovenbird.host.tunnels.checks import tunnel_ports
 from ovenbird.host.wire.neighbor_flows import message
 from ovenbird.host.wire.openflow import Connection
@@ -22,13 +19,20 @@ from ovenbird.model.cluster import INTEGRATION_BRIDGE, Database
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Transaction
-from ovenbird.plan.chassis.neighbors import LIFETIME_S, TICK_S, Neighbor, RouterPort, due, to_keep, to_restore, to_share
-from ovenbird.plan.gateways.neighbors import MacBinding, corrections
-from ovenbird.plan.objects.names import network_of_router_port
+from ovenbird.plan.chassis.neighbors import (
+    LIFETIME_S,
+    TICK_S,
+    MacBinding,
+    Neighbor,
+    RouterPort,
+    due,
+    to_keep,
+    to_restore,
+    to_share,
+)
 from ovenbird.plan.objects.rows import OWNER
 from ovenbird.process.waiting import async_attempts
 
-CORRECTED = "neighbors.corrected_in_copy"
 RESTORED = "neighbors.restored_in_sb"
 NOT_RESTORED = "neighbors.not_restored_in_sb"
 IDLE_POLL_S = 1.0
@@ -47,10 +51,9 @@ _log = logging.getLogger(__name__)
 class NeighborSharing:
     """The sender on one gateway."""
 
-    def __init__(self, chassis: Chassis, southbound: Southbound, health: GatewayHealthChecks, layout: Layout) -> None:
+    def __init__(self, chassis: Chassis, southbound: Southbound, layout: Layout) -> None:
         self._chassis = chassis
         self._southbound = southbound
-        self._health = health
         self._layout = layout
         self._since_ms = 0
         """When SB was last in use (Unix time). An agent that starts during an outage treats all bindings as new."""
@@ -82,16 +85,13 @@ class NeighborSharing:
         ):
             while not self._southbound.on_members:
                 was_outage |= not self._southbound.shared.connected
-                next_hops = self._health.report().neighbors
                 try:
-                    if copy.synced and (state := (copy.version, next_hops)) != seen:
+                    if copy.synced and copy.version != seen:
                         bindings, ports = _bindings(copy), _active_ports(copy, self._chassis.name)
                         neighbors = to_share(bindings, ports, self._since_ms)
-                        declared = _declared(copy)
-                        kept = to_keep((one for one in bindings if one.port in ports), declared, self._since_ms)
+                        kept = to_keep((one for one in bindings if one.port in ports), _declared(copy), self._since_ms)
                         self._sent_s = {one: self._sent_s[one] for one in neighbors if one in self._sent_s}
-                        await _correct(client, declared, bindings, next_hops)
-                        seen = state
+                        seen = copy.version
                     await self._send(neighbors)
                 except (OSError, EOFError, OvenbirdError, OvsdbError):
                     await asyncio.sleep(IDLE_POLL_S)  # a daemon is restarting, which its supervisor reports
@@ -173,17 +173,3 @@ async def _store(client: Client, sb: Replica, bindings: list[MacBinding], stored
         txn.insert("MAC_Binding", {**row, "datapath": datapaths[one.port], "timestamp": now_ms})
     await client.transact(txn, timeout_s=WRITE_S)
     _log.info(RESTORED, extra={"bindings": len(bindings)})
-
-
-async def _correct(
-    client: Client, declared: set[str], bindings: list[MacBinding], next_hops: Mapping[str, Mapping[str, str]]
-) -> None:
-    """Write the probed MAC addresses of next hops, also for standby routers, which may become active here."""
-    probed = {port: next_hops.get(network_of_router_port(port), {}) for port in declared}
-    now_ms = round(1000 * time.time())
-    if changed := [one for one in corrections(bindings, probed, now_ms) if one.has_changed]:
-        txn = Transaction("MAC bindings of next hops")
-        for one in changed:
-            txn.update("MAC_Binding", {"mac": one.mac, "timestamp": now_ms}, uuid=one.binding.uuid)
-        await client.transact(txn, timeout_s=WRITE_S)
-        _log.info(CORRECTED, extra={"macs": {one.binding.address: one.mac for one in changed}})

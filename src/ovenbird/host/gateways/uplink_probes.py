@@ -33,6 +33,8 @@ class UplinkProbes:
     def __init__(self, physnet: str, bridge: str, frames_per_s: int, token: int) -> None:
         self.prober = Prober[Target](frames_per_s)
         self.hops: Mapping[str, Hop] = {}
+        self.checks_neighbors = False
+        """Whether other machines than the next hops are verified on this uplink."""
         self._physnet = physnet
         self._bridge = bridge
         self._token = token
@@ -46,6 +48,11 @@ class UplinkProbes:
     def own_mac(self) -> str:
         """The address for the other gateways' frames."""
         return self._peer_socket.own.hex() if self._peer_socket else ""
+
+    @property
+    def spare_frames_per_s(self) -> float:
+        """The budget of the address conflict probes, and that of the checks of neighbors."""
+        return self.prober.shares.conflicts / self.prober.slowdown / (2 if self.checks_neighbors else 1)
 
     def set_hops(self, hops: Mapping[str, Hop], with_alternatives: Collection[str]) -> None:
         """Set the next hops, by measurement name."""

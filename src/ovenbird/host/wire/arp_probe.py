@@ -41,6 +41,7 @@ from ovenbird.plan.gateway_host.address_conflicts import UNSPECIFIED
 ETH_P_ARP = 0x0806
 BROADCAST = b"\xff" * 6
 _REQUEST, _REPLY = 1, 2
+_UNICAST = ((BYTE, 0, 0, 0), (IF_BIT, 0, 1, 1), DROP)
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,11 +95,14 @@ def reply(frame: bytes, vlan: int = 0, ago_s: float = 0.0) -> Reply | None:
 
 def filter_replies_to(own: bytes, *, ipv6: bool) -> list[Instruction]:
     """Return a filter for ARP replies, and optionally neighbor advertisements, sent to this MAC address."""
+    to_own = (*only_if(WORD, 0, int.from_bytes(own[:4])), *only_if(HALF, 4, int.from_bytes(own[4:])))
+    return [*to_own, *_filter_replies(ipv6=ipv6)]
+
+
+def _filter_replies(*, ipv6: bool) -> list[Instruction]:
     is_icmpv6 = (*only_if(HALF, 12, ETH_P_IPV6), *only_if(BYTE, 20, ICMPV6))
     advertisements = (*is_icmpv6, *only_if(BYTE, 54, NEIGHBOR_ADVERTISEMENT))
     return [
-        *only_if(WORD, 0, int.from_bytes(own[:4])),
-        *only_if(HALF, 4, int.from_bytes(own[4:])),
         (HALF, 0, 0, 12),
         (IF, 0, 4, ETH_P_ARP),
         *only_if(HALF, 20, _REPLY),
@@ -110,9 +114,7 @@ def filter_replies_to(own: bytes, *, ipv6: bool) -> list[Instruction]:
 def filter_replies_from(addresses: Collection[str]) -> list[Instruction]:
     """Return a filter for unicast ARP replies from these addresses. A broadcast is not a reply to a request."""
     return [
-        (BYTE, 0, 0, 0),
-        (IF_BIT, 0, 1, 1),
-        DROP,
+        *_UNICAST,
         *only_if(HALF, 12, ETH_P_ARP),
         *only_if(HALF, 20, _REPLY),
         (WORD, 0, 0, 28),
@@ -121,7 +123,20 @@ def filter_replies_from(addresses: Collection[str]) -> list[Instruction]:
     ]
 
 
-class ArpSocket(PacketSocket):
+class _ReplySocket(PacketSocket):
+    def replies(self) -> list[Reply]:
+        """Return up to `MAX_FRAMES` replies received since the last call, for any destination."""
+        return [one for received in self.frames() if (one := reply(*received)) is not None]
+
+
+class AllReplies(_ReplySocket):
+    """Receives the unicast ARP replies and neighbor advertisements on an uplink, which are meant for routers."""
+
+    def __init__(self, uplink: Link) -> None:
+        super().__init__(uplink, lambda _: [*_UNICAST, *_filter_replies(ipv6=True)])
+
+
+class ArpSocket(_ReplySocket):
     """Sends probes on one interface and receives the replies. Raises `OSError` if the interface is missing or down."""
 
     def __init__(self, interface: Link, *, ipv6: bool = False, of: Collection[str] = ()) -> None:
@@ -148,7 +163,3 @@ class ArpSocket(PacketSocket):
             self.of |= {address}
             for one in self._sockets.values():
                 attach_filter(one, filter_replies_from(self.of))
-
-    def replies(self) -> list[Reply]:
-        """Return up to `MAX_FRAMES` replies received since the last call, for any destination."""
-        return [one for received in self.frames() if (one := reply(*received)) is not None]

@@ -47,9 +47,9 @@ class NextHops:
         if self._socket is None:
             self._socket = ArpSocket(self._interface, ipv6=True)
             switch_alive_s = None  # the replies to earlier probes were lost with the old socket
-        macs = dict(self._socket.answers())
+        answers = self._socket.answers()
         targets = {name: hop.subject.target for name, hop in self.prober.hops.items()}
-        replies = [(name, macs[target].hex(":")) for name, target in targets.items() if target in macs]
+        replies = [(name, mac.hex(":")) for responder, mac in answers for name in targets if targets[name] == responder]
         for probe in self.prober.tick(replies, time.monotonic(), switch_alive_s):
             target = targets[probe.name]
             destination = bytes.fromhex(probe.mac.replace(":", "")) or BROADCAST

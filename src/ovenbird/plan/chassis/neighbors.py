@@ -12,8 +12,6 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from itertools import islice
 
-from ovenbird.plan.gateways.neighbors import MacBinding
-
 TICK_S = 0.2
 REPEAT_S = 5.0
 """A binding is repeated this often, because nothing acknowledges it."""
@@ -25,6 +23,18 @@ BINDINGS_PER_TICK, PACKETS_PER_TICK = 50, 500
 """These bound the load on each receiver, and on the sender's ovs-vswitchd."""
 _ROUND_TICKS = 100
 """All bindings must be sent within this many ticks, which is well within their lifetime."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MacBinding:
+    """A MAC_Binding row: one neighbor of a router port."""
+
+    uuid: str
+    port: str
+    address: str
+    mac: str
+    at_ms: int
+    """When it was learned or refreshed (Unix time)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,8 +62,8 @@ class Neighbor:
 def to_share(bindings: Iterable[MacBinding], ports: Mapping[str, RouterPort], since_ms: int) -> list[Neighbor]:
     """Return the bindings of these ports, the newest first. SB was last reachable at `since_ms`.
 
-    Older ones are needed when SB returns: ovn-northd ages them out at once, perhaps before this gateway has reconnected
-    and can store them again.
+    Older ones are needed when SB returns, if their router has aging turned on: ovn-northd then deletes them at once,
+    perhaps before this gateway has reconnected and can store them again.
     """
     active = sorted((binding for binding in bindings if binding.port in ports), key=lambda binding: -binding.at_ms)
     neighbors = (_neighbor(binding, ports[binding.port], since_ms) for binding in active)

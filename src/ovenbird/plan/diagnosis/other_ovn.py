@@ -14,6 +14,7 @@ from ovenbird.model.cluster import Bfd, Cluster, Timers
 from ovenbird.model.problems import first_few
 from ovenbird.plan.chassis.controller_settings import chassis_confirm
 from ovenbird.plan.diagnosis import topology
+from ovenbird.plan.diagnosis.ovn_settings import aging_findings
 from ovenbird.plan.diagnosis.topology import ChassisView, GatewayPort, SwitchView, Topology, Weakness, unsafe, warning
 from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.objects.rows import VACANT
@@ -54,6 +55,7 @@ class Northbound:
     switches: tuple[SwitchView, ...] = ()
     pinned: Mapping[str, str] = field(default_factory=dict)
     """Router -> its `options:chassis`."""
+    router_options: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     options: Mapping[str, str] = field(default_factory=dict)
     """Of NB_Global."""
     sb_cfg: int = 0
@@ -101,6 +103,7 @@ def weaknesses(ovn: OtherOvn) -> tuple[Weakness, ...]:
             *_chassis(nb, sb),
             *_imbalance(nb, sb),
             *_timers(nb),
+            *aging_findings(nb.router_options, [nb.options.get("northd_internal_version", "").partition("-")[0]]),
         )
     )
 

@@ -86,6 +86,10 @@ class NextHop(Generic[Address]):
     subject: Subject[Address]
     state: State = State.UNKNOWN
     mac: str = ""
+    replaced_mac: str = ""
+    """The MAC address that stopped answering when `mac` began to."""
+    other_replies: int = 0
+    """Consecutive replies that came only from other MAC addresses."""
     missed: int = 0
     """Consecutive misses, apart from those of full-size probes."""
     answered: int = 0
@@ -108,6 +112,22 @@ class NextHop(Generic[Address]):
     def is_suspect(self) -> bool:
         """Whether it has missed a probe, but is not down yet."""
         return self.state is State.OK and (self.missed > 0 or self.lost_full_size)
+
+    def follow(self, mac: str) -> None:
+        """Probe the MAC address that OVN has learned. It stays for as long as it answers."""
+        if mac != self.mac:
+            self.mac, self.replaced_mac, self.other_replies = mac, "", 0
+
+    def identify(self, macs: Sequence[str]) -> None:
+        """Take the senders of its replies. After a failover upstream, the former master may answer too."""
+        if self.replaced_mac in macs:
+            self.replaced_mac = ""
+        self.mac = self.mac or macs[0]
+        self.other_replies = 0 if self.mac in macs else self.other_replies + 1
+        if self.other_replies >= FAILURE_THRESHOLD:
+            self.mac, self.replaced_mac, self.other_replies = macs[0], self.mac, 0
+        elif self.other_replies:
+            self.checks = max(1, self.checks)
 
 
 class Prober(Generic[Address]):
@@ -230,8 +250,12 @@ class Prober(Generic[Address]):
         none counts.
         """
         self._now_s = now_s
-        for name, mac in dict(replies).items():  # both routers of a pair may answer a broadcast
-            self._reply(self.hops[name], mac)
+        senders: dict[str, list[str]] = {}  # both routers of a pair may answer a broadcast
+        for name, mac in replies:
+            senders.setdefault(name, []).append(mac)
+        for name, macs in senders.items():
+            self._reply(self.hops[name])
+            self.hops[name].identify(macs)
         for hop in self.hops.values():
             if hop.pending and now_s - hop.sent_s >= self._timeout_s(hop) - EARLY_S:
                 if switch_alive_s is not None and (not hop.missed or switch_alive_s >= hop.sent_s):
@@ -262,10 +286,9 @@ class Prober(Generic[Address]):
     def _is_silent_elsewhere(self, hop: NextHop[Address]) -> bool:
         return hop.state is State.OK and any(hop.key in peer.silent for peer in self._peers)
 
-    def _reply(self, hop: NextHop[Address], mac: str) -> None:
+    def _reply(self, hop: NextHop[Address]) -> None:
         if self._is_path_silent:
             self._end_outage(hop)
-        hop.mac = mac
         self._witnesses = []
         self._is_path_down = False
         # A slow router keeps its longer timeout for as long as it needs it.
@@ -489,7 +512,7 @@ class Prober(Generic[Address]):
         if hop.missed:
             hop.answered = 0
         # After a miss it is a broadcast, because the MAC address may have changed in an upstream failover.
-        hop.pending = Probe(hop.name, "" if hop.missed else hop.mac, size_bytes)
+        hop.pending = Probe(hop.name, "" if hop.missed or hop.other_replies else hop.mac, size_bytes)
         hop.sent_s = self._now_s
         hop.checks = max(0, hop.checks - 1)
         self._sent_s.append(self._now_s)

@@ -12,12 +12,12 @@ other clients may also use (MEMBER_SETS).
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from ovenbird.model.objects.kinds import KINDS, Key
 from ovenbird.plan.northbound.compile import compile_object
-from ovenbird.plan.northbound.edge_routers import MAC_BINDING_AGING, SHARED_SWITCH_OPTIONS
+from ovenbird.plan.northbound.edge_routers import SHARED_SWITCH_OPTIONS
 from ovenbird.plan.northbound.network import DHCP_LEASE_S, RA_MAX_INTERVAL_S
 from ovenbird.plan.northbound.view import (
     CHILD_SETS,
@@ -38,6 +38,8 @@ from ovenbird.plan.objects.rows import Conflict, ConflictKind, Delete, Insert, M
 IDS = "external_ids"
 PREFIX = "ovenbird-"
 """The prefix of Ovenbird's keys in the external_ids of every row."""
+
+MAC_BINDING_AGING = "mac_binding_age_threshold"
 
 OWNED_KEYS: Mapping[tuple[str, str], frozenset[str]] = {
     ("Logical_Router", "options"): frozenset({"chassis", "ct-zone-limit"}),
@@ -64,25 +66,15 @@ OWNED_KEYS: Mapping[tuple[str, str], frozenset[str]] = {
 }
 
 DEFAULTS: Mapping[tuple[str, str], Mapping[str, str]] = {
-    ("Logical_Router", "options"): {**SHARED_SWITCH_OPTIONS, **MAC_BINDING_AGING},
+    # Earlier versions wrote this threshold. No row wants it now, so it is removed, unlike an operator's own value.
+    ("Logical_Router", "options"): {**SHARED_SWITCH_OPTIONS, MAC_BINDING_AGING: "30"},
     ("Logical_Router_Port", "ipv6_ra_configs"): {"max_interval": RA_MAX_INTERVAL_S},
     ("DHCP_Options", "options"): {"lease_time": str(DHCP_LEASE_S)},
 }
 
 
-Pairs = Collection[tuple[str, str]]
-NEUTRON_RESETS = frozenset((key, "0") for key in MAC_BINDING_AGING)
-"""Neutron writes these to every router when it starts. Beside Neutron, they are not taken for an operator's choice."""
-
-
-def merged(
-    table: str,
-    column: str,
-    wanted: Mapping[str, str],
-    have: Mapping[str, str],
-    unwanted: Pairs = (),
-) -> Mapping[str, str]:
-    """Return the desired keys of a map merged with the keys that other clients have set, unless `unwanted`.
+def merged(table: str, column: str, wanted: Mapping[str, str], have: Mapping[str, str]) -> Mapping[str, str]:
+    """Return the desired keys of a map merged with the keys that other clients have set.
 
     A key in OWNED_KEYS reflects the desired state: it is reconciled, and removed when no longer needed. A key in
     DEFAULTS is written only if it is unset, so an operator can override it. A map that is in neither table is owned
@@ -96,7 +88,7 @@ def merged(
     def is_theirs(key: str, value: str) -> bool:
         if column == IDS:
             return not key.startswith(PREFIX)
-        return key not in OWNED_KEYS[place] and defaults.get(key) != value and (key, value) not in unwanted
+        return key not in OWNED_KEYS[place] and defaults.get(key) != value
 
     return {**wanted, **{key: value for key, value in have.items() if is_theirs(key, value)}}
 
@@ -104,14 +96,13 @@ def merged(
 _TABLE_ORDER = {table: at for at, table in enumerate(TABLES)}
 
 
-def diff(owners: Iterable[Key], desired: Mapping[Key, Sequence[NbRow]], actual: NbView, unwanted: Pairs = ()) -> Plan:
+def diff(owners: Iterable[Key], desired: Mapping[Key, Sequence[NbRow]], actual: NbView) -> Plan:
     """Return the plan for the rows of these owners, leaving the rows of other owners unchanged.
 
-    All rows of an owner without desired rows are removed. `unwanted` keys and values are overwritten even where
-    other clients' values are otherwise kept. The result is deterministic.
+    All rows of an owner without desired rows are removed. The result is deterministic.
     """
     keys = sorted(set(owners))
-    return _Differ([row for key in keys for row in desired.get(key, ())], keys, actual, unwanted).plan()
+    return _Differ([row for key in keys for row in desired.get(key, ())], keys, actual).plan()
 
 
 def audit(inventory: InventoryView, context: CompileContext, actual: NbView) -> Plan:
@@ -127,8 +118,7 @@ def audit(inventory: InventoryView, context: CompileContext, actual: NbView) -> 
 class _Differ:
     """One run of `diff`. Collects inserts, updates, mutations and deletes, and then orders them."""
 
-    def __init__(self, wanted: list[NbRow], keys: Sequence[Key], actual: NbView, unwanted: Pairs) -> None:
-        self._unwanted = unwanted
+    def __init__(self, wanted: list[NbRow], keys: Sequence[Key], actual: NbView) -> None:
         self._actual = actual
         self._keys = keys
         self._wanted = {row.uuid: row for row in wanted}
@@ -246,7 +236,7 @@ class _Differ:
             self._ensure_members(row, column, members)
 
     def _changed(self, row: NbRow, current: Mapping[str, Any]) -> dict[str, Any]:
-        changed = _changed(row, current, self._unwanted)
+        changed = _changed(row, current)
         for column, default in self._actual.defaults.get(row.table, {}).items():
             if column not in row.columns and current.get(column, default) != default:
                 changed[column] = default
@@ -386,14 +376,14 @@ class _Differ:
         self._conflicts.append(Conflict(kind, owner, row.table, row.uuid, f"{row.table} {name} {detail}"))
 
 
-def _changed(row: NbRow, current: Mapping[str, Any], unwanted: Pairs) -> dict[str, Any]:
+def _changed(row: NbRow, current: Mapping[str, Any]) -> dict[str, Any]:
     """Return the columns to write, preserving foreign keys in maps."""
     changed = {}
     for column, wanted in row.columns.items():
         have = current.get(column)
         if have == wanted or (not have and not wanted):
             continue
-        value = merged(row.table, column, wanted, have, unwanted) if have and isinstance(wanted, Mapping) else wanted
+        value = merged(row.table, column, wanted, have) if have and isinstance(wanted, Mapping) else wanted
         if have != value:
             changed[column] = value
     return changed

@@ -27,7 +27,6 @@ from ovenbird.model.addresses import derived_mac, parse_address, parse_subnet
 from ovenbird.model.ipv6 import PREFIX_LEN, is_link_local, is_within
 from ovenbird.model.objects.kinds import Declared, ExternalNetwork, Network, Router
 from ovenbird.plan.gateways.dead_next_hops import installed
-from ovenbird.plan.gateways.neighbors import MAC_BINDING_AGE_S
 from ovenbird.plan.northbound.qos import qos_rows
 from ovenbird.plan.northbound.reply_routes import internal_traffic_policy, spreading_policies
 from ovenbird.plan.objects import names
@@ -56,9 +55,6 @@ By default, ovn-northd creates flows for every pair of routers, and each router 
 sees (ovn-nb(5)). That cost is quadratic and has no benefit. A changed MAC address of a known neighbor, as after a
 failover of the upstream router, is still learned.
 """
-
-MAC_BINDING_AGING = {"mac_binding_age_threshold": str(MAC_BINDING_AGE_S)}
-"""An external address can move to another machine, so MAC bindings must expire (ovn-nb(5))."""
 
 
 def edge_rows(
@@ -158,7 +154,7 @@ def _transit_networks(external: ExternalNetwork, address: str, address6: str) ->
 
 
 def _edge_options(gateway_port: GatewayPort, chassis: str) -> dict[str, str]:
-    options = {**SHARED_SWITCH_OPTIONS, **MAC_BINDING_AGING}
+    options = dict(SHARED_SWITCH_OPTIONS)
     if gateway_port.pinned:
         options["chassis"] = chassis
     else:

@@ -15,7 +15,6 @@ from ovenbird.plan.gateways.dead_next_hops import dead_hops_of, installed
 from ovenbird.plan.northbound.edge_routers import (
     ANYWHERE,
     ANYWHERE6,
-    MAC_BINDING_AGING,
     SHARED_SWITCH_OPTIONS,
     edge_rows,
     snat_on,
@@ -56,7 +55,7 @@ def router_rows(
             names.logical_router(declared.name),
             {
                 "name": declared.name,
-                "options": {**MAC_BINDING_AGING, **external_options},
+                "options": external_options,
                 "external_ids": {OWNER: str(declared.key)},
             },
             declared.key,

@@ -11,8 +11,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from itertools import islice
 
-from ovenbird.plan.northbound.diff import DEFAULTS, IDS, OWNED_KEYS
-from ovenbird.plan.northbound.edge_routers import MAC_BINDING_AGING
+from ovenbird.plan.northbound.diff import DEFAULTS, IDS, MAC_BINDING_AGING, OWNED_KEYS
 from ovenbird.plan.northbound.view import CHILD_SETS, LISTS, MEMBER_SETS, TABLES, WATCHED_COLUMNS, ActualRow, NbIndex
 
 MAX_NAMED = 10
@@ -60,7 +59,7 @@ def _foreign(row: ActualRow, index: NbIndex) -> Iterator[tuple[str, str]]:
             continue
         if (owned := OWNED_KEYS.get((table, column))) is not None:
             usual = DEFAULTS.get((table, column), {})
-            keys = sorted(value.keys() - owned - MAC_BINDING_AGING.keys())
+            keys = sorted(value.keys() - owned - {MAC_BINDING_AGING})
             yield from ((column, key) for key in keys if usual.get(key) != value[key])
         elif column in sets:
             others = (index.row(sets[column], uuid) for uuid in sorted(value))

@@ -119,6 +119,7 @@ class Load:
         *,
         reads_per_s: float | None = None,
         interval_ms: float = SPACING_MS,
+        duration_s: float = MAX_DURATION_S,
         responds: bool = True,
         is_first: bool = True,
     ) -> None:
@@ -132,6 +133,7 @@ class Load:
         self.lab = lab
         self.streams = tuple(streams)
         self.interval_ms = interval_ms
+        self._duration_s = duration_s
         self.writer = Writer(lab, writes_per_s) if writes_per_s else None
         reads = writes_per_s if reads_per_s is None else reads_per_s
         self.reader = Reader(lab, reads) if reads else None
@@ -251,7 +253,7 @@ class Load:
             one.generation, one.written = one.generation + 1, written
         given = {
             "interval_ms": self.interval_ms,
-            "duration_s": MAX_DURATION_S,
+            "duration_s": self._duration_s,
             "responds": self.responds,
             "is_first": self.is_first,
             "first_sequence": one.generation * GENERATION,
