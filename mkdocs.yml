@@ -148,6 +148,7 @@ nav:
       - reference/compatibility.md
       - reference/limits.md
       - reference/known-defects.md
+      - reference/upstream-fixes.md
       - reference/userspace-datapath.md
       - reference/physical-network.md
       - reference/benchmarks.md

@@ -45,6 +45,8 @@ def test_cluster_of_the_tutorial_answers_every_packet(site, wires):
     before, verdicts = history(), set()
     with ThreadPoolExecutor() as pool:
         pinging = pool.submit(wires.outside, *ping, "-i0.2", f"-c{5 * LONG_S}", timeout_s=2 * LONG_S)
-        eventually_sync(lambda: verdicts.add(site.status().get("verdict")) or pinging.done(), within_s=LONG_S, every_s=3)
+        eventually_sync(
+            lambda: verdicts.add(site.status().get("verdict")) or pinging.done(), within_s=LONG_S, every_s=3
+        )
     assert f" {5 * LONG_S} received" in pinging.result().stdout
     assert (verdicts, history()) == ({"healthy"}, before)

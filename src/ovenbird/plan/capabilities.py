@@ -7,7 +7,7 @@ support what it implies.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from enum import Enum
 
@@ -155,13 +155,25 @@ def keeps_stale_megaflows(openvswitch: str) -> bool:
     return is_older(openvswitch, "3.1.3")
 
 
-_STRAY_REFRESHES = {"24.03.6": "24.03.8", "24.09.3": "24.09.4", "25.03.0": "25.03.3", "25.09.0": "25.09.3"}
+class UpstreamFault(Enum):
+    """A fault of some versions: the first affected version of each branch, and those that fix it."""
 
+    STRAY_REFRESHES = ("24.03.6", "24.09.3", "25.03.0"), ("24.03.8", "25.03.3", "25.09.3")
+    DHCPV6_LENGTHS = ("0",), ("24.03.8", "25.03.3", "25.09.3", "26.03.1")
+    METER_LOOP = ("0",), ("3.2.6", "3.3.6", "3.4.4", "3.5.2")
+    LEFTOVER_METERS = ("0",), ("3.3.7", "3.4.5", "3.5.3", "3.6.1")
+    NO_EARLY_HANDLERS = ("3.1.0",), ("3.1.1",)
 
-def fix_for_stray_refreshes(ovn: str) -> str:
-    """Return the version that stops standbys from refreshing MAC bindings as the router; "" if this one does not."""
-    fixes = (fix for first, fix in _STRAY_REFRESHES.items() if as_numbers(first) <= as_numbers(ovn) < as_numbers(fix))
-    return next(fixes, "")
+    def first_in(self, versions: Iterable[str]) -> tuple[str, str] | None:
+        """Return the oldest of these versions that has the fault, and the next one that fixes it."""
+        firsts, fixes = self.value
+        for version in sorted(filter(as_numbers, versions), key=as_numbers):
+            branch = as_numbers(version)[:2]
+            first = next((one for one in firsts if as_numbers(one)[:2] == branch), firsts[0])
+            later_fixes = [fix for fix in fixes if as_numbers(fix)[:2] >= branch]
+            if not is_older(version, first) and later_fixes and is_older(version, later_fixes[0]):
+                return version, later_fixes[0]
+        return None
 
 
 class Provider(Enum):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ovenbird.plan.diagnosis.ovn_settings import aging_findings
+from ovenbird.plan.diagnosis.upstream_faults import aging_findings
 from ovenbird.plan.gateway_host.neighbors import GONE_S, Neighbor, NeighborChecks
 from ovenbird.plan.gateway_host.probing import Prober, Subject
 
@@ -93,6 +93,8 @@ def test_next_hop_is_probed_where_ovn_has_learned_it_until_that_stops_answering(
         ("25.03.0", "300", "25.03.3"),
         ("25.03.2", "10.0.0.0/8:0;2001:db8::/64:60", "25.03.3"),
         ("24.03.6", "1", "24.03.8"),
+        ("24.09.3", "1", "25.03.3"),
+        ("24.09.2", "1", None),
         ("25.03.0", "0", None),
         ("25.03.0", "10.0.0.0/8:0;0", None),
         ("25.03.3", "300", None),

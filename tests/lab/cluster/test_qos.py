@@ -6,9 +6,10 @@ import json
 import subprocess
 
 import pytest
-from tests.lab.cluster.site import ADDRESS, DECLARED, FLOATING, OUTSIDE, R1, Site
+from tests.lab.cluster.site import ADDRESS, DECLARED, FLOATING, OUTSIDE, R1, Site, ping
 from tests.waiting import eventually_sync
 
+from ovenbird.host.wire import ip_probe
 from ovenbird_lab.lab.node import Node, Workload
 
 pytestmark = pytest.mark.lab
@@ -81,3 +82,25 @@ def test_traffic_above_the_rate_limit_is_dropped(site: Site, declared: str, work
     finally:
         site.apply(DECLARED)
     eventually_sync(lambda: burst()[0] > 3000, within_s=20)
+
+
+def test_ping_to_a_router_with_an_inbound_limit_does_not_hang_its_gateway(site: Site) -> None:
+    """A packet-out runs the code that only an upcall of the kernel datapath reaches otherwise."""
+    gateway = site.lab.node(site.active("r1"))
+    (port,) = site.nb("Logical_Router_Port", "mac", where=["name=r1_public"])
+    sender = site.outside.run(["cat", "/sys/class/net/br-trunk/address"]).stdout.strip()
+    frame = ip_probe.request(to_mac=port["mac"], from_mac=sender, vlan=0, source=OUTSIDE, target=R1, token=0, number=1)
+    try:
+        done = site.cli("apply", "--wait", "-f", "-", given=ROUTER.replace("QOS", f"{{in: {LIMIT}}}"))
+        assert done.status == 0, done
+        inject = [
+            "ovs-ofctl",
+            "--timeout=5",
+            "packet-out",
+            "br-ext",
+            f"in_port=eth1,packet={frame.hex()},actions=normal",
+        ]
+        assert gateway.run(inject).ok
+        assert ping(site.outside, R1)
+    finally:
+        site.apply(DECLARED)

@@ -35,7 +35,7 @@ from ovenbird.plan.diagnosis.datapath_limits import (
     recirculation_findings,
 )
 from ovenbird.plan.diagnosis.foreign_routers import foreign_router_findings
-from ovenbird.plan.diagnosis.ovn_settings import aging_findings, ovn_setting_findings
+from ovenbird.plan.diagnosis.ovn_settings import ovn_setting_findings
 from ovenbird.plan.diagnosis.replication import conversion_findings, replication_findings
 from ovenbird.plan.diagnosis.topology import (
     ChassisView,
@@ -46,6 +46,7 @@ from ovenbird.plan.diagnosis.topology import (
     Weakness,
     findings,
 )
+from ovenbird.plan.diagnosis.upstream_faults import upstream_findings
 from ovenbird.plan.diagnosis.yielding import yield_findings
 from ovenbird.plan.diagnosis.zones import zone_findings
 from ovenbird.plan.operations.upgrade import OVN, OVS, next_lts, release_of
@@ -145,8 +146,9 @@ def _release_findings(service: ControllerService) -> Iterator[Weakness]:
     versions = {(node.facts.versions.get(OVN, ""), node.facts.versions.get(OVS, "")) for node in service.store.nodes()}
     for text in sorted({text for each in versions for text in untested_releases(*each)}):
         yield warning(rule="release.untested", message=text, hint="`ovenbird status` names features that do not work")
-    routers = (row.columns for row in service.nb.index.rows("Logical_Router").values())
-    yield from aging_findings({row["name"]: row["options"] for row in routers}, {ovn for ovn, _ in versions})
+    kernel = (node.facts for node in service.store.nodes() if node.facts.datapath == Datapath.SYSTEM.value)
+    switches = {facts.versions.get(OVS, "") for facts in kernel}
+    yield from upstream_findings(service.nb.index, {ovn for ovn, _ in versions}, switches)
     if oldest := min((ovn for ovn, _ in versions if release_of(ovn)), key=as_numbers, default=""):
         ports = service.nb.index.rows("Logical_Switch_Port").values()
         for one in endangered_tags(ports, [oldest], next_lts(release_of(oldest))):

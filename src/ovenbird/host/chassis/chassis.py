@@ -432,6 +432,7 @@ class Chassis:
 
     async def _prepare_gate(self) -> None:
         self._expect_flows(are_there=False)
+        await daemons.wait_until_cpus_are_counted(self.datapath)
         if self._gate is not None:
             await self._gate.prepare()
 

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import logging
+import os
 import shutil
+import time
 from pathlib import Path
 
+from ovenbird.install.programs import version_in
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
+from ovenbird.plan.capabilities import UpstreamFault
 from ovenbird.plan.chassis.switch import Datapath
 from ovenbird.plan.repairs import policy
 from ovenbird.process.command import CommandFailed, run
@@ -21,6 +26,7 @@ from ovenbird.process.system.keys import tls_of, tls_options
 CONF_DB_REPLACED, CONF_DB_RESTORED = "conf_db.replaced", "conf_db.restored"
 NOT_CONVERTED = "conf_db.not_converted"
 VSWITCH_SCHEMA = "/usr/share/openvswitch/vswitch.ovsschema"
+CPUS_COUNTED_AFTER_S = 10.0
 REALTIME_THREADS = {
     Datapath.SYSTEM: frozenset({"monitor"}),
     Datapath.NETDEV: frozenset({"monitor", "ovs-vswitchd"}),
@@ -142,3 +148,12 @@ async def restore_files(layout: Layout) -> None:
         spellings = (f"punix:{socket.parent}{'/' * slashes}{socket.name}" for slashes in itertools.count(1))
         await daemon.appctl(server, "ovsdb-server/add-remote", next(name for name in spellings if name not in remotes))
         _log.warning(CONF_DB_RESTORED, extra={"file": str(socket)})
+
+
+async def wait_until_cpus_are_counted(datapath: Datapath) -> None:
+    """Wait for an uptime at which ovs-vswitchd counts the CPUs. Earlier, a small host would get no handler thread."""
+    early_s = CPUS_COUNTED_AFTER_S - time.monotonic()
+    if early_s > 0 and datapath is Datapath.SYSTEM and (os.cpu_count() or 1) <= 2:
+        version = version_in(await run("ovs-vswitchd", "--version", timeout_s=CPUS_COUNTED_AFTER_S))
+        if UpstreamFault.NO_EARLY_HANDLERS.first_in([version]):
+            await asyncio.sleep(early_s)

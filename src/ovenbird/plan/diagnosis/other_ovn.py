@@ -14,8 +14,8 @@ from ovenbird.model.cluster import Bfd, Cluster, Timers
 from ovenbird.model.problems import first_few
 from ovenbird.plan.chassis.controller_settings import chassis_confirm
 from ovenbird.plan.diagnosis import topology
-from ovenbird.plan.diagnosis.ovn_settings import aging_findings
 from ovenbird.plan.diagnosis.topology import ChassisView, GatewayPort, SwitchView, Topology, Weakness, unsafe, warning
+from ovenbird.plan.diagnosis.upstream_faults import aging_findings
 from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.objects.rows import VACANT
 from ovenbird.plan.status.reason import Remedy

@@ -43,7 +43,7 @@ MAC_BINDING_AGING = "mac_binding_age_threshold"
 
 OWNED_KEYS: Mapping[tuple[str, str], frozenset[str]] = {
     ("Logical_Router", "options"): frozenset({"chassis", "ct-zone-limit"}),
-    ("Logical_Router_Port", "options"): frozenset({"gateway_mtu", "redirect-type"}),
+    ("Logical_Router_Port", "options"): frozenset({"gateway_mtu", "gateway_mtu_bypass", "redirect-type"}),
     ("Logical_Router_Port", "ipv6_ra_configs"): frozenset({"address_mode", "send_periodic", "mtu", "rdnss"}),
     ("Logical_Switch_Port", "options"): frozenset(
         {

@@ -27,7 +27,7 @@ from ovenbird.model.addresses import derived_mac, parse_address, parse_subnet
 from ovenbird.model.ipv6 import PREFIX_LEN, is_link_local, is_within
 from ovenbird.model.objects.kinds import Declared, ExternalNetwork, Network, Router
 from ovenbird.plan.gateways.dead_next_hops import installed
-from ovenbird.plan.northbound.qos import qos_rows
+from ovenbird.plan.northbound.qos import limits_inbound, mtu_options, qos_rows
 from ovenbird.plan.northbound.reply_routes import internal_traffic_policy, spreading_policies
 from ovenbird.plan.objects import names
 from ovenbird.plan.objects.gateway_ports import (
@@ -198,20 +198,20 @@ def _gateway_port_rows(
         addresses.append(f"{address6}/{PREFIX_LEN}")
         announced[ANNOUNCED6] = announced_addresses6(declared, gateway_port, address6, inventory)
     port = names.edge_port(gateway_port.name, gateway_port.network)
-    mtu = external_gateway_mtu(external, None, context)
+    mtu, qos = external_gateway_mtu(external, None, context), spec.external.qos if spec.external else None
     columns: dict[str, Any] = {
         "name": port,
         "mac": gateway_port.mac,
         "networks": frozenset(addresses),
         "ha_chassis_group": None,
-        "options": {"gateway_mtu": str(mtu)} if mtu else {},
+        "options": mtu_options(port, mtu, follows_meter=limits_inbound(qos)),
     }
     if not gateway_port.pinned:
         columns |= {"ha_chassis_group": names.gateway_group(gateway_port.name), "gateway_chassis": frozenset()}
     yield _row(declared, "Logical_Router_Port", row_uuid("Logical_Router_Port", port), columns, _ports(router))
     switch = names.external_switch(gateway_port.network)
     yield _peer(declared, gateway_port.peer, port, switch, {"nat-addresses": "router"}, announced)
-    yield from qos_rows(declared, spec.external.qos if spec.external else None, switch, gateway_port.peer)
+    yield from qos_rows(declared, qos, switch, gateway_port.peer)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -13,6 +13,7 @@ from ovenbird.model.addresses import derived_mac, gateway_address
 from ovenbird.model.ipv6 import PREFIX_LEN, router_address6
 from ovenbird.model.objects.kinds import Declared, ExternalNetwork, Key, Network, Router
 from ovenbird.plan.northbound.edge_routers import network_edge_rows
+from ovenbird.plan.northbound.qos import mtu_options
 from ovenbird.plan.objects import names
 from ovenbird.plan.objects.gateway_ports import gateway_ports_of, has_edge_routers
 from ovenbird.plan.objects.inventory import InventoryView
@@ -255,7 +256,7 @@ def _attachment_rows(
                 "mac": router_port_mac(declared),
                 "networks": frozenset(addresses),
                 "ha_chassis_group": None,
-                "options": {"gateway_mtu": str(mtu)} if mtu else {},
+                "options": mtu_options(port, mtu, follows_meter=True),  # any of its ports may have a rate limit
                 "ipv6_ra_configs": _router_advertisements(spec, router_spec, context) if spec.cidr6 else {},
                 "external_ids": owner,
             },

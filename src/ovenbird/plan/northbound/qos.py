@@ -61,3 +61,20 @@ def _row(
         declared.key,
         Parent("Logical_Switch", switch, "qos_rules"),
     )
+
+
+def mtu_options(port: str, mtu: int | None, *, follows_meter: bool) -> dict[str, str]:
+    """Return the options of a router port that checks the MTU.
+
+    Before Open vSwitch 3.5.2, a packet that the router answers hangs ovs-vswitchd if it has passed a meter and then
+    that check. Pings that enter at such a port therefore skip it.
+    """
+    if not mtu:
+        return {}
+    pings = f'inport == "{port}" && (icmp4.type == {{0, 8}} || icmp6.type == {{128, 129}})'
+    return {"gateway_mtu": str(mtu), **({"gateway_mtu_bypass": pings} if follows_meter else {})}
+
+
+def limits_inbound(qos: Qos | None) -> bool:
+    """Return whether inbound packets pass a meter."""
+    return qos is not None and qos.inward is not None

@@ -20,7 +20,7 @@ from ovenbird.plan.northbound.edge_routers import (
     snat_on,
     watch_rows,
 )
-from ovenbird.plan.northbound.qos import qos_rows
+from ovenbird.plan.northbound.qos import limits_inbound, mtu_options, qos_rows
 from ovenbird.plan.northbound.reply_routes import default_network
 from ovenbird.plan.objects import names
 from ovenbird.plan.objects.gateway_ports import GatewayPort, gateway_ports_of, has_edge_routers, is_pinned
@@ -157,7 +157,7 @@ def _gateway_port_rows(
     # In OVN 23.03, other routers on the same gateway can resolve an SNAT address only if the port itself has it.
     addresses += [f"{each.address}/32" for each in settings.outgoing]
     mtu = external_gateway_mtu(external, spec, context)
-    options = {"gateway_mtu": str(mtu)} if mtu else {}
+    options = mtu_options(port, mtu, follows_meter=limits_inbound(settings.qos))
     if is_bridged(spec):
         options["redirect-type"] = "bridged"
     return [
